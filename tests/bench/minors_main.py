@@ -12,8 +12,8 @@ from kubeboot.config import versions
 from tests.bench import machines, versus
 from tests.bench.upgrade_main import KUBECTL, kubeboot, lacking
 from tests.bench.versus import Contest, Sample
-from tests.e2e import earlier
-from tests.e2e.test_upgrade import WEB
+from tests.e2e.support import earlier
+from tests.e2e.support.traffic import WEB
 
 WORKERS = 4
 OLD, *WAY = (versions.RELEASES[minor].version for minor in (34, 35, 36, 37))

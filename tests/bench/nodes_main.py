@@ -19,7 +19,7 @@ from typing import Any
 
 from tests.bench import idle_usage, machines, observe
 from tests.bench.machines import Machine, say
-from tests.e2e import component_programs
+from tests.e2e.support import component_programs
 
 PODS = "10.128.0.0/10"
 """A pod CIDR for 16,384 Nodes; the default is large enough for 256."""

@@ -8,10 +8,11 @@ from __future__ import annotations
 import os
 import random
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine
+from tests.e2e.support.harness import Lab, Machine
 
 SEED = 606
 
@@ -30,6 +31,12 @@ def lab(request: pytest.FixtureRequest) -> Iterator[Lab]:
     """Boot the machines in the `machines` mark, with kubeboot and the bundle, and remove them afterwards."""
     with Lab.up(request, **request.node.get_closest_marker("machines").kwargs) as lab:
         yield lab
+
+
+@pytest.fixture(scope="module")
+def place(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a directory on the workstation that all stages of a journey share."""
+    return tmp_path_factory.mktemp("workstation")
 
 
 @pytest.fixture(scope="module")

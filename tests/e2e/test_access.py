@@ -14,9 +14,9 @@ from kubeboot.kube.bootstrap import rbac, removed_nodes
 from kubeboot.pki import profiles
 from kubeboot.pki.build import new_key
 from tests.bench import machines, peers
-from tests.e2e.harness import Lab, Machine, await_health, eventually
-from tests.e2e.test_ha import kubectl
-from tests.e2e.test_up import kubeboot, nodes
+from tests.e2e.support.harness import Lab, Machine, await_health, eventually
+from tests.e2e.support.kube import kubectl, nodes
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=1, workers=1)]
 

@@ -6,9 +6,9 @@ import pytest
 
 from kubeboot.fleet.discovery.machine_state import SUPER_ADMIN
 from kubeboot.kube.bootstrap import rbac, removed_nodes
-from tests.e2e.harness import Lab, Machine, await_health
-from tests.e2e.test_balancer import init
-from tests.e2e.test_ha import kubectl
+from tests.e2e.support.harness import Lab, Machine, await_health
+from tests.e2e.support.kube import kubectl
+from tests.e2e.support.on_machine import init
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=2)]
 

@@ -10,10 +10,11 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine, restarts
-from tests.e2e.test_cluster import ADMIN, get, join_command, kubectl
-from tests.e2e.test_dual_stack import DUAL_STACK, WEB, check_network, items
-from tests.e2e.test_up import kubeboot
+from tests.e2e.support.harness import Lab, Machine, restarts
+from tests.e2e.support.ip_families import DUAL_STACK, WEB, check_network
+from tests.e2e.support.kube import ADMIN, get, items, kubectl
+from tests.e2e.support.on_machine import join_command
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [
     pytest.mark.cluster,

@@ -7,8 +7,9 @@ import urllib.parse
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine, eventually, ill
-from tests.e2e.test_cluster import join_command, kubectl
+from tests.e2e.support.harness import Lab, Machine, eventually, ill
+from tests.e2e.support.kube import kubectl
+from tests.e2e.support.on_machine import join_command
 from tests.e2e.test_firewall import RULES
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2, addons=True)]

@@ -20,9 +20,9 @@ import pytest
 
 from kubeboot.config import addons
 from kubeboot.config.spec import ClusterSpec
-from tests.e2e.browser import Visit, visit
-from tests.e2e.harness import Lab, Machine, eventually, ill
-from tests.e2e.test_ha import kubectl
+from tests.e2e.support.browser import Visit, visit
+from tests.e2e.support.harness import Lab, Machine, eventually, ill
+from tests.e2e.support.kube import kubectl
 from tests.e2e.test_own_addon import same_objects
 
 pytestmark = [

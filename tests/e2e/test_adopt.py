@@ -14,12 +14,12 @@ import pytest
 import yaml
 
 from tests.bench import machines
-from tests.e2e import adoption, kubeadm_cluster
-from tests.e2e.adoption import edit, without_failed_requests
-from tests.e2e.harness import Lab, Machine, await_health, eventually
-from tests.e2e.test_ha import ADMIN, kubectl
-from tests.e2e.test_up import kubeboot
-from tests.e2e.test_upgrade import NEW, OLD, versions
+from tests.e2e.support import adoption, kubeadm_cluster
+from tests.e2e.support.adoption import edit, without_failed_requests
+from tests.e2e.support.harness import Lab, Machine, await_health, eventually
+from tests.e2e.support.kube import ADMIN, kubectl, versions
+from tests.e2e.support.upgrading import NEW, OLD
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=3)]
 
@@ -202,7 +202,7 @@ def test_kubeadm_joins_a_worker_which_is_adopted_later(lab: Lab, cp: Machine, ho
 
 def test_the_next_minor_upgrade_installs_kubeboots_containerd(lab: Lab, cp: Machine, hosts: Path) -> None:
     before = lab["worker-1"].run("cat", kubeadm_cluster.CONTAINERD).out
-    kubeboot(lab, "upgrade", "apply", "1.37", before=2)
+    kubeboot(lab, "upgrade", "apply", "1.37")
     assert set(versions(lab).values()) == {NEW}
     assert all(version.startswith("containerd://2.") for version in runtimes(cp))
     assert lab["worker-1"].run("cat", kubeadm_cluster.CONTAINERD).out == before

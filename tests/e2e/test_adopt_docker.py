@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from kubeboot.artifacts import docker_archive
-from tests.e2e import kubeadm_cluster, runtimes
-from tests.e2e.harness import Lab, Machine, await_health
-from tests.e2e.test_packages import RELEASE
+from tests.e2e.support import kubeadm_cluster, runtimes
+from tests.e2e.support.debian_packages import RELEASE
+from tests.e2e.support.harness import Lab, Machine, await_health
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(debian=(RELEASE,))]
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from tests.e2e import adoption, kubeadm_cluster
-from tests.e2e.harness import Lab, Machine
-from tests.e2e.test_dual_stack import check_network
-from tests.e2e.test_ha import kubectl
-from tests.e2e.test_up import kubeboot
+from tests.e2e.support import adoption, kubeadm_cluster
+from tests.e2e.support.harness import Lab, Machine
+from tests.e2e.support.ip_families import check_network
+from tests.e2e.support.kube import kubectl
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1, ipv6=True)]
 

@@ -17,12 +17,13 @@ from kubeboot.components.node.node_registration import NO_EXTERNAL_BALANCER
 from kubeboot.components.optional_addons import objects
 from kubeboot.config import addons
 from kubeboot.config.spec import ClusterSpec
-from tests.e2e import adoption, image_archive, kubeadm_cluster
-from tests.e2e.adoption import edit, without_failed_requests
-from tests.e2e.harness import Lab, Machine, await_health, eventually
-from tests.e2e.test_ha import ADMIN, NAMES, kubectl
-from tests.e2e.test_up import kubeboot
-from tests.e2e.test_upgrade import NEW, OLD, versions
+from tests.e2e.support import adoption, image_archive, kubeadm_cluster
+from tests.e2e.support.adoption import edit, without_failed_requests
+from tests.e2e.support.harness import Lab, Machine, await_health, eventually
+from tests.e2e.support.kube import ADMIN, kubectl, versions
+from tests.e2e.support.on_machine import NAMES
+from tests.e2e.support.upgrading import NEW, OLD
+from tests.e2e.support.workstation import kubeboot
 from tests.fakes import flannel_release
 
 pytestmark = [
@@ -156,7 +157,7 @@ def test_the_cluster_is_upgraded_without_a_failed_request(
     lab: Lab, cp: Machine, hosts: Path, url: str
 ) -> None:
     with without_failed_requests(lab[CLIENT], url):
-        kubeboot(lab, "upgrade", "apply", "1.37", inventory=hosts, before=2)
+        kubeboot(lab, "upgrade", "apply", "1.37", inventory=hosts)
     assert set(versions(lab).values()) == {NEW}
     require_kept(lab)
     kubeboot(lab, "plan", inventory=hosts)

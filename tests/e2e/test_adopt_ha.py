@@ -17,12 +17,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e import adoption, kubeadm_cluster, kubernetes_specs
-from tests.e2e.adoption import Event, edit, without_failed_requests
-from tests.e2e.harness import Lab, Machine, await_health, eventually, ill, members, repeatedly
-from tests.e2e.test_ha import ADMIN, NAMES, kubectl
-from tests.e2e.test_up import kubeboot
-from tests.e2e.test_upgrade import OLD, delete_written, using
+from tests.e2e.support import adoption, kubeadm_cluster, kubernetes_specs
+from tests.e2e.support.adoption import Event, edit, without_failed_requests
+from tests.e2e.support.harness import Lab, Machine, await_health, eventually, ill, members, repeatedly
+from tests.e2e.support.kube import ADMIN, kubectl
+from tests.e2e.support.on_machine import NAMES
+from tests.e2e.support.traffic import delete_written, using
+from tests.e2e.support.upgrading import OLD
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [
     pytest.mark.cluster,

@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e import adoption, calico, kubespray_cluster
-from tests.e2e.adoption import without_failed_requests
-from tests.e2e.harness import Lab, Machine, await_health
-from tests.e2e.kubespray_cluster import DNS_CACHE, KUBELET, OPEN_FILES
-from tests.e2e.test_ha import kubectl
-from tests.e2e.test_up import kubeboot
-from tests.e2e.test_upgrade import NEW, OLD
+from tests.e2e.support import adoption, calico, kubespray_cluster
+from tests.e2e.support.adoption import without_failed_requests
+from tests.e2e.support.harness import Lab, Machine, await_health
+from tests.e2e.support.kube import kubectl
+from tests.e2e.support.kubespray_cluster import DNS_CACHE, KUBELET, OPEN_FILES
+from tests.e2e.support.upgrading import NEW, OLD
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
 
@@ -74,10 +74,10 @@ def test_the_cluster_is_adopted_without_a_failed_request(lab: Lab, cp: Machine, 
 
 def test_the_cluster_is_upgraded_without_a_failed_request(lab: Lab, cp: Machine, hosts: Path) -> None:
     before = owners_parts(lab)
-    plan = kubeboot(lab, "upgrade", "plan", "1.37", "-o", "json", inventory=hosts, before=2, code=10).out
+    plan = kubeboot(lab, "upgrade", "plan", "1.37", "-o", "json", inventory=hosts, code=10).out
     assert [name for name in (*NAMED, "LimitNOFILE") if name not in plan] == []
     with without_failed_requests(lab["worker-1"]):
-        kubeboot(lab, "upgrade", "apply", "1.37", inventory=hosts, before=2)
+        kubeboot(lab, "upgrade", "apply", "1.37", inventory=hosts)
     assert kubectl(cp, "get", "nodes", "-o", "jsonpath={..kubeletVersion}").split() == [NEW] * len(
         lab.machines
     )

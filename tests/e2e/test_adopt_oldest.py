@@ -11,11 +11,11 @@ import pytest
 from lablib import lock
 
 from tests.bench import machines
-from tests.e2e import adoption, kubeadm_cluster
-from tests.e2e.adoption import without_failed_requests
-from tests.e2e.harness import Lab, Machine, ill
-from tests.e2e.test_ha import kubectl
-from tests.e2e.test_up import kubeboot
+from tests.e2e.support import adoption, kubeadm_cluster
+from tests.e2e.support.adoption import without_failed_requests
+from tests.e2e.support.harness import Lab, Machine, ill
+from tests.e2e.support.kube import kubectl
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2)]
 

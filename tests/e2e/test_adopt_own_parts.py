@@ -12,14 +12,15 @@ import pytest
 
 from kubeboot import render
 from tests.bench import machines
-from tests.e2e import adoption, kubeadm_cluster
-from tests.e2e.adoption import Event, without_failed_requests
-from tests.e2e.harness import Lab, Machine, await_health, eventually
-from tests.e2e.test_ha import kubectl
-from tests.e2e.test_interrupted import power
+from tests.e2e.support import adoption, kubeadm_cluster
+from tests.e2e.support.adoption import Event, without_failed_requests
+from tests.e2e.support.harness import Lab, Machine, await_health, eventually
+from tests.e2e.support.kube import kubectl, versions
+from tests.e2e.support.power import power
+from tests.e2e.support.traffic import using
+from tests.e2e.support.upgrading import NEW, OLD
+from tests.e2e.support.workstation import kubeboot
 from tests.e2e.test_other_pod_network import BRIDGE, PLUGINS
-from tests.e2e.test_up import kubeboot
-from tests.e2e.test_upgrade import NEW, OLD, using, versions
 
 pytestmark = [
     pytest.mark.cluster,
@@ -239,7 +240,7 @@ def test_the_user_managed_pod_network_survives_a_reboot_and_an_upgrade(
     for verb in ("stop", "start"):
         power(lab, worker, verb)
     worker.host.close()
-    kubeboot(lab, "upgrade", "apply", "1.37", inventory=hosts, before=2)
+    kubeboot(lab, "upgrade", "apply", "1.37", inventory=hosts)
     assert set(versions(lab).values()) == {NEW} and own_files(lab) == before
     assert not any(
         "podCIDR" in each["spec"] for each in json.loads(kubectl(cp, "get", "nodes", "-o", "json"))["items"]

@@ -7,8 +7,8 @@ import time
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine, eventually
-from tests.e2e.test_power_loss import answers
+from tests.e2e.support.harness import Lab, Machine, eventually
+from tests.e2e.support.power import answers
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1, ipv6=True)]
 

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e import drilling, restoring
-from tests.e2e.drilling import DRILL_KUBECTL
-from tests.e2e.harness import Lab, await_health, difference, snapshot
-from tests.e2e.restoring import PASSPHRASE, destroy, write_inventory
-from tests.e2e.test_ha import kubectl
-from tests.e2e.test_up import kubeboot
+from tests.e2e.support import drilling, restoring
+from tests.e2e.support.drilling import DRILL_KUBECTL
+from tests.e2e.support.harness import Lab, await_health, difference, snapshot
+from tests.e2e.support.kube import kubectl
+from tests.e2e.support.restoring import PASSPHRASE, destroy, write_inventory
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3, workers=1)]
 
@@ -24,7 +24,7 @@ def place(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Path:
     inventory = write_inventory(lab, directory / "old.json", "cp-1", "worker-1")
     kubeboot(lab, "up", inventory=inventory)
     restoring.add_workloads(lab["cp-1"], "worker-1")
-    kubeboot(lab, "backup", "create", f"{directory}/prod.backup", inventory=inventory, before=3, **PASSPHRASE)
+    kubeboot(lab, "backup", "create", f"{directory}/prod.backup", inventory=inventory, **PASSPHRASE)
     return directory
 
 
@@ -49,7 +49,7 @@ def test_a_drill_reads_everything_and_contacts_nothing(lab: Lab, place: Path) ->
     original, spare, file = lab["cp-1"], lab["cp-3"], f"{place}/extended.backup"
     inventory, before = write_inventory(lab, place / "spare.json", "cp-3"), snapshot(spare)
     with drilling.extensions(original):
-        kubeboot(lab, "backup", "create", file, inventory=place / "old.json", before=3, **PASSPHRASE)
+        kubeboot(lab, "backup", "create", file, inventory=place / "old.json", **PASSPHRASE)
     secrets = len(kubectl(original, "get", "secrets", "-A", "-o", "name").split())
     with drilling.losing_no_request(original), drilling.sending_nothing(spare):
         done = kubeboot(lab, "restore", file, "--drill", "-o", "json", inventory=inventory, **PASSPHRASE)
@@ -144,7 +144,7 @@ def test_a_scheduled_backup_after_a_key_rotation_restores_one_machine(lab: Lab, 
     restoring.install_age(place, old, new)
     config, identity = restoring.write_keys(place)
     kubeboot(lab, "up", "--config", str(config), inventory=place / "new.json")
-    kubeboot(lab, "certs", "rotate-ca", "encryption", inventory=place / "new.json", before=3)
+    kubeboot(lab, "certs", "rotate-ca", "encryption", inventory=place / "new.json")
     kubectl(old, "label", "node", "cp-2", "example.org/rack=7")
     new.put("/root/prod.backup", restoring.scheduled_backup(old))
     new.put("/root/key.txt", identity.read_bytes())

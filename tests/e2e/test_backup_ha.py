@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from kubeboot.components.etcd import defragmentation
-from tests.e2e import restoring
-from tests.e2e.harness import Lab, eventually, members
-from tests.e2e.restoring import PASSPHRASE, destroy, etcdctl, write_inventory
-from tests.e2e.test_up import kubeboot
+from tests.e2e.support import restoring
+from tests.e2e.support.harness import Lab, eventually, members
+from tests.e2e.support.restoring import PASSPHRASE, destroy, etcdctl, write_inventory
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=6, workers=2)]
 
@@ -25,7 +25,7 @@ def test_all_control_planes_are_restored_at_new_addresses(lab: Lab, tmp_path: Pa
     new = write_inventory(lab, tmp_path / "new.json", "cp-4", "cp-2=cp-5", "cp-6", *WORKERS)
     kubeboot(lab, "up", inventory=old)
     restoring.add_workloads(lab["cp-1"], *WORKERS)
-    kubeboot(lab, "backup", "create", file, inventory=old, before=3, **PASSPHRASE)
+    kubeboot(lab, "backup", "create", file, inventory=old, **PASSPHRASE)
     before = [restoring.web_servers(lab[name]) for name in WORKERS]
     destroy(lab, *LOST)
     kubeboot(

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e import adoption, restoring
-from tests.e2e.harness import TOP, Lab
-from tests.e2e.restoring import PASSPHRASE, write_inventory
-from tests.e2e.test_up import kubeboot
+from tests.e2e.support import adoption, restoring
+from tests.e2e.support.harness import TOP, Lab
+from tests.e2e.support.restoring import PASSPHRASE, write_inventory
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=2)]
 

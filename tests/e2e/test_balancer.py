@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 import subprocess
 import time
@@ -11,9 +10,10 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.e2e import debian_packages
-from tests.e2e.harness import TOP, Lab, Machine, difference, eventually, ill, snapshot
-from tests.e2e.test_ha import kubectl, servers
+from tests.e2e.support import debian_packages
+from tests.e2e.support.harness import TOP, Lab, Machine, difference, eventually, ill, snapshot
+from tests.e2e.support.kube import kubectl, ready
+from tests.e2e.support.on_machine import init, servers
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long]
 
@@ -35,22 +35,8 @@ spec:
 """
 
 
-def init(machine: Machine, *argv: str) -> list[list[str]]:
-    """Run `init`, and return the join commands for a worker, a control plane and any load balancer."""
-    out = machine.run("kubeboot", "init", "--upload-certs", *argv).out
-    return [line.split() for line in out.splitlines()]
-
-
 def server_of(machine: Machine, config: str) -> str:
     return machine.run("grep", "server:", f"/etc/kubernetes/{config}").out.split()[-1]
-
-
-def ready(machine: Machine, *argv: str) -> dict[str, str]:
-    found = json.loads(kubectl(machine, *argv, "get", "nodes", "-o", "json"))["items"]
-    return {
-        n["metadata"]["name"]: next(c["status"] for c in n["status"]["conditions"] if c["type"] == "Ready")
-        for n in found
-    }
 
 
 def without_haproxy(machine: Machine) -> bool:

@@ -6,9 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Lab, eventually
-from tests.e2e.test_up import kubeboot
-from tests.e2e.test_upgrade import KUBECTL, make_old_cluster
+from tests.e2e.support.harness import Lab, eventually
+from tests.e2e.support.kube import KUBECTL
+from tests.e2e.support.upgrading import make_old_cluster
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2)]
 
@@ -56,7 +57,7 @@ def test_a_pod_with_two_budgets_is_reported_before_a_machine_is_drained(lab: Lab
         60,
         lambda: cp.run(*KUBECTL, "get", "pods", "-l", "app=broken", "-o", restarts).out.strip("0 "),
     )
-    plan = kubeboot(lab, "upgrade", "plan", "1.37", before=2, code=10)
+    plan = kubeboot(lab, "upgrade", "plan", "1.37", code=10)
     said = plan.out + plan.err
     assert "(web-1 and web-2)" in said and "broken" not in said and "BlockedBudget" not in said
     node = cp.run(*KUBECTL, "get", "pods", "-l", "app=web", "-o", "jsonpath={.items[0].spec.nodeName}").out

@@ -6,11 +6,11 @@ import json
 
 import pytest
 
-from tests.e2e import calico
-from tests.e2e.harness import Lab, Machine, await_health, eventually
-from tests.e2e.test_cluster import ADMIN, FETCH, join_command
-from tests.e2e.test_dual_stack import WEB, items
-from tests.e2e.test_ha import kubectl
+from tests.e2e.support import calico
+from tests.e2e.support.harness import Lab, Machine, await_health, eventually
+from tests.e2e.support.ip_families import WEB
+from tests.e2e.support.kube import ADMIN, FETCH, items, kubectl
+from tests.e2e.support.on_machine import join_command
 from tests.e2e.test_other_pod_network import CONFIG, INIT
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]

@@ -22,7 +22,7 @@ from lablib import build, lock
 from kubeboot.actions.charts.import_chart import Imported, ImportOptions, import_chart
 from kubeboot.kube.records.addon_records import LABEL
 from tests.config.test_kubernetes_yaml import plain_scalars
-from tests.e2e import component_programs
+from tests.e2e.support import component_programs
 from tests.fakes.charts import objects_of
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long]

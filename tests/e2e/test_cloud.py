@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import json
-from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Lab, ill
-from tests.e2e.test_ha import kubectl
+from tests.e2e.support.harness import SUPPORT, Lab, ill
+from tests.e2e.support.kube import kubectl
 
 pytestmark = [
     pytest.mark.cluster,
@@ -16,7 +15,7 @@ pytestmark = [
     pytest.mark.machines(control_planes=1, workers=1, addons=True),
 ]
 
-FILES = Path(__file__).parent / "lab-cloud"
+FILES = SUPPORT / "lab-cloud"
 NODE = """\
 apiVersion: kubeboot.io/v1alpha1
 kind: Cluster

@@ -7,7 +7,9 @@ import time
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine, difference, eventually, restarts, snapshot
+from tests.e2e.support.harness import Lab, Machine, difference, eventually, restarts, snapshot
+from tests.e2e.support.kube import ADMIN, FETCH, get, kubectl
+from tests.e2e.support.on_machine import join_command
 
 pytestmark = [pytest.mark.cluster, pytest.mark.machines(workers=2)]
 
@@ -23,7 +25,6 @@ def before(lab: Lab) -> dict[str, dict[str, str]]:
     return {machine.name: snapshot(machine) for machine in lab.machines}
 
 
-ADMIN = "/etc/kubernetes/admin.conf"
 GARBAGE_COLLECTED = "- files: /var/lib/containerd/io.containerd.snapshotter.v1.overlayfs/snapshots/"
 """containerd deletes the snapshot of a removed container asynchronously, in its next garbage collection."""
 WEB = """
@@ -51,7 +52,6 @@ metadata: {name: web}
 spec: {selector: {app: web}, ports: [{port: 80}]}
 """
 
-FETCH = ("timeout", "5", "wget", "-qO-")
 EMPTY_IMAGE = """
 cd /var/lib/containerd/io.containerd.snapshotter.v1.overlayfs/snapshots
 for file in $(find . -path '*/fs/*' -name kube-proxy -type f -size +0); do
@@ -61,19 +61,6 @@ kill $(pgrep -xo kube-proxy)
 until grep -qs 'exec format error' /var/log/containers/kube-proxy-*; do sleep 0.2; done
 """
 """Truncates the kube-proxy binary, as a power loss shortly after unpacking the image would."""
-
-
-def kubectl(cp: Machine, *argv: str) -> str:
-    return cp.run("kubectl", "--kubeconfig", "/etc/kubernetes/admin.conf", *argv).out
-
-
-def get(cp: Machine, *argv: str) -> dict[str, object]:
-    found: dict[str, object] = json.loads(kubectl(cp, "get", "-o", "json", *argv))
-    return found
-
-
-def join_command(cp: Machine) -> list[str]:
-    return cp.run("kubeboot", "token", "create", "--print-join-command").out.split()
 
 
 def test_a_dry_run_lists_the_steps_and_changes_nothing(
@@ -104,7 +91,7 @@ def test_init_creates_a_control_plane_and_prints_a_short_summary(cp: Machine) ->
 
 
 def test_the_node_uses_the_cluster_network_address_and_not_the_nat_address(lab: Lab, cp: Machine) -> None:
-    [node] = get(cp, "nodes")["items"]  # type: ignore[index]
+    [node] = get(cp, "nodes")["items"]
     addresses = {a["type"]: a["address"] for a in node["status"]["addresses"]}
     assert addresses["InternalIP"] == cp.address
 
@@ -146,7 +133,7 @@ def test_workers_join_through_either_port_and_become_ready(cp: Machine, workers:
     nodes = get(cp, "nodes")["items"]
     ready = {
         n["metadata"]["name"]: next(c["status"] for c in n["status"]["conditions"] if c["type"] == "Ready")
-        for n in nodes  # type: ignore[attr-defined]
+        for n in nodes
     }
     assert ready == {"cp-1": "True", "worker-1": "True", "worker-2": "True"}
 
@@ -164,7 +151,7 @@ def test_a_new_kubelet_is_never_refused_a_connection_and_one_haproxy_remains(
 
 def test_every_pod_of_the_cluster_is_ready_without_a_restart(cp: Machine) -> None:
     def unready() -> list[str]:
-        pods = [p for ns in ("kube-system", "kube-flannel") for p in get(cp, "pods", "-n", ns)["items"]]  # type: ignore[attr-defined]
+        pods = [p for ns in ("kube-system", "kube-flannel") for p in get(cp, "pods", "-n", ns)["items"]]
         return [
             p["metadata"]["name"]
             for p in pods
@@ -182,12 +169,12 @@ def test_a_service_is_reached_by_name_across_machines(cp: Machine) -> None:
     kubectl(cp, "rollout", "status", "deployment/web", "--timeout=180s")
     kubectl(cp, "wait", "pod/client", "--for=condition=Ready", "--timeout=180s")
     pods = get(cp, "pods", "-l", "app=web")["items"]
-    assert len({p["spec"]["nodeName"] for p in pods}) == 2  # type: ignore[attr-defined]
+    assert len({p["spec"]["nodeName"] for p in pods}) == 2
     page = ("kubectl", "--kubeconfig", ADMIN, "exec", "client", "--", *FETCH, "http://web")
     eventually("the service answers", 180, lambda: cp.run(*page, check=False).code == 0)
     for _ in range(8):
         assert "It works" in cp.run(*page).out
-    for pod in pods:  # type: ignore[attr-defined]
+    for pod in pods:
         direct = f"http://{pod['status']['podIP']}"
         assert "It works" in kubectl(cp, "exec", "client", "--", *FETCH, direct)
 
@@ -196,7 +183,7 @@ def test_no_container_is_privileged(cp: Machine) -> None:
     pods = get(cp, "pods", "-A")["items"]
     contexts = [
         (p["metadata"]["name"], c.get("securityContext", {}))
-        for p in pods  # type: ignore[attr-defined]
+        for p in pods
         for c in (*p["spec"]["containers"], *p["spec"].get("initContainers", ()))
     ]
     assert contexts and not [name for name, context in contexts if context.get("privileged")]

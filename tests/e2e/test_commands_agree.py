@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from kubeboot.components.load_balancer import haproxy
-from tests.e2e.harness import LAB, Lab
-from tests.e2e.test_up import kubeboot, nodes
-from tests.e2e.test_up_roles import without
+from tests.e2e.support.harness import LAB, Lab
+from tests.e2e.support.kube import nodes
+from tests.e2e.support.workstation import kubeboot, without
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=1, workers=1)]
 

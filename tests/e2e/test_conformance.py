@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e import kubernetes_specs
-from tests.e2e.harness import Lab, Machine
-from tests.e2e.test_cluster import join_command
+from tests.e2e.support import kubernetes_specs
+from tests.e2e.support.harness import Lab, Machine
+from tests.e2e.support.on_machine import join_command
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=1, workers=1)]
 

@@ -9,8 +9,8 @@ import json
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine, difference, snapshot
-from tests.e2e.test_up import kubeboot
+from tests.e2e.support.harness import Lab, Machine, difference, snapshot
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1, debian=("testing",))]
 

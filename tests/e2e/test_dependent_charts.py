@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from kubeboot import render
-from tests.e2e.harness import Lab
-from tests.e2e.test_charts_against_helm import head, imported, with_helm, write_chart  # noqa: F401
-from tests.e2e.test_ha import kubectl
+from tests.e2e.support.harness import Lab
+from tests.e2e.support.kube import kubectl
+from tests.e2e.test_charts_against_helm import head, imported, write_chart
 from tests.e2e.test_imported_chart import enable
 from tests.fakes.charts import a_definition
 

@@ -8,11 +8,12 @@ from typing import Any
 
 import pytest
 
-from tests.e2e import runtimes
-from tests.e2e.harness import Lab, Machine, await_health, eventually
-from tests.e2e.test_packages import RELEASE
-from tests.e2e.test_up import kubeboot
-from tests.e2e.test_upgrade import KUBECTL, NEW, OLD, versions
+from tests.e2e.support import runtimes
+from tests.e2e.support.debian_packages import RELEASE
+from tests.e2e.support.harness import Lab, Machine, await_health, eventually
+from tests.e2e.support.kube import KUBECTL, versions
+from tests.e2e.support.upgrading import NEW, OLD
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [
     pytest.mark.cluster,
@@ -54,7 +55,7 @@ def assert_pods_talk(cp: Machine) -> None:
         name = pod["metadata"]["name"]
         fetch = f"wget -qO- {other['status']['podIP']} && wget -qO- web"
         argv = ("timeout", "20", *KUBECTL, "exec", name, "--", "sh", "-c", fetch)
-        eventually(f"requests from {name}", 60, lambda argv=argv: cp.run(*argv, check=False).code == 0)  # type: ignore[misc]
+        eventually(f"requests from {name}", 60, lambda argv=argv: cp.run(*argv, check=False).code == 0)
         cp.run(*KUBECTL, "logs", name)
 
 
@@ -107,7 +108,7 @@ def test_containers_survive_a_restart_of_the_kubelet(lab: Lab, cp: Machine) -> N
 
 
 def test_the_cluster_is_upgraded_by_one_minor_version(lab: Lab, cp: Machine) -> None:
-    kubeboot(lab, "upgrade", "apply", "1.37", before=2)
+    kubeboot(lab, "upgrade", "apply", "1.37")
     assert set(versions(lab).values()) == {NEW}
     assert_pods_talk(cp)
     kubeboot(lab, "plan")

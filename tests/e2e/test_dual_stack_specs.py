@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e import kubernetes_specs
-from tests.e2e.harness import Lab, Machine
-from tests.e2e.test_dual_stack import DUAL_STACK
-from tests.e2e.test_up import kubeboot
+from tests.e2e.support import kubernetes_specs
+from tests.e2e.support.harness import Lab, Machine
+from tests.e2e.support.ip_families import DUAL_STACK
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [
     pytest.mark.cluster,

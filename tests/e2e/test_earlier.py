@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 from lablib import lock
 
-from tests.e2e import earlier
-from tests.e2e.earlier import NEWEST, PATIENT
-from tests.e2e.harness import Lab, Machine, difference, eventually, snapshot
-from tests.e2e.test_cluster import ADMIN
-from tests.e2e.test_up import kubeboot
+from tests.e2e.support import earlier
+from tests.e2e.support.earlier import NEWEST, PATIENT
+from tests.e2e.support.harness import Lab, Machine, difference, eventually, snapshot
+from tests.e2e.support.kube import ADMIN, kubectl
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2)]
 
@@ -51,10 +51,6 @@ def was(lab: Lab, before: dict[str, dict[str, str]]) -> dict[str, Any]:
     assert found["ranges"] == ["--cluster-cidr=10.50.0.0/16", "--service-cluster-ip-range=10.97.0.0/16"]
     assert found["taints"] == {"cp-1": [], "worker-1": ["gpu"]}
     return found
-
-
-def kubectl(cp: Machine, *argv: str) -> str:
-    return cp.run("kubectl", "--kubeconfig", ADMIN, *argv).out
 
 
 def settings(cp: Machine) -> dict[str, Any]:

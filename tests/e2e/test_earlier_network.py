@@ -6,10 +6,10 @@ import pytest
 from lablib import lock
 
 from kubeboot.components.network import cni_config
-from tests.e2e import earlier
-from tests.e2e.harness import Lab, Machine, await_health
+from tests.e2e.support import earlier
+from tests.e2e.support.harness import Lab, Machine, await_health
+from tests.e2e.support.workstation import kubeboot
 from tests.e2e.test_shared_network import DROP_LARGE_PACKETS, findings, use_name_server
-from tests.e2e.test_up import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1, ipv6=True)]
 

@@ -12,11 +12,12 @@ from lablib import build, lock
 from kubeboot.artifacts import bundle_writer
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.bundle_writer import Blob
-from tests.e2e import earlier
-from tests.e2e.harness import Lab, await_health
-from tests.e2e.test_ha import kubectl
-from tests.e2e.test_up import kubeboot
-from tests.e2e.test_upgrade import NEW, delete_written, in_use, versions
+from tests.e2e.support import earlier
+from tests.e2e.support.harness import Lab, await_health
+from tests.e2e.support.kube import kubectl, versions
+from tests.e2e.support.traffic import delete_written, in_use
+from tests.e2e.support.upgrading import NEW
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3, workers=2)]
 
@@ -105,7 +106,7 @@ def test_up_installs_the_newly_pinned_versions_without_a_failed_request(
 def test_upgrade_installs_the_new_patch_release_without_a_failed_request(lab: Lab) -> None:
     delete_written(lab["cp-1"])
     with in_use(lab) as (web, api):
-        kubeboot(lab, "upgrade", "apply", "1.37", before=2)
+        kubeboot(lab, "upgrade", "apply", "1.37")
     assert set(versions(lab).values()) == {NEW}
     assert len(web.good) > 100 and web.failed == []
     assert api.gap < 5

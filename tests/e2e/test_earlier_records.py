@@ -8,12 +8,11 @@ from collections.abc import Iterator
 import pytest
 from lablib import lock
 
-from tests.e2e import earlier
-from tests.e2e.earlier import PATIENT
-from tests.e2e.harness import Lab, Machine, await_health, eventually
-from tests.e2e.test_cluster import join_command
-from tests.e2e.test_etcd import configmaps
-from tests.e2e.test_ha import kubectl
+from tests.e2e.support import earlier
+from tests.e2e.support.earlier import PATIENT
+from tests.e2e.support.harness import Lab, Machine, await_health, eventually
+from tests.e2e.support.kube import configmaps, kubectl
+from tests.e2e.support.on_machine import join_command
 from tests.e2e.test_own_addon import ENABLE, IMAGE, give_files, give_image
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from lablib import lock
 
-from tests.e2e import earlier
-from tests.e2e.harness import Lab, await_health
-from tests.e2e.test_up import kubeboot
+from tests.e2e.support import earlier
+from tests.e2e.support.harness import Lab, await_health
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=2, workers=1)]
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 from lablib import lock
 
-from tests.e2e import earlier
-from tests.e2e.harness import Lab, await_health
-from tests.e2e.test_earlier import kubectl
-from tests.e2e.test_up import kubeboot
-from tests.e2e.test_upgrade import NEW, OLD, images, versions
+from tests.e2e.support import earlier
+from tests.e2e.support.harness import Lab, await_health
+from tests.e2e.support.kube import images, kubectl, versions
+from tests.e2e.support.upgrading import NEW, OLD
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
 
@@ -22,8 +22,8 @@ def test_the_cluster_is_upgraded_to_the_next_minor_version(lab: Lab) -> None:
     earlier.make_cluster(cp, worker)
     assert set(versions(lab).values()) == {OLD}
     kubectl(cp, "create", "configmap", "kept", "--from-literal=a=b")
-    kubeboot(lab, "upgrade", "plan", code=10, before=2)
-    kubeboot(lab, "upgrade", "apply", "1.37", before=2)
+    kubeboot(lab, "upgrade", "plan", code=10)
+    kubeboot(lab, "upgrade", "apply", "1.37")
     assert set(versions(lab).values()) == {NEW} and OLD not in images(lab)
     assert kubectl(cp, "get", "configmap", "kept", "-o", "jsonpath={.data.a}") == "b"
     await_health(cp)

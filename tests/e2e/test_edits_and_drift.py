@@ -6,9 +6,9 @@ import re
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine, await_health
-from tests.e2e.test_ha import kubectl
-from tests.e2e.test_up import kubeboot
+from tests.e2e.support.harness import Lab, Machine, await_health
+from tests.e2e.support.kube import kubectl
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=2, workers=1)]
 

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine, eventually, members
-from tests.e2e.test_ha import kubectl
+from tests.e2e.support.harness import Lab, Machine, eventually, members
+from tests.e2e.support.kube import configmaps, kubectl
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=5)]
 
@@ -60,10 +60,6 @@ def status(machine: Machine) -> dict[str, object]:
 def power(lab: Lab, what: str, *names: str) -> None:
     machines = [f"kubeboot-{lab.name}-{name}" for name in names]
     subprocess.run(("docker", what, *machines), check=True, stdout=subprocess.DEVNULL)
-
-
-def configmaps(machine: Machine) -> set[str]:
-    return set(kubectl(machine, "get", "configmaps", "-o", "name").split())
 
 
 def test_status_reports_how_many_members_etcd_can_lose(cp: Machine) -> None:

@@ -11,8 +11,8 @@ import pytest
 
 from kubeboot import render
 from kubeboot.pki import profiles
-from tests.e2e import bare
-from tests.e2e.harness import Lab, Machine, await_health, difference, eventually, members, snapshot
+from tests.e2e.support import bare
+from tests.e2e.support.harness import Lab, Machine, await_health, difference, eventually, members, snapshot
 from tests.e2e.test_etcd import scaled, status
 
 pytestmark = [

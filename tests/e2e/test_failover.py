@@ -16,7 +16,7 @@ import pytest
 from tests.bench import failover_cluster, failover_events, failover_main, failover_trial
 from tests.bench.failover_cluster import Cluster
 from tests.bench.failover_events import EVENTS, Event, Measured
-from tests.e2e.harness import LAB, Lab, members
+from tests.e2e.support.harness import LAB, Lab, members
 
 pytestmark = [pytest.mark.cluster, pytest.mark.chaos]
 SECOND = ("cp-4", "cp-5", "cp-6")

@@ -7,9 +7,10 @@ import re
 
 import pytest
 
-from tests.e2e import debian_packages
-from tests.e2e.harness import Lab, Machine, difference, eventually, snapshot
-from tests.e2e.test_cluster import get, join_command
+from tests.e2e.support import debian_packages
+from tests.e2e.support.harness import Lab, Machine, difference, eventually, snapshot
+from tests.e2e.support.kube import get
+from tests.e2e.support.on_machine import join_command
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
 
@@ -53,7 +54,7 @@ def make(cp: Machine, worker: Machine) -> None:
     """Create a cluster from both machines, and assert that their pods and hosts can reach each other."""
     cp.run("kubeboot", "init", "--open-firewall")
     worker.run(*join_command(cp))
-    assert len(get(cp, "nodes")["items"]) == 2  # type: ignore[arg-type]
+    assert len(get(cp, "nodes")["items"]) == 2
     for machine in (cp, worker):
         assert findings(machine) == set()
         machine.run("kubeboot", "doctor")

@@ -10,9 +10,9 @@ from lablib import build
 
 from kubeboot.artifacts.bundle import Bundle
 from tests.bench import failover_cluster, machines, peers
-from tests.e2e.harness import Lab, Machine, eventually, ill
-from tests.e2e.test_balancer import init, ready
-from tests.e2e.test_ha import ADMIN, kubectl, servers
+from tests.e2e.support.harness import Lab, Machine, eventually, ill
+from tests.e2e.support.kube import ADMIN, kubectl, ready
+from tests.e2e.support.on_machine import init, servers
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=2, workers=1)]
 

@@ -16,10 +16,10 @@ from lablib import build, lock
 
 from kubeboot.pki import build as pki
 from kubeboot.pki import profiles
-from tests.e2e import bare
-from tests.e2e.harness import Lab, Machine, eventually, ill
+from tests.e2e.support import bare
+from tests.e2e.support.harness import Lab, Machine, eventually, ill
+from tests.e2e.support.kube import kubectl
 from tests.e2e.test_etcd import power
-from tests.e2e.test_ha import kubectl
 
 pytestmark = [
     pytest.mark.cluster,

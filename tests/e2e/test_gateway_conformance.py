@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.e2e import component_programs, image_archive
-from tests.e2e.harness import Lab, Machine
-from tests.e2e.test_ha import kubectl
+from tests.e2e.support import component_programs, image_archive
+from tests.e2e.support.harness import Lab, Machine
+from tests.e2e.support.kube import kubectl
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=1, addons=True)]
 

@@ -9,17 +9,17 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.bench import failover_cluster, failover_cold, failover_leaders, failover_probe, failover_trial
+from tests.bench import failover_cold, failover_leaders, failover_probe, failover_trial
 from tests.bench.failover_cluster import Cluster
 from tests.bench.failover_events import EVENTS, power_off
 from tests.bench.failover_probe import Place
 from tests.bench.prober import MODES
-from tests.e2e.harness import Lab, Machine, eventually, members
+from tests.e2e.support.harness import Lab, eventually, members
+from tests.e2e.support.kube import kubectl
+from tests.e2e.support.on_machine import NAMES, servers
 
 pytestmark = [pytest.mark.cluster, pytest.mark.machines(control_planes=4, workers=1)]
 
-ADMIN = "/etc/kubernetes/admin.conf"
-NAMES = ("cp-1", "cp-2", "cp-3")
 CHEAP = (
     "apiserver-killed", "apiserver-hung", "etcd-killed-leader", "haproxy-killed", "freeze-follower",
     "no-packets-leader",
@@ -38,16 +38,6 @@ def first(lab: Lab) -> list[str]:
     lines = lab["cp-1"].run("kubeboot", "init", "--upload-certs").out.splitlines()
     print(f"init: {time.monotonic() - began:.1f} s")
     return lines
-
-
-def kubectl(machine: Machine, *argv: str, stdin: bytes | None = None) -> str:
-    return machine.run("kubectl", "--kubeconfig", ADMIN, *argv, stdin=stdin).out
-
-
-def servers(machine: Machine) -> set[str]:
-    """Return the backend servers that haproxy currently reports as UP."""
-    told = machine.run("sh", "-c", failover_cluster.STATS, check=False).out
-    return {server for server, state in failover_cluster.servers(told).items() if state == "UP"}
 
 
 def test_two_control_planes_and_a_worker_join_at_the_same_time(lab: Lab, first: list[str]) -> None:

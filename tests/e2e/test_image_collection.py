@@ -10,11 +10,11 @@ import pytest
 from kubeboot.config.security import SYSTEM_NAMESPACES
 from kubeboot.kube.clients.api import Object
 from kubeboot.steps import waits
-from tests.e2e import image_archive
-from tests.e2e.harness import Lab, Machine, await_health, eventually
+from tests.e2e.support import image_archive
+from tests.e2e.support.harness import Lab, Machine, await_health, eventually
+from tests.e2e.support.kube import kubectl
+from tests.e2e.support.on_machine import join_command
 from tests.e2e.test_addons import USES, free_addresses
-from tests.e2e.test_cluster import join_command
-from tests.e2e.test_ha import kubectl
 
 pytestmark = [
     pytest.mark.cluster,

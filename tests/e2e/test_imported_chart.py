@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 
 from kubeboot import render
-from tests.e2e import component_programs
-from tests.e2e.harness import Lab, Machine, eventually, ill
+from tests.e2e.support import component_programs
+from tests.e2e.support.harness import Lab, Machine, eventually, ill
+from tests.e2e.support.kube import kubectl
 from tests.e2e.test_addons import free_addresses, gives_addresses
-from tests.e2e.test_ha import kubectl
 from tests.e2e.test_own_addon import same_objects
 
 pytestmark = [

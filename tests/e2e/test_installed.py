@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import TOP, Lab
-from tests.e2e.restoring import write_inventory
-from tests.e2e.test_up import nodes
+from tests.e2e.support.harness import TOP, Lab
+from tests.e2e.support.kube import nodes
+from tests.e2e.support.restoring import write_inventory
 from tests.pyz_support import build_release
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines()]

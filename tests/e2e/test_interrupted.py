@@ -14,10 +14,11 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.e2e import killing
-from tests.e2e.harness import Done, Lab, Machine, difference, members, snapshot
-from tests.e2e.killing import Trial
-from tests.e2e.picture import picture
+from tests.e2e.support import killing
+from tests.e2e.support.harness import Done, Lab, Machine, difference, members, snapshot
+from tests.e2e.support.killing import Trial
+from tests.e2e.support.picture import picture
+from tests.e2e.support.power import container, power
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=2)]
 INIT = ("kubeboot", "init")
@@ -144,18 +145,6 @@ def test_init_can_be_repeated_after_a_power_cut(lab: Lab, first: Trial) -> None:
     power(lab, first.machine, "start")
     first.again()
     first.back()
-
-
-def container(lab: Lab, machine: Machine) -> str:
-    return f"kubeboot-{lab.name}-{machine.name}"
-
-
-def power(lab: Lab, machine: Machine, verb: str) -> None:
-    """Power a machine off or on. After powering it on, wait until it has booted."""
-    subprocess.run(("docker", verb, container(lab, machine)), check=True, stdout=subprocess.DEVNULL)
-    if verb == "start":
-        inside = ("docker", "exec", container(lab, machine), "systemctl", "is-system-running", "--wait")
-        subprocess.run(inside, check=False, stdout=subprocess.DEVNULL)
 
 
 @pytest.fixture(scope="module")

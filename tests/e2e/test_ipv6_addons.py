@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine, await_health, eventually
+from tests.e2e.support.harness import Lab, Machine, await_health, eventually
+from tests.e2e.support.ip_families import IPV6, WEB, address, answers
+from tests.e2e.support.kube import ADMIN, kubectl
+from tests.e2e.support.on_machine import join_command
 from tests.e2e.test_addon_ports import query
-from tests.e2e.test_cluster import ADMIN, join_command, kubectl
-from tests.e2e.test_dual_stack import IPV6, WEB, answers
-from tests.e2e.test_ipv6_alone import address
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1, addons=True, ipv6=True)]
 

@@ -7,9 +7,10 @@ import time
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine, eventually
-from tests.e2e.test_cluster import join_command, kubectl
-from tests.e2e.test_dual_stack import IPV6, check_network
+from tests.e2e.support.harness import Lab, Machine, eventually
+from tests.e2e.support.ip_families import IPV6, address, check_network
+from tests.e2e.support.kube import kubectl
+from tests.e2e.support.on_machine import join_command
 
 pytestmark = [
     pytest.mark.cluster,
@@ -26,12 +27,6 @@ table ip6 site {
 """
 LONGEST = 8.0
 """Maximum seconds that the virtual IP may be unavailable. VRRP itself takes less than four."""
-
-
-def address(machine: Machine) -> str:
-    """Return the machine's IPv6 address in the lab's network."""
-    found = machine.run("ip", "-6", "-o", "address", "show", "dev", "eth1", "scope", "global").out
-    return found.split()[3].partition("/")[0]
 
 
 def has_answer(machine: Machine, virtual: str) -> bool:

@@ -11,8 +11,9 @@ import pytest
 from kubeboot.components.kubelet.config import ADDRESS
 from kubeboot.components.kubelet.serving import PORT
 from kubeboot.pki import build, pem, profiles
-from tests.e2e.harness import Lab, Machine, await_health, eventually, ill
-from tests.e2e.test_cluster import join_command, kubectl
+from tests.e2e.support.harness import Lab, Machine, await_health, eventually, ill
+from tests.e2e.support.kube import kubectl
+from tests.e2e.support.on_machine import join_command
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
 

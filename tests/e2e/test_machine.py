@@ -6,8 +6,8 @@ import re
 
 import pytest
 
-from tests.e2e.harness import Machine, difference, eventually, snapshot
-from tests.e2e.test_cluster import kubectl
+from tests.e2e.support.harness import Machine, difference, eventually, snapshot
+from tests.e2e.support.kube import kubectl
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines()]
 

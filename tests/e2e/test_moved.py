@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import LAB, Lab, repeatedly
-from tests.e2e.test_up import kubeboot
+from tests.e2e.support.harness import LAB, Lab, repeatedly
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3, workers=1)]
 

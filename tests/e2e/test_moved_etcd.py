@@ -6,8 +6,8 @@ import signal
 
 import pytest
 
-from tests.e2e.harness import Lab
-from tests.e2e.test_dual_stack import DUAL_STACK, check_network
+from tests.e2e.support.harness import Lab
+from tests.e2e.support.ip_families import DUAL_STACK, check_network
 from tests.e2e.test_moved import ADMIN, Site
 from tests.e2e.test_moved_site import BETWEEN
 

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.e2e.harness import Lab
+from tests.e2e.support.harness import Lab
 from tests.e2e.test_moved import ADMIN, Site
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3, workers=1)]

@@ -13,8 +13,9 @@ from typing import Any
 import pytest
 
 from kubeboot.components.network import network_policies
-from tests.e2e.harness import Lab, Machine, eventually, repeatedly
-from tests.e2e.test_cluster import ADMIN, get, join_command, kubectl
+from tests.e2e.support.harness import Lab, Machine, eventually, repeatedly
+from tests.e2e.support.kube import ADMIN, get, kubectl
+from tests.e2e.support.on_machine import join_command
 
 pytestmark = [pytest.mark.cluster, pytest.mark.machines(workers=1)]
 

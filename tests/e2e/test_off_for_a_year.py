@@ -14,9 +14,10 @@ from kubeboot.engine.step import Target
 from kubeboot.engine.values import Secret, Values
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.pki import build, inspect, pem
-from tests.e2e.harness import Lab, Machine, await_health, eventually
-from tests.e2e.test_cluster import ADMIN, join_command, kubectl
-from tests.e2e.test_power_loss import answers
+from tests.e2e.support.harness import Lab, Machine, await_health, eventually
+from tests.e2e.support.kube import ADMIN, kubectl
+from tests.e2e.support.on_machine import join_command
+from tests.e2e.support.power import answers
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
 

@@ -9,11 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e import kubeadm_cluster
-from tests.e2e.harness import Lab, Machine, await_health, members
-from tests.e2e.test_ha import kubectl
-from tests.e2e.test_up import kubeboot
-from tests.e2e.test_upgrade import images, versions
+from tests.e2e.support import kubeadm_cluster
+from tests.e2e.support.harness import Lab, Machine, await_health, members
+from tests.e2e.support.kube import images, kubectl, versions
+from tests.e2e.support.workstation import kubeboot
 from tests.e2e.test_upgrade_minors import ETCD, OLDEST, PLANES, VERSIONS, watching_etcd
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3, workers=1)]
@@ -93,10 +92,10 @@ def test_a_snapshot_is_restored_and_the_other_machines_join_again(lab: Lab, cp: 
 
 def test_abort_rolls_back_both_kubernetes_and_etcd_after_a_minor_upgrade(lab: Lab, cp: Machine) -> None:
     with watching_etcd(lab, ETCD[1], ETCD[2], ETCD[1]):
-        kubeboot(lab, "upgrade", "apply", "1.34", before=2)
+        kubeboot(lab, "upgrade", "apply", "1.34")
         require_whole(lab, VERSIONS["1.34"])
         kubectl(cp, "create", "configmap", "later")
-        kubeboot(lab, "upgrade", "abort", before=2)
+        kubeboot(lab, "upgrade", "abort")
     require_whole(lab, OLDEST)
     assert VERSIONS["1.34"] not in images(lab)
     kubectl(cp, "get", "configmap", "later")

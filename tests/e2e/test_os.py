@@ -10,31 +10,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine, eventually
-from tests.e2e.test_ha import kubectl
-from tests.e2e.test_interrupted import container, power
-from tests.e2e.test_up import kubeboot, nodes
-from tests.e2e.test_upgrade import KUBECTL, WEB, using
-from tests.e2e.test_upgrade_killed import running_until
+from tests.e2e.support.debian_packages import REPOSITORY
+from tests.e2e.support.harness import Lab, Machine, eventually
+from tests.e2e.support.kube import KUBECTL, kubectl, nodes
+from tests.e2e.support.power import container, power
+from tests.e2e.support.traffic import WEB, using
+from tests.e2e.support.workstation import kubeboot, running_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3, workers=2)]
 
-REPOSITORY = r"""
-mkdir -p /srv/packages && cd /srv/packages
-echo 'deb [trusted=yes] file:/srv/packages ./' >/etc/apt/sources.list.d/local.list
-package() { # NAME VERSION FILE [FIELD]
-  mkdir -p "$1-$2/DEBIAN" "$1-$2${3%/*}"
-  echo "$2" >"$1-$2$3"
-  case $3 in /etc/*) echo "$3" >"$1-$2/DEBIAN/conffiles" ;; esac
-  printf '%s\n' "Package: $1" "Version: $2" 'Architecture: all' 'Maintainer: lab' 'Description: a test' \
-    ${4:+"$4"} | tee "$1-$2/DEBIAN/control" >>Packages
-  file=$1-$2.deb
-  dpkg-deb -Znone --build "$1-$2" "$file"
-  printf 'Filename: ./%s\nSize: %s\nSHA256: %.64s\n\n' "$file" "$(wc -c <"$file")" "$(sha256sum "$file")" \
-    >>Packages
-}
-"""
-"""The start of a script that publishes packages in a repository on the machine itself."""
 UPDATES = f"""rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*
 {REPOSITORY}
 for name in kubelet kubeadm held cri-o; do package $name 1 /opt/$name; package $name 2 /opt/$name; done
@@ -94,7 +78,7 @@ def used_from(lab: Lab, user: Machine, failed: list[str]) -> Iterator[None]:
 
 
 def test_the_plan_lists_the_updates_but_no_held_package(lab: Lab) -> None:
-    shown = kubeboot(lab, "os", "upgrade", "--dry-run", "-o", "json", before=2).out
+    shown = kubeboot(lab, "os", "upgrade", "--dry-run", "-o", "json").out
     machines = json.loads(shown.splitlines()[-1])["machines"]
     assert [(each["updates"], each["rebootReasons"]) for each in machines] == [(["image", "tool"], [])] * 5
     assert "does not install the updates of cri-o on" in shown
@@ -102,7 +86,7 @@ def test_the_plan_lists_the_updates_but_no_held_package(lab: Lab) -> None:
 
 def test_one_worker_is_updated_and_rebooted(lab: Lab, failed_requests: list[str]) -> None:
     with used_from(lab, lab["worker-1"], failed_requests):
-        done = kubeboot(lab, "os", "upgrade", "--limit", "worker-2", before=2)
+        done = kubeboot(lab, "os", "upgrade", "--limit", "worker-2")
     print(done.out, done.err)
     assert count_reboots(lab) == [0, 0, 0, 0, 1]
     kubectl(lab["cp-1"], "delete", "--raw", "/api/v1/namespaces/default/configmaps?labelSelector=by=user")
@@ -118,13 +102,13 @@ def test_the_other_machines_are_updated_even_though_runs_are_killed(
         ):
             with running_until(lab, ("os", "upgrade"), step, tmp_path / str(number)) as run:
                 run.kill()
-        print(kubeboot(lab, "os", "upgrade", "-v", before=2).err)
+        print(kubeboot(lab, "os", "upgrade", "-v").err)
     assert count_reboots(lab) == [1] * 5 and len(nodes(lab)) == 5 and cordoned(lab) == ["node/cp-2"]
     files = ("/opt/kubelet", "/opt/kubeadm", "/opt/held", "/boot/vmlinuz-2", "/etc/tool.conf")
     for machine in lab.machines:
         assert machine.run("cat", *files).out.split() == ["1", "1", "1", "2", "edited"]
         assert machine.run("cat", "/opt/cri-o").out.strip() == "1"
-    assert "nothing to do" in kubeboot(lab, "os", "upgrade", before=2).out
+    assert "nothing to do" in kubeboot(lab, "os", "upgrade").out
     kubeboot(lab, "plan")
 
 
@@ -134,12 +118,12 @@ def test_status_shows_a_needed_reboot_and_a_lost_machine_stops_the_run(lab: Lab,
     kubeboot(lab, "ssh", "--sudo", "-t", "worker-1", "--", "systemctl", "start", "kubeboot-backends")
     assert "worker-1 needs a reboot" in cp.run("kubeboot", "status", check=False).out
     restart_policy(lab, worker, "no")
-    failed = kubeboot(lab, *reboot, "--reboot-timeout", "20s", code=1, before=2).err
+    failed = kubeboot(lab, *reboot, "--reboot-timeout", "20s", code=1).err
     print(failed)
     assert "worker-1 has not come back" in failed and "node/worker-1" in cordoned(lab)
     subprocess.run(("docker", "wait", container(lab, worker)), check=True)
     power(lab, worker, "start")
-    kubeboot(lab, *reboot, before=2)
+    kubeboot(lab, *reboot)
     assert "node/worker-1" not in cordoned(lab)
     assert "needs a reboot" not in cp.run("kubeboot", "status", check=False).out
 
@@ -150,12 +134,12 @@ def test_a_canary_that_cannot_start_a_container_stops_the_run(lab: Lab, cp: Mach
     for name in ("worker-1", "worker-2"):
         lab[name].run("sh", "-euc", f"{REPOSITORY}package image 3 /opt/image")
     canary.run("mv", shim, f"{shim}.away")
-    failed = kubeboot(lab, *upgrade, code=1, before=2).err
+    failed = kubeboot(lab, *upgrade, code=1).err
     print(failed)
     assert "worker-1 to start a test container" in failed and "node/worker-1" in cordoned(lab)
     lab["worker-2"].run("test", "!", "-e", "/opt/image")
     canary.run("mv", f"{shim}.away", shim)
-    done = kubeboot(lab, *upgrade, "-v", before=2).err
+    done = kubeboot(lab, *upgrade, "-v").err
     print(done)
     assert "could not check" not in done and "node/worker-1" not in cordoned(lab)
     assert "kubeboot-test" not in kubectl(cp, "get", "pods", "-n", "kube-system")

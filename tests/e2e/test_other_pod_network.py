@@ -7,9 +7,10 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine, difference, eventually, ill, snapshot
-from tests.e2e.test_cluster import ADMIN, FETCH, get, join_command, kubectl
-from tests.e2e.test_dual_stack import WEB
+from tests.e2e.support.harness import Lab, Machine, difference, eventually, ill, snapshot
+from tests.e2e.support.ip_families import WEB
+from tests.e2e.support.kube import ADMIN, FETCH, get, kubectl
+from tests.e2e.support.on_machine import join_command
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
 
@@ -83,7 +84,7 @@ def test_pods_reach_each_other_over_the_user_managed_network(lab: Lab, cp: Machi
 
 
 def test_services_use_iptables_and_flannel_is_absent(lab: Lab, cp: Machine) -> None:
-    for node in get(cp, "nodes")["items"]:  # type: ignore[attr-defined]
+    for node in get(cp, "nodes")["items"]:
         assert "podCIDR" not in node["spec"]
     objects = kubectl(cp, "get", "all,configmaps,serviceaccounts,clusterroles,namespaces", "-A", "-o", "name")
     assert "flannel" not in objects

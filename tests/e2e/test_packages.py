@@ -2,22 +2,18 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
-import platform
 import shlex
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine, difference, snapshot
-from tests.e2e.test_up import kubeboot, nodes
-
-RELEASE = platform.freedesktop_os_release().get("VERSION_CODENAME", "")
-"""The machines use the test host's release, because `apt-get download` fetches packages for it."""
+from tests.e2e.support.debian_packages import RELEASE, index_entry
+from tests.e2e.support.harness import Lab, Machine, difference, snapshot
+from tests.e2e.support.kube import nodes
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [
     pytest.mark.cluster,
@@ -46,13 +42,6 @@ IS_WAITING = (
 
 def write(machine: Machine, path: str, data: bytes) -> None:
     machine.run("install", "-D", "-m", "644", "/dev/stdin", path, stdin=data)
-
-
-def index_entry(package: Path) -> str:
-    fields = subprocess.run(("dpkg-deb", "--field", package), capture_output=True, text=True, check=True)
-    data = package.read_bytes()
-    checksum = hashlib.sha256(data).hexdigest()
-    return f"{fields.stdout}Filename: ./{package.name}\nSize: {len(data)}\nSHA256: {checksum}\n"
 
 
 @pytest.fixture(scope="module", autouse=True)

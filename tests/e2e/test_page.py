@@ -14,12 +14,12 @@ from urllib.parse import quote
 import pytest
 
 from kubeboot.pki import build as pki
-from tests.e2e import acme_server
-from tests.e2e.browser import tab, visit
-from tests.e2e.harness import TOP, Lab, eventually, ill, repeatedly
+from tests.e2e.support import acme_server
+from tests.e2e.support.browser import tab, visit
+from tests.e2e.support.harness import TOP, Lab, eventually, ill, repeatedly
+from tests.e2e.support.kube import kubectl
 from tests.e2e.test_addons import apply, free_addresses, opened, panels
 from tests.e2e.test_gateway import answers, enable
-from tests.e2e.test_ha import kubectl
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=1, addons=True)]
 

@@ -23,14 +23,14 @@ from contextlib import contextmanager, suppress
 import pytest
 from lablib import build
 
-from kubeboot.errors import KubebootError
 from tests.bench import failover_cluster, failover_events
 from tests.bench.failover_cluster import Cluster
 from tests.bench.observe import Api
-from tests.e2e.harness import TOP, Lab, Machine, eventually, repeatedly
-from tests.e2e.test_interrupted import container
-from tests.e2e.test_up import INVENTORY, kubeboot
-from tests.e2e.test_upgrade import KUBECTL, OLD, images, make_old_cluster
+from tests.e2e.support.harness import TOP, Lab, Machine, eventually, repeatedly
+from tests.e2e.support.kube import KUBECTL, images
+from tests.e2e.support.power import answers, container
+from tests.e2e.support.upgrading import OLD, make_old_cluster
+from tests.e2e.support.workstation import INVENTORY, kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.chaos, pytest.mark.machines(control_planes=3, workers=1)]
 
@@ -177,13 +177,6 @@ def power_on(lab: Lab, cluster: Cluster, name: str) -> None:
     """Power on a machine and wait for SSH. The connection from before the outage fails only when used."""
     failover_events.power_on(cluster.machine(name))
     eventually(f"{name} answers", PATIENCE, lambda: answers(lab[name]))
-
-
-def answers(machine: Machine) -> bool:
-    try:
-        return machine.run("true").code == 0
-    except KubebootError:
-        return False
 
 
 @contextmanager

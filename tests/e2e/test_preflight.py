@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import json
 import time
-from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Machine, difference, snapshot
+from tests.e2e.support.harness import SUPPORT, Machine, difference, snapshot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines()]
 
@@ -46,7 +45,7 @@ time.sleep(600)' "$@" >/dev/null 2>&1 &
 
 def faults() -> list[list[str]]:
     """Return each fault as: finding name, command to inject it, command to undo it, extra arguments."""
-    lines = Path(__file__).with_name("seeded_faults.txt").read_text().splitlines()
+    lines = (SUPPORT / "seeded_faults.txt").read_text().splitlines()
     return [[part.strip() for part in line.split("|")] for line in lines if not line.startswith("#")]
 
 

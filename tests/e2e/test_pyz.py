@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Machine, difference, snapshot
+from tests.e2e.support.harness import Machine, difference, snapshot
 from tests.pyz_support import build_release
 
 pytestmark = [pytest.mark.cluster, pytest.mark.machines()]

@@ -29,7 +29,7 @@ from kubeboot.kube.objects import cluster, edited_fields
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
 from kubeboot.pki import tokens
 from kubeboot.steps import objects
-from tests.e2e import bare
+from tests.e2e.support import bare
 from tests.fakes.addons import addon_objects
 from tests.fakes.host import FakeHost
 

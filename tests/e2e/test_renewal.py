@@ -14,7 +14,7 @@ from kubeboot.engine.step import Target
 from kubeboot.engine.values import Secret, Values
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.pki import build, pem
-from tests.e2e.harness import Lab, Machine
+from tests.e2e.support.harness import Lab, Machine
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines()]
 

@@ -22,10 +22,10 @@ from functools import partial
 
 import pytest
 
-from tests.e2e import killing
-from tests.e2e.harness import Lab, Machine, members
-from tests.e2e.killing import Case, Trial
-from tests.e2e.picture import ADMIN
+from tests.e2e.support import killing
+from tests.e2e.support.harness import Lab, Machine, members
+from tests.e2e.support.killing import Case, Trial
+from tests.e2e.support.picture import ADMIN
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long]
 TOKEN = "abcdef.0123456789canary"

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from tests.e2e.harness import Lab, await_health, eventually
-from tests.e2e.test_cluster import FETCH
-from tests.e2e.test_rotate_ca import PKI, in_use, killed_at, rotate, starts
-from tests.e2e.test_up import kubeboot
-from tests.e2e.test_upgrade import KUBECTL, using
+from tests.e2e.support.harness import Lab, await_health, eventually
+from tests.e2e.support.kube import FETCH, KUBECTL
+from tests.e2e.support.rotating import PKI, in_use, killed_at, rotate, starts
+from tests.e2e.support.traffic import using
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3, workers=2)]
 

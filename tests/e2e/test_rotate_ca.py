@@ -2,95 +2,19 @@
 
 from __future__ import annotations
 
-import json
-import os
-import subprocess
-import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
-
 import pytest
 
-from tests.e2e.harness import TOP, Lab, Machine, ill
-from tests.e2e.test_up import INVENTORY, kubeboot
-from tests.e2e.test_upgrade import KUBECTL, WEB, using
+from tests.e2e.support.harness import Lab, Machine, ill
+from tests.e2e.support.kube import KUBECTL
+from tests.e2e.support.rotating import PKI, api_of, in_use, killed_at, rotate, starts
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=1, workers=1)]
-
-PKI = "/etc/kubernetes/pki"
-AS_POD = """\
-while true; do
-  token=$(cat %s)  # as client-go: it reads its token once a minute
-  for _ in $(seq 55); do
-    curl -sk -m 2 -o /dev/null -w '%%{http_code}\\n' -H "Authorization: Bearer $token" %s/version
-    sleep 1
-  done >>/run/answers
-done
-"""
-
-
-def api_of(lab: Lab) -> str:
-    return f"https://{lab['cp-1'].address}:6443"
-
-
-def token_file(lab: Lab) -> str:
-    """Return the path of the ServiceAccount token of a pod on worker-1."""
-    pods = json.loads(lab["cp-1"].run(*KUBECTL, "get", "pods", "-l", "app=web", "-o", "json").out)["items"]
-    pod = next(pod for pod in pods if pod["spec"]["nodeName"] == "worker-1")
-    volume = next(v["name"] for v in pod["spec"]["volumes"] if "projected" in v)
-    return f"/var/lib/kubelet/pods/{pod['metadata']['uid']}/volumes/kubernetes.io~projected/{volume}/token"
-
-
-@contextmanager
-def in_use(lab: Lab) -> Iterator[None]:
-    """Send requests to a Service, and to the API with a pod's token. Assert that none is rejected."""
-    cp, worker = lab["cp-1"], lab["worker-1"]
-    cp.run(*KUBECTL, "apply", "-f", "-", stdin=WEB.encode())
-    cp.run(*KUBECTL, "rollout", "status", "deployment/web", "--timeout=120s")
-    worker.run("rm", "-f", "/run/answers")
-    worker.run("tee", "/run/as_pod.sh", stdin=(AS_POD % (token_file(lab), api_of(lab))).encode())
-    worker.run("systemd-run", "--unit=pod", "--collect", "sh", "/run/as_pod.sh")
-    try:
-        with using(cp, "web", f"http://{worker.address}:30080/") as web:
-            yield
-    finally:
-        worker.run("systemctl", "stop", "pod")
-    answers = worker.run("cat", "/run/answers").out.split()
-    print(f"{len(web.good)} requests, {len(web.failed)} failed; a pod asked {len(answers)} times")
-    assert len(web.good) > 100 and web.failed == []
-    assert "200" in answers and "401" not in answers
 
 
 def status_of(machine: Machine, url: str, *argv: str) -> str:
     """Return the HTTP status of a request."""
     return machine.run("curl", "-sk", "-o", "/dev/null", "-w", "%{http_code}", *argv, url).out
-
-
-def starts(lab: Lab) -> dict[str, str]:
-    """Return the container state, including its start time, of each pod that is not a static pod."""
-    pods = json.loads(lab["cp-1"].run(*KUBECTL, "get", "pods", "-A", "-o", "json").out)["items"]
-    return {
-        pod["metadata"]["name"]: str(pod["status"]["containerStatuses"][0]["state"])
-        for pod in pods
-        if pod["metadata"]["ownerReferences"][0]["kind"] != "Node"
-    }
-
-
-def rotate(lab: Lab, name: str, *argv: str) -> str:
-    done = kubeboot(lab, "certs", "rotate-ca", name, *argv, before=2)
-    print(done.out, done.err[-3000:])
-    return done.out + done.err
-
-
-def killed_at(lab: Lab, words: str, *argv: str) -> None:
-    """Run `certs rotate-ca` and kill it as soon as it prints these words."""
-    command = (sys.executable, "-m", "kubeboot", "certs", "rotate-ca", "-i", str(INVENTORY), *argv)
-    environment = {**os.environ, "KUBEBOOT_LAB": lab.name, "PYTHONPATH": str(TOP)}
-    with subprocess.Popen(command, env=environment, stderr=subprocess.PIPE, text=True) as run:
-        assert run.stderr is not None
-        said = next((line for line in run.stderr if words in line), None)
-        run.kill()
-    assert said, f"it never said {words}"
 
 
 def test_the_front_proxy_ca_rotation_is_resumed_rolled_back_and_completed(lab: Lab) -> None:

@@ -7,11 +7,11 @@ import subprocess
 import pytest
 from lablib import lock
 
-from tests.e2e import kubeadm_cluster, runtimes
-from tests.e2e.harness import Lab, Machine, await_health, members
 from tests.e2e.sites.stand_ins import StandIns
-from tests.e2e.test_ha import kubectl
-from tests.e2e.test_packages import RELEASE
+from tests.e2e.support import kubeadm_cluster, runtimes
+from tests.e2e.support.debian_packages import RELEASE
+from tests.e2e.support.harness import Lab, Machine, await_health, members
+from tests.e2e.support.kube import kubectl
 
 pytestmark = [
     pytest.mark.cluster,

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.e2e import canaries
-from tests.e2e.harness import Lab, Machine
+from tests.e2e.support import canaries
+from tests.e2e.support.harness import Lab, Machine
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=2, workers=1)]
 TOKEN = "abcdef.0123456789canary"

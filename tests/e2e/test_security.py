@@ -8,9 +8,10 @@ import pytest
 
 from kubeboot.components.kubelet.serving import PORT
 from kubeboot.pki import build, pem, profiles
-from tests.e2e import bare, benchmark
-from tests.e2e.harness import Lab, Machine, eventually, ill
-from tests.e2e.test_cluster import ADMIN, join_command, kubectl
+from tests.e2e.support import bare, benchmark
+from tests.e2e.support.harness import Lab, Machine, eventually, ill
+from tests.e2e.support.kube import ADMIN, kubectl
+from tests.e2e.support.on_machine import join_command
 
 pytestmark = [pytest.mark.cluster, pytest.mark.machines(workers=1)]
 

@@ -6,9 +6,9 @@ import subprocess
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine, await_health
-from tests.e2e.test_packages import RELEASE
-from tests.e2e.test_up import kubeboot
+from tests.e2e.support.debian_packages import RELEASE
+from tests.e2e.support.harness import Lab, Machine, await_health
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [
     pytest.mark.cluster,

@@ -10,10 +10,11 @@ from typing import Any
 import pytest
 
 from kubeboot.components.network import cni_config, pod_addresses
-from tests.e2e.harness import Lab, Machine, await_health, eventually
-from tests.e2e.test_cluster import ADMIN, FETCH, get, join_command, kubectl
-from tests.e2e.test_power_loss import answers
-from tests.e2e.test_up import kubeboot
+from tests.e2e.support.harness import SUPPORT, Lab, Machine, await_health, eventually
+from tests.e2e.support.kube import ADMIN, FETCH, get, kubectl
+from tests.e2e.support.on_machine import join_command
+from tests.e2e.support.power import answers
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
 
@@ -55,7 +56,7 @@ def follow(machine: Machine, finding: dict[str, str]) -> None:
 
 
 def use_name_server(lab: Lab, server: Machine) -> None:
-    server.put("/root/name_server.py", Path(__file__).with_name("name_server.py").read_bytes())
+    server.put("/root/name_server.py", (SUPPORT / "name_server.py").read_bytes())
     server.run(
         "systemd-run", "--unit=names", "python3", "/root/name_server.py", server.address, NAME, ADDRESS
     )
@@ -150,7 +151,7 @@ def test_a_file_that_a_flag_refers_to_must_exist_and_is_reported_when_stale(
 
 
 def test_kubeconfigs_are_self_contained_after_a_ca_rotation(lab: Lab, cp: Machine) -> None:
-    kubeboot(lab, "certs", "rotate-ca", "ca", before=2)
+    kubeboot(lab, "certs", "rotate-ca", "ca")
     assert_kubeconfigs_work_alone(cp)
 
 

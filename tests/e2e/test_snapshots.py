@@ -9,9 +9,8 @@ from typing import Any
 import pytest
 
 from kubeboot.components.etcd import snapshots
-from tests.e2e.harness import Lab, Machine, eventually, ill
-from tests.e2e.test_etcd import configmaps
-from tests.e2e.test_ha import kubectl
+from tests.e2e.support.harness import Lab, Machine, eventually, ill
+from tests.e2e.support.kube import configmaps, kubectl
 from tests.fakes import s3, tls
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=1, workers=1)]

@@ -8,9 +8,9 @@ from __future__ import annotations
 import pytest
 from lablib import lock
 
-from tests.e2e.harness import Lab, Machine, difference, snapshot
 from tests.e2e.sites.stand_ins import DOCKER_HUB, SECOND_SOURCE, StandIns
-from tests.e2e.test_ha import kubectl
+from tests.e2e.support.harness import Lab, Machine, difference, snapshot
+from tests.e2e.support.kube import kubectl
 
 pytestmark = [
     pytest.mark.cluster,

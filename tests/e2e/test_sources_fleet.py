@@ -5,11 +5,12 @@ from __future__ import annotations
 import pytest
 from lablib import lock
 
-from tests.e2e.harness import Lab, eventually
 from tests.e2e.sites.fleet import Workstation
 from tests.e2e.sites.stand_ins import StandIns
-from tests.e2e.test_ha import NAMES, kubectl
-from tests.e2e.test_vip import ADMIN, Site, moved
+from tests.e2e.support.harness import Lab, eventually
+from tests.e2e.support.kube import ADMIN, kubectl
+from tests.e2e.support.on_machine import NAMES
+from tests.e2e.test_vip import Site, moved
 
 pytestmark = [
     pytest.mark.cluster,

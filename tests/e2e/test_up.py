@@ -5,60 +5,22 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-import sys
 import time
 from pathlib import Path
 
 import pytest
 
 from kubeboot import log
-from tests.e2e import canaries
-from tests.e2e.harness import LAB, TOP, Done, Lab, snapshot
+from tests.e2e.support import canaries
+from tests.e2e.support.harness import LAB, Lab, snapshot
+from tests.e2e.support.kube import nodes
+from tests.e2e.support.on_machine import journal
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.machines(control_planes=2, workers=1)]
 
-INVENTORY = TOP / "inventories" / "lab"
 QUICK = 60.0
 """Maximum seconds for a run that has nothing to do, on busy machines."""
-
-
-def kubeboot(
-    lab: Lab,
-    *argv: str,
-    inventory: Path | None = INVENTORY,
-    code: int = 0,
-    home: Path | None = None,
-    before: int = 1,
-    **more: str,
-) -> Done:
-    """Run kubeboot on the test host as a workstation user would, and print how long it took.
-
-    `home`: the user's home directory. `before`: the number of arguments that precede the inventory option.
-    """
-    environment = {**os.environ, "KUBEBOOT_LAB": lab.name, "PYTHONPATH": str(TOP), **more}
-    environment |= {"HOME": str(home)} if home else {}
-    began = time.monotonic()
-    listed = ("-i", str(inventory)) if inventory else ()
-    command = (sys.executable, "-m", "kubeboot", *argv[:before], *listed, *argv[before:])
-    ran = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=1200)
-    print(f"kubeboot {' '.join(argv)}: {time.monotonic() - began:.1f} s")
-    assert ran.returncode == code, f"{argv}: {ran.returncode}\n{ran.stdout}\n{ran.stderr}"
-    return Done(ran.returncode, ran.stdout, ran.stderr)
-
-
-def nodes(lab: Lab) -> dict[str, dict[str, str]]:
-    """Return the labels of each Ready Node, by name."""
-    argv = ("kubectl", "--kubeconfig", "/etc/kubernetes/admin.conf", "get", "nodes", "-o", "json")
-    found = json.loads(lab["cp-1"].run(*argv).out)["items"]
-    return {
-        node["metadata"]["name"]: node["metadata"]["labels"]
-        for node in found
-        if any(c["type"] == "Ready" and c["status"] == "True" for c in node["status"]["conditions"])
-    }
-
-
-def journal(lab: Lab, name: str) -> str:
-    return lab[name].run("sha256sum", "/var/lib/kubeboot/journal.jsonl").out
 
 
 def test_up_creates_the_cluster_without_leaking_a_key(lab: Lab, tmp_path: Path) -> None:

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
-import subprocess
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import LAB, Lab, difference, members, snapshot
-from tests.e2e.test_up import journal, kubeboot, nodes
+from tests.e2e.support.harness import Lab, difference, members, snapshot
+from tests.e2e.support.kube import nodes
+from tests.e2e.support.on_machine import journal
+from tests.e2e.support.workstation import ANYBODY, kubeboot, variables, without
 
 pytestmark = [
     pytest.mark.cluster,
@@ -17,12 +18,6 @@ pytestmark = [
     pytest.mark.machines(control_planes=2, workers=1, balancers=1, etcd=3),
 ]
 
-ANYBODY = """\
-Host *
-  IdentityFile {key}
-  StrictHostKeyChecking no
-  UserKnownHostsFile /dev/null
-"""
 ALL = ("etcd-1", "etcd-2", "etcd-3", "cp-1", "cp-2", "lb-1", "worker-1")
 HARDEN = """\
 - hosts: all
@@ -58,18 +53,6 @@ def config(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> str:
     }
     (folder / "cluster.yaml").write_text(json.dumps(said))
     return str(folder / "cluster.yaml")
-
-
-def without(lab: Lab, folder: Path, *names: str) -> Path:
-    """Return the lab's inventory without these machines."""
-    argv = (str(LAB), "inventory", "--name", lab.name)
-    found = json.loads(subprocess.run(argv, check=True, capture_output=True, text=True).stdout)
-    for group in (group for name, group in found.items() if name != "_meta"):
-        group["hosts"] = [host for host in group.get("hosts", ()) if host not in names]
-    script = folder / "smaller"
-    script.write_text(f"#!/bin/sh\ncat <<'E'\n{json.dumps(found)}\nE\n")
-    script.chmod(0o755)
-    return script
 
 
 def test_up_sets_up_all_roles_in_one_run(lab: Lab, clean: dict[str, dict[str, str]], config: str) -> None:
@@ -110,12 +93,6 @@ def test_another_workstation_needs_nothing_but_ssh(lab: Lab, tmp_path: Path) -> 
     assert "nothing would change" in told.out
     again = kubeboot(lab, "up", *where, inventory=None, home=tmp_path).err
     assert f"{len(ALL)} unchanged" in again
-
-
-def variables(lab: Lab) -> dict[str, dict[str, str]]:
-    argv = (str(LAB), "inventory", "--name", lab.name)
-    listed = json.loads(subprocess.run(argv, check=True, capture_output=True, text=True).stdout)
-    return dict(listed["_meta"]["hostvars"])
 
 
 def test_an_etcd_member_that_left_the_inventory_is_removed(

@@ -10,11 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Lab, await_health
-from tests.e2e.restoring import PASSPHRASE, destroy, write_inventory
-from tests.e2e.test_ha import kubectl
-from tests.e2e.test_up import kubeboot
-from tests.e2e.test_upgrade import KUBECTL, NEW, OLD, in_use, versions
+from tests.e2e.support.harness import Lab, await_health
+from tests.e2e.support.kube import KUBECTL, kubectl, versions
+from tests.e2e.support.restoring import PASSPHRASE, destroy, write_inventory
+from tests.e2e.support.traffic import in_use
+from tests.e2e.support.upgrading import NEW, OLD
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=2, workers=2)]
 
@@ -46,8 +47,8 @@ def test_a_service_responds_throughout_the_upgrade(lab: Lab, place: Path) -> Non
     assert set(versions(lab).values()) == {OLD}
     lab["cp-1"].run(*KUBECTL, "apply", "-f", "-", stdin=OPERATOR.encode())
     with in_use(lab) as (web, api):
-        kubeboot(lab, "backup", "create", f"{place}/old.backup", inventory=inventory, before=3, **PASSPHRASE)
-        kubeboot(lab, "upgrade", "apply", "1.37", inventory=inventory, before=2)
+        kubeboot(lab, "backup", "create", f"{place}/old.backup", inventory=inventory, **PASSPHRASE)
+        kubeboot(lab, "upgrade", "apply", "1.37", inventory=inventory)
     assert set(versions(lab).values()) == {NEW}
     assert len(web.good) > 100 and web.failed == []
     assert api.good and api.gap < 60

@@ -8,9 +8,10 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.harness import Lab, await_health, eventually
-from tests.e2e.test_interrupted import power
-from tests.e2e.test_upgrade import KUBECTL, NEW, OLD, make_old_cluster, versions
+from tests.e2e.support.harness import Lab, await_health, eventually
+from tests.e2e.support.kube import KUBECTL, versions
+from tests.e2e.support.power import power
+from tests.e2e.support.upgrading import NEW, OLD, make_old_cluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=1, workers=1)]
 

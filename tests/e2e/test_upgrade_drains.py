@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 from lablib import lock
 
-from tests.e2e.harness import Lab, await_health
-from tests.e2e.test_ha import kubectl
-from tests.e2e.test_up import kubeboot
-from tests.e2e.test_upgrade import NEW, OLD, images, in_use, versions
-from tests.e2e.test_upgrade_killed import upgrading_until
+from tests.e2e.support.harness import Lab, await_health
+from tests.e2e.support.kube import images, kubectl, versions
+from tests.e2e.support.traffic import in_use
+from tests.e2e.support.upgrading import NEW, OLD, upgrading_until
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2)]
 
@@ -24,7 +24,7 @@ def test_an_upgrade_killed_between_two_minor_versions_is_reported_as_unfinished(
     config = tmp_path / "old.yaml"
     config.write_text(f"apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\nkubernetesVersion: {FIRST}\n")
     kubeboot(lab, "up", "--config", str(config))
-    plan = kubeboot(lab, "upgrade", "plan", "1.37", code=10, before=2).out
+    plan = kubeboot(lab, "upgrade", "plan", "1.37", code=10).out
     print(plan)
     assert f"cannot return to {FIRST}" in plan
     with upgrading_until(lab, "Install kubectl", tmp_path / "home") as run:
@@ -35,7 +35,7 @@ def test_an_upgrade_killed_between_two_minor_versions_is_reported_as_unfinished(
 
 def test_each_worker_is_drained_once(lab: Lab) -> None:
     with in_use(lab) as (web, _):
-        output = kubeboot(lab, "upgrade", "apply", "1.37", "-v", before=2).err
+        output = kubeboot(lab, "upgrade", "apply", "1.37", "-v").err
     changes = [line for line in output.splitlines() if "✓ " in line and "(unchanged)" not in line]
     for name in ("worker-1", "worker-2"):
         assert sum(f"Cordon {name}" in line for line in changes) == 1
@@ -46,6 +46,6 @@ def test_each_worker_is_drained_once(lab: Lab) -> None:
 
 def test_abort_rolls_back_to_a_minor_version_that_the_kubelets_skipped(lab: Lab) -> None:
     kubectl(lab["cp-1"], "delete", "deployment/web", "pdb/web")
-    kubeboot(lab, "upgrade", "abort", before=2)
+    kubeboot(lab, "upgrade", "abort")
     assert set(versions(lab).values()) == {OLD} and NEW not in images(lab)
     await_health(lab["cp-1"])

@@ -6,9 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Lab, Machine, await_health, eventually
-from tests.e2e.test_up import kubeboot
-from tests.e2e.test_upgrade import KUBECTL, NEW, OLD, images, make_old_cluster, versions
+from tests.e2e.support.harness import Lab, Machine, await_health, eventually
+from tests.e2e.support.kube import KUBECTL, images, versions
+from tests.e2e.support.upgrading import NEW, OLD, make_old_cluster
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=1)]
 
@@ -33,14 +34,14 @@ def test_everything_but_etcd_is_rolled_back_and_the_next_run_finishes(lab: Lab, 
     cp = lab["cp-1"]
     cp.run(*KUBECTL, "create", "configmap", "kept", "--from-literal=a=b")
     cp.run("sh", "-c", REFUSE)
-    failed = kubeboot(lab, "upgrade", "apply", "1.37", before=2, code=1)
+    failed = kubeboot(lab, "upgrade", "apply", "1.37", code=1)
     assert "etcd stays at version 3.7." in failed.err, failed.err
     assert etcd_tag(cp).startswith("3.7.") and set(versions(lab).values()) == {OLD}
     eventually("a Ready Node", 120, lambda: " Ready" in cp.run(*KUBECTL, "get", "nodes").out)
     saved = f"/var/lib/etcd-snapshots/before-{NEW}.db"
     assert '"revision"' in cp.run("kubeboot", "etcd", "snapshot", "status", saved, "-o", "json").out
     cp.run("systemctl", "stop", "refuse")
-    kubeboot(lab, "upgrade", "apply", "1.37", before=2)
+    kubeboot(lab, "upgrade", "apply", "1.37")
     assert set(versions(lab).values()) == {NEW} and OLD not in images(lab)
     assert cp.run(*KUBECTL, "get", "configmap", "kept", "-o", "jsonpath={.data.a}").out == "b"
     await_health(cp)

@@ -2,20 +2,15 @@
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
-from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 
 import pytest
-from lablib import cache, machine_state
 
-from tests.e2e.harness import TOP, Lab, await_health
-from tests.e2e.test_interrupted import power
-from tests.e2e.test_up import INVENTORY, kubeboot
-from tests.e2e.test_upgrade import KUBECTL, NEW, OLD, images, make_old_cluster, versions
+from tests.e2e.support.harness import Lab, await_health
+from tests.e2e.support.kube import KUBECTL, images, versions
+from tests.e2e.support.power import power
+from tests.e2e.support.upgrading import NEW, OLD, make_old_cluster, upgrading_until
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=1)]
 
@@ -50,18 +45,18 @@ def test_each_run_continues_where_the_last_one_was_killed(old: Lab, tmp_path: Pa
     for number, step in enumerate(STEPS):
         with upgrading_until(old, step, tmp_path / str(number)) as run:
             run.kill()
-    kubeboot(old, "upgrade", "apply", "1.37", before=2)
+    kubeboot(old, "upgrade", "apply", "1.37")
     require_whole(old, NEW, OLD)
 
 
 def test_abort_rolls_back_from_each_stage(old: Lab, tmp_path: Path) -> None:
     if OLD not in images(old):
-        kubeboot(old, "upgrade", "abort", before=2)
+        kubeboot(old, "upgrade", "abort")
     require_whole(old, OLD, NEW)
     for number, step in enumerate(STAGES):
         with upgrading_until(old, step, tmp_path / str(number)) as run:
             run.kill()
-        kubeboot(old, "upgrade", "abort", before=2)
+        kubeboot(old, "upgrade", "abort")
         require_whole(old, OLD, NEW)
 
 
@@ -71,7 +66,7 @@ def test_the_upgrade_resumes_after_a_power_loss(old: Lab, tmp_path: Path) -> Non
             power(old, old["cp-1"], "kill")
             assert run.wait(240) != 0
         power(old, old["cp-1"], "start")
-    kubeboot(old, "upgrade", "apply", "1.37", before=2)
+    kubeboot(old, "upgrade", "apply", "1.37")
     require_whole(old, NEW, OLD)
 
 
@@ -83,27 +78,3 @@ def require_whole(lab: Lab, version: str, other: str) -> None:
     await_health(lab["cp-1"])
     if version == NEW:
         kubeboot(lab, "plan")
-
-
-def upgrading_until(lab: Lab, step: str, home: Path) -> AbstractContextManager[subprocess.Popen[str]]:
-    return running_until(lab, ("upgrade", "apply", "1.37"), step, home)
-
-
-@contextmanager
-def running_until(lab: Lab, argv: tuple[str, ...], step: str, home: Path) -> Iterator[subprocess.Popen[str]]:
-    """Run a command with a new home directory, and yield the process once `step` has finished."""
-    home.mkdir()
-    own = {"HOME": str(home), "PYTHONPATH": str(TOP), "KUBEBOOT_LAB": lab.name}
-    shared = {"KUBEBOOT_LAB_STATE": str(machine_state.root()), "XDG_CACHE_HOME": str(cache.root().parent)}
-    command = (sys.executable, "-m", "kubeboot", *argv, "-v", "-i", str(INVENTORY))
-    seen = []
-    with subprocess.Popen(
-        command, env={**os.environ, **own, **shared}, stderr=subprocess.PIPE, text=True
-    ) as run:
-        assert run.stderr is not None
-        for line in run.stderr:
-            seen.append(line)
-            if "✓ " in line and step in line and "(unchanged)" not in line:
-                yield run
-                return
-        pytest.fail(f"it ended before `{step}`:\n{''.join(seen[-30:])}")

@@ -14,12 +14,12 @@ from pathlib import Path
 import pytest
 from lablib import build, build_layers, lock
 
-from tests.e2e import image_archive, kubeadm_cluster
-from tests.e2e.harness import Lab, await_health, repeatedly
-from tests.e2e.test_ha import kubectl
-from tests.e2e.test_up import kubeboot
-from tests.e2e.test_upgrade import NEW, delete_written, images, in_use, versions
-from tests.e2e.test_upgrade_killed import upgrading_until
+from tests.e2e.support import image_archive, kubeadm_cluster
+from tests.e2e.support.harness import Lab, await_health, repeatedly
+from tests.e2e.support.kube import images, kubectl, versions
+from tests.e2e.support.traffic import delete_written, in_use
+from tests.e2e.support.upgrading import NEW, upgrading_until
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3, workers=2)]
 
@@ -128,7 +128,7 @@ def test_adoption_keeps_the_kubernetes_version_and_upgrades_etcd_to_a_later_patc
 
 
 def test_the_plan_lists_each_intermediate_minor_version(lab: Lab) -> None:
-    shown = kubeboot(lab, "upgrade", "plan", "1.37", "-o", "json", code=10, before=2).out
+    shown = kubeboot(lab, "upgrade", "plan", "1.37", "-o", "json", code=10).out
     found = json.loads(shown.splitlines()[-1])
     assert (found["from"], found["to"]) == (OLDEST, NEW)
     assert [step["to"] for step in found["steps"]] == [*list(VERSIONS.values())[1:], NEW]
@@ -139,14 +139,14 @@ def test_an_abort_rolls_back_to_the_last_completed_minor_version(lab: Lab, tmp_p
     with watching_etcd(lab, *ETCD[1:3]), losing_nothing(lab):
         with upgrading_until(lab, f"Wait for worker-1 to run {VERSIONS['1.36']}", tmp_path / "home") as run:
             run.kill()
-        kubeboot(lab, "upgrade", "abort", before=2)
+        kubeboot(lab, "upgrade", "abort")
     assert set(versions(lab).values()) == {VERSIONS["1.35"]}
     assert VERSIONS["1.35"] in images(lab) and VERSIONS["1.36"] not in images(lab)
 
 
 def test_repeating_the_command_upgrades_to_the_newest_minor_version(lab: Lab) -> None:
     with watching_etcd(lab, *ETCD[2:]), losing_nothing(lab):
-        kubeboot(lab, "upgrade", "apply", "1.37", before=2)
+        kubeboot(lab, "upgrade", "apply", "1.37")
     assert set(versions(lab).values()) == {NEW} and images(lab) >= {NEW, "3.7.3-0"}
     await_health(lab["cp-1"])
     kubeboot(lab, "plan")

@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.harness import Lab, await_health
-from tests.e2e.test_up import kubeboot
-from tests.e2e.test_upgrade import KUBECTL, NEW, OLD, make_old_cluster, versions
+from tests.e2e.support.harness import Lab, await_health
+from tests.e2e.support.kube import KUBECTL, versions
+from tests.e2e.support.upgrading import NEW, OLD, make_old_cluster
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [
     pytest.mark.cluster,
@@ -34,7 +35,7 @@ def test_every_machine_runs_the_expected_version(
         make_old_cluster(lab, tmp_path)
         assert etcd_version(lab).startswith("3.6.")
         cp.run(*KUBECTL, "create", "configmap", "kept", "--from-literal=a=b")
-    kubeboot(lab, "upgrade", *command, before=2)
+    kubeboot(lab, "upgrade", *command)
     assert set(versions(lab).values()) == {version} and etcd_version(lab).startswith(etcd)
     assert cp.run(*KUBECTL, "get", "configmap", "kept", "-o", "jsonpath={.data.a}").out == "b"
     for machine in lab.machines:

@@ -18,11 +18,11 @@ from kubeboot import render
 from kubeboot.artifacts import lock as lock_file
 from kubeboot.artifacts import releases, upstream
 from kubeboot.config import addons, versions
-from tests.e2e.harness import TOP, Lab
 from tests.e2e.sites.content import pinned_release
 from tests.e2e.sites.fleet import Workstation
 from tests.e2e.sites.stand_ins import StandIns
-from tests.e2e.test_ha import kubectl
+from tests.e2e.support.harness import TOP, Lab
+from tests.e2e.support.kube import kubectl
 
 USES_STAND_INS = os.environ.get("KUBEBOOT_TEST_STAND_INS") == "1"
 KNOWN = TOP / "dist" / ("known-of-stand-ins.yaml" if USES_STAND_INS else "known.yaml")

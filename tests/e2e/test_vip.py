@@ -18,8 +18,9 @@ from tests.bench import failover_probe
 from tests.bench.failover_cluster import Cluster
 from tests.bench.failover_probe import Place
 from tests.bench.prober import MODES
-from tests.e2e.harness import Lab, Machine, eventually, repeatedly
-from tests.e2e.test_ha import NAMES, kubectl
+from tests.e2e.support.harness import Lab, Machine, eventually, repeatedly
+from tests.e2e.support.kube import ADMIN, kubectl
+from tests.e2e.support.on_machine import NAMES
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3)]
 
@@ -31,7 +32,6 @@ GAP = 8.0
 """Maximum seconds between two acknowledged writes during a failover. VRRP itself takes 3.6."""
 AFTER_THAW = 3.0
 """Maximum seconds that a thawed machine may keep the virtual IP after another has taken it over."""
-ADMIN = "/etc/kubernetes/admin.conf"
 
 
 @dataclasses.dataclass(frozen=True)

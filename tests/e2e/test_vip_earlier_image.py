@@ -8,8 +8,8 @@ from __future__ import annotations
 import pytest
 from lablib import lock
 
-from tests.e2e import earlier
-from tests.e2e.harness import Lab, Machine
+from tests.e2e.support import earlier
+from tests.e2e.support.harness import Lab, Machine
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines()]
 

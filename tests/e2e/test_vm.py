@@ -11,7 +11,6 @@ import contextlib
 import json
 import time
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -21,10 +20,10 @@ from kubeboot.components.network import network_policies
 from kubeboot.engine.step import Target
 from kubeboot.kube.clients import client
 from kubeboot.pki import tokens
-from tests.e2e import bare
 from tests.e2e import test_real_api as real
-from tests.e2e.harness import Machine, await_health, difference, snapshot
-from tests.e2e.virtual import (
+from tests.e2e.support import bare
+from tests.e2e.support.harness import SUPPORT, Machine, await_health, difference, snapshot
+from tests.e2e.support.virtual import (
     PATIENCE,
     SLOW,
     container,
@@ -125,7 +124,7 @@ def vm(cp: Machine) -> Machine:
 @pytest.fixture(scope="module")
 def before(vm: Machine) -> dict[str, str]:
     """Start a DNS server behind the systemd-resolved stub, and return a snapshot from before kubeboot."""
-    vm.run("sh", "-euc", BEHIND_THE_STUB, stdin=Path(__file__).with_name("name_server.py").read_bytes())
+    vm.run("sh", "-euc", BEHIND_THE_STUB, stdin=(SUPPORT / "name_server.py").read_bytes())
     return snapshot(vm)
 
 

@@ -6,8 +6,19 @@ import json
 
 import pytest
 
-from tests.e2e.harness import Machine
-from tests.e2e.virtual import PATIENCE, container, create, dns, eventually, init, inside, kubectl, pod, start
+from tests.e2e.support.harness import Machine
+from tests.e2e.support.virtual import (
+    PATIENCE,
+    container,
+    create,
+    dns,
+    eventually,
+    init,
+    inside,
+    kubectl,
+    pod,
+    start,
+)
 
 pytestmark = [pytest.mark.vm, pytest.mark.machines(provider="qemu", arch="arm64")]
 

@@ -10,10 +10,12 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.e2e import adoption, kubeadm_cluster, virtual
-from tests.e2e.harness import Lab, Machine, await_health
-from tests.e2e.test_upgrade import NEW, OLD, using, versions
-from tests.e2e.virtual import PATIENCE, SLOW, kubectl
+from tests.e2e.support import adoption, kubeadm_cluster, virtual
+from tests.e2e.support.harness import Lab, Machine, await_health
+from tests.e2e.support.kube import versions
+from tests.e2e.support.traffic import using
+from tests.e2e.support.upgrading import NEW, OLD
+from tests.e2e.support.virtual import PATIENCE, SLOW, kubectl
 
 pytestmark = [pytest.mark.vm, pytest.mark.machines(provider="qemu", since="1.36")]
 

@@ -7,11 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e import debian_packages, virtual
-from tests.e2e.harness import Lab, Machine
-from tests.e2e.test_os import REPOSITORY
-from tests.e2e.test_packages import index_entry
-from tests.e2e.test_up import nodes
+from tests.e2e.support import debian_packages, virtual
+from tests.e2e.support.debian_packages import REPOSITORY, index_entry
+from tests.e2e.support.harness import Lab, Machine
+from tests.e2e.support.kube import nodes
 
 pytestmark = [pytest.mark.vm, pytest.mark.machines(provider="qemu")]
 

@@ -8,8 +8,8 @@ import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
-from tests.e2e.harness import LAB, Done, Lab
-from tests.e2e.test_up import kubeboot
+from tests.e2e.support.harness import LAB, Done, Lab
+from tests.e2e.support.workstation import kubeboot
 
 
 @dataclasses.dataclass(frozen=True)

@@ -15,9 +15,9 @@ from pathlib import Path
 
 from lablib import lock, machine_state
 
-from tests.e2e.harness import Lab, Machine
 from tests.e2e.sites import content, server
 from tests.e2e.sites.identity import SERVICE, Identity
+from tests.e2e.support.harness import Lab, Machine
 
 HOME = "/root/stand-ins"
 DOCKER_HUB, SECOND_SOURCE = "registry-1.docker.io", "public.ecr.aws"

@@ -21,7 +21,7 @@ from kubeboot.fleet.runs.tasks import Task
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.pki.profiles import PKI_DIRECTORY
-from tests.e2e.kubespray_cluster import ETCD_SSL, KUBELET, KUBELET_ENV, KUBELET_UNIT, MANIFESTS, SSL
+from tests.e2e.support.kubespray_cluster import ETCD_SSL, KUBELET, KUBELET_ENV, KUBELET_UNIT, MANIFESTS, SSL
 from tests.fakes import kubeadm_site
 from tests.fakes.host import FakeHost
 from tests.fakes.kubeadm_site import KubeadmSite

@@ -13,10 +13,10 @@ from typing import Any
 
 import yaml
 
-from tests.e2e.harness import TOP, Lab, Machine, eventually, ill
-from tests.e2e.test_ha import kubectl
-from tests.e2e.test_up import INVENTORY, kubeboot
-from tests.e2e.test_upgrade import using
+from tests.e2e.support.harness import TOP, Lab, Machine, eventually, ill
+from tests.e2e.support.kube import kubectl
+from tests.e2e.support.traffic import using
+from tests.e2e.support.workstation import INVENTORY, kubeboot
 
 Event = Mapping[str, Any]
 """A line of `-o json` output, plus the `stage` and `machine` that the run has reached."""

@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TypeVar
 
 from kubeboot.engine.failpoints import MESSAGE_PREFIX
-from tests.e2e.harness import Machine, difference, snapshot
-from tests.e2e.picture import picture
+from tests.e2e.support.harness import Machine, difference, snapshot
+from tests.e2e.support.picture import picture
 
 T = TypeVar("T")
 RESET = ("kubeboot", "reset", "--yes")

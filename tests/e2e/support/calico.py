@@ -15,9 +15,9 @@ from typing import Any
 import yaml
 from lablib import build_files, build_layers, lock
 
-from tests.e2e import component_programs, image_archive, kubeadm_cluster
-from tests.e2e.harness import Lab, Machine
-from tests.e2e.test_ha import kubectl
+from tests.e2e.support import component_programs, image_archive, kubeadm_cluster
+from tests.e2e.support.harness import Lab, Machine
+from tests.e2e.support.kube import kubectl
 
 POD_SUBNET = "10.233.64.0/18"
 _MODULE = "github.com/projectcalico/calico"

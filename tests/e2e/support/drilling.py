@@ -8,10 +8,9 @@ import json
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.e2e.harness import Done, Lab, Machine, repeatedly
-from tests.e2e.test_ha import kubectl
-from tests.e2e.test_up import kubeboot
-from tests.e2e.test_up_roles import ANYBODY, variables
+from tests.e2e.support.harness import Done, Lab, Machine, repeatedly
+from tests.e2e.support.kube import kubectl
+from tests.e2e.support.workstation import ANYBODY, kubeboot, variables
 
 DRILL_KUBECTL = ("kubectl", "--kubeconfig=/etc/kubernetes/drill.conf")
 _EXTENSIONS = """

@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
-from tests.e2e.harness import Lab, Machine, repeatedly
+from tests.e2e.support.harness import Lab, Machine, repeatedly
 
 KEYS = """
 for file in /etc/kubernetes/pki/*.key /etc/kubernetes/pki/etcd/*.key /var/lib/kubelet/pki/*.pem; do

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from lablib import build_go, build_source, cache, lock, tools
 
-from tests.e2e.harness import TOP
+from tests.e2e.support.harness import TOP
 
 COMPONENTS = TOP / "vagrant/components"
 

@@ -9,9 +9,9 @@ import sys
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from tests.e2e import harness
-from tests.e2e.harness import TOP, Lab, Machine
-from tests.e2e.test_up import INVENTORY
+from tests.e2e.support import harness
+from tests.e2e.support.harness import TOP, Lab, Machine
+from tests.e2e.support.workstation import INVENTORY
 
 SLOW = ("--timeout-scale", "10", "--ignore-preflight-errors", "EtcdDisk")
 """Under QEMU emulation, even a synced write takes a tenth of a second of CPU time."""

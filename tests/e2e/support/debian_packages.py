@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import dataclasses
+import hashlib
+import platform
+import subprocess
 import tempfile
 from pathlib import Path
 
 from lablib import build_debian, lock, tools
 
-from tests.e2e.harness import Machine
+from tests.e2e.support.harness import Machine
 
 
 @dataclasses.dataclass(frozen=True)
@@ -45,3 +48,30 @@ def install(machine: Machine, *names: str) -> None:
             machine.put(f"{directory}/{package.name}", package.read_bytes())
     script = 'DEBIAN_FRONTEND=noninteractive dpkg --install "$0"/*.deb; rm -r "$0"'
     machine.run("sh", "-euc", script, directory)
+
+
+RELEASE = platform.freedesktop_os_release().get("VERSION_CODENAME", "")
+"""The machines use the test host's release, because `apt-get download` fetches packages for it."""
+REPOSITORY = r"""
+mkdir -p /srv/packages && cd /srv/packages
+echo 'deb [trusted=yes] file:/srv/packages ./' >/etc/apt/sources.list.d/local.list
+package() { # NAME VERSION FILE [FIELD]
+  mkdir -p "$1-$2/DEBIAN" "$1-$2${3%/*}"
+  echo "$2" >"$1-$2$3"
+  case $3 in /etc/*) echo "$3" >"$1-$2/DEBIAN/conffiles" ;; esac
+  printf '%s\n' "Package: $1" "Version: $2" 'Architecture: all' 'Maintainer: lab' 'Description: a test' \
+    ${4:+"$4"} | tee "$1-$2/DEBIAN/control" >>Packages
+  file=$1-$2.deb
+  dpkg-deb -Znone --build "$1-$2" "$file"
+  printf 'Filename: ./%s\nSize: %s\nSHA256: %.64s\n\n' "$file" "$(wc -c <"$file")" "$(sha256sum "$file")" \
+    >>Packages
+}
+"""
+"""The start of a script that publishes packages in a repository on the machine itself."""
+
+
+def index_entry(package: Path) -> str:
+    fields = subprocess.run(("dpkg-deb", "--field", package), capture_output=True, text=True, check=True)
+    data = package.read_bytes()
+    checksum = hashlib.sha256(data).hexdigest()
+    return f"{fields.stdout}Filename: ./{package.name}\nSize: {len(data)}\nSHA256: {checksum}\n"

@@ -19,10 +19,10 @@ from kubeboot import render
 from kubeboot.components.cluster import addons
 from kubeboot.config.spec import ClusterSpec
 from tests.bench import machines
-from tests.e2e import adoption, calico, kubeadm_cluster
-from tests.e2e.harness import Lab, Machine, eventually
+from tests.e2e.support import adoption, calico, kubeadm_cluster
+from tests.e2e.support.harness import Lab, Machine, eventually
+from tests.e2e.support.kube import kubectl
 from tests.e2e.test_adopt_own_parts import HAPROXY, static_pod
-from tests.e2e.test_ha import kubectl
 
 SSL, ETCD_SSL, MANIFESTS = "/etc/kubernetes/ssl", "/etc/ssl/etcd/ssl", "/etc/kubernetes/manifests"
 SERVICE_SUBNET, DNS_SERVICE, DNS_CACHE = "10.233.0.0/18", "10.233.0.3", "169.254.25.10"

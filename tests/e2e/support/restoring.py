@@ -11,8 +11,8 @@ from typing import Any
 import pyrage
 
 from kubeboot.actions.etcd import space
-from tests.e2e.harness import LAB, Lab, Machine, eventually
-from tests.e2e.test_ha import kubectl
+from tests.e2e.support.harness import LAB, Lab, Machine, eventually
+from tests.e2e.support.kube import kubectl
 
 PASSPHRASE = {"KUBEBOOT_PASSPHRASE": "correct horse battery staple"}
 _GROUPS = {"cp": "kube_control_plane", "worker": "kube_node", "etcd": "etcd"}

@@ -7,8 +7,8 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from tests.e2e import component_programs
-from tests.e2e.harness import Machine
+from tests.e2e.support import component_programs
+from tests.e2e.support.harness import Machine
 from tests.e2e.test_shared_machine import IMPORT_IMAGE, PACKAGES
 
 DOCKER = "unix:///var/run/cri-dockerd.sock"

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from kubeboot.pki import build as pki
 from kubeboot.pki import profiles
-from tests.e2e import bare, component_programs
+from tests.e2e.support import bare, component_programs
 
 PEBBLE = "github.com/letsencrypt/pebble/v2/cmd"
 

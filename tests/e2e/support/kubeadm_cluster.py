@@ -21,7 +21,7 @@ from kubeboot.artifacts.bundle import Bundle
 from kubeboot.config.derived import deep_merge
 from tests.bench import machines, peers
 from tests.bench.machines import Machine
-from tests.e2e.harness import Lab
+from tests.e2e.support.harness import Lab
 
 CONFIG = "/etc/bench/kubeadm.yaml"
 CONTAINERD = "/etc/containerd/config.toml"

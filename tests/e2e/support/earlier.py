@@ -10,7 +10,7 @@ from pathlib import Path
 
 from lablib import build, cache, lock, machine_state
 
-from tests.e2e.harness import TOP, Lab, Machine
+from tests.e2e.support.harness import TOP, Lab, Machine
 
 OLDEST = "c72e09ad"
 WITH_ADDONS = "60451dfb"

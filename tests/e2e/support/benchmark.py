@@ -12,7 +12,7 @@ import json
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from tests.e2e.harness import Machine
+from tests.e2e.support.harness import Machine
 
 ADMIN = "/etc/kubernetes/admin.conf"
 PKI = "/etc/kubernetes/pki"

@@ -21,7 +21,8 @@ from lablib import machine_state, machine_vagrant
 
 from kubeboot.host.ssh.host import SshHost
 
-TOP = Path(__file__).parents[2]
+SUPPORT = Path(__file__).parent
+TOP = SUPPORT.parents[2]
 LAB = TOP / "vagrant" / "lab"
 SNAPSHOT = Path(__file__).with_name("snapshot.sh").read_text()
 

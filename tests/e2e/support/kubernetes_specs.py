@@ -6,8 +6,8 @@ import re
 import subprocess
 from pathlib import Path
 
-from tests.e2e import component_programs, image_archive
-from tests.e2e.harness import Lab, Machine
+from tests.e2e.support import component_programs, image_archive
+from tests.e2e.support.harness import Lab, Machine
 
 PROGRAMS = {"specs": "kubeboot.io/lab/conformance", "agnhost": "k8s.io/kubernetes/test/images/agnhost"}
 IMAGE = "registry.k8s.io/e2e-test-images/agnhost:2.66.1"

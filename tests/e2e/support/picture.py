@@ -7,7 +7,7 @@ import re
 from pathlib import Path
 from typing import Any
 
-from tests.e2e.harness import Machine, members, sections
+from tests.e2e.support.harness import Machine, members, sections
 
 ADMIN = "/etc/kubernetes/admin.conf"
 MADE = Path(__file__).with_name("made.sh").read_text()

@@ -1,0 +1,27 @@
+"""Power lab machines off and on."""
+
+from __future__ import annotations
+
+import subprocess
+
+from kubeboot.errors import KubebootError
+from tests.e2e.support.harness import Lab, Machine
+
+
+def container(lab: Lab, machine: Machine) -> str:
+    return f"kubeboot-{lab.name}-{machine.name}"
+
+
+def power(lab: Lab, machine: Machine, verb: str) -> None:
+    """Power a machine off or on. After powering it on, wait until it has booted."""
+    subprocess.run(("docker", verb, container(lab, machine)), check=True, stdout=subprocess.DEVNULL)
+    if verb == "start":
+        inside = ("docker", "exec", container(lab, machine), "systemctl", "is-system-running", "--wait")
+        subprocess.run(inside, check=False, stdout=subprocess.DEVNULL)
+
+
+def answers(machine: Machine) -> bool:
+    try:
+        return machine.run("true").code == 0
+    except KubebootError:
+        return False
