@@ -19,13 +19,10 @@ settings.load_profile("same")  # the same code gives the same result; --chaos dr
 providers.is_local_module_file = lambda path: False
 
 
-pytest_plugins = ["tests.fakes.fixtures"]
+pytest_plugins = ["pytester", "tests.selection", "tests.fakes.fixtures"]
 
-
-def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption(
-        "--chaos", action="store_true", help="run what is marked chaos too: every kill, one by one"
-    )
+# Seconds for each test with one of these marks. pyproject.toml has the default.
+TIMEOUTS = {"chaos": 6 * 3600, **dict.fromkeys(("vm", "upstream", "cluster", "long"), 3600)}
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -33,10 +30,14 @@ def pytest_configure(config: pytest.Config) -> None:
         settings.load_profile("drawn")
 
 
+@pytest.hookimpl(trylast=True)  # after tests/e2e/conftest.py has set its own timeouts
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if not config.getoption("--chaos"):
-        config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("chaos")])
-        items[:] = [item for item in items if not item.get_closest_marker("chaos")]
+    if config.getoption("--timeout") is not None:
+        return
+    for item in items:
+        limits = [TIMEOUTS[mark.name] for mark in item.iter_markers() if mark.name in TIMEOUTS]
+        if limits and not item.get_closest_marker("timeout"):
+            item.add_marker(pytest.mark.timeout(max(limits)))
 
 
 def pytest_collection_finish() -> None:
