@@ -1,0 +1,167 @@
+"""For each built-in addon, a workload that shows that it works on cp-1 and worker-1."""
+
+from __future__ import annotations
+
+import collections
+import contextlib
+import json
+import urllib.request
+from collections.abc import Callable, Mapping
+from urllib.parse import quote
+
+from tests.e2e.support.addons import free_addresses, opened, panels
+from tests.e2e.support.harness import Machine, eventually
+from tests.e2e.support.kube import apply, kubectl
+
+IMAGE = "docker.io/library/busybox:1.37.0"
+CLAIM = """\
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: data}
+spec:
+  accessModes: [ReadWriteOnce]
+  resources: {requests: {storage: 1Mi}}
+"""
+POD = f"""\
+apiVersion: v1
+kind: Pod
+metadata: {{name: user}}
+spec:
+  terminationGracePeriodSeconds: 0
+  containers:
+  - name: user
+    image: {IMAGE}
+    command: [sh, -c, "cat /data/word; echo kept >/data/word; sleep 3600"]
+    volumeMounts: [{{name: data, mountPath: /data}}]
+  volumes:
+  - name: data
+    persistentVolumeClaim: {{claimName: data}}
+"""
+SPINNING = f"""\
+apiVersion: apps/v1
+kind: Deployment
+metadata: {{name: spinning}}
+spec:
+  selector: {{matchLabels: {{app: spinning}}}}
+  template:
+    metadata: {{labels: {{app: spinning}}}}
+    spec:
+      terminationGracePeriodSeconds: 0
+      containers:
+      - name: spinning
+        image: {IMAGE}
+        command: [sh, -c, "while true; do :; done"]
+        resources: {{requests: {{cpu: 50m}}, limits: {{cpu: 100m}}}}
+"""
+WEB = f"""\
+apiVersion: v1
+kind: Pod
+metadata: {{name: web, labels: {{app: web}}}}
+spec:
+  terminationGracePeriodSeconds: 0
+  containers:
+  - name: web
+    image: {IMAGE}
+    command: [sh, -c, "echo greeted >/tmp/index.html; echo a line to find; busybox httpd -f -p 8080 -h /tmp"]
+---
+apiVersion: v1
+kind: Service
+metadata: {{name: web}}
+spec:
+  type: LoadBalancer
+  selector: {{app: web}}
+  ports: [{{port: 80, targetPort: 8080}}]
+"""
+
+
+def keeps_volumes(cp: Machine) -> None:
+    """Check that a volume outlives its pod and the addon."""
+    apply(cp, CLAIM)
+    apply(cp, POD)
+    kubectl(cp, "wait", "--for=condition=Ready", "pod/user", "--timeout=60s")
+    kubectl(cp, "delete", "pod", "user")
+    assert "1 volumes are kept" in cp.run("kubeboot", "addon", "disable", "local-path").err
+    apply(cp, POD)
+    kubectl(cp, "wait", "--for=condition=Ready", "pod/user", "--timeout=60s")
+    assert kubectl(cp, "logs", "user").split() == ["kept"]
+    cp.run("kubeboot", "addon", "enable", "local-path")
+    refused = cp.run("kubeboot", "addon", "disable", "local-path", "--delete-volumes", check=False)
+    assert (refused.code, "default/user" in refused.err) == (3, True), refused.err
+    kubectl(cp, "delete", "pod", "user")
+
+
+def scales(cp: Machine) -> None:
+    """Check that `kubectl top` reports the worker, and that an autoscaler adds pods."""
+    eventually("metrics of both", 30, lambda: "worker-1" in kubectl(cp, "top", "nodes"))
+    apply(cp, SPINNING)
+    kubectl(cp, "autoscale", "deployment", "spinning", "--cpu=50%", "--min=1", "--max=3")
+    replicas = ("get", "deployment", "spinning", "-o", "jsonpath={.spec.replicas}")
+    eventually("three replicas", 90, lambda: kubectl(cp, *replicas) == "3")
+    kubectl(cp, "delete", "deployment,hpa", "spinning")
+
+
+def gives_addresses(cp: Machine) -> None:
+    """Check that a Service gets an address that the test host can reach."""
+    apply(cp, WEB)
+    kubectl(cp, "wait", "--for=condition=Ready", "pod/web", "--timeout=60s")
+    path = "jsonpath={.status.loadBalancer.ingress[0].ip}"
+    eventually("an address", 30, lambda: kubectl(cp, "get", "service", "web", "-o", path))
+    address = kubectl(cp, "get", "service", "web", "-o", path)
+    assert address.startswith(free_addresses(cp).partition("-")[0][:-1])
+
+    def greets() -> bool:
+        with contextlib.suppress(OSError), urllib.request.urlopen(f"http://{address}", timeout=2) as answer:
+            return bool(answer.read() == b"greeted\n")
+        return False
+
+    eventually("an answer", 30, greets)
+    kubectl(cp, "delete", "pod,service", "web")
+
+
+def reads_the_cluster(cp: Machine) -> None:
+    """Check that all targets are scraped and displayed.
+
+    Kubelets and API servers are scraped over TLS, verified against the cluster CA.
+    """
+    wanted = {"apiserver": 1, "kubelet": 2, "cadvisor": 2, "node-exporter": 2, "kube-state-metrics": 1}
+
+    def are_up(answer: str) -> bool:
+        found = json.loads(answer)["data"]["result"]
+        up = collections.Counter(each["metric"]["job"] for each in found if each["value"][1] == "1")
+        return wanted.items() <= up.items() and up.total() == len(found)
+
+    with opened("monitoring", cp) as page:
+        eventually("all parts", 90, lambda: are_up(page.get("/prometheus/api/v1/query?query=up")))
+        rules = [
+            rule
+            for group in json.loads(page.get("/api/v1/rules"))["data"]["groups"]
+            for rule in group["rules"]
+        ]
+        assert len(rules) >= 10 and not any(rule.get("lastError") for rule in rules)
+        for panel in panels(page):
+            for query in panel["expr"]:
+                assert json.loads(page.get(f"/api/v1/query?query={quote(query)}"))["status"] == "success", (
+                    query
+                )
+        page.shows("", "Machines", "worker-1")
+
+
+def finds_lines(cp: Machine) -> None:
+    """Check that a pod's log output can be found by a query."""
+    apply(cp, WEB)
+    query = quote('"a line to find"')
+    with opened("logs", cp) as page:
+        eventually("the line", 60, lambda: page.get(f"/select/logsql/query?query={query}"))
+        found = json.loads(page.get(f"/select/logsql/query?query={query}").splitlines()[0])
+        page.shows(f"#/?query={query}", "a line to find")
+    assert found["kubernetes.pod_name"] == "web"
+    kubectl(cp, "delete", "pod,service", "web")
+
+
+USES: Mapping[str, Callable[[Machine], None]] = {
+    "local-path": keeps_volumes,
+    "metrics-server": scales,
+    "metallb": gives_addresses,
+    "victoria-metrics": reads_the_cluster,
+    "victoria-logs": finds_lines,
+}
