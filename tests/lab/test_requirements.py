@@ -47,7 +47,7 @@ def test_all_missing_packages_are_reported_at_once(computer: Path) -> None:
 
 
 def test_the_docker_client_without_a_daemon_is_not_enough(computer: Path) -> None:
-    for name in ("docker", "vagrant", "mmdebstrap", "ip", "ssh"):
+    for name in ("docker", "vagrant", "mmdebstrap", "ip", "nft", "ssh"):
         program(computer, name)
     assert missing("docker", builds=False) == "docker.io"
 
@@ -66,7 +66,7 @@ def test_a_docker_permission_error_suggests_the_docker_group(computer: Path) -> 
 
 
 def test_no_build_tools_or_dockerd_are_needed_if_docker_runs_and_the_bundle_exists(computer: Path) -> None:
-    for name in ("docker", "vagrant", "mmdebstrap", "ip", "ssh"):
+    for name in ("docker", "vagrant", "mmdebstrap", "ip", "nft", "ssh"):
         program(computer, name, "exit 0")
     bundle = build.bundle_path()
     bundle.parent.mkdir(parents=True)

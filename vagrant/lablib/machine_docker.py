@@ -23,8 +23,8 @@ def taken_subnets() -> list[str]:
 
 def _docker_subnets() -> list[str]:
     ids = tools.run(["docker", "network", "ls", "--quiet"]).split()
-    networks = json.loads(tools.run(["docker", "network", "inspect", *ids])) if ids else []
-    configs = [config for network in networks for config in network["IPAM"]["Config"] or []]
+    found = json.loads(tools.run(["docker", "network", "inspect", *ids])) if ids else []
+    configs = [config for network in found for config in network["IPAM"]["Config"] or []]
     return [config["Subnet"] for config in configs if ":" not in config["Subnet"]]
 
 
@@ -49,6 +49,12 @@ def running(lab: str) -> dict[str, str]:
     """Return the IDs of the lab's running containers, by name."""
     out = tools.run(["docker", "ps", "--filter", f"label={LABEL}={lab}", "--format", "{{.Names}} {{.ID}}"])
     return dict(line.split() for line in out.splitlines())
+
+
+def networks(lab: str) -> list[str]:
+    """Return the full IDs of the lab's networks."""
+    match = ["--filter", f"label={LABEL}={lab}"]
+    return tools.run(["docker", "network", "ls", *match, "--quiet", "--no-trunc"]).split()
 
 
 def labels() -> set[str]:
@@ -87,5 +93,5 @@ def remove(lab: str, keep: frozenset[str] = frozenset()) -> None:
         end(["docker", "rm", "--force", "--volumes"], doomed)
     if keep:
         return
-    if networks := tools.run(["docker", "network", "ls", *match, "--quiet"]).split():
-        tools.run(["docker", "network", "rm", *networks])
+    if ids := networks(lab):
+        tools.run(["docker", "network", "rm", *ids])

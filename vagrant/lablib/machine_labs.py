@@ -15,6 +15,7 @@ from pathlib import Path
 from kubeboot import errors
 from lablib import (
     machine_docker,
+    machine_egress,
     machine_host,
     machine_image,
     machine_share,
@@ -46,6 +47,7 @@ def up(
     ipv6: bool = False,
     suites: Sequence[str] = (),
     arch: str = "",
+    internet: bool = False,
 ) -> Lab:
     """Start a lab with at least these machines. On failure, remove whatever this call created.
 
@@ -64,17 +66,17 @@ def up(
         raise errors.UsageProblem("--debian is supported only for containers", hint="use --provider docker")
     if arch and provider != "qemu":
         raise errors.UsageProblem("--arch is supported only for QEMU", hint="use --provider qemu")
+    if internet and provider == "qemu":
+        raise errors.UsageProblem("--internet is not supported for QEMU", hint="use --provider docker")
     with machine_host.docker_in_use(), machine_state.locked(name):
-        lab = _load_own(name)
-        if lab and ipv6 and not lab.ipv6:
-            hint = f"remove it first: vagrant/lab down --name {name}"
-            raise errors.UsageProblem(f"the lab `{name}` exists and has no IPv6 addresses", hint=hint)
+        if lab := _load_own(name):
+            _refuse_other_network(lab, ipv6=ipv6, internet=internet)
         requirements.ensure(provider, builds=False, arch=arch)
         if provider == "docker":
             machine_host.prepare_kernel()
         known = lab.machines if lab and lab.ssh_config.exists() else ()
         with _undone_on_failure(name, known):
-            lab = lab or _create(name, provider, ipv6=ipv6, arch=arch)
+            lab = lab or _create(name, provider, ipv6=ipv6, arch=arch, internet=internet)
             lab = _described(lab, control_planes, workers, balancers, etcd, suites)
             lab = _with_images(lab)
             _refresh(lab, bundle)
@@ -109,11 +111,13 @@ def down(name: str, *, anybodys: bool = False) -> bool:
 def _remove(name: str, lab: Lab | None, docker: bool) -> None:
     if lab is not None and lab.provider == "qemu":
         machine_vm.stop(lab)
-    elif lab is not None and shutil.which("vagrant"):
-        with contextlib.suppress(errors.KubebootError):  # Docker removes any leftovers below
+    elif lab is not None and lab.provider != "docker" and shutil.which("vagrant"):
+        with contextlib.suppress(errors.KubebootError):
             vagrant(lab, "destroy", "--force")
     if docker:
-        machine_docker.remove(name)
+        machine_docker.remove(name)  # all that Vagrant knows about containers is in the lab's directory
+        if lab is None or lab.provider == "docker":
+            machine_egress.remove(name)
     shutil.rmtree(machine_state.directory(name), ignore_errors=True)
 
 
@@ -156,8 +160,17 @@ def _load_own(name: str) -> Lab | None:
     return lab
 
 
-def _create(name: str, provider: str, *, ipv6: bool, arch: str) -> Lab:
-    lab = Lab(name, provider, str(CHECKOUT), subnet="", ipv6=ipv6, arch=arch)
+def _refuse_other_network(lab: Lab, *, ipv6: bool, internet: bool) -> None:
+    hint = f"remove it first: vagrant/lab down --name {lab.name}"
+    if ipv6 and not lab.ipv6:
+        raise errors.UsageProblem(f"the lab `{lab.name}` exists and has no IPv6 addresses", hint=hint)
+    if internet != lab.internet:
+        how = "with" if lab.internet else "without"
+        raise errors.UsageProblem(f"the lab `{lab.name}` was created {how} --internet", hint=hint)
+
+
+def _create(name: str, provider: str, *, ipv6: bool, arch: str, internet: bool) -> Lab:
+    lab = Lab(name, provider, str(CHECKOUT), subnet="", ipv6=ipv6, arch=arch, internet=internet)
     if provider == "docker":
         machine_docker.remove(name)  # leftovers of an earlier run
         with machine_state.locked(machine_state.SUBNETS, wait=True):
@@ -202,11 +215,15 @@ def _boot(lab: Lab) -> None:
     if lab.provider == "qemu":
         machine_vm.boot(lab)
         return
-    if lab.ssh_config.exists() and lab.provider == "docker" and _all_running(lab):
-        return
-    machine_vagrant.write_vagrantfile(lab)
-    machine_vagrant.up(lab)
-    machine_vagrant.note_ssh_config(lab)
+    has_host_rules = lab.provider == "docker" and not lab.internet
+    if has_host_rules:
+        machine_egress.close(lab.name)
+    if not (lab.ssh_config.exists() and lab.provider == "docker" and _all_running(lab)):
+        machine_vagrant.write_vagrantfile(lab)
+        machine_vagrant.up(lab)
+        machine_vagrant.note_ssh_config(lab)
+    if has_host_rules:
+        machine_egress.check(lab.name)
 
 
 def _all_running(lab: Lab) -> bool:

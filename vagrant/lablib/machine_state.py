@@ -59,6 +59,8 @@ class Lab:
     """Whether the machines also have IPv6 addresses."""
     arch: str = ""
     """The Debian name of the machines' architecture, if it differs from the host's."""
+    internet: bool = False
+    """Whether the machines may reach addresses outside the lab."""
 
     @property
     def prefix(self) -> str:

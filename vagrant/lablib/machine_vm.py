@@ -94,7 +94,8 @@ def accelerator(image: Image) -> str:
     if not os.access("/dev/kvm", os.R_OK | os.W_OK):
         return "tcg"
     argv = [ARCHITECTURES[""].qemu, *_KVM, "-m", "512", "-display", "none", "-no-reboot", "-serial", "stdio"]
-    argv += ["-monitor", "none", "-kernel", str(image.kernel), "-append", "console=ttyS0 panic=-1"]
+    argv += ["-nic", "none", "-monitor", "none"]
+    argv += ["-kernel", str(image.kernel), "-append", "console=ttyS0 panic=-1"]
     try:
         done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=20, check=False)
     except subprocess.TimeoutExpired:
@@ -117,7 +118,7 @@ def command(lab: Lab, machine: Machine, image: Image, kind: str) -> list[str]:
         *_disk("share", "virtio-blk-pci", f"file={home}/{_SHARE},format=raw,readonly=on"),
         # with port 0, QEMU picks a free port, so two labs cannot conflict
         *_nic("nat", "hostfwd=tcp:127.0.0.1:0-:22"),
-        *_nic("cluster", f"net={lab.subnet},dhcpstart={machine.address},restrict=on"),
+        *_nic("cluster", f"net={lab.subnet},dhcpstart={machine.address}"),
     ]  # fmt: skip
 
 
@@ -128,7 +129,7 @@ def _disk(name: str, device: str, options: str) -> list[str]:
 def _nic(name: str, options: str) -> list[str]:
     """Return the options for a NIC without a network boot ROM, which is in a separate package."""
     device = f"virtio-net-pci,netdev={name},romfile="
-    return ["-netdev", f"user,id={name},ipv6=off,{options}", "-device", device]
+    return ["-netdev", f"user,id={name},restrict=on,ipv6=off,{options}", "-device", device]
 
 
 def _make_disks(lab: Lab, image: Image) -> None:

@@ -71,6 +71,7 @@ _ADDONS = click.option("--addons", is_flag=True, help="Use the bundle that inclu
     help="Include all Kubernetes minor versions from this one onward in the bundle.",
 )
 @_ADDONS
+@click.option("--internet", is_flag=True, help="Let the machines reach addresses outside the lab.")
 def up(
     name: str,
     control_planes: int,
@@ -84,6 +85,7 @@ def up(
     arch: str | None,
     since: str | None,
     addons: bool,
+    internet: bool,
 ) -> None:
     """Start machines. Running ones are kept and get the latest kubeboot."""
     known = machine_state.load(machine_state.check_name(name))
@@ -92,7 +94,17 @@ def up(
     requirements.ensure(provider, builds=with_bundle, since=since or "", addons=addons)
     bundle = _built_beside(provider, suites, arch, since or "", addons=addons) if with_bundle else None
     machine_labs.up(
-        name, control_planes, workers, provider, bundle, lb, etcd, ipv6=ipv6, suites=suites, arch=arch
+        name,
+        control_planes,
+        workers,
+        provider,
+        bundle,
+        lb,
+        etcd,
+        ipv6=ipv6,
+        suites=suites,
+        arch=arch,
+        internet=internet,
     )
 
 

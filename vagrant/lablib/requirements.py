@@ -17,7 +17,7 @@ BUILD = (
 )
 """The programs and files (by path) that a build needs."""
 MACHINES = {
-    "docker": ("docker", "vagrant", "mmdebstrap", "ip", "ssh"),
+    "docker": ("docker", "vagrant", "mmdebstrap", "ip", "nft", "ssh"),
     "libvirt": ("vagrant", "ssh"),
     "virtualbox": ("vagrant", "ssh"),
     "qemu": ("qemu-img", "mmdebstrap", "ssh"),

@@ -18,6 +18,7 @@ PACKAGES = {
     "docker": "docker.io",
     "dockerd": "docker.io",
     "ip": "iproute2",
+    "nft": "nftables",
     "qemu-img": "qemu-utils",
     "qemu-system-aarch64": "qemu-system-arm",
     "qemu-system-x86_64": "qemu-system-x86",
