@@ -22,7 +22,8 @@ providers.is_local_module_file = lambda path: False
 pytest_plugins = ["pytester", "tests.selection", "tests.fakes.fixtures"]
 
 # Seconds for each test with one of these marks. pyproject.toml has the default.
-TIMEOUTS = {"chaos": 6 * 3600, **dict.fromkeys(("vm", "upstream", "cluster", "long"), 3600)}
+# A long test may first have to compile several versions of Kubernetes.
+TIMEOUTS = {"cluster": 1200, "long": 5400, "upstream": 5400, "vm": 7200, "chaos": 6 * 3600}
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -30,7 +31,6 @@ def pytest_configure(config: pytest.Config) -> None:
         settings.load_profile("drawn")
 
 
-@pytest.hookimpl(trylast=True)  # after tests/e2e/conftest.py has set its own timeouts
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if config.getoption("--timeout") is not None:
         return

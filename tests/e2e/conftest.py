@@ -13,6 +13,11 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.support.harness import Lab, Machine
+from tests.e2e.support.stages import (  # noqa: F401
+    pytest_collection_modifyitems,
+    pytest_runtest_makereport,
+    pytest_runtest_setup,
+)
 
 SEED = 606
 

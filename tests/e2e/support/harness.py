@@ -7,7 +7,6 @@ import io
 import json
 import os
 import subprocess
-import sys
 import tempfile
 import threading
 import time
@@ -20,6 +19,7 @@ import pytest
 from lablib import machine_state, machine_vagrant
 
 from kubeboot.host.ssh.host import SshHost
+from tests.e2e.support import failure_logs
 
 SUPPORT = Path(__file__).parent
 TOP = SUPPORT.parents[2]
@@ -88,7 +88,7 @@ class Lab:
         bundle: bool = True,
         since: str = "",
     ) -> Iterator[Lab]:
-        """Boot machines and always remove them afterwards. Save their logs if a test has failed.
+        """Boot machines and always remove them afterwards.
 
         `addons`: include the addon images in the bundle. `ipv6`: also give the machines IPv6 addresses.
         `debian`: the Debian releases, assigned to the machines in turn. `arch`: the architecture that QEMU
@@ -105,13 +105,15 @@ class Lab:
         counts += () if bundle else ("--no-build",)
         subprocess.run((str(LAB), "up", *counts, "--name", name, "--provider", provider), check=True)
         made = cls(name, _machines(name))
+        running = request.config.stash.setdefault(failure_logs.RUNNING_LABS, [])
+        running.append(name)
         try:
             yield made
+        except (Exception, pytest.fail.Exception) as error:  # the lab is gone before pytest reports this
+            error.add_note(f"logs: {failure_logs.save(request.node.nodeid, repr(error), [name])}")
+            raise
         finally:
-            if request.session.testsfailed > 0:
-                subprocess.run(
-                    (str(LAB), "logs", "--name", name, _logs(name)), check=False, stdout=sys.stderr
-                )
+            running.remove(name)
             for machine in made.machines:
                 machine.host.close()
             subprocess.run((str(LAB), "down", "--name", name), check=True)
@@ -183,11 +185,6 @@ def _machines(name: str) -> tuple[Machine, ...]:
     return tuple(
         Machine(m.name, m.address, m.role, machine_vagrant.connect(lab, m.name)) for m in lab.machines
     )
-
-
-def _logs(name: str) -> str:
-    """Return a log directory outside the checkout, so that the checkout stays clean."""
-    return str(Path(os.environ.get("KUBEBOOT_TEST_LOGS", "/tmp")) / f"kubeboot-{name}-logs")
 
 
 def snapshot(machine: Machine) -> dict[str, str]:

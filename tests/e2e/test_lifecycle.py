@@ -1,0 +1,156 @@
+"""A cluster's whole life, during which no request to its Service may fail.
+
+kubeadm creates a cluster of the previous minor version on cp-1 and worker-1. kubeboot adopts it, upgrades it,
+rotates its CA, reboots it, backs it up, restores it on the spare machine cp-2, and removes it.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.support import adoption, kubeadm_cluster
+from tests.e2e.support.harness import Lab, Machine, await_health, eventually, members, repeatedly
+from tests.e2e.support.kube import (
+    ADMIN,
+    FETCH,
+    KUBECTL,
+    apply,
+    configmaps,
+    get,
+    images,
+    items,
+    kubectl,
+    ready,
+    versions,
+)
+from tests.e2e.support.outside_client import OutsideClient
+from tests.e2e.support.power import container
+from tests.e2e.support.restoring import PASSPHRASE, destroy, write_inventory
+from tests.e2e.support.traffic import WEB
+from tests.e2e.support.upgrading import NEW, OLD
+from tests.e2e.support.workstation import kubeboot
+
+pytestmark = [pytest.mark.cluster, pytest.mark.machines(control_planes=2, workers=1, since="1.36")]
+
+CA = "/etc/kubernetes/pki/ca.crt"
+OWN_FLAG = {"name": "event-ttl", "value": "3h0m0s"}
+
+
+@pytest.fixture(scope="module")
+def worker(lab: Lab) -> Machine:
+    return lab["worker-1"]
+
+
+@pytest.fixture(scope="module")
+def hosts(lab: Lab, place: Path) -> Path:
+    return write_inventory(lab, place / "hosts.json", "cp-1", "worker-1")
+
+
+@pytest.fixture(scope="module")
+def client(lab: Lab, cp: Machine, worker: Machine) -> Iterator[OutsideClient]:
+    """Create the kubeadm cluster with some settings and data of its owner, and send requests to it."""
+    settings = {"apiServer": {"extraArgs": [OWN_FLAG]}}
+    kubeadm_cluster.make(dataclasses.replace(lab, machines=(cp, worker)), OLD, settings=settings)
+    worker.run("sh", "-c", "echo 'maxPods: 42' >>/var/lib/kubelet/config.yaml && systemctl restart kubelet")
+    kubectl(cp, "create", "secret", "generic", "db", "--from-literal=password=1")
+    apply(cp, WEB.replace("replicas: 3", "replicas: 2").replace("minAvailable: 2", "minAvailable: 1"))
+    kubectl(cp, "rollout", "status", "deployment/web", "--timeout=180s")
+    url = f"{worker.address}:{adoption.WEB_PORT}"
+    eventually("the Service", 60, lambda: cp.run("curl", "-sfm2", url, check=False).out)
+    client = OutsideClient((worker,))
+    with repeatedly(client.request, every=0.05):
+        yield client
+
+
+def check_cluster(lab: Lab, cp: Machine, hosts: Path, client: OutsideClient) -> None:
+    """Assert what must hold after every operation."""
+    assert ready(cp) == {cp.name: "True", "worker-1": "True"}
+    assert items(cp, "nodes", "--field-selector=spec.unschedulable=true") == []
+    assert members(cp) == {cp.name: True}
+    assert get(cp, "secret", "db")["data"] == {"password": "MQ=="}
+    assert get(cp, "node", "worker-1")["status"]["capacity"]["pods"] == "42"
+    assert "--{name}={value}".format(**OWN_FLAG) in cp.run("pgrep", "-ax", "kube-apiserver").out
+    kubeboot(lab, "plan", inventory=hosts)
+    by_name = (*KUBECTL, "exec", "deployment/web", "--", *FETCH, "http://web")
+    eventually("cluster DNS", 120, lambda: "It works" in cp.run(*by_name, check=False).out)
+    await_health(cp, lab["worker-1"])
+    client.check()
+
+
+def test_adopt_restarts_no_workload(lab: Lab, cp: Machine, hosts: Path, client: OutsideClient) -> None:
+    pods, ca = adoption.started(cp), cp.run("cat", CA).out
+    kubeboot(lab, "adopt", inventory=hosts)
+    assert (adoption.started(cp), cp.run("cat", CA).out) == (pods, ca)
+    assert set(versions(lab).values()) == {OLD}
+    check_cluster(lab, cp, hosts, client)
+
+
+def test_upgrade_replaces_every_component(lab: Lab, cp: Machine, hosts: Path, client: OutsideClient) -> None:
+    on_worker = ("get", "pods", "--field-selector=spec.nodeName=worker-1", "-o", "name")
+    pods = set(kubectl(cp, *on_worker).split())
+    kubeboot(lab, "upgrade", "apply", NEW, inventory=hosts)
+    assert pods and pods.isdisjoint(kubectl(cp, *on_worker).split()), "the worker was not drained"
+    assert set(versions(lab).values()) == {NEW}
+    assert images(lab) == {NEW, kubeadm_cluster.read_catalog().image("etcd").name.rpartition(":")[2]}
+    proxies = items(cp, "pods", "-n", "kube-system", "-l", "k8s-app=kube-proxy")
+    assert [pod["spec"]["containers"][0]["image"].rpartition(":")[2] for pod in proxies] == [NEW, NEW]
+    check_cluster(lab, cp, hosts, client)
+
+
+def test_rotate_ca_revokes_the_old_credentials(
+    lab: Lab, cp: Machine, worker: Machine, hosts: Path, client: OutsideClient
+) -> None:
+    cp.run("cp", ADMIN, "/root/old.conf")
+    old_ca, pods = cp.run("cat", CA).out, adoption.started(cp)
+    kubeboot(lab, "certs", "rotate-ca", "ca", inventory=hosts)
+    new_ca = cp.run("cat", CA).out
+    assert old_ca not in new_ca and worker.run("cat", CA).out == new_ca
+    as_before = ("kubectl", "--kubeconfig=/root/old.conf", "--insecure-skip-tls-verify")
+    assert "must be logged in" in cp.run(*as_before, "get", "--raw", "/api/v1/nodes", check=False).err
+    for machine in (cp, worker):
+        machine.run("openssl", "verify", "-CAfile", CA, "/var/lib/kubelet/pki/kubelet-client-current.pem")
+    assert adoption.started(cp) == pods
+    check_cluster(lab, cp, hosts, client)
+
+
+def test_os_reboot_restarts_each_machine_once(
+    lab: Lab, cp: Machine, worker: Machine, hosts: Path, client: OutsideClient
+) -> None:
+    containers = (container(lab, cp), container(lab, worker))
+    subprocess.run(("docker", "update", "--restart=always", *containers), check=True)  # in place of firmware
+    client.nodes = (worker, cp)
+    kubeboot(lab, "os", "reboot", inventory=hosts)
+    client.nodes = (worker,)
+    reboots = subprocess.check_output(("docker", "inspect", "--format={{.RestartCount}}", *containers))
+    assert reboots.split() == [b"1", b"1"]
+    check_cluster(lab, cp, hosts, client)
+
+
+def test_restore_replaces_the_lost_control_plane(
+    lab: Lab, cp: Machine, place: Path, hosts: Path, client: OutsideClient
+) -> None:
+    spare, backup, pods = lab["cp-2"], str(place / "cluster.backup"), adoption.started(cp)
+    kubectl(cp, "create", "configmap", "before-backup")
+    kubeboot(lab, "backup", "create", backup, inventory=hosts, **PASSPHRASE)
+    later = kubectl(cp, "create", "configmap", "after-backup", "-o", "jsonpath={.metadata.resourceVersion}")
+    destroy(lab, "cp-1")
+    write_inventory(lab, hosts, "cp-2", "worker-1")
+    kubeboot(lab, "restore", backup, inventory=hosts, **PASSPHRASE)
+    assert configmaps(spare) == {"configmap/before-backup", "configmap/kube-root-ca.crt"}
+    watch = f"/api/v1/namespaces?watch=1&timeoutSeconds=5&resourceVersion={later}"
+    assert "Expired" in kubectl(spare, "get", "--raw", watch), "clients would keep their outdated caches"
+    assert adoption.started(spare) == pods
+    check_cluster(lab, spare, hosts, client)
+
+
+def test_down_leaves_no_process_key_or_data(lab: Lab, worker: Machine, hosts: Path) -> None:
+    kubeboot(lab, "down", "--yes", inventory=hosts)
+    directories = ("/etc/kubernetes", "/var/lib/etcd", "/var/lib/kubelet")
+    for machine in (lab["cp-2"], worker):
+        assert machine.run("pgrep", "-l", "kube|etcd|haproxy|pause|httpd|apache2", check=False).out == ""
+        assert machine.run("find", *directories, "-type", "f", check=False).out == ""
