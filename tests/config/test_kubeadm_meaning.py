@@ -1,4 +1,4 @@
-"""Files that kubeadm accepts mean the same to kubeboot. tests/e2e/test_kubeadm_files.py uses them too."""
+"""Files that kubeadm accepts mean the same to kubeboot. tests/e2e/programs uses them too."""
 
 from __future__ import annotations
 

@@ -16,12 +16,12 @@ from typing import Any
 import pytest
 
 from kubeboot import errors
+from kubeboot.components.credentials import bootstrap_token
 from kubeboot.components.network import network_policies
 from kubeboot.engine.step import Target
 from kubeboot.kube.clients import client
 from kubeboot.pki import tokens
-from tests.e2e import test_real_api as real
-from tests.e2e.support import bare
+from tests.e2e.support import bare, bare_objects
 from tests.e2e.support.harness import SUPPORT, Machine, await_health, difference, snapshot
 from tests.e2e.support.virtual import (
     PATIENCE,
@@ -249,12 +249,12 @@ def test_clock_skew_against_the_cluster_stops_a_join(
 
 def furnish(server: bare.Bare, api: client.Client) -> tokens.BootstrapToken:
     """Create all objects that a joining machine reads, and return a bootstrap token."""
-    target, vals = Target(FakeHost(), api), real.known(server)
-    [step] = real.bootstrap_token.steps(real.CP)
-    for each in (*real.all_objects(server), step):
+    target, vals = Target(FakeHost(), api), bare_objects.known(server)
+    [step] = bootstrap_token.steps(bare_objects.CP)
+    for each in (*bare_objects.all_objects(server), step):
         each.apply(target, vals)
-    made: tokens.BootstrapToken = step.read(target.view, real.bootstrap_token.TOKEN).reveal().token
-    real.sign(api, made)
+    made: tokens.BootstrapToken = step.read(target.view, bootstrap_token.TOKEN).reveal().token
+    bare_objects.sign(api, made)
     return made
 
 

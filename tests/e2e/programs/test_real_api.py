@@ -11,14 +11,10 @@ from collections.abc import Iterator
 import pytest
 
 from kubeboot import errors
-from kubeboot.components.cluster import cluster_info
-from kubeboot.components.credentials import bootstrap_token, certificates
-from kubeboot.components.kubelet import config
+from kubeboot.components.credentials import bootstrap_token
 from kubeboot.components.node import node_registration
-from kubeboot.config.node import NodeSettings
-from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.step import Drift, Ok, Step, Target
-from kubeboot.engine.values import Secret, Values
+from kubeboot.engine.step import Drift, Ok, Target
+from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap import bootstrap_tokens, discovery
 from kubeboot.kube.bootstrap.discovery import Discovery, discover
 from kubeboot.kube.clients import client
@@ -26,18 +22,12 @@ from kubeboot.kube.clients.api import ApiAccessDenied
 from kubeboot.kube.clients.http import Endpoint
 from kubeboot.kube.etcd import lease
 from kubeboot.kube.objects import cluster, edited_fields
-from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
 from kubeboot.pki import tokens
-from kubeboot.steps import objects
 from tests.e2e.support import bare
-from tests.fakes.addons import addon_objects
+from tests.e2e.support.bare_objects import CP, SPEC, all_objects, known, sign, where
 from tests.fakes.host import FakeHost
 
 pytestmark = pytest.mark.cluster
-SPEC = ClusterSpec()
-CP = NodeSettings(
-    name="cp-1", address="10.0.0.11", role="control_plane", taints=((CONTROL_PLANE_LABEL, "", "NoSchedule"),)
-)
 
 
 @pytest.fixture(scope="module")
@@ -50,23 +40,6 @@ def server() -> Iterator[bare.Bare]:
 def api(server: bare.Bare) -> Iterator[client.Client]:
     with contextlib.closing(server.client()) as found:
         yield found
-
-
-def where(server: bare.Bare) -> str:
-    return f"127.0.0.1:{server.port}"
-
-
-def known(server: bare.Bare) -> Values:
-    vals = Values()
-    vals.put(certificates.CA, Secret(server.authority))
-    return vals
-
-
-def all_objects(server: bare.Bare) -> tuple[Step, ...]:
-    """Return steps for all objects of a new cluster, including addons, with namespaces before contents."""
-    addons = [obj for image in ("kube-proxy", "coredns", "flannel") for obj in addon_objects(image, SPEC)]
-    own = cluster_info.steps(SPEC, where(server), config.kubelet_config(SPEC))
-    return (*own, *(objects.ensure_object(obj, "addon") for obj in addons))
 
 
 def test_every_object_is_accepted_and_shows_no_drift_afterwards(
@@ -160,16 +133,6 @@ def test_a_machine_joins_with_the_token_that_init_created(server: bare.Bare, api
             bootstrap_tokens.list_all(joining)
     refused(search(server, tokens.BootstrapToken(token.id, "0" * 16)), "KB_TOKEN_INVALID")
     refused(search(server, tokens.generate()), "KB_TOKEN_UNKNOWN")
-
-
-def sign(api: client.Client, token: tokens.BootstrapToken) -> None:
-    """Sign cluster-info as kube-controller-manager would. It does not run in these tests."""
-    info = api.get("v1", "ConfigMap", "cluster-info", "kube-public")
-    assert info is not None
-    signature = {
-        tokens.SIGNATURE_PREFIX + token.id: tokens.sign_cluster_info(info["data"]["kubeconfig"], token)
-    }
-    api.patch_merge("v1", "ConfigMap", "cluster-info", {"data": signature}, "kube-public")
 
 
 def search(server: bare.Bare, token: tokens.BootstrapToken) -> Discovery:
