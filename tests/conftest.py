@@ -19,7 +19,7 @@ settings.load_profile("same")  # the same code gives the same result; --chaos dr
 providers.is_local_module_file = lambda path: False
 
 
-pytest_plugins = ["pytester", "tests.selection", "tests.fakes.fixtures"]
+pytest_plugins = ["pytester", "tests.selection", "tests.needs", "tests.fakes.fixtures"]
 
 # Seconds for each test with one of these marks. pyproject.toml has the default.
 # A long test may first have to compile several versions of Kubernetes.
