@@ -1,0 +1,95 @@
+"""Which tests each command line of `tests/run` selects."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from tests.runner import TOP, changes, journeys, options, phases
+from tests.runner.journeys import Journey
+
+TABLE = journeys.load()
+ALL = [journey.location for journey in TABLE]
+DEFAULT = [journey.location for journey in TABLE if journey.default]
+LONG = next(path for path in ALL if path not in DEFAULT)
+LIFECYCLE = "tests/e2e/test_lifecycle.py"
+
+
+def selected(line: str) -> list[str]:
+    return [path for phase in phases.plan(options.parse(line.split())) for path in phase.paths]
+
+
+@pytest.mark.parametrize(
+    ("line", "paths"),
+    [
+        ("", ["tests", *DEFAULT]),
+        ("-x --fast", ["tests"]),
+        ("--all", ["tests", *ALL]),
+        ("--all -x tests/pki/", ["tests/pki"]),
+        ("--fast --ignore tests/pki --maxfail 2", ["tests"]),
+        ("tests/e2e", DEFAULT),
+        (f"{LONG} tests/test_log.py::test_a", ["tests/test_log.py::test_a", LONG]),
+        (f"--fast {LIFECYCLE}", []),
+        ("--vm", ["tests/e2e"]),
+    ],
+)
+def test_suites_and_paths_select_the_tests(line: str, paths: list[str]) -> None:
+    assert selected(line) == paths
+
+
+def test_a_path_may_be_relative_to_the_current_directory(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(TOP / "tests")
+    assert selected("pki") == ["tests/pki"]
+    assert selected("--fast -k pki") == ["tests"]
+
+
+def test_expressions_narrow_every_phase() -> None:
+    first, second = phases.plan(options.parse(["-k", "a or b", "-m", "sim or ssh"]))
+    assert first.command[-4:] == ("-m", "(not long) and (sim or ssh)", "-k", "a or b")
+    assert second.command[-4:] == ("-m", "(cluster) and (sim or ssh)", "-k", "a or b")
+
+
+@pytest.mark.parametrize(
+    "line", ["--shard 0/2", "--shard 3/2", "--shard 2", "--vm --shard 1/2", "--stand-ins", "tests/missing"]
+)
+def test_an_invalid_command_line_is_refused(line: str) -> None:
+    with pytest.raises(SystemExit, match="2"):
+        options.parse(line.split())
+
+
+@pytest.mark.parametrize("count", [1, 3, 8])
+def test_the_shards_together_run_everything_once(count: int) -> None:
+    paths = [path for number in range(count) for path in selected(f"--all --shard {number + 1}/{count}")]
+    assert sorted(paths) == sorted(selected("--all"))
+
+
+@given(st.lists(st.integers(1, 30), min_size=1), st.integers(1, 12))
+def test_shards_differ_by_at_most_one_journey(minutes: list[int], count: int) -> None:
+    shards = journeys.divide((Journey(str(n), each) for n, each in enumerate(minutes)), count, reserved=0)
+    sums = [sum(journey.minutes for journey in shard) for shard in shards]
+    assert sum(sums) == sum(minutes) and max(sums) - min(sums) <= max(minutes)
+
+
+def test_a_change_selects_the_journeys_that_cover_it() -> None:
+    def covering(path: str) -> list[str]:
+        return [journey.location for journey in changes.covering([path], TABLE)]
+
+    assert covering("LICENSE") == []
+    assert covering("kubeboot/unlisted.py") == DEFAULT
+    assert covering(LIFECYCLE) == covering("tests/e2e/support/outside_client.py") == [LIFECYCLE]
+    assert {LIFECYCLE} < set(covering("kubeboot/fleet/upgrade/new.py")) < set(ALL)
+
+
+def test_changes_include_commits_edits_and_new_files(tmp_path: Path) -> None:
+    script = """git init -b main; git config user.name Test; git config user.email test@example.invalid
+        git config commit.gpgsign false; echo 1 | tee kept edited moved; git add .; git commit -m base
+        git switch -c topic; git mv moved target; git commit -m move; echo 2 | tee edited 'new file'"""
+    subprocess.run(("sh", "-ec", script), cwd=tmp_path, check=True)
+    assert changes.since("", tmp_path) == {"edited", "moved", "target", "new file"}
+    assert changes.since("HEAD", tmp_path) == {"edited", "new file"}
+    with pytest.raises(changes.UnknownCommit):
+        changes.since("missing", tmp_path)
