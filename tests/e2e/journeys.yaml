@@ -4,3 +4,4 @@
 #   default  whether plain `tests/run` runs it; `--changed` runs these for a source path that is not listed
 lifecycle: {minutes: 10, default: true, paths: [kubeboot/fleet/]}
 programs: {minutes: 4, paths: [kubeboot/actions/charts/, .ci/package]}
+update_os: {minutes: 8, paths: [kubeboot/fleet/maintenance/, kubeboot/plans/maintenance.py, kubeboot/host/os_updates.py, templates/os/]}
