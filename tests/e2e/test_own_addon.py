@@ -13,10 +13,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.components.optional_addons.test_own_addon import write_files
 from tests.e2e.support import image_archive
 from tests.e2e.support.harness import Lab, Machine, eventually, ill
 from tests.e2e.support.kube import kubectl
+from tests.fakes.example_addon import write_files
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=1, workers=1)]
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import pathlib
-import re
 
 import pytest
 
@@ -11,20 +10,8 @@ from kubeboot.config import loader
 from kubeboot.config.loader import Sources
 from kubeboot.config.problems import ConfigProblems
 from kubeboot.config.spec import ClusterSpec
+from tests.fakes.example_addon import write_files
 from tests.fakes.optional_addons import a_cluster, disable, enable
-
-PAGE = pathlib.Path(__file__).parents[3] / "docs" / "writing-addons.md"
-FILE = re.compile(r"^`(addons/\S+)`\n\n```\n(.*?)^```", re.DOTALL | re.MULTILINE)
-
-
-def write_files(directory: pathlib.Path) -> pathlib.Path:
-    """Write the files that the page shows to their paths below `directory`."""
-    files = FILE.findall(PAGE.read_text())
-    assert [path for path, _ in files] == ["addons/hello/addon.yaml", "addons/hello/objects.yaml.j2"]
-    for path, text in files:
-        (directory / path).parent.mkdir(parents=True, exist_ok=True)
-        (directory / path).write_text(text)
-    return directory / "addons"
 
 
 def load(directory: pathlib.Path, addons: str) -> ClusterSpec:

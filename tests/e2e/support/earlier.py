@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import os
 import shutil
 import subprocess
@@ -10,13 +11,21 @@ from pathlib import Path
 
 from lablib import build, cache, lock, machine_state
 
+from kubeboot.artifacts import bundle_writer
+from kubeboot.artifacts.bundle import Bundle
+from kubeboot.artifacts.bundle_writer import Blob
 from tests.e2e.support.harness import TOP, Lab, Machine
+from tests.e2e.support.kube import configmaps, kubectl
 
 OLDEST = "c72e09ad"
 WITH_ADDONS = "60451dfb"
 """This commit added the records of upgrades, rotations, addons and snapshots."""
 BEFORE_NEW_PINS = "ce20b4fd"
 """This commit pinned Kubernetes 1.37.1, containerd 2.3.7, flannel 0.28.4, haproxy 2.6 and keepalived 2.0."""
+OLD_PATCH = "v1.37.1"
+BEFORE_IDENTITY = "874e1e2c"
+"""This commit has backups, but its clusters have no cluster ID."""
+SNAPSHOT = "/root/earlier.db"
 KUBEBOOT = ("python3", "/root/kubeboot.pyz")
 CONFIG = "/root/cluster.yaml"
 PATIENT = ("--timeout-scale", "3")
@@ -35,22 +44,71 @@ NEWEST = f"{HEAD}kubernetesVersion: {lock.load().kubernetes}\n"
 def share_bundle(lab: Lab, content: lock.Lock | Path) -> None:
     """Provide the bundle that HEAD refers to. The oldest kubeboot cannot read multi-version bundles."""
     bundle = content if isinstance(content, Path) else build.build_of((content,))
-    os.link(bundle, machine_state.directory(lab.name) / "share" / _BUNDLE)
+    shared = machine_state.directory(lab.name) / "share" / _BUNDLE
+    shared.unlink(missing_ok=True)
+    os.link(bundle, shared)
 
 
 def install(machine: Machine, commit: str, config: str) -> None:
     """Install this commit's kubeboot on the machine, and write `config` to CONFIG."""
-    machine.run("sh", "-c", f"cat > {KUBEBOOT[-1]}", stdin=package(commit).read_bytes())
-    machine.run("sh", "-c", f"cat > {CONFIG}", stdin=config.encode())
+    machine.put(KUBEBOOT[-1], package(commit).read_bytes())
+    machine.put(CONFIG, config.encode())
     machine.run(*KUBEBOOT, "version")  # the first run unpacks the archive
 
 
-def make_cluster(cp: Machine, worker: Machine) -> None:
+def make_cluster(cp: Machine, *workers: Machine) -> None:
     """Create a cluster with the kubeboot and the configuration installed on each machine."""
     options = ("--config", CONFIG, "--ignore-preflight-errors", _DISK_CHECKS, *PATIENT)
     cp.run(*KUBEBOOT, "init", *options)
-    command = cp.run(*KUBEBOOT, "token", "create", "--print-join-command").out.split()
-    worker.run(*KUBEBOOT, *command[command.index("join") :], *options)
+    for worker in workers:
+        command = cp.run(*KUBEBOOT, "token", "create", "--print-join-command").out.split()
+        worker.run(*KUBEBOOT, *command[command.index("join") :], *options)
+
+
+def save_snapshot(cp: Machine) -> None:
+    """Create a ConfigMap and a Secret, and let the earlier kubeboot save SNAPSHOT."""
+    kubectl(cp, "create", "configmap", "kept", "--from-literal=a=b")
+    kubectl(cp, "create", "secret", "generic", "db", "--from-literal=password=1")
+    cp.run(*KUBEBOOT, "etcd", "snapshot", "save", SNAPSHOT)
+
+
+def restore_snapshot(cp: Machine, snapshot: str = SNAPSHOT) -> None:
+    """Restore a snapshot, and assert that deleted objects are back and newer objects are gone."""
+    kubectl(cp, "delete", "configmap/kept", "secret/db")
+    kubectl(cp, "create", "configmap", "later")
+    cp.run("kubeboot", "etcd", "snapshot", "restore", snapshot, "--yes", *PATIENT)
+    assert {"configmap/kept", "configmap/later"} & set(configmaps(cp)) == {"configmap/kept"}
+    assert kubectl(cp, "get", "secret", "db", "-o", "jsonpath={.data.password}") == "MQ=="
+
+
+def with_new_pins(old_bundle: Path, directory: Path) -> Path:
+    """Build a bundle of the current pins and the old Kubernetes patch, as `up` would download them."""
+    old, new = Bundle(old_bundle), build.contents(lock.load(), directory)
+
+    def blob(digest: str) -> Blob:
+        return Blob.of(b"".join(old.blob(digest)))
+
+    def image(own: bundle_writer.Image) -> bundle_writer.Image:
+        if not own.name.endswith(new.kubernetes_version):
+            return own
+        theirs = old.catalog().image(own.component)
+        entry = next(each for each in old.manifests() if each.digest == theirs.digest)
+        config, *layers = (blob(each.digest) for each in old.config_and_layers(entry))
+        return bundle_writer.Image(own.component, theirs.name, config, tuple(layers))
+
+    def binary(own: bundle_writer.Binary) -> bundle_writer.Binary:
+        content = f"sha256:{old.catalog().binary(own.name).sha256}"
+        return (
+            dataclasses.replace(own, version=OLD_PATCH, content=blob(content))
+            if own.version == new.kubernetes_version
+            else own
+        )
+
+    contents = bundle_writer.Contents(
+        OLD_PATCH, new.arch, tuple(map(image, new.images)), tuple(map(binary, new.binaries))
+    )
+    bundle_writer.write(directory / "new-pins.bundle", contents)
+    return directory / "new-pins.bundle"
 
 
 def own_bundle(commit: str) -> Path:
