@@ -24,6 +24,19 @@ _READY = re.compile(r"(\S+): Machine booted and ready")
 _VANISHED = "Error: No such object"
 """Vagrant lists the host's containers, then inspects each, and fails if one has been removed in between."""
 _TRIES = 5
+_HOME = "vagrant-home"
+_SSH_ENTRY = """\
+Host {name}
+  HostName {address}
+  User vagrant
+  Port {port}
+  UserKnownHostsFile /dev/null
+  StrictHostKeyChecking no
+  PasswordAuthentication no
+  IdentityFile {key}
+  IdentitiesOnly yes
+  LogLevel FATAL
+"""
 
 
 def connect(lab: Lab, machine: str) -> SshHost:
@@ -83,10 +96,22 @@ def write_vagrantfile(lab: Lab) -> None:
     (lab.directory / "Vagrantfile").write_text(text)
 
 
+def ssh_entry(name: str, address: str, port: int, key: Path) -> str:
+    """Return a machine's section of an SSH configuration, as `vagrant ssh-config` prints it."""
+    return _SSH_ENTRY.format(
+        name=name, address=address, port=port, key=f'"{key}"' if " " in str(key) else key
+    )
+
+
 def note_ssh_config(lab: Lab) -> None:
-    """Save the output of `vagrant ssh-config`."""
+    """Save the machines' SSH configuration. Vagrant takes seconds, so it is asked only if necessary."""
+    key = lab.directory / _HOME / "insecure_private_key"
+    if lab.provider == "docker" and key.exists():
+        text = "".join(ssh_entry(machine.name, machine.address, 22, key) + "\n" for machine in lab.machines)
+    else:
+        text = vagrant(lab, "ssh-config")
     partial = lab.ssh_config.with_name(".ssh-config")
-    partial.write_text(vagrant(lab, "ssh-config"))
+    partial.write_text(text)
     partial.rename(lab.ssh_config)
 
 
@@ -99,4 +124,4 @@ def _environment(lab: Lab) -> Mapping[str, str]:
     if lab.provider != "docker":
         return found
     # a separate VAGRANT_HOME keeps the lab's files out of the user's, which has other providers' boxes
-    return {**found, "VAGRANT_NO_PLUGINS": "1", "VAGRANT_HOME": str(lab.directory / "vagrant-home")}
+    return {**found, "VAGRANT_NO_PLUGINS": "1", "VAGRANT_HOME": str(lab.directory / _HOME)}
