@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
+from lablib import machine_state, machine_vm
 
 from kubeboot import errors
 from kubeboot.components.credentials import bootstrap_token
@@ -22,7 +23,7 @@ from kubeboot.engine.step import Target
 from kubeboot.kube.clients import client
 from kubeboot.pki import tokens
 from tests.e2e.support import bare, bare_objects
-from tests.e2e.support.harness import SUPPORT, Machine, await_health, difference, snapshot
+from tests.e2e.support.harness import SUPPORT, Lab, Machine, await_health, difference, snapshot
 from tests.e2e.support.virtual import (
     PATIENCE,
     SLOW,
@@ -39,8 +40,6 @@ from tests.e2e.support.virtual import (
 from tests.fakes.host import FakeHost
 
 pytestmark = [pytest.mark.vm, pytest.mark.machines(provider="qemu")]
-HOST = "10.0.2.2"
-"""The test host's loopback address, as seen from behind QEMU's NAT."""
 MODULES = ("br_netfilter", "overlay", "nf_conntrack")
 SWAP = r"""
 for file in /swap1 /swap2 /swap3; do
@@ -235,13 +234,17 @@ def test_a_clock_that_is_years_behind_is_an_error(vm: Machine, wrong_clock: Call
     ("seconds", "code", "told"), [(600, 3, "ClockSkew"), (-600, 3, "ClockSkew"), (-1800, 5, "clock")]
 )
 def test_clock_skew_against_the_cluster_stops_a_join(
-    vm: Machine, wrong_clock: Callable[[int], None], seconds: int, code: int, told: str
+    lab: Lab, vm: Machine, wrong_clock: Callable[[int], None], seconds: int, code: int, told: str
 ) -> None:
-    with bare.running() as server, contextlib.closing(server.client()) as api:
+    with (
+        bare.running() as server,
+        contextlib.closing(server.client()) as api,
+        machine_vm.forwarding(machine_state.require(lab.name), server.port) as endpoint,
+    ):
         token = furnish(server, api)
         wrong_clock(seconds)
         pin = tokens.pin(server.authority.certificate)
-        join = ("kubeboot", "join", f"{HOST}:{server.port}", "--token", token.text)
+        join = ("kubeboot", "join", endpoint, "--token", token.text)
         done = vm.run(*join, "--discovery-token-ca-cert-hash", pin, *SLOW, check=False)
     assert (done.code, told in done.err) == (code, True), done.err
     assert vm.run("ls", "/etc/kubernetes", check=False).out == ""

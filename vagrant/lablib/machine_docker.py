@@ -1,4 +1,4 @@
-"""A lab's Docker resources: one network, and everything that has the lab's label."""
+"""A lab's Docker resources: its networks, and everything that has the lab's label."""
 
 from __future__ import annotations
 
@@ -85,7 +85,7 @@ def end(command: list[str], containers: list[str]) -> None:
 def remove(lab: str, keep: frozenset[str] = frozenset()) -> None:
     """Remove the lab's containers and their volumes, except those in `keep`.
 
-    The network is removed too, unless a container is kept.
+    The networks are removed too, unless a container is kept.
     """
     match = ["--filter", f"label={LABEL}={lab}"]
     containers = tools.run(["docker", "ps", "--all", *match, "--format", "{{.Names}}"]).split()
@@ -94,4 +94,5 @@ def remove(lab: str, keep: frozenset[str] = frozenset()) -> None:
     if keep:
         return
     if ids := networks(lab):
-        tools.run(["docker", "network", "rm", *ids])
+        with machine_state.locked(machine_state.SUBNETS, wait=True):  # another lab may be inspecting them
+            tools.run(["docker", "network", "rm", *ids])

@@ -1,4 +1,4 @@
-"""Keeps the traffic of a lab's containers inside the lab, and checks the configuration that does so.
+"""Keeps the traffic of a lab's machines inside the lab, and checks the configuration that does so.
 
 A container's default route ends in an empty network namespace (see machine/entrypoint). That leaves two ways
 out: the host routes packets from the cluster's network, and Docker's resolver forwards DNS queries. Both are
@@ -10,8 +10,9 @@ between two machines if an address is outside the subnet, as a pod's address is.
 
 from __future__ import annotations
 
+import itertools
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from kubeboot import errors
 from lablib import machine_docker, tools
@@ -39,7 +40,7 @@ def remove(lab: str) -> None:
         _nft(_deletion(lab))
 
 
-def ways_out(lab: str) -> list[str]:
+def container_ways_out(lab: str) -> list[str]:
     """Describe each way out that the lab's running containers have. No packet is sent."""
     networks = machine_docker.networks(lab)
     found = []
@@ -58,11 +59,22 @@ def ways_out(lab: str) -> list[str]:
     return found
 
 
-def check(lab: str) -> None:
-    """Raise an error if a running container of the lab has a way out."""
-    if found := ways_out(lab):
+def qemu_ways_out(argv: Sequence[str]) -> list[str]:
+    """Describe each way out that this QEMU command line gives its machine."""
+    found = [] if "-nodefaults" in argv else ["without -nodefaults, QEMU can add an unrestricted network"]
+    for option, value in itertools.pairwise(argv):
+        backend, *settings = value.split(",")
+        restrictions = [each for each in settings if each.startswith("restrict=")]
+        if option in ("-netdev", "-nic", "-net") and (backend, restrictions) != ("user", ["restrict=on"]):
+            found.append(f"`{option} {value}` is not a user network with restrict=on")
+    return found
+
+
+def refuse(lab: str, ways_out: Sequence[str]) -> None:
+    """Raise an error that lists the lab's ways out, if it has any."""
+    if ways_out:
         raise errors.KubebootError(
-            "\n  ".join((f"the lab `{lab}` is not closed:", *found)),
+            "\n  ".join((f"the lab `{lab}` is not closed:", *ways_out)),
             hint=f"remove it with `vagrant/lab down --name {lab}`, and start it again",
         )
 

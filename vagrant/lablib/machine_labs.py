@@ -94,6 +94,18 @@ def fetch(suites: Sequence[str] = ()) -> None:
             machine_share.packages(CHECKOUT, python)
 
 
+def add_network(name: str) -> tuple[str, str]:
+    """Add a closed Docker network to a lab, and return its name and subnet. `down` removes it."""
+    lab = machine_state.require(name)
+    with machine_state.locked(machine_state.SUBNETS, wait=True):
+        network = f"{lab.prefix}.{len(machine_docker.networks(name))}"
+        subnets = machine_state.free_subnets(machine_docker.taken_subnets())
+        subnet = machine_docker.create_network(network, name, subnets, ipv6=lab.ipv6)
+    if not lab.internet:
+        machine_egress.close(name)
+    return network, subnet
+
+
 def down(name: str, *, anybodys: bool = False) -> bool:
     """Remove a lab and all of its resources. Return False if there was nothing to remove."""
     machine_state.check_name(name)
@@ -215,6 +227,8 @@ def _boot(lab: Lab) -> None:
     if lab.provider == "qemu":
         machine_vm.boot(lab)
         return
+    if lab.provider != "docker" and not lab.internet:
+        say(f"warning: {lab.provider} machines may be able to reach addresses outside the lab")
     has_host_rules = lab.provider == "docker" and not lab.internet
     if has_host_rules:
         machine_egress.close(lab.name)
@@ -223,7 +237,7 @@ def _boot(lab: Lab) -> None:
         machine_vagrant.up(lab)
         machine_vagrant.note_ssh_config(lab)
     if has_host_rules:
-        machine_egress.check(lab.name)
+        machine_egress.refuse(lab.name, machine_egress.container_ways_out(lab.name))
 
 
 def _all_running(lab: Lab) -> bool:

@@ -6,7 +6,8 @@ Vagrant is not used: vagrant-libvirt would add a daemon, a network and a box to 
 cloud kernel, which boots without an initial RAM disk, can read only an NVMe disk.
 
 Neither root nor a bridge is needed, because both NICs use QEMU's user networking. As on a Vagrant VM, the
-first is for NAT and the second for the cluster's network.
+first has the default route and the second is the cluster's network. Both are restricted, so QEMU passes on
+only two kinds of connections: SSH from the host, and those that `forwarding` allows.
 """
 
 from __future__ import annotations
@@ -14,13 +15,16 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import shlex
 import signal
 import socket
 import subprocess
 import time
+from collections.abc import Iterator
+from pathlib import Path
 
 from kubeboot import errors
-from lablib import machine_host, machine_vagrant, machine_vm_image, tools
+from lablib import machine_egress, machine_host, machine_vagrant, machine_vm_image, tools
 from lablib.machine_state import Lab, Machine
 from lablib.machine_vm_arch import ARCHITECTURES
 from lablib.machine_vm_image import Image
@@ -31,39 +35,44 @@ SERIAL = "serial.log"
 ANSWERS = 600.0
 """Seconds to wait for SSH. A boot takes 25 seconds on an idle host without KVM."""
 _PID, _MONITOR, _DISK, _SHARE = "qemu.pid", "monitor", "disk.qcow2", "share.raw"
+_TO_HOST, _HOST_PORT = "10.0.2.100:6443", "host-port"
+"""The endpoint through which the machine can reach one port of the host, and the file that names the port."""
 _KERNEL = "root=/dev/nvme0n1 rw net.ifnames=0 norandmaps"
 """With randomized addresses QEMU would translate a program again each time it starts."""
 _KVM = ("-accel", "kvm", "-cpu", "host")
 _TCG = ("-accel", "tcg,thread=multi,tb-size=2048")
 """When its cache of translated code is full, QEMU drops all of it. A cluster filled 512 MiB every minute."""
-_SSH_CONFIG = """\
-Host {name}
-  HostName 127.0.0.1
-  User vagrant
-  Port {port}
-  UserKnownHostsFile /dev/null
-  StrictHostKeyChecking no
-  PasswordAuthentication no
-  IdentityFile {key}
-  IdentitiesOnly yes
-  LogLevel FATAL
-"""
 
 
 def boot(lab: Lab) -> None:
     """Start the machine if it is not running, and wait for SSH. Its disk persists across stops."""
     if running(lab):
+        argv = Path(f"/proc/{_process(lab)[0]}/cmdline").read_text().split("\0")
+        machine_egress.refuse(lab.name, machine_egress.qemu_ways_out(argv))
         return
     started, image, [machine] = time.monotonic(), machine_vm_image.ensure(lab.arch), lab.machines
     kind = "tcg" if lab.arch else accelerator(image)
     _make_disks(lab, image)
-    tools.run(command(lab, machine, image, kind))
+    argv = command(lab, machine, image, kind)
+    machine_egress.refuse(lab.name, machine_egress.qemu_ways_out(argv))
+    tools.run(argv)
     pid = (lab.directory / _PID).read_text().strip()
     (lab.directory / _PID).write_text(f"{pid} {machine_host.started(int(pid))}\n")
-    config = _SSH_CONFIG.format(name=machine.name, port=_forwarded(lab), key=image.key)
+    config = machine_vagrant.ssh_entry(machine.name, "127.0.0.1", _forwarded(lab), image.key)
     lab.ssh_config.write_text(config)
     _await_ssh(lab, machine.name)
     say(f"  {machine.name} ({kind}) is ready after {time.monotonic() - started:.1f} s")
+
+
+@contextlib.contextmanager
+def forwarding(lab: Lab, port: int) -> Iterator[str]:
+    """Let the machine reach a port on the host's loopback address. Yield the ADDRESS:PORT for it to use."""
+    file = lab.directory / _HOST_PORT
+    file.write_text(f"{port}\n")
+    try:
+        yield _TO_HOST
+    finally:
+        file.unlink()
 
 
 def stop(lab: Lab) -> None:
@@ -94,8 +103,7 @@ def accelerator(image: Image) -> str:
     if not os.access("/dev/kvm", os.R_OK | os.W_OK):
         return "tcg"
     argv = [ARCHITECTURES[""].qemu, *_KVM, "-m", "512", "-display", "none", "-no-reboot", "-serial", "stdio"]
-    argv += ["-nic", "none", "-monitor", "none"]
-    argv += ["-kernel", str(image.kernel), "-append", "console=ttyS0 panic=-1"]
+    argv += ["-nodefaults", "-kernel", str(image.kernel), "-append", "console=ttyS0 panic=-1"]
     try:
         done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=20, check=False)
     except subprocess.TimeoutExpired:
@@ -107,6 +115,7 @@ def command(lab: Lab, machine: Machine, image: Image, kind: str) -> list[str]:
     """Return QEMU's command line. QEMU daemonizes once the machine is set up."""
     home, arch = lab.directory, ARCHITECTURES[lab.arch]
     accelerated = _KVM if kind == "kvm" else (*_TCG, "-cpu", arch.cpu)
+    forward = shlex.join((str(machine_vm_image.FILES / "forward"), str(home / _HOST_PORT)))
     return [
         arch.qemu, "-machine", arch.board, *accelerated, "-smp", CPUS, "-m", MEMORY,
         "-nodefaults", "-no-user-config", "-display", "none", "-daemonize", "-pidfile", f"{home}/{_PID}",
@@ -117,7 +126,7 @@ def command(lab: Lab, machine: Machine, image: Image, kind: str) -> list[str]:
         *_disk("disk", "nvme", f"file={home}/{_DISK},format=qcow2,cache=unsafe"),
         *_disk("share", "virtio-blk-pci", f"file={home}/{_SHARE},format=raw,readonly=on"),
         # with port 0, QEMU picks a free port, so two labs cannot conflict
-        *_nic("nat", "hostfwd=tcp:127.0.0.1:0-:22"),
+        *_nic("nat", f"hostfwd=tcp:127.0.0.1:0-:22,guestfwd=tcp:{_TO_HOST}-cmd:{forward}"),
         *_nic("cluster", f"net={lab.subnet},dhcpstart={machine.address}"),
     ]  # fmt: skip
 
@@ -127,7 +136,7 @@ def _disk(name: str, device: str, options: str) -> list[str]:
 
 
 def _nic(name: str, options: str) -> list[str]:
-    """Return the options for a NIC without a network boot ROM, which is in a separate package."""
+    """Return the options for a restricted NIC without a network boot ROM, which is in a separate package."""
     device = f"virtio-net-pci,netdev={name},romfile="
     return ["-netdev", f"user,id={name},restrict=on,ipv6=off,{options}", "-device", device]
 

@@ -20,7 +20,7 @@ MACHINES = {
     "docker": ("docker", "vagrant", "mmdebstrap", "ip", "nft", "ssh"),
     "libvirt": ("vagrant", "ssh"),
     "virtualbox": ("vagrant", "ssh"),
-    "qemu": ("qemu-img", "mmdebstrap", "ssh"),
+    "qemu": ("qemu-img", "mmdebstrap", "socat", "ssh"),
 }
 """The programs that the machines of each provider need."""
 
