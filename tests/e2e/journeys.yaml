@@ -2,10 +2,19 @@
 #   minutes  the approximate duration on two cores, by which `tests/run --shard` balances the shards
 #   paths    prefixes of the source paths whose change makes `tests/run --changed` run the journey
 #   default  whether plain `tests/run` runs it; `--changed` runs these for a source path that is not listed
+adopt_customized: {minutes: 7, paths: [kubeboot/fleet/adopt/, kubeboot/fleet/upgrade/kept_containerd.py]}
+adopt_docker: {minutes: 3, paths: [kubeboot/fleet/adopt/machine_checks.py]}
+adopt_ha: {minutes: 15, paths: [kubeboot/fleet/adopt/stages.py, kubeboot/plans/adoption.py, kubeboot/plans/pause.py]}
+adopt_kubespray: {minutes: 7, paths: [kubeboot/fleet/adopt/installers/]}
+adopt_own_parts: {minutes: 8, paths: [kubeboot/fleet/adopt/rollback.py, kubeboot/components/adoption/]}
 continue_from_60451dfb: {minutes: 4, paths: [kubeboot/kube/records/, templates/keepalived/]}
 continue_from_874e1e2c: {minutes: 5, paths: [kubeboot/actions/machine/affiliation.py, kubeboot/components/backup/]}
 continue_from_c72e09a: {minutes: 8, paths: [kubeboot/engine/journal.py, kubeboot/actions/setup/existing_settings.py]}
 continue_from_ce20b4fd: {minutes: 11, paths: [kubeboot/artifacts/lock.yaml, kubeboot/engine/edits/]}
 lifecycle: {minutes: 10, default: true, paths: [kubeboot/fleet/]}
 programs: {minutes: 4, paths: [kubeboot/actions/charts/, .ci/package]}
+resume_upgrade: {minutes: 11, paths: [kubeboot/plans/upgrade.py, kubeboot/components/upgrade/, kubeboot/actions/upgrade_node.py]}
 update_os: {minutes: 8, paths: [kubeboot/fleet/maintenance/, kubeboot/plans/maintenance.py, kubeboot/host/os_updates.py, templates/os/]}
+upgrade_and_restore: {minutes: 5, paths: [kubeboot/fleet/upgrade/, kubeboot/components/node/drain.py, kubeboot/preflight/evictions.py]}
+upgrade_dedicated_machines: {minutes: 4, paths: [kubeboot/fleet/upgrade/stages.py, kubeboot/components/etcd/etcd_version.py]}
+upgrade_from_oldest: {minutes: 25, paths: [kubeboot/fleet/upgrade/kubelet_stops.py, kubeboot/config/etcd_flags.py, kubeboot/components/adoption/held_endpoints.py]}

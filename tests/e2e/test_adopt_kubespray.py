@@ -1,7 +1,4 @@
-"""Adopt a cluster with kubespray's layout using its kubespray inventory, and upgrade it.
-
-These tests run in order on the same machines.
-"""
+"""Adopt a cluster with kubespray's layout using its kubespray inventory, and upgrade it."""
 
 from __future__ import annotations
 
@@ -15,10 +12,10 @@ from tests.e2e.support.adoption import without_failed_requests
 from tests.e2e.support.harness import Lab, Machine, await_health
 from tests.e2e.support.kube import kubectl
 from tests.e2e.support.kubespray_cluster import DNS_CACHE, KUBELET, OPEN_FILES
-from tests.e2e.support.upgrading import NEW, OLD
+from tests.e2e.support.upgrading import NEW, OLD, require_version
 from tests.e2e.support.workstation import kubeboot
 
-pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
+pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1, since="1.36")]
 
 OWNERS = (
     "systemctl show -p MainPID etcd; readlink /etc/kubernetes/pki; "
@@ -30,11 +27,11 @@ BUDGET = ("create", "poddisruptionbudget", "web", "--selector=app=web", "--min-a
 
 
 @pytest.fixture(scope="module")
-def hosts(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Path:
+def hosts(lab: Lab, place: Path) -> Path:
     kubespray_cluster.make(lab, OLD)
     adoption.deploy(lab["cp-1"])
     kubectl(lab["cp-1"], *BUDGET)
-    return kubespray_cluster.write_inventory(lab, tmp_path_factory.mktemp("inventory"))
+    return kubespray_cluster.write_inventory(lab, place)
 
 
 def owners_parts(lab: Lab) -> list[str]:
@@ -78,12 +75,9 @@ def test_the_cluster_is_upgraded_without_a_failed_request(lab: Lab, cp: Machine,
     assert [name for name in (*NAMED, "LimitNOFILE") if name not in plan] == []
     with without_failed_requests(lab["worker-1"]):
         kubeboot(lab, "upgrade", "apply", "1.37", inventory=hosts)
-    assert kubectl(cp, "get", "nodes", "-o", "jsonpath={..kubeletVersion}").split() == [NEW] * len(
-        lab.machines
-    )
+    require_version(lab, NEW, hosts)
     assert owners_parts(lab) == before
     require_working(lab, cp)
-    kubeboot(lab, "plan", inventory=hosts)
 
 
 def test_a_reset_keeps_the_user_managed_etcd(cp: Machine, hosts: Path) -> None:

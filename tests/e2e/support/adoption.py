@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
+import random
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Mapping
@@ -13,8 +15,8 @@ from typing import Any
 
 import yaml
 
-from tests.e2e.support.harness import TOP, Lab, Machine, eventually, ill
-from tests.e2e.support.kube import kubectl
+from tests.e2e.support.harness import TOP, Lab, Machine, eventually, ill, repeatedly
+from tests.e2e.support.kube import KUBECTL, kubectl
 from tests.e2e.support.traffic import using
 from tests.e2e.support.workstation import INVENTORY, kubeboot
 
@@ -48,6 +50,7 @@ metadata: {name: %(name)s}
 spec: {type: NodePort, selector: {app: %(name)s}, ports: [{port: 80, nodePort: %(port)d}]}
 """
 WEB_PORT = 30080
+KINDS = "configmaps,secrets,services,serviceaccounts,clusterroles,clusterrolebindings,roles,rolebindings"
 FILES = (
     "find /etc /usr/local /usr/lib/systemd/system/kubelet.service* /var/lib/kubelet/*.env"
     " /var/lib/kubelet/*.yaml* /opt/cni -type f -exec sha256sum {} + | sort -k2"
@@ -174,3 +177,48 @@ def manifests(lab: Lab) -> dict[str, str]:
     """Return the static pod manifests of all machines, without their certificate and key digests."""
     script = "cd /etc/kubernetes/manifests && grep -v kubeboot.io/inputs *.yaml"
     return {each.name: each.run("sh", "-c", script, check=False).out for each in lab.machines}
+
+
+def objects(cp: Machine) -> set[str]:
+    """Return the name and resource version of each object of the kinds that an adoption changes."""
+    columns = "custom-columns=:kind,:metadata.name,:metadata.resourceVersion"
+    return set(kubectl(cp, "get", KINDS, "-A", "-o", columns).splitlines())
+
+
+def await_api_servers(*planes: Machine) -> None:
+    """Wait until the API servers on these machines, and all Nodes, are ready."""
+    probe = ("curl", "-skm5", "https://127.0.0.1:6443/readyz")
+    eventually("API servers", 300, lambda: all(each.run(*probe, check=False).out == "ok" for each in planes))
+    kubectl(planes[0], "wait", "--for=condition=Ready", "nodes", "--all", "--timeout=180s")
+
+
+@contextmanager
+def reaching_kubelets(machine: Machine) -> Iterator[None]:
+    """Run `kubectl logs` and `exec` during the block, and assert that only a kubelet's restart stops them."""
+    failed: list[str] = []
+    verbs = itertools.cycle((("logs", "deployment/web"), ("exec", "deployment/web", "--", "sleep", "0")))
+
+    def ask() -> None:
+        if (done := machine.run(*KUBECTL, *next(verbs), check=False)).code:
+            failed.append(done.err)
+
+    with repeatedly(ask, 3.0):
+        yield
+    assert len(failed) <= 4 and not any(word in str(failed) for word in ("orbidden", "tls", "x509")), failed
+
+
+class KillPoints:
+    """Selects the first change of each stage, and five random changes, across repeated runs."""
+
+    def __init__(self, seed: int) -> None:
+        self.drawn = random.Random(seed).sample(range(1, 100), 5)  # noqa: S311
+        self.stages: set[str] = set()
+        self.changes = 0
+
+    def is_time(self, event: Event) -> bool:
+        if event["kind"] != "StepEvent" or event["state"] != "changed":
+            return False
+        is_first = event["stage"] not in self.stages
+        self.stages.add(event["stage"])
+        self.changes += 1
+        return is_first or self.changes in self.drawn

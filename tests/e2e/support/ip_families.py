@@ -66,7 +66,7 @@ def check_network(lab: Lab, families: list[int]) -> None:
             eventually(f"{address} from {machine.name}", 10, lambda m=machine, a=address: answers(m, a))
     for pod in pods:  # the API server verifies the kubelets' serving certificates
         kubectl(cp, "logs", pod["metadata"]["name"])
-        assert ill(lab[pod["spec"]["nodeName"]]) == []
+        assert ill(lab[pod["spec"]["nodeName"].partition(".")[0]]) == []
 
 
 def address(machine: Machine) -> str:

@@ -22,7 +22,7 @@ from tests.bench import machines
 from tests.e2e.support import adoption, calico, kubeadm_cluster
 from tests.e2e.support.harness import Lab, Machine, eventually
 from tests.e2e.support.kube import kubectl
-from tests.e2e.test_adopt_own_parts import HAPROXY, static_pod
+from tests.e2e.support.own_parts import HAPROXY, static_pod
 
 SSL, ETCD_SSL, MANIFESTS = "/etc/kubernetes/ssl", "/etc/ssl/etcd/ssl", "/etc/kubernetes/manifests"
 SERVICE_SUBNET, DNS_SERVICE, DNS_CACHE = "10.233.0.0/18", "10.233.0.3", "169.254.25.10"

@@ -69,12 +69,14 @@ def variables(lab: Lab) -> dict[str, dict[str, str]]:
 
 
 @contextmanager
-def running_until(lab: Lab, argv: tuple[str, ...], step: str, home: Path) -> Iterator[subprocess.Popen[str]]:
+def running_until(
+    lab: Lab, argv: tuple[str, ...], step: str, home: Path, inventory: Path = INVENTORY
+) -> Iterator[subprocess.Popen[str]]:
     """Run a command with a new home directory, and yield the process once `step` has finished."""
     home.mkdir()
     own = {"HOME": str(home), "PYTHONPATH": str(TOP), "KUBEBOOT_LAB": lab.name}
     shared = {"KUBEBOOT_LAB_STATE": str(machine_state.root()), "XDG_CACHE_HOME": str(cache.root().parent)}
-    command = (sys.executable, "-m", "kubeboot", *argv, "-v", "-i", str(INVENTORY))
+    command = (sys.executable, "-m", "kubeboot", *argv, "-v", "-i", str(inventory))
     seen = []
     with subprocess.Popen(
         command, env={**os.environ, **own, **shared}, stderr=subprocess.PIPE, text=True
