@@ -1,8 +1,7 @@
-"""YAML by the rules of Kubernetes. tests/e2e/test_charts_against_helm.py compares them with kubectl."""
+"""YAML by the rules of Kubernetes. tests/e2e/programs/test_charts.py compares them with kubectl."""
 
 from __future__ import annotations
 
-import random
 from typing import Any
 
 import pytest
@@ -10,18 +9,7 @@ import pytest
 from kubeboot import render
 from kubeboot.config.kubernetes_yaml import dump, load_all
 from tests.every import every
-
-PIECES = (
-    *"0011789..-+_eE:=~yYnN", "0x", "0o", "0b", "0X", "e+06", "e-7", "ff", "on", "Off", "yes", "nO",
-    "null", "TRUE", "2024-01-31", "T10:00:00Z", "9223372036854775807", "123456", "<<", "Inf",
-)  # fmt: skip
-
-
-def plain_scalars(seed: int, count: int) -> list[str]:
-    """Return strings that are valid unquoted YAML scalars and that are, or resemble, other types."""
-    draw = random.Random(seed)  # noqa: S311
-    texts = ("".join(draw.choices(PIECES, k=draw.randint(1, 4))) for _ in range(count))
-    return [text for text in dict.fromkeys(texts) if text != "-" and not text.endswith((":", ".Inf"))]
+from tests.fakes.yaml_scalars import plain_scalars
 
 
 @every(

@@ -7,6 +7,7 @@ adopt_docker: {minutes: 3, paths: [kubeboot/fleet/adopt/machine_checks.py]}
 adopt_ha: {minutes: 15, paths: [kubeboot/fleet/adopt/stages.py, kubeboot/plans/adoption.py, kubeboot/plans/pause.py]}
 adopt_kubespray: {minutes: 7, paths: [kubeboot/fleet/adopt/installers/]}
 adopt_own_parts: {minutes: 8, paths: [kubeboot/fleet/adopt/rollback.py, kubeboot/components/adoption/]}
+check_conformance: {minutes: 12, paths: [templates/network-policies/, templates/kube-proxy/]}
 continue_from_60451dfb: {minutes: 4, paths: [kubeboot/kube/records/, templates/keepalived/]}
 continue_from_874e1e2c: {minutes: 5, paths: [kubeboot/actions/machine/affiliation.py, kubeboot/components/backup/]}
 continue_from_c72e09a: {minutes: 8, paths: [kubeboot/engine/journal.py, kubeboot/actions/setup/existing_settings.py]}
@@ -18,3 +19,8 @@ update_os: {minutes: 8, paths: [kubeboot/fleet/maintenance/, kubeboot/plans/main
 upgrade_and_restore: {minutes: 5, paths: [kubeboot/fleet/upgrade/, kubeboot/components/node/drain.py, kubeboot/preflight/evictions.py]}
 upgrade_dedicated_machines: {minutes: 4, paths: [kubeboot/fleet/upgrade/stages.py, kubeboot/components/etcd/etcd_version.py]}
 upgrade_from_oldest: {minutes: 25, paths: [kubeboot/fleet/upgrade/kubelet_stops.py, kubeboot/config/etcd_flags.py, kubeboot/components/adoption/held_endpoints.py]}
+publish_site: {minutes: 12, paths: [docs/addons.md, templates/addons/cert-manager/, templates/addons/contour/]}
+route_traffic: {minutes: 7, paths: [templates/addons/contour/, templates/addons/metallb/]}
+update_os: {minutes: 8, paths: [kubeboot/fleet/maintenance/, kubeboot/plans/maintenance.py, kubeboot/host/os_updates.py, templates/os/]}
+use_addons: {minutes: 11, paths: [templates/addons/, kubeboot/components/optional_addons/]}
+write_addons: {minutes: 3, paths: [docs/writing-addons.md, kubeboot/actions/addons/, kubeboot/actions/charts/]}

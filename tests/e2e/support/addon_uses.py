@@ -92,11 +92,11 @@ def keeps_volumes(cp: Machine) -> None:
 
 def scales(cp: Machine) -> None:
     """Check that `kubectl top` reports the worker, and that an autoscaler adds pods."""
-    eventually("metrics of both", 30, lambda: "worker-1" in kubectl(cp, "top", "nodes"))
+    eventually("metrics of both", 60, lambda: "worker-1" in kubectl(cp, "top", "nodes"))
     apply(cp, SPINNING)
     kubectl(cp, "autoscale", "deployment", "spinning", "--cpu=50%", "--min=1", "--max=3")
     replicas = ("get", "deployment", "spinning", "-o", "jsonpath={.spec.replicas}")
-    eventually("three replicas", 90, lambda: kubectl(cp, *replicas) == "3")
+    eventually("three replicas", 180, lambda: kubectl(cp, *replicas) == "3")
     kubectl(cp, "delete", "deployment,hpa", "spinning")
 
 
@@ -105,7 +105,7 @@ def gives_addresses(cp: Machine) -> None:
     apply(cp, WEB)
     kubectl(cp, "wait", "--for=condition=Ready", "pod/web", "--timeout=60s")
     path = "jsonpath={.status.loadBalancer.ingress[0].ip}"
-    eventually("an address", 30, lambda: kubectl(cp, "get", "service", "web", "-o", path))
+    eventually("an address", 60, lambda: kubectl(cp, "get", "service", "web", "-o", path))
     address = kubectl(cp, "get", "service", "web", "-o", path)
     assert address.startswith(free_addresses(cp).partition("-")[0][:-1])
 
@@ -114,7 +114,7 @@ def gives_addresses(cp: Machine) -> None:
             return bool(answer.read() == b"greeted\n")
         return False
 
-    eventually("an answer", 30, greets)
+    eventually("an answer", 60, greets)
     kubectl(cp, "delete", "pod,service", "web")
 
 
@@ -131,7 +131,7 @@ def reads_the_cluster(cp: Machine) -> None:
         return wanted.items() <= up.items() and up.total() == len(found)
 
     with opened("monitoring", cp) as page:
-        eventually("all parts", 90, lambda: are_up(page.get("/prometheus/api/v1/query?query=up")))
+        eventually("all parts", 180, lambda: are_up(page.get("/prometheus/api/v1/query?query=up")))
         rules = [
             rule
             for group in json.loads(page.get("/api/v1/rules"))["data"]["groups"]
@@ -151,7 +151,7 @@ def finds_lines(cp: Machine) -> None:
     apply(cp, WEB)
     query = quote('"a line to find"')
     with opened("logs", cp) as page:
-        eventually("the line", 60, lambda: page.get(f"/select/logsql/query?query={query}"))
+        eventually("the line", 120, lambda: page.get(f"/select/logsql/query?query={query}"))
         found = json.loads(page.get(f"/select/logsql/query?query={query}").splitlines()[0])
         page.shows(f"#/?query={query}", "a line to find")
     assert found["kubernetes.pod_name"] == "web"

@@ -45,20 +45,27 @@ def free_addresses(cp: Machine) -> str:
     return f"{network}.200-{network}.209"
 
 
+def copy_files(cp: Machine, addon: Path) -> None:
+    """Copy an addon's directory to /root/addons on the machine."""
+    for path in addon.iterdir():
+        cp.put(f"/root/addons/{addon.name}/{path.name}", path.read_bytes())
+
+
+def cluster_objects(cp: Machine) -> set[str]:
+    """Return all cluster-scoped objects, except transient ones."""
+    kinds = kubectl(cp, "api-resources", "--namespaced=false", "--verbs=list", "-o", "name").split()
+    kept = [kind for kind in kinds if not kind.startswith(("certificatesigning", "componentstatuses"))]
+    return set(kubectl(cp, "get", ",".join(kept), "-o", "name", "--ignore-not-found").split())
+
+
 @contextlib.contextmanager
-def same_objects(cp: Machine) -> Iterator[None]:
-    """Assert that the set of cluster-scoped objects, except transient ones, is the same after the block."""
-
-    def objects() -> set[str]:
-        kinds = kubectl(cp, "api-resources", "--namespaced=false", "--verbs=list", "-o", "name").split()
-        kept = [kind for kind in kinds if not kind.startswith(("certificatesigning", "componentstatuses"))]
-        return set(kubectl(cp, "get", ",".join(kept), "-o", "name", "--ignore-not-found").split())
-
-    before = objects()
+def same_objects(cp: Machine, before: set[str] | None = None) -> Iterator[None]:
+    """Assert that the cluster-scoped objects after the block are those from before."""
+    before = before or cluster_objects(cp)
     yield
     with contextlib.suppress(AssertionError):  # the assertion below shows the difference
-        eventually("the same objects", 60, lambda: objects() == before)
-    assert objects() == before
+        eventually("the same objects", 60, lambda: cluster_objects(cp) == before)
+    assert cluster_objects(cp) == before
 
 
 def await_scrapes(cp: Machine, machines: int) -> None:

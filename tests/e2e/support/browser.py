@@ -15,6 +15,8 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import IO, Any
 
+from lablib import tools
+
 _CONSOLE = re.compile(r'^\[.*CONSOLE.*?\] "(.*)", source: ', re.MULTILINE)
 
 
@@ -48,7 +50,7 @@ def visit(
         if authority:
             _import(authority, Path(home))
         argv = (
-            "chromium", "--headless=new", "--no-sandbox", "--disable-gpu", "--enable-logging=stderr",
+            _chromium(), "--headless=new", "--no-sandbox", "--disable-gpu", "--enable-logging=stderr",
             f"--user-data-dir={home}/profile", f"--window-size={size}", f"--host-resolver-rules={rules}",
             f"--virtual-time-budget={seconds * 1000}", f"--screenshot={picture}", "--dump-dom", address,
         )  # fmt: skip
@@ -57,8 +59,18 @@ def visit(
     return Visit(done.stdout, tuple(_CONSOLE.findall(done.stderr)))
 
 
+def _chromium() -> str:
+    """Prefer an installed Chrome, because Ubuntu's Chromium is a snap, which cannot read /tmp."""
+    if tools.find("google-chrome"):
+        return "google-chrome"
+    tools.need("chromium")
+    return "chromium"
+
+
 def _import(authority: bytes, home: Path) -> None:
     """Trust this CA certificate, as a user would in the browser's settings."""
+    if not tools.find("certutil"):
+        tools.install("libnss3-tools")
     store = home / ".pki/nssdb"
     store.mkdir(parents=True)
     command = ("certutil", "-d", f"sql:{store}")
@@ -102,7 +114,7 @@ def tab(address: str, size: str = "1400,1000") -> Iterator[Tab]:
     """Keep a page open during the block."""
     with tempfile.TemporaryDirectory() as home:
         argv = (
-            "chromium", "--headless=new", "--no-sandbox", "--disable-gpu", "--remote-debugging-pipe",
+            _chromium(), "--headless=new", "--no-sandbox", "--disable-gpu", "--remote-debugging-pipe",
             f"--user-data-dir={home}/profile", f"--window-size={size}",
         )  # fmt: skip
         pipes = 'exec "$@" 3<&0 4>&1 </dev/null >/dev/null 2>&1'  # Chromium uses descriptors 3 and 4

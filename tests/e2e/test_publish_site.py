@@ -1,11 +1,11 @@
-"""Go from an empty machine to an HTTPS page in a browser, using only the commands in docs/addons.md.
+"""An operator goes from an empty machine to an HTTPS page in a browser, with the commands in docs/addons.md.
 
-Later tests add a LoadBalancer address, an ACME certificate and monitoring.
+The site then gets a LoadBalancer address, an ACME certificate and monitoring. Finally, the same images run
+the Gateway API conformance suite.
 """
 
 from __future__ import annotations
 
-import base64
 import json
 import re
 from pathlib import Path
@@ -13,15 +13,14 @@ from urllib.parse import quote
 
 import pytest
 
-from kubeboot.pki import build as pki
-from tests.e2e.support import acme_server
+from tests.e2e.support import acme_server, addons, gateway, gateway_suite
+from tests.e2e.support.addons import free_addresses, opened, panels
 from tests.e2e.support.browser import tab, visit
-from tests.e2e.support.harness import TOP, Lab, eventually, ill, repeatedly
-from tests.e2e.support.kube import kubectl
-from tests.e2e.test_addons import apply, free_addresses, opened, panels
-from tests.e2e.test_gateway import answers, enable
+from tests.e2e.support.gateway import answers
+from tests.e2e.support.harness import TOP, Machine, eventually, ill, repeatedly
+from tests.e2e.support.kube import apply, kubectl
 
-pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=1, addons=True)]
+pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(addons=True)]
 
 HOST = "web.example.com"
 PAGE = TOP / "docs/addons.md"
@@ -46,77 +45,47 @@ spec:
 """An Ingress whose Service targets a port on which nothing listens."""
 
 
-def commands() -> str:
-    """Return the commands from docs/addons.md."""
-    return PAGE.read_text().partition(SECTION)[2].split("```\n")[1]
-
-
-@pytest.fixture(scope="module")
-def typed(lab: Lab) -> str:
-    """Run the commands as a user with sudo rights, and return their output."""
-    done = lab["cp-1"].run("sudo", "-Hu", "vagrant", "sh", "-ec", f"cd\n{commands()}")
-    return done.out + done.err
-
-
-@pytest.fixture(scope="module")
-def authority(typed: str, lab: Lab) -> bytes:
-    """Return the CA certificate that users import into their browsers."""
-    path = "jsonpath={.data.ca\\.crt}"
-    return base64.b64decode(
-        kubectl(lab["cp-1"], "get", "secret", "cluster", "-n", "cert-manager", "-o", path)
-    )
-
-
-def test_the_documented_procedure_has_five_commands() -> None:
-    lines = re.sub(r"<<END\n.*?\nEND\n", "\n", commands(), flags=re.DOTALL).splitlines()
+def test_five_documented_commands_show_the_page_in_a_browser(cp: Machine, tmp_path: Path) -> None:
+    commands = PAGE.read_text().partition(SECTION)[2].split("```\n")[1]
+    lines = re.sub(r"<<END\n.*?\nEND\n", "\n", commands, flags=re.DOTALL).splitlines()
     assert len(lines) == 5
     assert all(line.startswith(("sudo kubeboot ", "kubectl ")) for line in lines)
-
-
-def test_a_browser_shows_the_page(typed: str, authority: bytes, lab: Lab, tmp_path: Path) -> None:
+    done = cp.run("sudo", "-Hu", "vagrant", "sh", "-ec", f"cd\n{commands}")
+    typed, authority = done.out + done.err, gateway.cluster_issuer(cp)
     found = re.search(r"gateway is enabled.*https://([\d.]+):(\d+)", typed)
     assert found, typed
     place = f"{found[1]}:{found[2]}"
-    eventually(
-        "the page", 60, lambda: answers(place, HOST, "/", pki.KeyPair(authority, b"")).startswith("200")
-    )
+    eventually("the page", 60, lambda: answers(place, HOST, "/", authority).startswith("200"))
     address, hosts = f"https://{HOST}:{found[2]}", {HOST: found[1]}
     picture = tmp_path / "page.png"
     assert WORKS in visit(address, picture, hosts=hosts, authority=authority).html
     assert WORKS not in visit(address, picture, hosts=hosts).html, "it trusts everybody"
-    assert ill(lab["cp-1"]) == []
+    assert ill(cp) == []
 
 
-def test_a_certificate_is_issued_through_acme(typed: str, lab: Lab, tmp_path: Path) -> None:
-    cp = lab["cp-1"]
-    cp.run("kubeboot", "addon", "enable", "metallb", "--set", f"addresses=[{free_addresses(cp)}]",
-           "--set", "controlPlanes=true")  # fmt: skip
-    place = enable(cp)[0]
+def test_a_certificate_is_issued_through_acme(cp: Machine, tmp_path: Path) -> None:
+    addons.enable(cp, "metallb", f"--set=addresses=[{free_addresses(cp)}]", "--set=controlPlanes=true")
+    place = gateway.enable(cp)[0]
     with acme_server.running(f"{cp.address.rpartition('.')[0]}.1", place, tmp_path) as acme:
         dns = f"dns: {{upstream: ['{acme.address}:{acme.dns}']}}\n"
         config = f"apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\n{dns}"
         cp.run("kubeboot", "init", "--config", "-", stdin=config.encode())
         values = [f"--set={name}={value}" for name, value in acme.options.items()]
-        cp.run("kubeboot", "addon", "enable", "cert-manager", *values)
+        addons.enable(cp, "cert-manager", *values)
         kubectl(cp, "annotate", "--overwrite", "ingress", "web", "cert-manager.io/cluster-issuer=acme")
-        authority = pki.KeyPair(acme.root(), b"")
+        authority = acme.root()
         took = eventually("HTTPS", 120, lambda: answers(place, HOST, "/", authority).startswith("200"))
         print(f"the certificate is served after {took:.0f} s")
-    page = visit(
-        f"https://{HOST}", tmp_path / "page.png", hosts={HOST: place}, authority=authority.certificate
-    )
+    page = visit(f"https://{HOST}", tmp_path / "page.png", hosts={HOST: place}, authority=authority)
     assert WORKS in page.html
     assert ill(cp) == []
 
 
-def test_monitoring_shows_requests_errors_latency_and_certificates(
-    typed: str, lab: Lab, tmp_path: Path
-) -> None:
-    cp = lab["cp-1"]
-    cp.run("kubeboot", "addon", "enable", "local-path")
-    cp.run("kubeboot", "addon", "enable", "victoria-metrics", "--set", "interval=5")
+def test_monitoring_shows_requests_errors_latency_and_certificates(cp: Machine, tmp_path: Path) -> None:
+    addons.enable(cp, "local-path")
+    addons.enable(cp, "victoria-metrics", "--set", "interval=5")
     apply(cp, BROKEN)
-    place = enable(cp)[0]
+    place = gateway.enable(cp)[0]
 
     def ask() -> None:
         for host in (HOST, HOST, "broken.example.com"):
@@ -143,3 +112,21 @@ def test_monitoring_shows_requests_errors_latency_and_certificates(
             for word in ("2xx", "5xx", *services, *values(days)):
                 eventually(word, 30, lambda word=word: word in seen.evaluate("document.body.innerText"))
             seen.draw(tmp_path / "dashboard.png")
+
+
+def test_a_new_cluster_runs_the_gateway_provisioner(cp: Machine, tmp_path: Path) -> None:
+    """The provisioner brings its own CRDs, and uses the addon's namespace."""
+    cp.run("kubeboot", "reset", "--yes")
+    cp.run("kubeboot", "init", "--single")
+    gateway_suite.prepare(cp, tmp_path)
+
+
+@pytest.mark.parametrize(("profile", "core", "extended"), [("TLS", 11, 0), ("GRPC", 12, 0), ("HTTP", 32, 21)])
+def test_at_least_as_many_tests_pass_as_in_the_upstream_report(
+    cp: Machine, tmp_path: Path, profile: str, core: int, extended: int
+) -> None:
+    """`core` and `extended` are the numbers of tests that Contour 1.33.0 passed."""
+    found = gateway_suite.run(cp, tmp_path, profile)
+    for level, wanted in (("core", core), ("extended", extended)):
+        statistics = found.get(level, {}).get("statistics", {"Passed": 0, "Failed": 0})
+        assert (statistics["Failed"], statistics["Passed"] >= wanted) == (0, True), found

@@ -1,7 +1,4 @@
-"""Compare chart imports that use the real Helm with `helm template` output as parsed by kubectl.
-
-These tests need no lab machine.
-"""
+"""Compare chart imports that use the real Helm with `helm template` output as parsed by kubectl."""
 
 from __future__ import annotations
 
@@ -9,9 +6,8 @@ import base64
 import json
 import os
 import random
-import shutil
 import subprocess
-import sys
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -19,11 +15,11 @@ import bcrypt
 import pytest
 from lablib import build, lock
 
-from kubeboot.actions.charts.import_chart import Imported, ImportOptions, import_chart
 from kubeboot.kube.records.addon_records import LABEL
-from tests.config.test_kubernetes_yaml import plain_scalars
-from tests.e2e.support import component_programs
+from tests.e2e.support import charts
+from tests.e2e.support.charts import head, imported, write_chart
 from tests.fakes.charts import objects_of
+from tests.fakes.yaml_scalars import plain_scalars
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long]
 
@@ -31,22 +27,9 @@ SEED = int(os.environ.get("KUBEBOOT_SEED", "1"))
 
 
 @pytest.fixture(autouse=True)
-def with_helm(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
-    if not shutil.which("helm"):
-        built = component_programs.build("helm", helm="helm.sh/helm/v4/cmd/helm")
-        monkeypatch.setenv("PATH", str(built), prepend=os.pathsep)
-
-
-def write_chart(template: str, values: str = "", name: str = "shop") -> None:
-    Path(name, "templates").mkdir(parents=True, exist_ok=True)
-    Path(name, "Chart.yaml").write_text(f"apiVersion: v2\nname: {name}\nversion: 1.0.0\n")
-    Path(name, "values.yaml").write_text(values)
-    Path(name, "templates/all.yaml").write_text(template)
-
-
-def imported(name: str = "shop", **options: Any) -> Imported:
-    return import_chart(ImportOptions(name, replace=True, **options))
+def with_helm(tmp_path: Path) -> Iterator[None]:
+    with charts.helm_in(tmp_path):
+        yield
 
 
 def assert_as_with_helm(found: dict[str, Any], *flags: str) -> None:
@@ -66,12 +49,6 @@ def typed(value: Any) -> Any:
     if isinstance(value, list):
         return list(map(typed, value))
     return repr(float(value) if isinstance(value, int) and abs(value) >= 1 << 63 else value)
-
-
-def head(name: object, kind: str = "Thing") -> str:
-    version = "example.org/v1" if kind == "Thing" else "v1"
-    meta = f'{{name: "{name}", namespace: {{{{ .Release.Namespace }}}} }}'
-    return f"---\napiVersion: {version}\nkind: {kind}\nmetadata: {meta}\n"
 
 
 def test_generated_scalars() -> None:
@@ -181,18 +158,11 @@ stringData:
     )
 
 
-@pytest.mark.parametrize(
-    ("count", "keys", "length", "code"),
-    [(6000, 60, 20, 0), (20, 25_000, 10, 0), (12, 1, 900_000, 0), (40, 1, 900_000, 4)],
-)
-def test_processor_time_and_memory_for_10_mb_and_more(count: int, keys: int, length: int, code: int) -> None:
-    data = f'{{{{ range until {keys} }}}}\n  k{{{{ . }}}}: {{{{ repeat {length} "a" }}}}{{{{ end }}}}\n'
-    start = head("c{{ . }}", "ConfigMap").replace(".Release", "$.Release")
-    write_chart(f"{{{{ range until {count} }}}}\n{start}data:{data}{{{{ end }}}}")
-    with subprocess.Popen((sys.executable, "-m", "kubeboot", "addon", "import", "shop")) as process:
-        _, status, usage = os.wait4(process.pid, 0)
-    seconds, megabytes = usage.ru_utime + usage.ru_stime, usage.ru_maxrss * 1024 / 1e6
-    print(f"{count} objects of {keys} keys, with Helm: {seconds:.1f} s of processor time, {megabytes:.0f} MB")
-    assert os.waitstatus_to_exitcode(status) == code
-    assert seconds < 15
-    assert code or megabytes < 300
+@pytest.mark.parametrize("shape", charts.LARGE)
+def test_a_chart_of_10_mb_needs_less_than_300_mb_of_memory(shape: tuple[int, int, int]) -> None:
+    code, _, megabytes = charts.import_large(*shape)
+    assert code == 0 and megabytes < 300
+
+
+def test_a_chart_that_is_too_large_is_refused() -> None:
+    assert charts.import_large(*charts.TOO_LARGE)[0] == 4

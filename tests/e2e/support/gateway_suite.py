@@ -9,15 +9,13 @@ from __future__ import annotations
 import os
 import subprocess
 from pathlib import Path
+from typing import Any
 
-import pytest
 import yaml
 
-from tests.e2e.support import component_programs, image_archive
-from tests.e2e.support.harness import Lab, Machine
-from tests.e2e.support.kube import kubectl
-
-pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=1, addons=True)]
+from tests.e2e.support import addons, component_programs, image_archive
+from tests.e2e.support.harness import Machine
+from tests.e2e.support.kube import apply, kubectl
 
 PROGRAMS = {
     "suite": "kubeboot.io/lab/gateway-conformance",
@@ -49,51 +47,38 @@ SKIPPED = (
 EXEMPT = "HTTPRouteRequestPercentageMirror"
 
 
-@pytest.fixture(scope="module")
-def programs() -> Path:
-    """Build the suite and its echo server, and return their directory."""
-    return component_programs.build("gateway-conformance", **PROGRAMS)
-
-
-@pytest.fixture(scope="module")
-def cluster(lab: Lab, programs: Path, tmp_path_factory: pytest.TempPathFactory) -> Machine:
-    """Return a single-machine cluster with Contour's provisioner and an address pool for the Gateways."""
-    cp, contour = lab["cp-1"], component_programs.module_files("contour", "github.com/projectcontour/contour")
-    cp.run("kubeboot", "init", "--single")
-    image = image_archive.write(ECHO, programs / "echo-basic", tmp_path_factory.mktemp("image"))
+def prepare(cp: Machine, directory: Path) -> None:
+    """Install Contour's provisioner and an address pool for the Gateways on a single-machine cluster."""
+    programs = component_programs.build("gateway-conformance", **PROGRAMS)
+    contour = component_programs.module_files("contour", "github.com/projectcontour/contour")
+    image = image_archive.write(ECHO, programs / "echo-basic", directory)
     cp.run("ctr", "-n", "k8s.io", "images", "import", "-", stdin=image)
     network = cp.address.rpartition(".")[0]
-    cp.run("kubeboot", "addon", "enable", "metallb", "--set", f"addresses=[{network}.200-{network}.249]",
-           "--set", "controlPlanes=true")  # fmt: skip
+    addons.enable(cp, "metallb", f"--set=addresses={network}.200-{network}.249", "--set=controlPlanes=true")
     files = [contour / "examples" / name for name in ("gateway/00-crds.yaml", "contour/01-crds.yaml")]
     files += sorted((contour / "examples/gateway-provisioner").glob("*.yaml"))
     for file in files:
         kubectl(cp, "apply", "--server-side", "-f", "-", stdin=file.read_bytes())
-    kubectl(cp, "apply", "-f", "-", stdin=CLASS.encode())
-    return cp
+    apply(cp, CLASS)
 
 
-@pytest.mark.parametrize(("profile", "core", "extended"), [("TLS", 11, 0), ("GRPC", 12, 0), ("HTTP", 32, 21)])
-def test_at_least_as_many_tests_pass_as_in_the_upstream_report(
-    cluster: Machine, programs: Path, tmp_path: Path, profile: str, core: int, extended: int
-) -> None:
-    """`core` and `extended` are the numbers of tests that Contour 1.33.0 passed."""
+def run(cp: Machine, directory: Path, profile: str) -> Any:
+    """Run the tests of a conformance profile, and return its report."""
+    programs = component_programs.build("gateway-conformance", **PROGRAMS)
     # the previous profile's pods may take five minutes to terminate while clients are connected
-    kubectl(cluster, "delete", "namespace", "-l", "gateway-conformance", "--timeout=360s")
-    config, report = tmp_path / "admin.conf", tmp_path / "report.yaml"
-    config.write_text(cluster.run("kubeboot", "kubeconfig").out)
+    kubectl(cp, "delete", "namespace", "-l", "gateway-conformance", "--timeout=360s")
+    config, report = directory / "admin.conf", directory / "report.yaml"
+    config.write_text(cp.run("kubeboot", "kubeconfig").out)
     command = (
         programs / "suite", "-test.v", "-gateway-class=contour", f"-conformance-profiles=GATEWAY-{profile}",
         f"-skip-tests={','.join(SKIPPED)}", f"-exempt-features={EXEMPT}", f"-report-output={report}",
         "-organization=projectcontour", "-project=contour", "-url=https://projectcontour.io",
         "-version=v1.33.8", "-contact=@projectcontour/maintainers",
     )  # fmt: skip
-    with (tmp_path / "suite.log").open("wb") as log:
+    with (directory / "suite.log").open("wb") as log:
         environment = {**os.environ, "KUBECONFIG": str(config)}
         subprocess.run(command, stdout=log, stderr=log, check=False, env=environment)
-    assert report.exists(), (tmp_path / "suite.log").read_text()[-4000:]
+    assert report.exists(), (directory / "suite.log").read_text()[-4000:]
     [found] = yaml.safe_load(report.read_text())["profiles"]
     print(yaml.safe_dump(found))
-    for level, wanted in (("core", core), ("extended", extended)):
-        statistics = found.get(level, {}).get("statistics", {"Passed": 0, "Failed": 0})
-        assert (statistics["Failed"], statistics["Passed"] >= wanted) == (0, True), found
+    return found
