@@ -42,7 +42,7 @@ class Workstation:
         """Run a command with the Cluster file, and with the inventory unless it takes none."""
         listed = self._inventory if inventory else None
         words = (*argv, "--config", str(self._config))
-        return kubeboot(self.lab, *words, inventory=listed, code=code, before=len(argv), **self.environment)
+        return kubeboot(self.lab, *words, inventory=listed, code=code, **self.environment)
 
     @property
     def lock_file(self) -> Path:

@@ -180,7 +180,8 @@ NODE: Mapping[str, Check] = {
     "4.2.10": kubelet("rotateCertificates", True),
     "4.3.1": proxy_metrics_are_local,
 }
-SCORED = {*CONTROL_PLANE, *NODE}
+OPEN = {"1.1.12"}
+"""The checks that are expected to fail. docs/security.md explains why."""
 
 
 def failed(control_plane: Machine, *workers: Machine) -> set[str]:

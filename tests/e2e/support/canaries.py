@@ -14,6 +14,20 @@ for file in /etc/kubernetes/pki/*.key /etc/kubernetes/pki/etcd/*.key /var/lib/ku
   [ ! -e "$file" ] || sed -n '/PRIVATE KEY/,$p' "$file" | sed -n 2p
 done
 """
+CREDENTIALS = r"""
+cat /etc/kubernetes/pki/*.key /etc/kubernetes/pki/etcd/*.key /var/lib/kubelet/pki/*.pem |
+  awk '/BEGIN.*PRIVATE/ {key = 1; next} /END/ {key = 0} key && length > 20'
+awk '/client-key-data/ {print $2}' /etc/kubernetes/*.conf
+kubectl --kubeconfig /etc/kubernetes/admin.conf --namespace kube-system get secret \
+  --output 'go-template={{range .items}}{{index .data "token-secret" | base64decode}}{{"\n"}}{{end}}'
+"""
+EXPORT = """
+mkdir /var/tmp/exported && cd /var/tmp/exported
+kubeboot support -o support.tar.gz >&2 && tar -xOzf support.tar.gz | tee support | wc -c
+journalctl --no-pager | wc -c
+[ ! -e /etc/kubernetes/admin.conf ] ||
+  kubectl --kubeconfig /etc/kubernetes/admin.conf get configmaps,events,nodes,pods -A -o yaml >objects
+"""
 LEFT = """
 cat >/root/canaries
 journalctl --no-pager --output cat >/root/journal
@@ -51,6 +65,15 @@ def _forms(line: bytes) -> Iterator[bytes]:
 def left(machine: Machine, canaries: Collection[bytes]) -> list[str]:
     """Return the files on the machine that contain a canary."""
     return machine.run("sh", "-c", LEFT, stdin=b"\n".join(canaries) + b"\n").out.split()
+
+
+def leaks(machine: Machine, canaries: Collection[bytes]) -> list[str]:
+    """Like `left`, but also search a support file and, on a control plane, the cluster's objects."""
+    support_size, journal_size = map(int, machine.run("sh", "-ec", EXPORT).out.split())
+    assert support_size > 10_000 and journal_size > 1000
+    found = left(machine, canaries)
+    machine.run("rm", "-r", "/var/tmp/exported")
+    return found
 
 
 def within(folder: Path, canaries: Collection[bytes]) -> list[Path]:

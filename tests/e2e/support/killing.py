@@ -83,12 +83,12 @@ class Trial:
     def differs(self, apart: str = "\n") -> list[str]:
         """Return the differences from a clean run after the controllers have caught up.
 
-        Lines that contain `apart` are ignored.
+        Lines that match the regular expression `apart` are ignored.
         """
         end = time.monotonic() + SETTLES
         while True:
             lines = difference(self.made, picture(self.machine, self.cp))
-            found = [line for line in lines if apart not in line]
+            found = [line for line in lines if not re.search(apart, line)]
             if not found or time.monotonic() > end:
                 return found
             time.sleep(1)

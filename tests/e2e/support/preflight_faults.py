@@ -1,19 +1,17 @@
-"""Preflight on a real machine: it finds each injected fault, passes a clean host, and changes nothing."""
+"""Inject the faults of seeded_faults.txt into a machine, and read what preflight finds."""
 
 from __future__ import annotations
 
 import json
-import time
 
-import pytest
+from tests.e2e.support.harness import (
+    SUPPORT,
+    Machine,
+)
 
-from tests.e2e.support.harness import SUPPORT, Machine, difference, snapshot
-
-pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines()]
-
-TRUE_HERE = {"CgroupV1", "EtcdDisk", "Resolver"}
+USUAL = {"CgroupV1", "EtcdDisk", "Resolver"}
 """Findings expected on container machines: the kernel's cgroups, a shared disk and Docker's resolver."""
-HELP = """
+FUNCTIONS = """
 NAME=$(cat /etc/hostname)
 file() { mkdir -p "${1%/*}" && echo "${2:-}" >"$1"; }
 unit() { systemd-run --quiet --unit "$1" sleep 600 && echo "$1" >/run/seed; }
@@ -49,34 +47,8 @@ def faults() -> list[list[str]]:
     return [[part.strip() for part in line.split("|")] for line in lines if not line.startswith("#")]
 
 
-@pytest.fixture(scope="module")
-def machine(cp: Machine) -> Machine:
-    return cp
-
-
-def found(machine: Machine, *more: str) -> set[str]:
+def findings(machine: Machine, *more: str) -> set[str]:
     told = machine.run("kubeboot", "preflight", "-o", "json", *more, check=False)
     said = json.loads(told.out)
     assert "findings" in said, f"{said}\n{told.err}"
     return {finding["name"] for finding in said["findings"]}
-
-
-def test_a_clean_machine_has_no_finding_and_is_not_changed(machine: Machine) -> None:
-    before = snapshot(machine)
-    began = time.monotonic()
-    assert found(machine) <= TRUE_HERE
-    assert time.monotonic() - began < 3
-    assert difference(before, snapshot(machine)) == []
-
-
-def test_sixty_faults_are_found(machine: Machine) -> None:
-    seeded = faults()
-    assert len({name for name, *_ in seeded}) == len(seeded) >= 60
-    missed = []
-    for name, seed, back, more in seeded:
-        machine.run("sh", "-c", HELP + seed)
-        if name not in found(machine, *more.split()):
-            missed.append(name)
-        machine.run("sh", "-c", HELP + back)
-    assert missed == []
-    assert found(machine) <= TRUE_HERE, "every fault was taken back"

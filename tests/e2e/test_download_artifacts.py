@@ -1,0 +1,173 @@
+"""An operator has no bundle, so kubeboot downloads everything from the stand-ins for upstream.
+
+First, `up` creates a cluster with a virtual IP on Debian 13, with both delivery modes. Then `init` and `join`
+create one without a configuration, on a Debian 13 and a Debian 12 machine that have no default route.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from lablib import lock
+
+from tests.e2e.sites.fleet import Workstation
+from tests.e2e.sites.stand_ins import DOCKER_HUB, SECOND_SOURCE, StandIns
+from tests.e2e.support.harness import (
+    Lab,
+    Machine,
+    difference,
+    eventually,
+    snapshot,
+)
+from tests.e2e.support.kube import ADMIN, KUBECTL, get, items, kubectl, ready
+from tests.e2e.support.on_machine import NAMES, join_command
+from tests.e2e.support.power import power
+from tests.e2e.support.virtual_ip import VirtualIP
+
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.long,
+    pytest.mark.machines(control_planes=4, workers=2, balancers=1, debian=("trixie",) * 5 + ("bookworm",)),
+]
+
+DIRECTORY = "/root/site"
+OF_THE_CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "etcd")
+
+
+@pytest.fixture(scope="module")
+def sites(lab: Lab) -> StandIns:
+    """Start the upstream stand-ins on the machine that is not part of the cluster."""
+    return StandIns.start(lab, lab["lb-1"], lock.load())
+
+
+@pytest.fixture(scope="module")
+def workstation(lab: Lab, sites: StandIns, place: Path) -> Workstation:
+    return Workstation(lab, place, sites.workstation(place))
+
+
+@pytest.fixture(scope="module")
+def cp(lab: Lab) -> Machine:
+    return lab["cp-4"]
+
+
+@pytest.fixture(scope="module")
+def worker(lab: Lab) -> Machine:
+    return lab["worker-2"]
+
+
+def test_the_workstation_downloads_for_machines_without_internet_access(
+    workstation: Workstation, lab: Lab, sites: StandIns
+) -> None:
+    workstation.manage(*NAMES)
+    workstation.configure(loadBalancer={"virtualIP": {"address": VirtualIP(lab).address}})
+    assert "machines: 3 changed" in workstation.run("up").err
+    assert VirtualIP(lab).holder() == "cp-1"
+    for name in NAMES:
+        assert f"https://{VirtualIP(lab).address}:8443" in lab[name].run("grep", "server:", ADMIN).out
+        assert sites.requests(lab[name]) == []
+    print(f"the workstation downloads {sites.megabytes(sites.machine):.0f} MB")
+
+
+def test_a_worker_fetches_its_own_files(lab: Lab, workstation: Workstation, sites: StandIns) -> None:
+    worker = lab["worker-1"]
+    sites.connect(worker)
+    workstation.manage(*NAMES, worker.name)
+    workstation.configure({"delivery": "fetch"})
+    workstation.run("up")
+    kubectl(lab["cp-1"], "wait", "node/worker-1", "--for=condition=Ready", "--timeout=1s")
+    urls = [request.url for request in sites.requests(worker) if request.size]
+    assert all(any(part in url for url in urls) for part in ("/kubelet", "/cni-plugins-", "/blobs/")), urls
+    print(f"a worker fetches {sites.megabytes(worker):.0f} MB")
+
+
+def test_the_cluster_survives_the_loss_of_its_first_machine(lab: Lab) -> None:
+    power(lab, lab["cp-1"], "kill")
+    VirtualIP(lab).await_move("cp-1")
+    write = (
+        *KUBECTL,
+        "label",
+        "--overwrite",
+        "namespace/default",
+        "written=afterwards",
+        "--request-timeout=5s",
+    )
+    eventually("a write", 90, lambda: lab["cp-3"].run(*write, check=False).code == 0)
+    assert get(lab["cp-2"], "namespace/default")["metadata"]["labels"]["written"] == "afterwards"
+    for name in ("cp-2", "cp-3", "worker-1"):  # the next cluster needs the processors
+        power(lab, lab[name], "kill")
+
+
+def test_a_429_from_a_registry_stops_init_before_any_change(
+    cp: Machine, worker: Machine, sites: StandIns
+) -> None:
+    for machine in (cp, worker):
+        sites.connect(machine)
+        machine.run("ip", "route", "del", "default")
+    before = snapshot(cp)
+    sites.limit(cp, "ghcr.io")
+    refused = cp.run("kubeboot", "init", check=False)
+    sites.limit(cp)
+    assert "KB_DOWNLOAD" in refused.err and "Traceback" not in refused.err, refused.err
+    assert "ghcr.io" in refused.err and "429 Too Many Requests" in refused.err
+    assert "artifacts.credentialsFile" in refused.err
+    remembered = ("/var/cache/kubeboot", "/etc/kubeboot/lock.yaml")
+    changes = difference(before, snapshot(cp))
+    assert [line for line in changes if not any(path in line for path in remembered)] == []
+
+
+def test_init_downloads_everything(cp: Machine, sites: StandIns) -> None:
+    assert "the cluster is ready" in cp.run("kubeboot", "init").err
+    locked = cp.run("cat", "/etc/kubeboot/lock.yaml").out
+    assert "https://dl.k8s.io/release/" in locked and "registry.k8s.io/kube-apiserver" in locked
+    asked = {request.url.partition("/")[0] for request in sites.requests(cp)}
+    assert asked >= {"cdn.dl.k8s.io", "release-assets.githubusercontent.com", "auth.docker.io"}
+    print(f"a control plane downloads {sites.megabytes(cp):.0f} MB")
+
+
+def test_a_second_run_downloads_nothing(cp: Machine, sites: StandIns) -> None:
+    asked = sites.requests(cp)
+    assert "nothing changed" in cp.run("kubeboot", "init").err
+    assert sites.requests(cp) == asked
+
+
+def test_a_worker_downloads_what_it_needs_despite_the_docker_hub_rate_limit(
+    cp: Machine, worker: Machine, sites: StandIns
+) -> None:
+    sites.limit(worker, DOCKER_HUB)
+    assert "Ready" in worker.run(*join_command(cp)).err
+    assert ready(cp) == {cp.name: "True", worker.name: "True"}
+    systems = [node["status"]["nodeInfo"]["osImage"].split()[-1] for node in items(cp, "nodes")]
+    assert systems == ["(trixie)", "(bookworm)"]
+    urls = [request.url for request in sites.requests(worker)]
+    assert any(url.startswith(DOCKER_HUB) for url in urls), f"{SECOND_SOURCE} is only the second choice"
+    assert [url for url in urls for name in OF_THE_CONTROL_PLANE if f"/{name}/" in url] == []
+    print(f"a worker downloads {sites.megabytes(worker):.0f} MB")
+    assert sites.megabytes(worker) < sites.megabytes(cp) - 50
+
+
+def test_debian_12_reaches_a_pod_on_debian_13_through_its_service(worker: Machine) -> None:
+    metrics = worker.run(
+        "curl", "-fsS", "--retry", "10", "--retry-all-errors", "http://10.96.0.10:9153/metrics"
+    )
+    assert "coredns_build_info" in metrics.out
+
+
+def test_a_worker_joins_from_a_directory_when_upstream_is_unavailable(
+    cp: Machine, worker: Machine, sites: StandIns
+) -> None:
+    sites.limit(worker)
+    worker.run("kubeboot", "artifacts", "pull", "--to", DIRECTORY)
+    sites.stop()
+    worker.run("kubeboot", "reset", "--yes")
+    worker.run("rm", "-rf", "/var/cache/kubeboot", "/etc/kubeboot/lock.yaml")
+    kubectl(cp, "delete", "node", worker.name, "--ignore-not-found")
+    assert "Ready" in worker.run(*join_command(cp), "--bundle", DIRECTORY).err
+    assert ready(cp) == {cp.name: "True", worker.name: "True"}
+
+
+def test_reset_removes_the_route_to_services(cp: Machine, worker: Machine) -> None:
+    for machine in (worker, cp):
+        assert "10.96.0.0/12 dev eth1" in machine.run("ip", "route").out
+        machine.run("kubeboot", "reset", "--yes")
+        assert "10.96.0.0/12" not in machine.run("ip", "route").out

@@ -1,0 +1,158 @@
+"""An operator receives machines that are not as kubeboot expects them.
+
+Preflight finds every fault on cp-3. cp-2 has a strict umask and either iptables backend. The other machines
+lack nftables, kmod and openssl, and form a cluster after kubeboot has installed these packages.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.support import minimal_image
+from tests.e2e.support.debian_packages import RELEASE
+from tests.e2e.support.harness import (
+    Lab,
+    Machine,
+    difference,
+    eventually,
+    snapshot,
+)
+from tests.e2e.support.kube import nodes
+from tests.e2e.support.minimal_image import HOLD_LOCK, IS_WAITING, REMOVED, REPOSITORY, SOURCE, installed
+from tests.e2e.support.on_machine import join_command
+from tests.e2e.support.preflight_faults import FUNCTIONS, USUAL, faults, findings
+from tests.e2e.support.restoring import write_inventory
+from tests.e2e.support.workloads import run_pod
+from tests.e2e.support.workstation import kubeboot
+
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.long,
+    pytest.mark.machines(control_planes=3, workers=2, debian=(RELEASE,)),
+]
+
+RULES = "nft -s list ruleset; for t in ip ip6; do ${t}tables-legacy-save; done 2>/dev/null | grep -- -A"
+EMPTY_CHAIN = re.compile(r"^\tchain \S+ \{\n(\t\ttype .*policy accept;\n)?\t\}\n", re.MULTILINE)
+"""iptables creates its built-in chains on first use and never removes them."""
+
+
+def picture(machine: Machine) -> dict[str, str]:
+    """Return a snapshot of the machine, plus its nftables and legacy iptables rules."""
+    rules = machine.run("sh", "-c", RULES, check=False).out
+    return {**snapshot(machine), "rules": EMPTY_CHAIN.sub("", rules)}
+
+
+def test_preflight_passes_a_clean_machine_and_finds_sixty_faults(lab: Lab) -> None:
+    machine = lab["cp-3"]
+    before = snapshot(machine)
+    assert findings(machine) <= USUAL
+    assert difference(before, snapshot(machine)) == []
+    seeded = faults()
+    assert len({name for name, *_ in seeded}) == len(seeded) >= 60
+    missed = []
+    for name, seed, back, more in seeded:
+        machine.run("sh", "-c", FUNCTIONS + seed)
+        if name not in findings(machine, *more.split()):
+            missed.append(name)
+        machine.run("sh", "-c", FUNCTIONS + back)
+    assert missed == []
+    assert findings(machine) <= USUAL, "every fault was taken back"
+
+
+@pytest.mark.parametrize(("umask", "iptables"), [("077", "nft"), ("027", "legacy")])
+def test_init_succeeds_and_reset_restores_the_original_machine(lab: Lab, umask: str, iptables: str) -> None:
+    cp = lab["cp-2"]
+    made = [f"/etc/kubernetes/{name}" for name in ("haproxy", "manifests", "pki")] + [
+        "/usr/local/lib/kubeboot"
+    ]
+    for tool in ("iptables", "ip6tables"):
+        cp.run("update-alternatives", "--set", tool, f"/usr/sbin/{tool}-{iptables}")
+        cp.run(tool, "--list", "--numeric")  # the first use by any program creates the lock file
+    before = picture(cp)
+    cp.run("sh", "-c", f"umask {umask}; exec kubeboot init --single")
+    assert set(cp.run("stat", "-c", "%a", *made).out.split()) == {"755"}
+
+    cp.run("chmod", "700", made[0])
+    cp.run("chmod", "777", made[-1])
+    cp.run("kubeboot", "init", "--single")
+    assert set(cp.run("stat", "-c", "%a", *made).out.split()) == {"755"}
+
+    container = {"name": "web", "ports": [{"containerPort": 80, "hostPort": 8088}]}
+    assert "created" in run_pod(cp, "web", "--override-type=strategic", containers=[container])
+    fetch = ("curl", "-sf", "--max-time", "5", f"http://{cp.address}:8088/")
+    eventually("the pod to answer on its host port", 120, lambda: cp.run(*fetch, check=False).code == 0)
+    cp.run("kubeboot", "reset", "--yes", "--force")
+    assert difference(before, picture(cp)) == []
+
+
+def test_without_the_flag_the_findings_suggest_apt_and_the_flag(lab: Lab, cp: Machine, place: Path) -> None:
+    minimal_image.strip(place, cp, lab["worker-1"], lab["worker-2"])
+    before = snapshot(cp)
+    refused = cp.run("kubeboot", "init", check=False)
+    assert refused.code == 3
+    for package in REMOVED:
+        assert f"apt-get install {package}; or run init, join or up with --install-packages" in refused.err
+    shown = cp.run("kubeboot", "init", "--install-packages", "--dry-run")
+    assert "apt-get install kmod nftables openssl" in shown.out
+    assert difference(before, snapshot(cp)) == []
+
+
+def test_a_broken_repository_is_a_clear_error_and_installs_nothing(cp: Machine) -> None:
+    before = installed(cp)
+    cp.put("/etc/apt/sources.list", SOURCE.replace(REPOSITORY, "/srv/nowhere").encode())
+    failed = cp.run("kubeboot", "init", "--install-packages", check=False)
+    cp.put("/etc/apt/sources.list", SOURCE.encode())
+    assert failed.code == 1 and "KB_PACKAGES" in failed.err, failed.err
+    assert (
+        "apt-get could not install kmod nftables openssl: E: Failed to fetch file:/srv/nowhere" in failed.err
+    )
+    assert installed(cp) == before
+    cp.run("test", "!", "-e", "/var/lib/kubeboot")
+
+
+def test_init_waits_for_the_dpkg_lock_installs_the_packages_and_creates_the_cluster(cp: Machine) -> None:
+    cp.run("systemd-run", "--quiet", "--unit", "upgrades", "python3", "-c", HOLD_LOCK)
+    eventually("the lock", 60, lambda: "lock-held" in cp.run("ls", "/run").out)
+    with ThreadPoolExecutor(1) as background:
+        running = background.submit(cp.run, "kubeboot", "init", "--install-packages", "--timeout-scale", "3")
+        try:
+            eventually("init to wait", 300, lambda: cp.run("sh", "-c", IS_WAITING, check=False).code == 0)
+        finally:
+            cp.run("systemctl", "stop", "upgrades")
+        assert "Install kmod, nftables, openssl" in running.result().err
+    assert installed(cp) >= set(REMOVED)
+    assert "table inet canary" in cp.run("nft", "list", "tables").out
+    again = cp.run("kubeboot", "init", "--install-packages", "--skip-phases", "token", "-o", "json")
+    assert json.loads(again.out.splitlines()[-1])["changed"] == 0
+
+
+def test_join_reads_the_environment_variable_and_installs_what_a_worker_needs(lab: Lab, cp: Machine) -> None:
+    command = join_command(cp)
+    assert command[:2] == ["kubeboot", "join"]
+    lab["worker-1"].run("env", "KUBEBOOT_INSTALL_PACKAGES=true", *command, "--timeout-scale", "3")
+    assert installed(lab["worker-1"]) & set(REMOVED) == {"nftables", "kmod"}
+
+
+def test_up_installs_packages_on_a_machine_without_python_and_on_an_existing_node(
+    lab: Lab, place: Path
+) -> None:
+    lab["worker-2"].run("sh", "-ec", "apt-get -qq --yes purge iproute2; rm /usr/bin/python3")
+    hosts = write_inventory(lab, place / "hosts.json", "cp-1", "worker-1", "worker-2")
+    refused = kubeboot(lab, "up", "--limit", "worker-2", code=1, inventory=hosts)
+    assert "FileExisting-ip" in refused.err and "--install-packages" in refused.err
+    lab["worker-1"].run("apt-get", "-qq", "--yes", "purge", "kmod")
+    kubeboot(lab, "up", "--install-packages", "--timeout-scale", "3", inventory=hosts)
+    assert set(nodes(lab)) == {"cp-1", "worker-1", "worker-2"}
+    assert installed(lab["worker-2"]) >= {"iproute2", "nftables", "kmod"}
+    assert "kmod" in installed(lab["worker-1"])
+    kubeboot(lab, "plan", "--install-packages", inventory=hosts)
+
+
+def test_reset_leaves_the_packages(lab: Lab) -> None:
+    lab["worker-1"].run("kubeboot", "reset", "--yes")
+    assert installed(lab["worker-1"]) >= {"nftables", "kmod"}

@@ -1,0 +1,180 @@
+"""An operator creates a cluster under a company's CA, isolates pods, and switches to the hardened profile."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from kubeboot.components.kubelet.serving import PORT
+from kubeboot.pki import build, pem, profiles
+from tests.e2e.support import bare, benchmark, shop
+from tests.e2e.support.benchmark import PKI
+from tests.e2e.support.harness import (
+    TOP,
+    Lab,
+    Machine,
+    eventually,
+    ill,
+    repeatedly,
+)
+from tests.e2e.support.kube import ADMIN, KUBECTL, get, kubectl
+from tests.e2e.support.on_machine import join_command
+from tests.e2e.support.shop import CLIENTS, admitted, await_admitted, reaches
+from tests.e2e.support.workloads import await_pods, policy, run_pod
+
+pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
+
+DENY_ALL = "podSelector: {}, policyTypes: [Ingress]"
+FROM = "podSelector: {matchLabels: {is: server}}, ingress: [{from: [{%s}]}]"
+ONLY_FRIEND = FROM % "podSelector: {matchLabels: {is: friend}}"
+ONLY_STREET = FROM % "namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: street}}"
+KILL_ENFORCER = ("pkill", "-KILL", "-x", "netpol")
+
+
+def put(machine: Machine, path: str, data: bytes) -> None:
+    machine.run("install", "-D", "-m", "600", "/dev/stdin", path, stdin=data)
+
+
+@pytest.fixture(scope="module")
+def company(cp: Machine) -> build.KeyPair:
+    """Return a company root CA, and install a cluster CA signed by it, as in docs/certificates.md."""
+    now, keys = build.utc_now(), [build.new_key() for _ in range(2)]
+    root, own = (
+        build.KeyPair(build.authority(name, key, days=3650, at=now), pem.encode_key(key))
+        for name, key in zip(("Example Root", "Example Kubernetes"), keys, strict=True)
+    )
+    put(cp, f"{PKI}/ca.crt", build.cross_signed(own.certificate, root, at=now) + root.certificate)
+    put(cp, f"{PKI}/ca.key", own.key)
+    return root
+
+
+def test_the_cluster_refuses_other_certificates_of_the_company(
+    lab: Lab, cp: Machine, company: build.KeyPair
+) -> None:
+    cp.run("kubeboot", "init", "--single")
+    lab["worker-1"].run(*join_command(cp))
+    client = bare.issue(company, profiles.Profile("another-department", ("system:masters",)))
+    put(cp, "/root/client.pem", client.certificate + client.key)
+    for url in (f"https://{cp.address}:6443/api/v1/nodes", f"https://{cp.address}:{PORT}/pods"):
+        argv = ("--cacert", f"{PKI}/ca.crt", "--cert", "/root/client.pem", "-w", "%{http_code}", url)
+        assert cp.run("curl", "-so", "/dev/null", *argv).out == "401", url
+
+
+def test_without_a_policy_all_pods_reach_the_server(cp: Machine) -> None:
+    shop.create(cp)
+    assert admitted(cp) == admitted(cp, 8080) == CLIENTS
+
+
+def test_an_ingress_policy_controls_which_pods_reach_the_server(cp: Machine) -> None:
+    block = FROM % f"ipBlock: {{cidr: 10.244.0.0/16, except: [{shop.address(cp, 'guest')}/32]}}"
+    for spec, at_80, at_8080 in (
+        (DENY_ALL, (), ()),
+        (ONLY_FRIEND, {"friend"}, {"friend"}),
+        (ONLY_STREET, {"guest"}, {"guest"}),
+        (block, CLIENTS - {"guest"}, CLIENTS - {"guest"}),
+        ("podSelector: {}, ingress: [{ports: [{port: 80}]}]", CLIENTS, ()),
+    ):
+        with policy(cp, spec):
+            await_admitted(cp, *at_80)
+            assert admitted(cp, 8080) == set(at_8080), spec
+            [server] = get(cp, "-n", "shop", "pod/server")["status"]["containerStatuses"]
+            assert server["ready"], "the kubelet's probes pass"
+        await_admitted(cp, *CLIENTS)
+
+
+def test_the_documented_policy_lets_an_api_server_reach_pods_on_other_machines(cp: Machine) -> None:
+    [script] = re.findall(r"(?ms)^kubectl apply -f - <<END\n.*?^END$", (TOP / "docs/security.md").read_text())
+
+    def answers(port: int) -> bool:
+        path = f"/api/v1/namespaces/shop/pods/server:{port}/proxy/"
+        return cp.run("timeout", "5", *KUBECTL, "get", "--raw", path, check=False).code == 0
+
+    assert answers(80)
+    with policy(cp, DENY_ALL):
+        await_admitted(cp)
+        assert not answers(8080)  # the existing connection to port 80 would continue
+        cp.run("env", f"KUBECONFIG={ADMIN}", "bash", "-c", script)
+        eventually("the API server to be admitted", 60, lambda: answers(8080))
+        assert not admitted(cp)
+        kubectl(cp, "delete", "networkpolicy", "-n", "shop", "machines")
+    await_admitted(cp, *CLIENTS)
+
+
+def test_an_egress_policy_can_allow_only_dns(cp: Machine) -> None:
+    dns = "{namespaceSelector: {}, podSelector: {matchLabels: {k8s-app: kube-dns}}}"
+    egress = f"[{{to: [{dns}], ports: [{{port: 53, protocol: UDP}}, {{port: 53}}]}}]"
+    lookup = ("timeout", "5", "nslookup", "kubernetes.default.svc.cluster.local")
+    with policy(
+        cp, f"podSelector: {{matchLabels: {{is: stranger}}}}, policyTypes: [Egress], egress: {egress}"
+    ):
+        await_admitted(cp, "friend", "guest")
+        assert all(shop.succeeds(cp, "stranger", *lookup) for _ in range(5))
+        assert reaches(cp, "friend", "stranger"), "responses are still allowed"
+
+
+def test_a_policy_survives_restarts_of_the_enforcer_kube_proxy_and_flannel(lab: Lab, cp: Machine) -> None:
+    worker, intrusions = lab["worker-1"], []
+    with policy(cp, ONLY_FRIEND):
+        await_admitted(cp, "friend")
+        before = worker.run("pgrep", "-x", "netpol").out
+        with repeatedly(lambda: intrusions.append(reaches(cp, "stranger")), 0.05):
+            worker.run(*KILL_ENFORCER)
+            await_admitted(cp, "friend")
+        assert worker.run("pgrep", "-x", "netpol").out != before and intrusions and not any(intrusions)
+        for namespace, labels in (("kube-system", "k8s-app=kube-proxy"), ("kube-flannel", "app=flannel")):
+            kubectl(cp, "-n", namespace, "delete", "pods", "-l", labels)
+            await_pods(cp, "-n", namespace, "-l", labels)
+            assert admitted(cp) == {"friend"}
+
+
+def test_pods_with_a_policy_get_no_new_connections_while_the_enforcer_is_down(lab: Lab, cp: Machine) -> None:
+    worker = lab["worker-1"]
+    with policy(cp, ONLY_FRIEND):
+        await_admitted(cp, "friend")
+        worker.run("systemctl", "stop", "kubelet")  # the kubelet would restart the enforcer
+        worker.run(*KILL_ENFORCER)
+        await_admitted(cp)
+        assert reaches(cp, "friend", "stranger"), "a pod without a policy is not affected"
+        found = worker.run("kubeboot", "doctor", check=False).out
+        assert "NetworkPolicies" in found and "cannot accept or open new connections" in found
+        worker.run("systemctl", "start", "kubelet")
+        await_admitted(cp, "friend")
+
+
+def test_enforcement_can_be_disabled_after_a_crash_and_enabled_again(lab: Lab, cp: Machine) -> None:
+    with policy(cp, ONLY_FRIEND):
+        for argv in (("systemctl", "stop", "kubelet"), KILL_ENFORCER, ("systemctl", "start", "kubelet")):
+            lab["worker-1"].run(*argv)
+        cp.run("kubeboot", "init", "--network-policies=false")
+        await_admitted(cp, *CLIENTS)
+        cp.run("kubeboot", "init")
+        assert admitted(cp) == CLIENTS, "the stored setting is kept"
+        plan = cp.run("kubeboot", "init", "--network-policies=true", "--dry-run")
+        assert "shop/tried" in plan.out + plan.err
+        cp.run("kubeboot", "init", "--network-policies=true")
+        await_admitted(cp, "friend")
+
+
+def test_by_default_a_pod_that_violates_baseline_runs_with_a_warning(cp: Machine) -> None:
+    said = run_pod(cp, "curious", hostPID=True)
+    assert "would violate PodSecurity" in said and "pod/curious created" in said
+    await_pods(cp, "curious")
+
+
+def test_the_cluster_moves_to_the_hardened_profile(lab: Lab, cp: Machine) -> None:
+    plan = cp.run("kubeboot", "init", "--profile", "hardened", "--dry-run").out
+    assert "control-plane/admission-config" in plan and "control-plane/kube-apiserver" in plan
+    cp.run("kubeboot", "init", "--profile", "hardened")
+    lab["worker-1"].run(*join_command(cp))
+    assert benchmark.failed(cp, lab["worker-1"]) == benchmark.OPEN
+    assert cp.run("kubeboot", "init", "--dry-run").out.count("\n  ~") == 0
+    assert ill(cp) == []
+
+
+def test_the_hardened_profile_rejects_baseline_violations_and_runs_other_pods(cp: Machine) -> None:
+    said = run_pod(cp, "nosy", hostPID=True)
+    assert "violates PodSecurity" in said and "created" not in said
+    assert "created" in run_pod(cp, "nosy", "--namespace=kube-system", hostPID=True)
+    run_pod(cp, "polite")
+    await_pods(cp, "polite", "curious")
