@@ -7,29 +7,37 @@ adopt_docker: {minutes: 3, paths: [kubeboot/fleet/adopt/machine_checks.py]}
 adopt_ha: {minutes: 15, paths: [kubeboot/fleet/adopt/stages.py, kubeboot/plans/adoption.py, kubeboot/plans/pause.py]}
 adopt_kubespray: {minutes: 7, paths: [kubeboot/fleet/adopt/installers/]}
 adopt_own_parts: {minutes: 8, paths: [kubeboot/fleet/adopt/rollback.py, kubeboot/components/adoption/]}
+bring_own_network: {minutes: 4, paths: [kubeboot/components/network/other_pod_network.py, kubeboot/preflight/load_balancer.py]}
+change_and_repair: {minutes: 7, paths: [kubeboot/engine/edits/, kubeboot/config/removals.py, kubeboot/actions/setup/joined_control_plane.py, kubeboot/components/node/removed_settings.py]}
+change_pod_network: {minutes: 4, paths: [kubeboot/components/network/, kubeboot/fleet/ipv6/, kubeboot/plans/ipv6.py, templates/flannel/]}
 check_conformance: {minutes: 12, paths: [templates/network-policies/, templates/kube-proxy/]}
 continue_from_60451dfb: {minutes: 4, paths: [kubeboot/kube/records/, templates/keepalived/]}
 continue_from_874e1e2c: {minutes: 5, paths: [kubeboot/actions/machine/affiliation.py, kubeboot/components/backup/]}
 continue_from_c72e09a: {minutes: 8, paths: [kubeboot/engine/journal.py, kubeboot/actions/setup/existing_settings.py]}
 continue_from_ce20b4fd: {minutes: 11, paths: [kubeboot/artifacts/lock.yaml, kubeboot/engine/edits/]}
+dedicate_machines: {minutes: 8, paths: [kubeboot/fleet/up/, kubeboot/fleet/discovery/, kubeboot/fleet/address_changes/]}
 download_artifacts: {minutes: 5, paths: [kubeboot/artifacts/]}
 init_and_join: {minutes: 4, default: true, paths: [kubeboot/actions/setup/, kubeboot/actions/removal/, kubeboot/actions/support/, kubeboot/components/, kubeboot/plans/, kubeboot/steps/, .ci/package]}
 lifecycle: {minutes: 10, default: true, paths: [kubeboot/fleet/]}
 manage_fleet: {minutes: 5, default: true, paths: [kubeboot/fleet/up/, kubeboot/fleet/runs/, kubeboot/fleet/discovery/, kubeboot/inventory/, kubeboot/host/, kubeboot/components/etcd/]}
+move_machines: {minutes: 9, paths: [kubeboot/fleet/address_changes/, kubeboot/actions/setup/moved_machine.py, kubeboot/components/etcd/moved_members.py, kubeboot/plans/moved_members.py]}
+open_firewalls: {minutes: 4, paths: [kubeboot/components/network/firewall.py, kubeboot/components/load_balancer/haproxy_machine.py, kubeboot/preflight/firewalls.py, templates/firewall/]}
 prepare_machines: {minutes: 5, paths: [kubeboot/preflight/, kubeboot/actions/setup/packages.py, kubeboot/fleet/up/packages.py, kubeboot/host/packages.py, kubeboot/steps/packages.py]}
 programs: {minutes: 4, paths: [kubeboot/actions/charts/, .ci/package]}
+publish_site: {minutes: 12, paths: [docs/addons.md, templates/addons/cert-manager/, templates/addons/contour/]}
+resume_runs: {minutes: 8, paths: [kubeboot/engine/, kubeboot/steps/, kubeboot/host/locks.py]}
 resume_upgrade: {minutes: 11, paths: [kubeboot/plans/upgrade.py, kubeboot/components/upgrade/, kubeboot/actions/upgrade_node.py]}
+route_traffic: {minutes: 7, paths: [templates/addons/contour/, templates/addons/metallb/]}
+secure_cluster: {minutes: 4, paths: [kubeboot/components/network/network_policies.py, kubeboot/pki/, templates/network-policies/, templates/security/]}
+survive_failures: {minutes: 8, paths: [kubeboot/actions/removal/, kubeboot/components/load_balancer/, kubeboot/components/node/leave.py, kubeboot/components/etcd/learner.py, templates/haproxy/, templates/static-pods/]}
+update_os: {minutes: 8, paths: [kubeboot/fleet/maintenance/, kubeboot/plans/maintenance.py, kubeboot/host/os_updates.py, templates/os/]}
+update_os: {minutes: 8, paths: [kubeboot/fleet/maintenance/, kubeboot/plans/maintenance.py, kubeboot/host/os_updates.py, templates/os/]}
 update_os: {minutes: 8, paths: [kubeboot/fleet/maintenance/, kubeboot/plans/maintenance.py, kubeboot/host/os_updates.py, templates/os/]}
 upgrade_and_restore: {minutes: 5, paths: [kubeboot/fleet/upgrade/, kubeboot/components/node/drain.py, kubeboot/preflight/evictions.py]}
 upgrade_dedicated_machines: {minutes: 4, paths: [kubeboot/fleet/upgrade/stages.py, kubeboot/components/etcd/etcd_version.py]}
 upgrade_from_oldest: {minutes: 25, paths: [kubeboot/fleet/upgrade/kubelet_stops.py, kubeboot/config/etcd_flags.py, kubeboot/components/adoption/held_endpoints.py]}
-publish_site: {minutes: 12, paths: [docs/addons.md, templates/addons/cert-manager/, templates/addons/contour/]}
-route_traffic: {minutes: 7, paths: [templates/addons/contour/, templates/addons/metallb/]}
-update_os: {minutes: 8, paths: [kubeboot/fleet/maintenance/, kubeboot/plans/maintenance.py, kubeboot/host/os_updates.py, templates/os/]}
 use_addons: {minutes: 11, paths: [templates/addons/, kubeboot/components/optional_addons/]}
-write_addons: {minutes: 3, paths: [docs/writing-addons.md, kubeboot/actions/addons/, kubeboot/actions/charts/]}
-resume_runs: {minutes: 8, paths: [kubeboot/engine/, kubeboot/steps/, kubeboot/host/locks.py]}
-secure_cluster: {minutes: 4, paths: [kubeboot/components/network/network_policies.py, kubeboot/pki/, templates/network-policies/, templates/security/]}
-survive_failures: {minutes: 8, paths: [kubeboot/actions/removal/, kubeboot/components/load_balancer/, kubeboot/components/node/leave.py, kubeboot/components/etcd/learner.py, templates/haproxy/, templates/static-pods/]}
-update_os: {minutes: 8, paths: [kubeboot/fleet/maintenance/, kubeboot/plans/maintenance.py, kubeboot/host/os_updates.py, templates/os/]}
+use_ipv6: {minutes: 4, paths: [kubeboot/pki/addresses.py, kubeboot/components/node/kernel.py]}
 use_newest_software: {minutes: 3, paths: [kubeboot/host/scripts.py, kubeboot/cli/sudo_paths.py, pyproject.toml]}
+use_virtual_ip: {minutes: 7, paths: [kubeboot/components/load_balancer/, templates/haproxy/, templates/keepalived/]}
+write_addons: {minutes: 3, paths: [docs/writing-addons.md, kubeboot/actions/addons/, kubeboot/actions/charts/]}

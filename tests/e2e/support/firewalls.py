@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 
+from tests.e2e.support import debian_packages
 from tests.e2e.support.harness import Machine, eventually, snapshot
 
 RULES = b"""
@@ -41,3 +42,17 @@ def await_open(machine: Machine) -> None:
     eventually("systemd's jobs to finish", 60, lambda: "No jobs" in machine.run("systemctl", "list-jobs").out)
     machine.run("systemctl", "is-active", "kubeboot-firewall")
     assert findings(machine) == set()
+
+
+def start(machine: Machine, firewall: str) -> None:
+    """Install and enable nftables, ufw or firewalld, with rules that only admit SSH."""
+    if firewall == "nftables":
+        machine.put("/etc/nftables.conf", b"table inet filter\ndelete table inet filter\n" + RULES)
+        machine.put("/etc/systemd/system/nftables.service.d/test.conf", KEEP_OTHER_TABLES)
+    elif firewall == "ufw":
+        debian_packages.install(machine, firewall)
+        machine.run("sh", "-c", UFW)
+    else:
+        machine.run("nft", "flush", "ruleset")  # firewalld would empty Docker's table, and reset delete it.
+        debian_packages.install(machine, firewall)
+    machine.run("systemctl", "enable", "--now", firewall)

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
+import re
+from collections.abc import Iterator
 from typing import Any
 
-from tests.e2e.support.harness import SUPPORT, Lab, Machine
-from tests.e2e.support.kube import ADMIN, kubectl
+from tests.e2e.support.harness import SUPPORT, Lab, Machine, restarts
+from tests.e2e.support.ip_families import WEB
+from tests.e2e.support.kube import ADMIN, FETCH, apply, get, items, kubectl
+from tests.e2e.support.traffic import using
 
 DROP_LARGE_PACKETS = b"""
 table inet narrow {
@@ -55,3 +60,45 @@ def install_network(lab: Lab) -> None:
         for other in lab.machines:
             if other != machine:
                 machine.run("ip", "route", "add", RANGES[other.name], "via", other.address)
+
+
+def reaches(cp: Machine, host: str) -> bool:
+    """Return whether every web pod reaches the web server on this host."""
+    fetch = f"{' '.join(FETCH)} http://{host} || true"
+    return {"It works" in page for page in in_pods(cp, "sh", "-c", fetch)} == {True}
+
+
+def deploy_web(cp: Machine) -> None:
+    """Run a web server on each Node, with a single-stack Service, and wait for it and for CoreDNS."""
+    apply(cp, WEB.replace(", ipFamilyPolicy: PreferDualStack", ""))
+    kubectl(cp, "rollout", "status", "daemonset/web", "--timeout=180s")
+    kubectl(cp, "-n", "kube-system", "rollout", "status", "deployment/coredns", "--timeout=180s")
+
+
+@contextlib.contextmanager
+def undisturbed(cp: Machine, *others: Machine) -> Iterator[None]:
+    """Assert that pods keep running in the block, and that the web Service always answers these machines."""
+    before, url = _pods(cp), f"http://{get(cp, 'service', 'web')['spec']['clusterIP']}/"
+    with contextlib.ExitStack() as stack:
+        clients = {each.name: stack.enter_context(using(each, "web", url, "5")) for each in (cp, *others)}
+        yield
+    for name, seen in clients.items():
+        assert len(seen.good) > 100 and not seen.failed, f"{name}: {seen.failed}"
+    assert _pods(cp) == before
+
+
+def _pods(cp: Machine) -> dict[str, tuple[Any, ...]]:
+    """Return the UID, address and restart count of each pod, except those that new IP ranges reconfigure.
+
+    The scheduler is also left out, because it may exit when its API server stops.
+    """
+    reconfigured = "kube-(flannel|proxy|apiserver|controller-manager|scheduler)-|haproxy-cp-"
+    return {
+        pod["metadata"]["name"]: (
+            pod["metadata"]["uid"],
+            pod["status"].get("podIP"),
+            sum(map(restarts, pod["status"].get("containerStatuses", ()))),
+        )
+        for pod in items(cp, "pods", "-A")
+        if not re.match(reconfigured, pod["metadata"]["name"]) and "deletionTimestamp" not in pod["metadata"]
+    }
