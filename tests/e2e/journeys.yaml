@@ -24,10 +24,10 @@ move_machines: {minutes: 9, paths: [kubeboot/fleet/address_changes/, kubeboot/ac
 open_firewalls: {minutes: 4, paths: [kubeboot/components/network/firewall.py, kubeboot/components/load_balancer/haproxy_machine.py, kubeboot/preflight/firewalls.py, templates/firewall/]}
 prepare_machines: {minutes: 5, paths: [kubeboot/preflight/, kubeboot/actions/setup/packages.py, kubeboot/fleet/up/packages.py, kubeboot/host/packages.py, kubeboot/steps/packages.py]}
 programs: {minutes: 4, paths: [kubeboot/actions/charts/, .ci/package]}
-publish_site: {minutes: 12, paths: [docs/addons.md, templates/addons/cert-manager/, templates/addons/contour/]}
+publish_site: {minutes: 12, paths: [docs/addons.md, templates/addons/cert-manager/, templates/addons/gateway/]}
 resume_runs: {minutes: 8, paths: [kubeboot/engine/, kubeboot/steps/, kubeboot/host/locks.py]}
 resume_upgrade: {minutes: 11, paths: [kubeboot/plans/upgrade.py, kubeboot/components/upgrade/, kubeboot/actions/upgrade_node.py]}
-route_traffic: {minutes: 7, paths: [templates/addons/contour/, templates/addons/metallb/]}
+route_traffic: {minutes: 7, paths: [templates/addons/gateway/, templates/addons/metallb/]}
 secure_cluster: {minutes: 4, paths: [kubeboot/components/network/network_policies.py, kubeboot/pki/, templates/network-policies/, templates/security/]}
 survive_failures: {minutes: 8, paths: [kubeboot/actions/removal/, kubeboot/components/load_balancer/, kubeboot/components/node/leave.py, kubeboot/components/etcd/learner.py, templates/haproxy/, templates/static-pods/]}
 update_os: {minutes: 8, paths: [kubeboot/fleet/maintenance/, kubeboot/plans/maintenance.py, kubeboot/host/os_updates.py, templates/os/]}

@@ -78,7 +78,7 @@ def test_the_addons_are_removed_completely(cp: Machine, before: set[str]) -> Non
 def test_the_addons_work_over_ipv6(lab: Lab, cp: Machine) -> None:
     for machine in reversed(lab.machines):
         machine.run("kubeboot", "reset", "--yes")
-        machine.run("rm", "-rf", "/var/lib/kubelet/config.yaml.d")
+        machine.run("rm", "-f", "/var/lib/kubelet/config.yaml.d/99-eager.conf")
         machine.run("nft", "delete", "table", "inet", "filter")
     cp.run("kubeboot", "init", *ip_families.IPV6)
     lab["worker-1"].run(*join_command(cp))
