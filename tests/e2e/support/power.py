@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 
 from kubeboot.errors import KubebootError
-from tests.e2e.support.harness import Lab, Machine
+from tests.e2e.support.harness import Lab, Machine, eventually
 
 
 def container(lab: Lab, machine: Machine) -> str:
@@ -25,3 +25,10 @@ def answers(machine: Machine) -> bool:
         return machine.run("true").code == 0
     except KubebootError:
         return False
+
+
+def boot(lab: Lab, *names: str) -> None:
+    """Power machines on in this order, and wait until each accepts SSH connections."""
+    for machine in (lab[name] for name in names):
+        subprocess.run(("docker", "start", container(lab, machine)), check=True, stdout=subprocess.DEVNULL)
+    eventually("SSH", 120, lambda: all(answers(lab[name]) for name in names))

@@ -6,11 +6,9 @@ import base64
 import json
 import subprocess
 from pathlib import Path
-from typing import Any
 
 import pyrage
 
-from kubeboot.actions.etcd import space
 from tests.e2e.support.harness import LAB, Lab, Machine, eventually
 from tests.e2e.support.kube import kubectl
 
@@ -68,6 +66,19 @@ def install_age(place: Path, *machines: Machine) -> None:
         machine.run("dpkg", "--install", "/root/age.deb")
 
 
+def download(machine: Machine, path: str) -> bytes:
+    return base64.b64decode(machine.run("base64", path).out)
+
+
+def restore_scheduled_snapshot(cp: Machine) -> None:
+    """Run the timer's service, and assert that a restore of its snapshot discards a later change."""
+    cp.run("systemctl", "start", "kubeboot-etcd-snapshot.service")
+    snapshot = max(cp.run("find", "/var/lib/etcd-snapshots", "-name", "etcd-0*.db").out.split())
+    kubectl(cp, "create", "configmap", "later")
+    cp.run("kubeboot", "etcd", "snapshot", "restore", snapshot, "--yes")
+    assert "later" not in kubectl(cp, "get", "configmaps")
+
+
 def write_keys(place: Path, **etcd: object) -> tuple[Path, Path]:
     """Write a configuration with a new age recipient, and its identity file. Return both paths."""
     identity = pyrage.x25519.Identity.generate()
@@ -85,14 +96,4 @@ def write_keys(place: Path, **etcd: object) -> tuple[Path, Path]:
 def scheduled_backup(machine: Machine) -> bytes:
     """Run the timer's command, and return the backup that was copied off the machine."""
     machine.run("kubeboot", "etcd", "snapshot", "save")
-    return base64.b64decode(machine.run("base64", "/root/copied").out)
-
-
-def etcdctl(machine: Machine, arguments: str) -> Any:
-    return json.loads(machine.run("sh", "-c", f"{space.etcdctl(machine.address)}; e -w json {arguments}").out)
-
-
-def fill(machine: Machine, mebibytes: int) -> None:
-    """Write values of 1 MiB below /filler/, which no API server reads."""
-    loop = f"for n in $(seq {mebibytes}); do e put /filler/$n </tmp/value >/dev/null; done"
-    machine.run("sh", "-ec", f"{space.etcdctl(machine.address)}; head -c 1M /dev/urandom >/tmp/value; {loop}")
+    return download(machine, "/root/copied")

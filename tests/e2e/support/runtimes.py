@@ -7,11 +7,35 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from tests.e2e.support import component_programs
-from tests.e2e.support.harness import Machine
-from tests.e2e.test_shared_machine import IMPORT_IMAGE, PACKAGES
+from tests.e2e.support import component_programs, kubeadm_cluster
+from tests.e2e.support.harness import Machine, eventually
+from tests.e2e.support.kube import KUBECTL, items, kubectl
 
 DOCKER = "unix:///var/run/cri-dockerd.sock"
+PACKAGES = ("containerd", "runc", "docker.io", "tini")
+WEB = """\
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  replicas: 2
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec:
+      terminationGracePeriodSeconds: 1
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+          - {topologyKey: kubernetes.io/hostname, labelSelector: {matchLabels: {app: web}}}
+      containers: [{name: web, image: "httpd:2.4-alpine"}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec: {selector: {app: web}, ports: [{port: 80}]}
+"""
+_IMPORT_IMAGE = "tar -ch /bin/sleep $(ldd /bin/sleep | grep -o '/[^ ]*') | docker import - sleep"
 _MODULE = "github.com/Mirantis/cri-dockerd"
 _RUNC = b"""\
 #!/bin/sh
@@ -36,12 +60,9 @@ def install_docker(machine: Machine) -> None:
     for unit in (component_programs.module_files("cri-dockerd", _MODULE) / "packaging/systemd").iterdir():
         machine.put(f"/etc/systemd/system/{unit.name}", unit.read_bytes())
     machine.put("/etc/docker/daemon.json", json.dumps(_DAEMON).encode())
-    with tempfile.TemporaryDirectory() as directory:
-        subprocess.run(("apt-get", "-qq", "download", *PACKAGES), cwd=directory, check=True)
-        for package in Path(directory).glob("*.deb"):
-            machine.put(f"/srv/{package.name}", package.read_bytes())
+    copy_packages(machine)
     machine.run("sysctl", "net.ipv4.ip_forward=0")  # as on a new machine, where Docker sets the policy DROP
-    machine.run("sh", "-c", "dpkg --install --force-depends /srv/*.deb")
+    install_packages(machine, *PACKAGES)
     machine.run("systemctl", "enable", "--now", "docker.service", "cri-docker.socket")
 
 
@@ -53,7 +74,11 @@ def configure_docker(machine: Machine) -> None:
     machine.run("sed", "-i", flag, "/etc/systemd/system/cri-docker.service")
     machine.run("systemctl", "daemon-reload")
     machine.run("systemctl", "restart", "docker.service", "cri-docker.service")
-    machine.run("sh", "-c", IMPORT_IMAGE)
+    start_owners_container(machine)
+
+
+def start_owners_container(machine: Machine) -> None:
+    machine.run("sh", "-c", _IMPORT_IMAGE)
     machine.run("docker", "run", "--detach", "--name", "canary", "sleep", "/bin/sleep", "infinity")
 
 
@@ -62,3 +87,39 @@ def assert_only_the_owners_container(machine: Machine) -> None:
     assert machine.run("docker", "ps", "--all", "--format={{.Names}} {{.State}}").out == "canary running\n"
     machine.run("docker", "exec", "canary", "/bin/sleep", "0")
     machine.run("docker", "run", "--rm", "sleep", "/bin/sleep", "0")
+
+
+def copy_packages(machine: Machine) -> None:
+    """Put Debian's packages of Docker and its dependencies in /srv."""
+    with tempfile.TemporaryDirectory() as directory:
+        subprocess.run(("apt-get", "-qq", "download", *PACKAGES), cwd=directory, check=True)
+        for package in Path(directory).glob("*.deb"):
+            machine.put(f"/srv/{package.name.partition('_')[0]}.deb", package.read_bytes())
+
+
+def install_packages(machine: Machine, *names: str) -> None:
+    machine.run("dpkg", "-i", "--force-confold", "--force-depends", *(f"/srv/{name}.deb" for name in names))
+
+
+def install_containerd(machine: Machine, socket: str) -> None:
+    """Start Debian's containerd at this socket."""
+    files = ("tar", "-c", "-C", kubeadm_cluster.debian_files("containerd"), *kubeadm_cluster.RUNTIME_FILES)
+    machine.run("tar", "-x", "-C", "/", stdin=subprocess.check_output(files))
+    config = kubeadm_cluster.RUNTIME_CONFIG % kubeadm_cluster.read_catalog().image("pause").name
+    machine.put(kubeadm_cluster.CONTAINERD, f'{config}[grpc]\naddress = "{socket}"\n'.encode())
+    machine.run("sed", "-i", "/^OOMScoreAdjust/d", "/usr/lib/systemd/system/containerd.service")
+    machine.run("systemctl", "enable", "--now", "containerd")
+
+
+def assert_pods_talk(cp: Machine) -> None:
+    """Assert that a pod on Docker and one on containerd reach each other, and serve `exec` and `logs`."""
+    kubectl(cp, "rollout", "status", "deployment/web", "--timeout=180s")
+    pods = items(cp, "pods", "-l", "app=web")
+    ids = {pod["spec"]["nodeName"]: pod["status"]["containerStatuses"][0]["containerID"] for pod in pods}
+    assert ids["worker-1"].startswith("docker://") and ids["worker-2"].startswith("containerd://")
+    for pod, other in zip(pods, reversed(pods), strict=True):
+        name = pod["metadata"]["name"]
+        fetch = f"wget -qO- {other['status']['podIP']} && wget -qO- web"
+        argv = ("timeout", "20", *KUBECTL, "exec", name, "--", "sh", "-c", fetch)
+        eventually(f"requests from {name}", 60, lambda argv=argv: cp.run(*argv, check=False).code == 0)
+        cp.run(*KUBECTL, "logs", name)

@@ -1,44 +1,24 @@
-"""`reset` and `down` on a machine where Docker or containerd was installed or removed after kubeboot."""
+"""An operator installs or removes Docker and containerd after kubeboot, and then removes the cluster."""
 
 from __future__ import annotations
 
-import subprocess
-
 import pytest
 
+from tests.e2e.support import runtimes
 from tests.e2e.support.debian_packages import RELEASE
 from tests.e2e.support.harness import Lab, Machine, await_health
 from tests.e2e.support.workstation import kubeboot
 
-pytestmark = [
-    pytest.mark.cluster,
-    pytest.mark.long,
-    pytest.mark.machines(control_planes=1, debian=(RELEASE,)),
-]
+pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(debian=(RELEASE,))]
 
-PACKAGES = ("containerd", "runc", "docker.io", "tini")
 NESTED_DOCKER = b'{"storage-driver": "vfs", "iptables": false, "bip": "172.29.0.1/24"}'
-IMPORT_IMAGE = "tar -ch /bin/sleep $(ldd /bin/sleep | grep -o '/[^ ]*') | docker import - sleep"
 PODMAN = "/etc/cni/net.d/87-podman.conflist"
-
-
-@pytest.fixture(scope="module", autouse=True)
-def packages(cp: Machine, tmp_path_factory: pytest.TempPathFactory) -> None:
-    directory = tmp_path_factory.mktemp("packages")
-    subprocess.run(("apt-get", "-qq", "download", *PACKAGES), cwd=directory, check=True)
-    for package in directory.glob("*.deb"):
-        cp.put(f"/srv/{package.name.partition('_')[0]}.deb", package.read_bytes())
-
-
-def install(machine: Machine, *names: str) -> None:
-    machine.run(
-        "dpkg", "--install", "--force-confold", "--force-depends", *(f"/srv/{name}.deb" for name in names)
-    )
 
 
 def test_a_later_containerd_package_takes_over(cp: Machine) -> None:
     cp.run("kubeboot", "init", "--single")
-    install(cp, "containerd", "runc")
+    runtimes.copy_packages(cp)
+    runtimes.install_packages(cp, "containerd", "runc")
     done = cp.run("kubeboot", "reset", "--yes")
     assert "the package containerd" in done.out + done.err
     assert "config.toml" not in cp.run("dpkg", "--verify", "containerd").out
@@ -56,10 +36,9 @@ def test_a_purged_containerd_needs_no_undo(cp: Machine) -> None:
 def test_a_later_docker_keeps_working_through_reset_up_and_down(lab: Lab, cp: Machine) -> None:
     cp.run("kubeboot", "init", "--single")
     cp.put("/etc/docker/daemon.json", NESTED_DOCKER)
-    install(cp, *PACKAGES)
+    runtimes.install_packages(cp, *runtimes.PACKAGES)
     cp.run("systemctl", "start", "docker")
-    cp.run("sh", "-c", IMPORT_IMAGE)
-    cp.run("docker", "run", "--detach", "--name", "canary", "sleep", "/bin/sleep", "3600")
+    runtimes.start_owners_container(cp)
     cp.run("docker", "exec", "canary", "/bin/sleep", "0")
     assert "Service-docker" in cp.run("kubeboot", "doctor", check=False).out
     for option in ("--dry-run", "--yes"):
@@ -70,7 +49,7 @@ def test_a_later_docker_keeps_working_through_reset_up_and_down(lab: Lab, cp: Ma
     assert "k8s.io" not in cp.run("cat", "/proc/mounts").out
 
     kubeboot(lab, "up")
-    await_health(cp, seconds=30)
+    await_health(cp)
     cp.put(PODMAN, b'{"name": "podman"}')
     assert PODMAN in kubeboot(lab, "down", "--yes").err.partition("left on cp-1 for other software")[2]
     assert cp.run("find", "/etc/cni/net.d", "-mindepth", "1").out.split() == [PODMAN]

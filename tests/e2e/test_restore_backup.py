@@ -1,48 +1,48 @@
-"""One control plane and one worker: the backup is tested, and restored after the control plane is lost."""
+"""An operator tests a backup beside the running cluster, and later needs it.
+
+The cluster has two control planes and a worker. The spare machine cp-3 runs two drills and a restored copy,
+none of which may affect the original. Both control planes are then lost, and three new ones take over.
+"""
 
 from __future__ import annotations
 
 import json
+import re
+import signal
 from pathlib import Path
 
 import pytest
 
+from kubeboot.components.etcd import defragmentation
 from tests.e2e.support import drilling, restoring
 from tests.e2e.support.drilling import DRILL_KUBECTL
-from tests.e2e.support.harness import Lab, await_health, difference, snapshot
+from tests.e2e.support.etcd import etcdctl, fill_command
+from tests.e2e.support.harness import Lab, Machine, await_health, difference, eventually, members, snapshot
 from tests.e2e.support.kube import kubectl
 from tests.e2e.support.restoring import PASSPHRASE, destroy, write_inventory
 from tests.e2e.support.workstation import kubeboot
 
-pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3, workers=1)]
+pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=5, workers=1)]
+
+ORIGINAL = {"cp-1": "control_plane", "cp-2": "control_plane", "worker-1": "worker"}
+NEW = ("cp-3", "cp-4", "cp-5")
 
 
-@pytest.fixture(scope="module")
-def place(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Create a cluster on cp-1 and worker-1, and return a directory that contains its `prod.backup`."""
-    directory = tmp_path_factory.mktemp("backup")
-    inventory = write_inventory(lab, directory / "old.json", "cp-1", "worker-1")
+def test_the_backup_describes_its_cluster(lab: Lab, cp: Machine, place: Path) -> None:
+    inventory, file = write_inventory(lab, place / "old.json", *ORIGINAL), f"{place}/prod.backup"
     kubeboot(lab, "up", inventory=inventory)
-    restoring.add_workloads(lab["cp-1"], "worker-1")
-    kubeboot(lab, "backup", "create", f"{directory}/prod.backup", inventory=inventory, **PASSPHRASE)
-    return directory
-
-
-def test_the_backup_describes_its_cluster(lab: Lab, place: Path) -> None:
-    done = kubeboot(lab, "backup", "show", f"{place}/prod.backup", "-o", "json", inventory=None, **PASSPHRASE)
-    shown = json.loads(done.out)
-    expected = [
-        {"name": "cp-1", "role": "control_plane", "address": lab["cp-1"].address},
-        {"name": "worker-1", "role": "worker", "address": lab["worker-1"].address},
-    ]
+    restoring.add_workloads(cp, "worker-1")
+    kubeboot(lab, "backup", "create", file, inventory=inventory, **PASSPHRASE)
+    shown = json.loads(kubeboot(lab, "backup", "show", file, "-o", "json", inventory=None, **PASSPHRASE).out)
+    expected = [{"name": name, "role": role, "address": lab[name].address} for name, role in ORIGINAL.items()]
     assert shown["nodes"] == shown["inventory"] == expected
 
 
 def test_restore_is_refused_while_the_original_control_plane_is_running(lab: Lab, place: Path) -> None:
-    inventory = write_inventory(lab, place / "new.json", "cp-2", "worker-1")
+    inventory = write_inventory(lab, place / "new.json", "cp-3", "cp-2=cp-4", "cp-5", "worker-1")
     done = kubeboot(lab, "restore", f"{place}/prod.backup", inventory=inventory, code=1, **PASSPHRASE)
     assert "FormerControlPlane" in done.err
-    lab["cp-2"].run("test", "!", "-e", "/var/lib/kubeboot")
+    lab["cp-3"].run("test", "!", "-e", "/var/lib/kubeboot")
 
 
 def test_a_drill_reads_everything_and_contacts_nothing(lab: Lab, place: Path) -> None:
@@ -55,7 +55,7 @@ def test_a_drill_reads_everything_and_contacts_nothing(lab: Lab, place: Path) ->
         done = kubeboot(lab, "restore", file, "--drill", "-o", "json", inventory=inventory, **PASSPHRASE)
         report = json.loads(done.out.splitlines()[-1])
         assert report["passed"] and report["secrets"]["decrypted"] == secrets
-        assert {"Node": 2, "Widget.example.org": 1}.items() <= report["objects"]["counts"].items()
+        assert {"Node": 3, "Widget.example.org": 1}.items() <= report["objects"]["counts"].items()
         assert list(report["objects"]["unchecked"]) == ["metrics.example.org/v1"]
         spare.run(*DRILL_KUBECTL, "create", "configmap", "admitted")
         for request in (("logs", "web-worker-1"), ("get", "widgets.v2.example.org")):
@@ -76,27 +76,16 @@ def test_a_local_drill_resumes_names_a_damaged_secret_and_is_reset(lab: Lab, pla
     join = lab["cp-1"].run("kubeboot", "token", "create", "--print-join-command").out.split("kubeboot ")[-1]
     with drilling.losing_no_request(lab["cp-1"]), drilling.sending_nothing(spare):
         assert "restore/data" in spare.run(*drill, "--dry-run").out
-        assert spare.run(
-            "env", "KUBEBOOT_FAIL=restore/data:after-3:kill", *drill, check=False
-        ).code not in range(8)
-        done = spare.run(*drill)
-        print(done.err, done.out)
-        assert "the drill passed in" in done.out
+        killed = spare.run("env", "KUBEBOOT_FAIL=restore/data:after-3:kill", *drill, check=False)
+        assert killed.code not in range(8)
+        assert "the drill passed in" in spare.run(*drill).out
         assert "kubernetes-drill" in spare.run("kubeboot", "kubeconfig").out
-        for line in (
-            "init",
-            join,
-            "backup create /root/x",
-            "restore /root/prod.backup",
-            "token create",
-            "status",
-        ):
+        for line in ("init", join, "backup create x", "restore /root/prod.backup", "token create", "status"):
             refused = spare.run(*command, *line.split(), check=False)
             assert refused.code == 7 and "restore drill" in refused.err, (line, refused)
         drilling.damage_secret(spare, "default/db")
         spare.run("kill", "-KILL", spare.run("pidof", "kube-apiserver").out.strip())
         done = spare.run(*drill, check=False)
-        print(done.err, done.out)
         assert done.code == 1 and "cannot be decrypted: default/db" in done.err
         spare.run("kubeboot", "reset", "--yes")
     assert difference(before, snapshot(spare)) == []
@@ -104,11 +93,7 @@ def test_a_local_drill_resumes_names_a_damaged_secret_and_is_reset(lab: Lab, pla
 
 def test_up_and_down_for_a_restored_copy_leave_the_original_alone(lab: Lab, place: Path) -> None:
     original, spare, before = lab["cp-1"], lab["cp-3"], restoring.web_servers(lab["worker-1"])
-    inventory, user = (
-        write_inventory(lab, place / "spare.json", "cp-3"),
-        {"KUBECONFIG": f"{place}/kubeconfig"},
-    )
-    spare.put("/root/prod.backup", (place / "prod.backup").read_bytes())
+    inventory, user = place / "spare.json", {"KUBECONFIG": f"{place}/kubeconfig"}
     restore = ("restore", "/root/prod.backup", "--ignore-preflight-errors=FormerControlPlane")
     kubeboot(lab, "kubeconfig", "--merge", inventory=place / "old.json", **user)
     with drilling.losing_no_request(original):
@@ -120,45 +105,45 @@ def test_up_and_down_for_a_restored_copy_leave_the_original_alone(lab: Lab, plac
         print(drilling.down_from(lab, "cp-3", place).err)
     spare.run("test", "!", "-e", "/var/lib/kubeboot")
     kubeboot(lab, "plan", inventory=place / "old.json")
-    restoring.check_cluster(original, "cp-1", "worker-1")
+    restoring.check_cluster(original, *ORIGINAL)
     assert restoring.web_servers(lab["worker-1"]) == before
 
 
-def test_a_new_control_plane_takes_over_while_pods_keep_running(lab: Lab, place: Path) -> None:
-    """`pytest -s` shows the time, which should be at most 60 s on an idle computer."""
-    inventory, before = place / "new.json", restoring.web_servers(lab["worker-1"])
-    destroy(lab, "cp-1")
-    preview = kubeboot(lab, "restore", f"{place}/prod.backup", "--dry-run", inventory=inventory, **PASSPHRASE)
+def test_new_control_planes_take_over_while_pods_keep_running(lab: Lab, place: Path) -> None:
+    """One new machine takes the name of a lost one. The first run is killed while the others join."""
+    first, worker, inventory = lab["cp-3"], lab["worker-1"], place / "new.json"
+    restore, before = ("restore", f"{place}/prod.backup"), restoring.web_servers(worker)
+    destroy(lab, "cp-1", "cp-2")
+    preview = kubeboot(lab, *restore, "--dry-run", inventory=inventory, **PASSPHRASE)
     assert "Delete Node cp-1" in preview.out + preview.err
-    lab["cp-2"].run("test", "!", "-e", "/var/lib/kubeboot")
-    print(kubeboot(lab, "restore", f"{place}/prod.backup", inventory=inventory, **PASSPHRASE).err)
+    first.run("test", "!", "-e", "/var/lib/kubeboot")
+    kill = {"KUBEBOOT_FAIL": "etcd/promoted:journal:kill"}
+    kubeboot(lab, *restore, inventory=inventory, code=-signal.SIGKILL, **kill, **PASSPHRASE)
+    kubeboot(lab, *restore, inventory=inventory, **PASSPHRASE)
     kubeboot(lab, "plan", inventory=inventory)
-    restoring.check_cluster(lab["cp-2"], "cp-2", "worker-1")
-    await_health(lab["cp-2"], lab["worker-1"])
-    assert restoring.web_servers(lab["worker-1"]) == before
+    assert members(first) == {"cp-2": True, "cp-3": True, "cp-5": True}
+    restoring.check_cluster(first, "cp-2", "cp-3", "cp-5", "worker-1")
+    await_health(first, worker)
+    assert restoring.web_servers(worker) == before
 
 
-def test_a_scheduled_backup_after_a_key_rotation_restores_one_machine(lab: Lab, place: Path) -> None:
-    """The new machine takes the name of the lost one, and the first run is killed."""
-    old, new, before = lab["cp-2"], lab["cp-3"], restoring.web_servers(lab["worker-1"])
-    restoring.install_age(place, old, new)
-    config, identity = restoring.write_keys(place)
-    kubeboot(lab, "up", "--config", str(config), inventory=place / "new.json")
-    kubeboot(lab, "certs", "rotate-ca", "encryption", inventory=place / "new.json")
-    kubectl(old, "label", "node", "cp-2", "example.org/rack=7")
-    new.put("/root/prod.backup", restoring.scheduled_backup(old))
-    new.put("/root/key.txt", identity.read_bytes())
-    destroy(lab, "cp-2")
-    restore = ("kubeboot", "restore", "/root/prod.backup", "--identity=/root/key.txt", "--node-name=cp-2")
-    assert new.run("env", "KUBEBOOT_FAIL=restore/data:after-3:kill", *restore, check=False).code not in range(
-        8
-    )
-    done = new.run(*restore)
-    print(done.err)
-    assert "were not reconnected: worker-1" in done.err
-    lab["worker-1"].run(*new.run("kubeboot", "token", "create", "--print-join-command").out.split())
-    restoring.check_cluster(new, "cp-2", "worker-1")
-    assert "cp-2" in kubectl(new, "get", "nodes", "-l", "example.org/rack=7")
-    await_health(new, lab["worker-1"])
-    assert restoring.web_servers(lab["worker-1"]) == before
-    assert "complete backup" in new.run("kubeboot", "backup", "create", "/root/next.backup").out
+def test_the_leaders_machine_defragments_all_members_and_the_leader_last(lab: Lab) -> None:
+    first = lab["cp-4"]
+
+    def statuses() -> list[dict[str, int]]:
+        return [each["Status"] for each in etcdctl(first, "endpoint status --cluster")]
+
+    for name in NEW:
+        lab[name].run("systemctl", "stop", defragmentation.TIMER)
+    first.run(*fill_command(first.address, 110))
+    revision = etcdctl(first, "del --prefix /filler/")["header"]["revision"]
+    etcdctl(first, f"compact --physical {revision} >/dev/null && echo null")
+    eventually("the space is free", 60, lambda: all(each["dbSizeInUse"] < 10 << 20 for each in statuses()))
+    orders = {}
+    for machine in (lab[name] for name in NEW):
+        machine.run("systemctl", "start", defragmentation.SERVICE)
+        log = machine.run("journalctl", "--unit", defragmentation.SERVICE).out
+        orders[machine.name] = re.findall(r"defragmented https://([\d.]+)", log)
+    (order,) = filter(None, orders.values())
+    assert len({*order}) == 3 and order[-1] == "127.0.0.1"
+    assert all(each["dbSize"] < 20 << 20 for each in statuses())

@@ -1,0 +1,172 @@
+"""An operator repairs the etcd of three control planes after ever worse accidents.
+
+The cluster survives a power outage and a missing disk. It then loses some objects, its quorum, its database,
+its RBAC bindings, and finally all of its machines.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import time
+
+import pytest
+
+from kubeboot.fleet.discovery.machine_state import SUPER_ADMIN
+from kubeboot.kube.bootstrap import rbac, removed_nodes
+from tests.e2e.support import etcd
+from tests.e2e.support.etcd import status
+from tests.e2e.support.harness import TOP, Lab, Machine, await_health, eventually, members
+from tests.e2e.support.kube import configmaps, kubectl, ready
+from tests.e2e.support.on_machine import init
+from tests.e2e.support.power import boot
+from tests.e2e.support.restoring import destroy, download
+
+pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=4)]
+
+FILE = "/root/etcd.db"
+OTHERS = ("cp-2", "cp-3")
+POLICIES = ("get", "validatingadmissionpolicies")
+
+
+def test_status_reports_how_many_members_etcd_can_lose(lab: Lab, cp: Machine) -> None:
+    etcd.together(lab, OTHERS, *init(cp)[1])
+    found = status(cp)
+    assert (found["healthy"], found["voters"], found["survivesLossOf"]) == (True, 3, 1)
+    shown = cp.run("kubeboot", "etcd", "status").out
+    assert "survives the loss of 1 more member" in shown and "leader" in shown
+
+
+def test_a_full_disk_leaves_no_partial_snapshot(cp: Machine) -> None:
+    cp.run("mount", "-t", "tmpfs", "-o", "size=1m", "tmpfs", "/mnt")
+    done = cp.run("kubeboot", "etcd", "snapshot", "save", "/mnt/etcd.db", check=False)
+    assert done.code == 1 and "no space left" in done.err and "KB_DISK" in done.err, done.err
+    assert cp.run("ls", "-A", "/mnt").out == ""
+    cp.run("umount", "/mnt")
+
+
+def test_the_cluster_returns_after_a_power_outage_without_a_member_whose_disk_is_missing(
+    lab: Lab, cp: Machine
+) -> None:
+    moved, manifest = lab["cp-3"], "/etc/kubernetes/manifests/etcd.yaml"
+    kubectl(cp, "create", "configmap", "kept")
+    moved.run("mv", manifest, "/root")
+    eventually("etcd to stop", 90, lambda: moved.run("pgrep", "-x", "etcd", check=False).code == 1)
+    moved.run("cp", "-a", "/var/lib/etcd", "/srv/disk")
+    moved.run("mount", "--bind", "/srv/disk", "/var/lib/etcd")
+    moved.run("mv", "/root/etcd.yaml", manifest)
+    eventually("etcd on its new disk", 120, lambda: status(cp)["healthy"])
+    destroy(lab, "cp-1", *OTHERS)
+    outage = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime())
+    boot(lab, "cp-3", "cp-2", "cp-1")
+    etcd.await_dns(lab["cp-2"])
+    etcd.await_configmap(cp, "kept")
+    problem = "is not mounted at /var/lib/etcd"
+    eventually("the diagnosis", 120, lambda: problem in moved.run("kubeboot", "status", check=False).out)
+    assert moved.run("pgrep", "-x", "etcd", check=False).code == 1, "etcd runs on the stale data"
+
+    moved.run("mount", "--bind", "/srv/disk", "/var/lib/etcd")
+    eventually("the member to return by itself", 180, lambda: status(cp)["healthy"])
+    eventually("Ready Nodes", 180, lambda: etcd.are_ready_since(cp, outage))
+
+
+def test_a_restore_recovers_saved_data_and_discards_later_changes(lab: Lab, cp: Machine) -> None:
+    other, save = lab["cp-2"], ("kubeboot", "etcd", "snapshot", "save", FILE)
+    saved = json.loads(other.run(*save, "-o", "json").out)
+    assert sorted(saved["members"]) == ["cp-1", *OTHERS] and saved["revision"] > 100
+    assert other.run(*save, check=False).code == 2
+    assert other.run("stat", "-c", "%a", FILE).out == "600\n"
+    cp.put(FILE, download(other, FILE))
+    assert "cp-1" in cp.run("kubeboot", "etcd", "snapshot", "status", FILE).out
+    kubectl(cp, "delete", "configmap", "kept")
+    kubectl(cp, "create", "configmap", "later")
+    done = cp.run("kubeboot", "etcd", "snapshot", "restore", FILE, "--yes")
+    assert "configmap/kept" in configmaps(cp) and "configmap/later" not in configmaps(cp)
+    assert members(cp) == {"cp-1": True}
+    assert "cp-2" in done.err and "before-restore-" in done.err
+    etcd.await_controllers(cp)
+
+
+def test_the_other_control_planes_join_again(lab: Lab, cp: Machine) -> None:
+    etcd.together(lab, OTHERS, "kubeboot", "reset", "--yes")
+    etcd.join_control_planes(lab, *OTHERS)
+    assert members(lab["cp-3"]) == dict.fromkeys(("cp-1", "cp-2", "cp-3"), True)
+    done = cp.run("kubeboot", "etcd", "recover", "--yes", check=False)
+    assert done.code == 7 and "KB_ETCD_HAS_QUORUM" in done.err
+
+
+def test_recover_continues_with_the_last_of_three_members(lab: Lab, cp: Machine) -> None:
+    """The first run is killed just after it has written the manifest with --force-new-cluster."""
+    kubectl(cp, "create", "configmap", "survives")
+    destroy(lab, *OTHERS)
+    eventually("the loss of quorum", 60, lambda: status(cp)["hasQuorum"] is False)
+    assert cp.run("kubeboot", "etcd", "status", check=False).code == 1
+    cp.run("kubeboot", "etcd", "snapshot", "save", "/root/alone.db")
+    cp.run("sh", "-c", "KUBEBOOT_FAIL=recover/alone:after-1:kill kubeboot etcd recover --yes; [ $? = 137 ]")
+    done = cp.run("kubeboot", "etcd", "recover", "--yes")
+    assert members(cp) == {"cp-1": True} and "configmap/survives" in configmaps(cp)
+    assert "node remove cp-2" in done.err and "before-recover-" in done.err
+    running = cp.run("pgrep", "-ax", "etcd").out
+    assert "--data-dir=/var/lib/etcd" in running and "--force-new-cluster" not in running
+
+
+def test_a_restore_replaces_corrupted_data_and_raises_the_revision(cp: Machine) -> None:
+    began = time.time()
+    cp.run("kubeboot", "etcd", "snapshot", "save", "/var/tmp/recovered.db")
+    kubectl(cp, "create", "configmap", "later")
+    cp.run(
+        "sh",
+        "-c",
+        "pid=$(pidof etcd); head -c 100000 /dev/zero >/var/lib/etcd/member/snap/db; kill $pid || :",
+    )
+    eventually("etcd to stop", 90, lambda: cp.run("kubeboot", "etcd", "status", check=False).code == 5)
+    cp.run("kubeboot", "etcd", "snapshot", "restore", "/var/tmp/recovered.db", "--yes")
+    assert "configmap/survives" in configmaps(cp) and "configmap/later" not in configmaps(cp)
+    listed = json.loads(kubectl(cp, "get", "--raw", "/api/v1/namespaces"))
+    assert int(listed["metadata"]["resourceVersion"]) > began * 1_000_000
+
+
+def test_a_removed_machine_that_boots_again_does_not_rejoin_etcd(lab: Lab, cp: Machine) -> None:
+    for name in OTHERS:
+        cp.run("kubeboot", "node", "remove", name, "--force")
+    assert f"{removed_nodes.PREFIX}cp-2" in kubectl(cp, *POLICIES)
+    boot(lab, "cp-2")
+    rejection = ("grep", "-r", "cluster ID mismatch", "/var/log/pods")
+    eventually("its rejection", 120, lambda: lab["cp-2"].run(*rejection, check=False).out)
+    assert members(cp) == {"cp-1": True}
+
+
+def test_the_reset_machine_and_a_new_one_replace_the_lost_control_planes(lab: Lab, cp: Machine) -> None:
+    lab["cp-2"].run("kubeboot", "reset", "--force", "--yes")
+    etcd.join_control_planes(lab, "cp-2", "cp-4")
+    assert {"survivesLossOf": 1, "healthy": True}.items() <= status(cp).items()
+    assert f"{removed_nodes.PREFIX}cp-2" not in kubectl(cp, *POLICIES)
+
+
+def test_init_on_a_joined_control_plane_restores_every_cluster_role_binding(lab: Lab, cp: Machine) -> None:
+    joined, bindings = lab["cp-2"], ("get", "clusterrolebindings", "-o", "name")
+    before = {name for name in kubectl(joined, *bindings).split() if removed_nodes.PREFIX not in name}
+    cp.run("kubectl", "--kubeconfig", SUPER_ADMIN, "delete", "clusterrolebindings", "--all", "--wait=false")
+    assert f"{rbac.ADMINISTRATORS} is restored" in joined.run("kubeboot", "init").err
+    assert set(kubectl(joined, *bindings).split()) == before
+    await_health(joined, seconds=180)
+    joined.run("test", "!", "-e", SUPER_ADMIN)
+
+
+def test_the_manuals_commands_restore_the_cluster_after_all_machines_are_lost(lab: Lab, cp: Machine) -> None:
+    new, lost = lab["cp-3"], ("cp-1", "cp-2", "cp-4")
+    cp.run("kubeboot", "etcd", "snapshot", "save", FILE, "--force")
+    cp.run("tar", "-C", "/etc/kubernetes", "-cf", "/root/pki.tar", "pki")
+    boot(lab, "cp-3")
+    new.run("kubeboot", "reset", "--force", "--yes")
+    for path in (FILE, "/root/pki.tar"):
+        new.put(path, download(cp, path))
+    destroy(lab, *lost)
+    commands = re.findall(r"^ *new\$ (.+)", (TOP / "docs/backup.md").read_text(), re.MULTILINE)
+    printed = new.run("sh", "-ec", "\n".join(("cd /root", *commands))).err
+    assert all(f"kubeboot node remove {name}" in printed for name in lost)
+    for name in lost[1:]:  # the manual removes only cp-1
+        new.run("kubeboot", "node", "remove", name)
+    assert "configmap/survives" in configmaps(new) and list(ready(new)) == ["cp-3"]
+    etcd.await_dns(new)
+    await_health(new)
