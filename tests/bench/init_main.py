@@ -35,7 +35,7 @@ ROUNDS = ("kubeboot", "kubeadm", "kubeadm-tuned", "kubeboot-empty", "scripted")
 
 
 def main(argv: Sequence[str]) -> int:
-    """Run the samples and print the results. Return 1 if a sample failed."""
+    """Run the samples and print the results. Return 1 if a sample failed or missed a limit."""
     given = arguments(argv)
     found = Results()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # the machines are removed on exit
@@ -76,6 +76,8 @@ def one(name: str, bundle: Bundle, found: Results, given: argparse.Namespace) ->
     joins = given.workers if name in ("kubeboot", "kubeadm") else 0
     with machines.booted(joins, name) as lab:
         cp = lab["cp-1"]
+        if name == "scripted":  # Here, warming kubeboot's caches cannot affect the sample.
+            found.check_limit("preflight", cp.timed("kubeboot", "preflight")[0])
         made(name, lab, bundle)
         time.sleep(1.0)
         try:
@@ -84,6 +86,8 @@ def one(name: str, bundle: Bundle, found: Results, given: argparse.Namespace) ->
                 again(cp, found)
             for worker in (m for n, m in lab.items() if n != "cp-1"):
                 add(found, peers.join(name, cp, worker))
+                if name == "kubeboot":
+                    found.check_limit("second join", worker.timed(*peers.join_command(name, cp, worker))[0])
         finally:
             if given.keep:
                 keep(given.keep / f"{name}-{len(found.samples.get(name, ()))}", cp, found.samples.get(name))
@@ -101,6 +105,7 @@ def add(found: Results, sample: Sample) -> None:
 def again(machine: Machine, found: Results) -> None:
     """Time a second `kubeboot init` and `kubeboot --help` on the same machine."""
     found.second.append(machine.timed("kubeboot", "init")[0])
+    found.check_limit("second init", found.second[-1])
     found.help_cpu.append(float(machine.run("python3", "-", stdin=CPU.encode())))
     milliseconds = found.help_cpu[-1] * 1000
     say(f"  second run: {found.second[-1]:.2f} s; --help: {milliseconds:.0f} ms of CPU")

@@ -17,6 +17,8 @@ RATIOS = {
     "ratio_empty": ("kubeboot-empty", "scripted"),
 }
 """The ratios that have target limits."""
+LIMITS = {"second init": 10.0, "second join": 10.0, "preflight": 3.0}
+"""The limits in seconds for commands that change nothing."""
 MILESTONES = {
     "kubelet/service": "the kubelet runs",
     "control-plane/rights": "the API server writes down its components' rights",
@@ -37,7 +39,7 @@ JOIN_MILESTONES = {
 
 @dataclasses.dataclass
 class Results:
-    """All measurements. `failed` has the error messages of the samples that never got a response."""
+    """All measurements. `failed` has a message for each sample that failed or missed a limit."""
 
     samples: dict[str, list[Sample]] = dataclasses.field(default_factory=dict)
     floors: list[float] = dataclasses.field(default_factory=list)
@@ -47,6 +49,10 @@ class Results:
 
     def add(self, sample: Sample) -> None:
         self.samples.setdefault(sample.peer, []).append(sample)
+
+    def check_limit(self, name: str, seconds: float) -> None:
+        if seconds > LIMITS[name]:
+            self.failed.append(f"FAILED {name}: {seconds:.1f} s, the limit is {LIMITS[name]:.0f} s")
 
     def median(self, peer: str) -> float | None:
         return median([s.seconds for s in self.samples.get(peer, ())])

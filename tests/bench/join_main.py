@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable, Sequence
 
 from lablib import build
@@ -28,7 +29,8 @@ def sample(name: str) -> Sample:
             machines.prepare(machine)
         command = PEERS[name](first, second)
         failover_cluster.await_(lambda: lacks(first, first), versus.WITHIN, "the first control plane")
-        return versus.timed(lambda: second.run(*command), lambda: lacks(first, second), "the Node")
+        joined = versus.timed(lambda: second.run(*command), lambda: lacks(first, second), "the Node")
+        return dataclasses.replace(joined, rerun=second.timed(*command)[0]) if name == "kubeboot" else joined
 
 
 def kubeboot(first: Machine, second: Machine) -> tuple[str, ...]:
@@ -71,6 +73,7 @@ CONTEST = Contest(
     bar=0.6,
     sample=sample,
     samples=3,
+    rerun_bar=3.5,
 )
 
 

@@ -123,3 +123,10 @@ def test_a_run_builds_the_bundle_and_prints_json_last(
     monkeypatch.setattr(init_main, "one", lambda name, bundle, found, given: found.add(ours(9.0)))
     assert init_main.main(["-n", "1", "--only", "kubeboot"]) == 0
     assert json.loads(capsys.readouterr().out.splitlines()[-1])["kubeboot_seconds"] == 9.0
+
+
+def test_only_a_missed_limit_is_a_failure() -> None:
+    found = init_report.Results()
+    for name in init_report.LIMITS:
+        found.check_limit(name, 4.0)
+    assert found.failed == ["FAILED preflight: 4.0 s, the limit is 3 s"]

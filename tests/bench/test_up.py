@@ -47,3 +47,11 @@ def test_a_missed_limit_exits_with_1(capsys: pytest.CaptureFixture[str], bar: fl
     assert "ours       done, median 12.00 s  [12.00, 12.00]" in out
     last = json.loads(out.splitlines()[-1])
     assert last["ratio"] == 1.2 and len(last["theirs"]) == 2
+
+
+@pytest.mark.parametrize(("seconds", "status"), [(3.4, 0), (3.6, 1)])
+def test_a_slow_second_run_exits_with_1(seconds: float, status: int) -> None:
+    contest = Contest(
+        "x", None, "done", ("a", "b"), "a", 1, lambda _: Sample(1, 1, 0, seconds), rerun_bar=3.5
+    )
+    assert versus.main(contest, []) == status

@@ -23,6 +23,8 @@ class Sample:
     command: float
     ready: float
     load: float
+    rerun: float = 0.0
+    """Seconds for a second run, which changes nothing. Zero if it was not measured."""
 
 
 Samples = Mapping[str, Sequence[Sample]]
@@ -46,6 +48,8 @@ class Contest:
     sample: Callable[[str], Sample]
     samples: int = 1
     more: Mapping[str, Any] = dataclasses.field(default_factory=dict)
+    rerun_bar: float = 0.0
+    """The limit in seconds for the second run of `ours`, if the samples measure it."""
 
     def ratio(self, found: Samples) -> float:
         """Return the ratio of the median of `ours` to the median of the other method."""
@@ -74,8 +78,10 @@ def main(contest: Contest, argv: Sequence[str]) -> int:
         times = ", ".join(f"{one.ready:.2f}" for one in made)
         print(f"{way:10} {contest.what}, median {median(made):.2f} s  [{times}]")
     print(f"ratio {contest.ratio(found):.3f}, the bar is {contest.bar}")
+    if rerun := statistics.median(one.rerun for one in found[contest.ours]):
+        print(f"second run {rerun:.2f} s, the bar is {contest.rerun_bar} s")
     print(json.dumps(contest.summary(found)))
-    return 0 if contest.ratio(found) <= contest.bar else 1
+    return 0 if contest.ratio(found) <= contest.bar and rerun <= contest.rerun_bar else 1
 
 
 def timed(act: Callable[[], object], lacking: Callable[[], str | None], what: str) -> Sample:
