@@ -1,6 +1,6 @@
 """On a Python that it has no wheels for, kubeboot.pyz finds another one or reports what to install.
 
-The interpreters here are this Python under other names and tags. tests/e2e/test_pythons.py uses real ones.
+The interpreters here are this Python under other names and tags. tests/e2e/programs uses real ones.
 """
 
 from __future__ import annotations

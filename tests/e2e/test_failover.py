@@ -1,7 +1,7 @@
 """Inject every failure that has a recovery target, as many times as the target specifies.
 
 The cluster has three control planes and two workers. This takes hours, so it runs with `tests/run --chaos`;
-test_ha.py runs each quick failure once. The measurements use the same code as tests/bench/failover.
+test_survive_failures.py runs each quick failure once. tests/bench/failover uses the same measurements.
 """
 
 from __future__ import annotations
@@ -9,13 +9,13 @@ from __future__ import annotations
 import subprocess
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from tests.bench import failover_cluster, failover_events, failover_main, failover_trial
 from tests.bench.failover_cluster import Cluster
 from tests.bench.failover_events import EVENTS, Event, Measured
+from tests.e2e.support.failover import join, missed, noticed, silent, unknown
 from tests.e2e.support.harness import LAB, Lab, members
 
 pytestmark = [pytest.mark.cluster, pytest.mark.chaos]
@@ -93,38 +93,3 @@ def test_five_control_planes_join_at_once_and_bear_the_loss_of_two(request: pyte
         began = time.monotonic()
         failover_cluster.await_(lambda: silent(five, left[0]), 60, "writes to go on")
         print(f"without two of five: {time.monotonic() - began:.1f} s")
-
-
-def silent(cluster: Cluster, name: str) -> str | None:
-    """Write through this machine's API server. Return the error, or None on success."""
-    body = {"metadata": {"generateName": "after-"}}
-    status, said = cluster.api(name).ask("POST", "/api/v1/namespaces/default/configmaps", body)
-    return None if status == 201 else f"{status}: {said}"
-
-
-def join(cluster: Cluster, names: tuple[str, ...]) -> None:
-    """Join more control planes concurrently, with a new certificate key."""
-    first = cluster.machine("cp-1")
-    key = first.run("kubeboot", "certs", "upload")
-    argv = ("kubeboot", "token", "create", "--print-join-command", "--certificate-key-file", "-")
-    command = first.run(*argv, stdin=key.encode()).split()
-    with ThreadPoolExecutor(len(names)) as pool:
-        list(pool.map(lambda name: failover_cluster.ran(cluster.machine(name), command), names))
-
-
-def unknown(cluster: Cluster) -> str | None:
-    """Return the control planes that are missing from the worker's haproxy, or None."""
-    config = cluster.machine("worker-1").run("cat", "/etc/kubernetes/haproxy/haproxy.cfg")
-    missing = [n for n in cluster.control_planes if f"server {cluster.machine(n).address}:6443" not in config]
-    return ", ".join(missing) or None
-
-
-def missed(cluster: Cluster, name: str) -> str | None:
-    """Return a message if the Node is not Ready, or else None."""
-    _, node = cluster.api(cluster.control_planes[0]).ask("GET", f"/api/v1/nodes/{name}")
-    return None if failover_cluster.is_ready(node) else f"{name} is not Ready"
-
-
-def noticed(cluster: Cluster, name: str) -> str | None:
-    """Return None once the Node is no longer reported as Ready."""
-    return None if missed(cluster, name) else f"{name} is Ready"
