@@ -80,17 +80,23 @@ class Cluster:
     def workers(self) -> tuple[str, ...]:
         return tuple(name for name in self.members if name.startswith("worker-"))
 
+    @property
+    def virtual_ip(self) -> str:
+        """An address in the lab's network that no machine has as its own."""
+        return self.known["cp-1"].address.rpartition(".")[0] + ".100"
+
     def api(self, name: str) -> observe.Api:
         """Return a client for the API server of one control plane, bypassing all load balancers."""
         return observe.Api(self.machine(name))
 
 
-def make(lab: str, members: tuple[str, ...]) -> tuple[Cluster, list[Command]]:
+def make(lab: str, members: tuple[str, ...], *, virtual_ip: bool = False) -> tuple[Cluster, list[Command]]:
     """Run init on the first control plane, then join all other machines in parallel."""
     made = Cluster.of(lab, members)
     found = made.known
     found["cp-1"].write("/root/cluster.yaml", FULL_DISK)
-    first = ran(found["cp-1"], ["kubeboot", "init", "--upload-certs", "--config", "/root/cluster.yaml"])
+    flags = ["--config", "/root/cluster.yaml", *(("--virtual-ip", made.virtual_ip) if virtual_ip else ())]
+    first = ran(found["cp-1"], ["kubeboot", "init", "--upload-certs", *flags])
     result = first[1]
     commands = {
         name: result["controlPlaneJoinCommand" if name.startswith("cp-") else "joinCommand"].split()

@@ -22,7 +22,7 @@ table inet blackout {
 FREEZES = 5
 """The number of attempts to freeze a machine."""
 
-Target = Literal["leader", "follower", "control plane", "worker"]
+Target = Literal["leader", "follower", "control plane", "worker", "virtual IP"]
 Act = Callable[[Machine], None]
 
 
@@ -136,3 +136,5 @@ EVENTS = (
     Event("etcd-killed-follower", "follower", 5.0, 2, signal("KILL", "etcd"), nothing),
     Event("haproxy-killed", "worker", 3.0, 5, signal("KILL", "haproxy"), nothing, 6.0),
 )
+VIRTUAL_IP = Event("power-loss-virtual-ip", "virtual IP", 8.0, 5, power_off, power_on, 15.0)
+"""Runs only on request, because it needs a cluster with a virtual IP. VRRP itself takes 3.6 seconds."""

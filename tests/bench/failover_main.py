@@ -12,7 +12,7 @@ from typing import Any
 
 from tests.bench import failover_cluster, failover_cold, failover_leaders, failover_trial, machines
 from tests.bench.failover_cluster import Cluster, Command
-from tests.bench.failover_events import EVENTS, Event, Measured
+from tests.bench.failover_events import EVENTS, VIRTUAL_IP, Event, Measured
 from tests.bench.machines import say
 
 POLES = 4
@@ -30,7 +30,7 @@ def main(argv: Sequence[str]) -> int:
     given = arguments(argv)
     with machines.booted(2, "failover", control_planes=3) as booted:
         lab = booted["cp-1"].container.removeprefix("kubeboot-").removesuffix("-cp-1")
-        cluster, commands = failover_cluster.make(lab, MEMBERS)
+        cluster, commands = failover_cluster.make(lab, MEMBERS, virtual_ip=VIRTUAL_IP.name in given.only)
         failover_cluster.rest(cluster)
         found: list[Measured] = []
         try:
@@ -47,7 +47,9 @@ def arguments(argv: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/bench/failover", description=__doc__)
     parser.add_argument("-n", "--samples", type=int, help="how often each; default: as the bars say")
     parser.add_argument("--minutes", type=float, default=600, help="begin no further event after so many")
-    parser.add_argument("--only", nargs="+", choices=names, default=names, help="which events")
+    parser.add_argument(
+        "--only", nargs="+", choices=[*names, VIRTUAL_IP.name], default=names, help="which events"
+    )
     return parser.parse_args(argv)
 
 
@@ -64,12 +66,13 @@ def rounds(
     cluster: Cluster, names: Sequence[str], samples: int | None
 ) -> Iterator[Callable[[], list[Measured]]]:
     """Yield a function for each trial, in the order in which the trials run."""
-    counts = {event.name: event.count for event in EVENTS} | {
+    events = (*EVENTS, VIRTUAL_IP)
+    counts = {event.name: event.count for event in events} | {
         name: count for name, (count, _) in OTHERS.items()
     }
     wanted = {name: samples or counts[name] for name in names}
     for number in range(max(wanted.values())):
-        for event in EVENTS:
+        for event in events:
             if number < wanted.get(event.name, 0):
                 yield partial(one, cluster, event, number)
         for name, (_, run) in OTHERS.items():

@@ -71,7 +71,8 @@ def trial(cluster: Cluster, event: Event, number: int, say: Callable[[str], None
     failover_cluster.rest(cluster)
     struck = target(cluster, event, number)
     survivor = next(name for name in reversed(cluster.control_planes) if name != struck)
-    places = tuple(Place(name, mode) for name in (cluster.workers[0], survivor) for mode in MODES)
+    address = cluster.virtual_ip if event.target == "virtual IP" else "127.0.0.1"
+    places = tuple(Place(name, mode, address) for name in (cluster.workers[0], survivor) for mode in MODES)
     machine = cluster.machine(struck)
     try:
         seen = failover_probe.during(cluster, places, lambda: event.strike(machine), event.window, survivor)
@@ -91,6 +92,9 @@ def target(cluster: Cluster, event: Event, number: int) -> str:
         return cluster.workers[0]
     if event.target == "control plane":
         return cluster.control_planes[number % len(cluster.control_planes)]
+    if event.target == "virtual IP":
+        show = ("ip", "address", "show", "to", cluster.virtual_ip)
+        return next(name for name in cluster.control_planes if cluster.machine(name).run(*show))
     leads = failover_cluster.leader(cluster)
     others = [name for name in cluster.control_planes if name != leads]
     return leads if event.target == "leader" else others[number % len(others)]
