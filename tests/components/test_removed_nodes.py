@@ -1,6 +1,6 @@
 """A removed machine is denied access until it joins with a token.
 
-tests/e2e/test_access.py tests this with a real API server.
+tests/e2e/test_renew_credentials.py tests this with a real API server.
 """
 
 from __future__ import annotations
