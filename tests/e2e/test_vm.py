@@ -8,100 +8,48 @@ QEMU emulation they need two idle cores. Only `tests/run --vm` runs them.
 from __future__ import annotations
 
 import contextlib
-import json
 import time
 from collections.abc import Callable, Iterator
-from typing import Any
 
 import pytest
 from lablib import machine_state, machine_vm
 
-from kubeboot import errors
-from kubeboot.components.credentials import bootstrap_token
 from kubeboot.components.network import network_policies
-from kubeboot.engine.step import Target
-from kubeboot.kube.clients import client
 from kubeboot.pki import tokens
 from tests.e2e.support import bare, bare_objects
 from tests.e2e.support.harness import SUPPORT, Lab, Machine, await_health, difference, snapshot
 from tests.e2e.support.virtual import (
     PATIENCE,
     SLOW,
-    container,
     create,
     dns,
     eventually,
     init,
     inside,
     kubectl,
-    pod,
     start,
 )
-from tests.fakes.host import FakeHost
+from tests.e2e.support.vm_pods import PODS, POLICY, noted, start_witness
+from tests.e2e.support.vm_system import (
+    ADDRESS,
+    BEHIND_THE_STUB,
+    NAME,
+    SWAP,
+    await_cluster,
+    findings,
+    in_its_place,
+    keep_time,
+    last_word,
+    modules,
+    reboot,
+    set_clock,
+    swaps,
+)
 
 pytestmark = [pytest.mark.vm, pytest.mark.machines(provider="qemu")]
-MODULES = ("br_netfilter", "overlay", "nf_conntrack")
-SWAP = r"""
-for file in /swap1 /swap2 /swap3; do
-  dd if=/dev/zero of=$file bs=1M count=16 status=none
-  chmod 600 $file
-  mkswap $file >/dev/null
-done
-echo '/swap1 none swap sw 0 0' >>/etc/fstab
-printf '[Swap]\nWhat=/swap2\n[Install]\nWantedBy=swap.target\n' >/etc/systemd/system/swap2.swap
-printf '[zram0]\nzram-size = 16\n' >/etc/systemd/zram-generator.conf
-systemctl enable --quiet swap2.swap
-mkdir -p /etc/systemd/system-generators
-cat >/etc/systemd/system-generators/partitions <<'GENERATOR'
-#!/bin/sh
-printf '[Swap]\nWhat=/swap3\n' >"$3/swap3.swap"
-mkdir -p "$3/swap.target.wants"
-ln -s ../swap3.swap "$3/swap.target.wants/"
-GENERATOR
-chmod 755 /etc/systemd/system-generators/partitions
-"""
-"""Enables swap at the next boot: by fstab, a unit, a generator (like systemd's for partitions) and zram."""
 BRING_IT_BACK = {f"SwapReturns-{name}" for name in ("fstab", "swap2.swap", "swap3.swap", "zram")}
 
-NAME_SERVER, NAME, ADDRESS = "192.0.2.53", "behind-the-stub.example", "192.0.2.80"
-BEHIND_THE_STUB = f"""
-cat >/usr/local/lib/name_server.py
-cat >/etc/systemd/system/name-server.service <<UNIT
-[Service]
-ExecStartPre=ip address replace {NAME_SERVER}/32 dev lo scope host
-ExecStart=python3 /usr/local/lib/name_server.py {NAME_SERVER} {NAME} {ADDRESS}
-[Install]
-WantedBy=multi-user.target
-UNIT
-mkdir -p /etc/systemd/resolved.conf.d
-printf '[Resolve]\\nDNS={NAME_SERVER}\\n' >/etc/systemd/resolved.conf.d/name-server.conf
-systemctl enable --quiet --now name-server.service
-systemctl restart systemd-resolved.service
-"""
-"""Starts a DNS server, read from stdin, that only systemd-resolved is configured to use."""
 
-IDLE = "trap exit TERM WINCH; sleep 86400 & wait"
-MAY_MOUNT = {"capabilities": {"add": ["SYS_ADMIN"]}}
-PODS = (
-    pod("server", container("httpd")),
-    pod("privileged", container("shell", IDLE, securityContext={"privileged": True})),
-    pod(
-        "profiles",
-        container("default", IDLE, securityContext=MAY_MOUNT),
-        container("none", IDLE, securityContext={**MAY_MOUNT, "appArmorProfile": {"type": "Unconfined"}}),
-    ),
-)
-"""The containers of `profiles` differ only in their AppArmor profile."""
-POLICY = {
-    "apiVersion": "networking.k8s.io/v1",
-    "kind": "NetworkPolicy",
-    "metadata": {"name": "server"},
-    "spec": {
-        "podSelector": {"matchLabels": {"is": "server"}},
-        "ingress": [{"from": [{"podSelector": {"matchLabels": {"is": "profiles"}}}]}],
-    },
-}
-EVIDENCE = "/srv/evidence"
 GRACEFUL = b"""
 apiVersion: kubeboot.io/v1alpha1
 kind: Cluster
@@ -147,44 +95,6 @@ def wrong_clock(vm: Machine) -> Iterator[Callable[[int], None]]:
     yield lambda seconds: set_clock(vm, time.time() + seconds)
     set_clock(vm, time.time())
     keep_time(vm, "true")
-
-
-def keep_time(vm: Machine, word: str) -> None:
-    """Enable or disable NTP. The default D-Bus timeout of 25 s is too short on a busy machine."""
-    vm.run("env", "SYSTEMD_BUS_TIMEOUT=600s", "timedatectl", "set-ntp", word)
-
-
-def set_clock(vm: Machine, seconds: float) -> None:
-    vm.run("date", "--utc", "--set", f"@{seconds:.0f}")
-
-
-def findings(vm: Machine) -> dict[str, dict[str, str]]:
-    """Return the preflight findings by name."""
-    done = vm.run("kubeboot", "preflight", "-o", "json", check=False)
-    assert done.code in (0, 3), done.err
-    return {found["name"]: found for found in json.loads(done.out)["findings"]}
-
-
-def reboot(vm: Machine) -> None:
-    """Reboot, and wait until SSH responds with a new boot ID."""
-    last = boot_id(vm)
-    with contextlib.suppress(errors.KubebootError):
-        vm.run("systemctl", "reboot", check=False)
-    eventually("another boot", 600, lambda: boot_id(vm) not in ("", last))
-
-
-def boot_id(vm: Machine) -> str:
-    with contextlib.suppress(errors.KubebootError):
-        return vm.run("cat", "/proc/sys/kernel/random/boot_id", check=False).out.strip()
-    return ""
-
-
-def modules(vm: Machine) -> set[str]:
-    return {line.split()[0] for line in vm.run("cat", "/proc/modules").out.splitlines()}
-
-
-def swaps(vm: Machine) -> list[str]:
-    return vm.run("cat", "/proc/swaps").out.splitlines()[1:]
 
 
 def test_the_machine_has_its_own_kernel(vm: Machine) -> None:
@@ -241,7 +151,7 @@ def test_clock_skew_against_the_cluster_stops_a_join(
         contextlib.closing(server.client()) as api,
         machine_vm.forwarding(machine_state.require(lab.name), server.port) as endpoint,
     ):
-        token = furnish(server, api)
+        token = bare_objects.furnish(server, api)
         wrong_clock(seconds)
         pin = tokens.pin(server.authority.certificate)
         join = ("kubeboot", "join", endpoint, "--token", token.text)
@@ -250,28 +160,9 @@ def test_clock_skew_against_the_cluster_stops_a_join(
     assert vm.run("ls", "/etc/kubernetes", check=False).out == ""
 
 
-def furnish(server: bare.Bare, api: client.Client) -> tokens.BootstrapToken:
-    """Create all objects that a joining machine reads, and return a bootstrap token."""
-    target, vals = Target(FakeHost(), api), bare_objects.known(server)
-    [step] = bootstrap_token.steps(bare_objects.CP)
-    for each in (*bare_objects.all_objects(server), step):
-        each.apply(target, vals)
-    made: tokens.BootstrapToken = step.read(target.view, bootstrap_token.TOKEN).reveal().token
-    bare_objects.sign(api, made)
-    return made
-
-
 def test_init_creates_a_cluster_with_working_dns(cluster: Machine) -> None:
     assert dns(cluster) == "10.96.0.1"
     assert in_its_place(cluster)
-
-
-def in_its_place(vm: Machine) -> bool:
-    """Check that the modules are loaded, pods are in systemd's cgroup v2 slice, and swap is off."""
-    assert modules(vm).issuperset(MODULES)
-    vm.run("test", "-d", "/sys/fs/cgroup/kubepods.slice/kubepods-burstable.slice")
-    assert vm.run("cat", "/proc/sys/net/bridge/bridge-nf-call-iptables").out.strip() == "1"
-    return swaps(vm) == []
 
 
 def test_a_privileged_pod_has_the_machine_s_devices_and_every_capability(with_pods: Machine) -> None:
@@ -323,39 +214,6 @@ def test_a_network_policy_is_enforced_through_the_queue_of_nftables(with_pods: M
     eventually("no policy", 600, lambda: admitted() == {"profiles", "privileged"})
 
 
-def witness(name: str) -> dict[str, Any]:
-    """Return a pod that logs to the machine's disk how it is stopped. Its signal handlers take five seconds.
-
-    systemd sends SIGTERM. The kubelet sends the image's stop signal, which for httpd is SIGWINCH.
-    """
-    note = f">>{EVIDENCE}/{name}"
-    finish = f"sleep 5; echo finished {note}; exit"
-    traps = "; ".join(f"trap 'echo SIG{signal} {note}; {finish}' {signal}" for signal in ("TERM", "WINCH"))
-    shell = container(
-        "shell",
-        f"{traps}; echo started {note}; sleep 86400 & wait",
-        lifecycle={"preStop": {"exec": {"command": ["sh", "-c", f"echo preStop {note}"]}}},
-        volumeMounts=[{"name": "evidence", "mountPath": EVIDENCE}],
-    )
-    volume = {"name": "evidence", "hostPath": {"path": EVIDENCE, "type": "DirectoryOrCreate"}}
-    return pod(name, shell, volumes=[volume], restartPolicy="Never", terminationGracePeriodSeconds=60)
-
-
-def noted(vm: Machine, name: str) -> list[str]:
-    return vm.run("cat", f"{EVIDENCE}/{name}", check=False).out.split()
-
-
-def start_witness(vm: Machine, name: str) -> None:
-    start(vm, witness(name))
-    eventually("its handler", 60, lambda: noted(vm, name) == ["started"])
-
-
-def await_cluster(vm: Machine) -> None:
-    eventually("DNS", PATIENCE, lambda: dns(vm) == "10.96.0.1")
-    kubectl(vm, "wait", "node/cp-1", "--for=condition=Ready", f"--timeout={PATIENCE:.0f}s")
-    assert in_its_place(vm)
-
-
 def test_at_a_reboot_systemd_stops_the_pods_and_the_cluster_recovers(cluster: Machine) -> None:
     kubectl(cluster, "delete", "pods", "--all")
     start_witness(cluster, "by-systemd")
@@ -375,12 +233,6 @@ def test_with_a_grace_period_the_kubelet_delays_a_reboot_and_stops_the_pods_itse
     assert noted(cluster, "by-the-kubelet") == ["started", "preStop", "SIGWINCH", "finished"]
     await_cluster(cluster)
     await_health(cluster, seconds=PATIENCE)
-
-
-def last_word(vm: Machine) -> float:
-    """Return the time of the previous boot's last journal entry, by the machine's clock."""
-    line = vm.run("journalctl", "-b", "-1", "-n", "1", "-o", "json", "--no-pager").out
-    return int(json.loads(line)["__REALTIME_TIMESTAMP"]) / 1e6
 
 
 def test_a_second_run_changes_nothing(cluster: Machine) -> None:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from kubeboot.components.cluster import cluster_info
-from kubeboot.components.credentials import certificates
+from kubeboot.components.credentials import bootstrap_token, certificates
 from kubeboot.components.kubelet import config
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.step import Step
+from kubeboot.engine.step import Step, Target
 from kubeboot.engine.values import Secret, Values
 from kubeboot.kube.clients import client
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
@@ -15,6 +15,7 @@ from kubeboot.pki import tokens
 from kubeboot.steps import objects
 from tests.e2e.support import bare
 from tests.fakes.addons import addon_objects
+from tests.fakes.host import FakeHost
 
 SPEC = ClusterSpec()
 CP = NodeSettings(
@@ -47,3 +48,14 @@ def sign(api: client.Client, token: tokens.BootstrapToken) -> None:
         tokens.SIGNATURE_PREFIX + token.id: tokens.sign_cluster_info(info["data"]["kubeconfig"], token)
     }
     api.patch_merge("v1", "ConfigMap", "cluster-info", {"data": signature}, "kube-public")
+
+
+def furnish(server: bare.Bare, api: client.Client) -> tokens.BootstrapToken:
+    """Create all objects that a joining machine reads, and return a bootstrap token."""
+    target, vals = Target(FakeHost(), api), known(server)
+    [step] = bootstrap_token.steps(CP)
+    for each in (*all_objects(server), step):
+        each.apply(target, vals)
+    made: tokens.BootstrapToken = step.read(target.view, bootstrap_token.TOKEN).reveal().token
+    sign(api, made)
+    return made
