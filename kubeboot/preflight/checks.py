@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
+import types
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from typing import cast
 
 from kubeboot import errors
 from kubeboot.host import batch_reads
-from kubeboot.host.api import CommandFailed, NotFetchedYet
+from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.local import LocalView
 from kubeboot.preflight import (
     address_ranges,
@@ -74,28 +77,24 @@ CHECKS_WITHOUT_ADDRESS = (
     *other_clusters.INSTALLER_CHECKS,
 )
 """The checks that can run on a machine without `ip`, whose addresses and links are therefore unknown."""
+PROBES = (joining.reachable, load_balancer.leads)
+"""The checks that wait for other machines, and read nothing from this one."""
 
 
 def run_checks(
     context: PreflightContext, checks: Sequence[Check], ignored: frozenset[str] = frozenset()
 ) -> tuple[Finding, ...]:
-    """Run all checks in parallel. Findings are in the order of the checks; ignored errors become warnings.
+    """Run all checks. Findings are in the order of the checks; ignored errors become warnings.
 
     If another cluster uses the machine, only that is reported, unless the machine is also in this cluster.
     """
     if isinstance(context.host, LocalView):  # the batched view of a remote machine has its own cache
         context = dataclasses.replace(context, host=context.host.with_cached_commands())
-    findings: dict[Check, tuple[Finding, ...]] = {}
     with ThreadPoolExecutor(8, thread_name_prefix="preflight") as pool:
-
-        def run_pending() -> None:
-            pending = [check for check in checks if check not in findings]
-            results = zip(pending, pool.map(lambda check: _run(check, context), pending), strict=True)
-            findings.update({check: result for check, result in results if result is not None})
-            if len(findings) < len(checks):
-                raise NotFetchedYet
-
-        batch_reads.fetch_and_read(context.host, run_pending)
+        if isinstance(context.host, batch_reads.BatchedView):
+            findings = _run_batched(context, checks, pool)
+        else:
+            findings = dict(zip(checks, pool.map(lambda check: _run(check, context), checks), strict=True))
     found = tuple(
         _with_host_and_level(finding, context, ignored) for check in checks for finding in findings[check]
     )
@@ -103,16 +102,27 @@ def run_checks(
     return found if context.is_managed else tuple(in_use) or found
 
 
-def _run(check: Check, context: PreflightContext) -> tuple[Finding, ...] | None:
-    """Run one check. Unreadable data results in a warning, and an unreachable machine in an error.
+def _run_batched(
+    context: PreflightContext, checks: Sequence[Check], pool: ThreadPoolExecutor
+) -> dict[Check, tuple[Finding, ...]]:
+    """Run the checks in this thread, which owns the view. Probes run in the pool, and cannot read from it."""
+    connection = types.SimpleNamespace(dial=context.host.dial)
+    without_reads = dataclasses.replace(context, host=cast(HostView, connection))
+    probes = {check: pool.submit(_run, check, without_reads) for check in checks if check in PROBES}
+    # The cache keeps a finished check from running again after the next fetch.
+    reads = {
+        check: functools.cache(functools.partial(_run, check, context))
+        for check in checks
+        if check not in probes
+    }
+    results = batch_reads.fetch_and_read(context.host, lambda: batch_reads.read_together(reads.values()))
+    return dict(zip(reads, results, strict=True)) | {check: probe.result() for check, probe in probes.items()}
 
-    Return None if data must be fetched first, in which case the check is repeated.
-    """
+
+def _run(check: Check, context: PreflightContext) -> tuple[Finding, ...]:
+    """Run one check. Unreadable data results in a warning, and an unreachable machine in an error."""
     try:
-        with batch_reads.collecting(context.host):
-            return tuple(check(context))
-    except NotFetchedYet:
-        return None
+        return tuple(check(context))
     except CommandFailed as error:
         name = getattr(check, "__name__", "check")
         hint = error.hint or "run the same command with sudo"

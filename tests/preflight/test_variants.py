@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from typing import Any
 
 import pytest
@@ -12,6 +13,7 @@ from kubeboot.host.model import Chain, Link, Listener, Mount, Nic
 from tests.every import every
 from tests.preflight import seeds
 from tests.preflight import variants as preflight_variants
+from tests.preflight.faults import FAULTS
 from tests.preflight.faults_leftovers import OWN, ROOT, authority
 from tests.preflight.seeds import FIT, Seed, Stage, all_of, facts, host, link, link_to, put
 from tests.preflight.variants import UNITS, refused, unit_file, wanted
@@ -277,6 +279,7 @@ class Batched:
 
     def __init__(self, near: Any) -> None:
         self._near, self._known, self._wanted, self.trips = near, {}, [], 0
+        self.dial, self._owner = near.dial, threading.current_thread()
 
     def fetch(self) -> None:
         assert not batch_reads.is_collecting(), "a check fetches while other checks still add their reads"
@@ -287,6 +290,7 @@ class Batched:
 
     def __getattr__(self, name: str) -> Any:
         def ask(*subject: Any) -> Any:
+            assert threading.current_thread() is self._owner, "two threads share the view"
             if (name, subject) not in self._known:
                 self._wanted.append((name, subject))
                 raise NotFetchedYet
@@ -308,6 +312,33 @@ def test_a_remote_machine_is_examined_in_a_few_round_trips() -> None:
     stage.host = far  # type: ignore[assignment]
     assert [str(found) for found in stage.findings()] == near and len(near) == 3
     assert far.trips <= 5
+
+
+@pytest.mark.slow
+@every("fault", FAULTS, ids=lambda fault: fault.finding)
+def test_one_thread_finds_each_fault_through_batched_reads(fault: seeds.Fault) -> None:
+    stage = Stage(seeds.fit())
+    fault.seed(stage)
+    stage.host = Batched(stage.host)  # type: ignore[assignment]
+    assert (fault.finding, fault.level) in {(found.name, found.level) for found in stage.findings()}
+
+
+def test_network_probes_do_not_delay_the_batched_reads() -> None:
+    stage, has_read = Stage(seeds.fit()), threading.Event()
+    seeds.cluster(control_planes=(("192.0.2.1", 6443),))(stage)
+
+    def connect() -> Any:
+        assert has_read.wait(10)
+        return seeds.a_socket()
+
+    class Watched(Batched):
+        def fetch(self) -> None:
+            super().fetch()
+            has_read.set()
+
+    stage.host.dialers["192.0.2.1", 6443] = connect
+    stage.host = Watched(stage.host)  # type: ignore[assignment]
+    assert stage.findings() == ()
 
 
 def test_a_supplied_ca_is_reported_as_a_leftover_on_a_worker() -> None:

@@ -8,7 +8,6 @@ of it, and so on until nothing is unknown: a plan of a hundred steps takes five 
 from __future__ import annotations
 
 import secrets
-import threading
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, TypeVar
 
@@ -32,14 +31,13 @@ _SCRIPT_INDEX, _ARGUMENTS_INDEX = 2, 4
 
 
 class BatchView(SshView):
-    """A view of a machine that answers from fetched values. Preflight's threads share one."""
+    """A view of a machine that answers from fetched values. Only one thread may read through it."""
 
     def __init__(self, connection: Connection) -> None:
         super().__init__(connection)
         self._known: dict[tuple[Key, bytes], Result] = {}
         self.pending: dict[Key, Query[Any]] = {}
         """The commands that the next `fetch` runs."""
-        self._fetching = threading.Lock()
 
     def _query(self, query: Query[T]) -> T:
         key = (query.argv, query.stdin)
@@ -57,14 +55,11 @@ class BatchView(SshView):
 
     def fetch(self) -> None:
         """Run the wanted commands, as many as fit on one command line."""
-        with self._fetching:
-            if requested := tuple(self.pending):  # a copy: other threads keep adding requests
-                self._fetch(requested)
-
-    def _fetch(self, requested: tuple[Key, ...]) -> None:
+        if not self.pending:
+            return
         batch: list[Key] = []
         length = 0
-        for argv in requested:
+        for argv in self.pending:
             length += sum(map(len, argv))
             if not batch or length < MAX_ARGUMENTS:
                 batch.append(argv)

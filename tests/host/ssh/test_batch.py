@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -72,18 +71,6 @@ def test_batched_results_match_local_reads(remote: BatchView, tmp_path: Path) ->
     answers, trips = all_of(remote, looks)
     assert answers == [look(LocalView()) for look in looks]
     assert trips == 1
-
-
-def test_threads_that_share_a_view_each_get_their_own_results(remote: BatchView, tmp_path: Path) -> None:
-    paths = [tmp_path / str(number) for number in range(24)]
-    for path in paths:
-        path.write_text(path.name)
-
-    def read(path: Path) -> bytes | None:
-        return batch_reads.fetch_and_read(remote, lambda: remote.read(str(path)))
-
-    with ThreadPoolExecutor(8) as pool:
-        assert list(pool.map(read, paths)) == [path.name.encode() for path in paths]
 
 
 def _of(path: str) -> tuple[Look, ...]:
