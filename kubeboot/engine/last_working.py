@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import dataclasses
 import threading
-from collections.abc import Iterable
+from collections.abc import Sequence
 
 from kubeboot.engine import journal
 from kubeboot.engine.step import RollbackGuard, Step, Target, View
-from kubeboot.engine.undo import RemovePath, RestoreFile, RestoreLink, Undo
+from kubeboot.engine.undo import RemovePath, RestoreFile, RestoreLink, RestoreUnit, Undo
 
 STAGED_DIR = f"{journal.STATE_DIR}/staged"
 """Staged executables, by sha256. An upgrade installs and restores executables from this directory."""
@@ -66,19 +66,24 @@ class LastWorkingConfig:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._was_active: dict[str, bool] = {}
+        self._seen_active: set[str] = set()
+        """The units that ran until a step changed them. It may stop one before its first file is saved."""
         self._files: dict[str, _File] = {}
         self._units_to_restart: dict[str, None] = {}
         self._changed: list[Step] = []
 
-    def save(self, step: Step, view: View, changes: Iterable[Undo]) -> None:
+    def save(self, step: Step, view: View, changes: Sequence[Undo]) -> None:
         """Save the files that a step is about to change, if they configure a unit."""
         self._changed.append(step)
+        self._seen_active.update(
+            [each.unit for each in changes if isinstance(each, RestoreUnit) and each.active]
+        )
         if step.configures is None:
             return
         unit = step.configures.unit
         with self._lock:
             if unit not in self._was_active:
-                self._was_active[unit] = view.host.unit(unit).active == "active"
+                self._was_active[unit] = view.host.unit(unit).active == "active" or unit in self._seen_active
             if not self._was_active[unit]:
                 return
             for file in (_read_file(view, change) for change in changes):

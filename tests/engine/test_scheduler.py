@@ -22,7 +22,7 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.model import Unit
 from kubeboot.kube.clients.api import NoApi
-from kubeboot.steps import files
+from kubeboot.steps import files, units
 from tests.fakes.engine_steps import After, Put, Says, go, plan, put, states
 from tests.fakes.entries import File
 from tests.fakes.host import FakeHost
@@ -193,6 +193,26 @@ def test_crashes_of_the_new_configuration_do_not_count_against_the_restored_one(
     (error,) = outcome.failures
     assert error.message == "it crashes repeatedly; the previous configuration was restored, and works"
     assert host.files["/etc/a"].data == b"old"
+
+
+@pytest.mark.parametrize(("state", "content"), [("active", b"old"), ("inactive", b"x")])
+def test_a_rollback_depends_on_a_units_state_before_any_step_stopped_it(state: str, content: bytes) -> None:
+    host = FakeHost()
+    host.systemd.units["a.service"] = Unit("a.service", loaded=True, active=state, enabled=True)
+    host.files["/etc/a"] = File(b"old")
+    stop = units.EnsureDisabled(id="stop", title="", on="cp-1", unit="a.service")
+    change = files.EnsureFile(
+        id="a",
+        title="",
+        on="cp-1",
+        after=frozenset({"stop"}),
+        path="/etc/a",
+        data=b"x",
+        configures=ConfiguredUnit("a.service"),
+    )
+    host.fail_at("/etc/b")
+    go(host, stop, change, put("b", "a", rollback_on_failure=True))
+    assert (host.read("/etc/a"), host.unit("a.service").active) == (content, state)
 
 
 def test_a_wait_is_abandoned_soon_after_a_concurrent_step_fails(monkeypatch: pytest.MonkeyPatch) -> None:
