@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.node import data_locations, removed_settings
 from kubeboot.engine.step import CLUSTER, Step, StepRef
+from kubeboot.kube.bootstrap import rbac
 
 IMAGES = {
     "etcd/manifest": "images/etcd",
@@ -24,6 +25,12 @@ HOUSEKEEPING = frozenset(
     {"renewal/timer", "packet-rules/service", "load-balancer/timer", "etcd/data-watch", "node/cni-enabled"}
 )
 """Units that nothing waits for. Each reloads systemd, which would delay the kubelet's start."""
+READ_FIRST = {
+    "control-plane/kube-apiserver": "kubeconfig/super-admin",
+    "cluster/kubeboot-config": f"cluster/clusterrolebinding-{rbac.ADMINISTRATORS}",
+    "load-balancer/timer": "load-balancer/servers",
+}
+"""For each step, another one that must see the state before it, to tell a first run from a later one."""
 
 
 def ids(steps: Iterable[Step]) -> frozenset[StepRef]:
@@ -44,10 +51,15 @@ def with_common_order(steps: Iterable[Step]) -> tuple[Step, ...]:
         dataclasses.replace(
             step,
             requires=step.requires | _before(step, step_ids),
-            after=step.after | ({KUBELET} & step_ids if step.id in HOUSEKEEPING else set()),
+            after=step.after | (_after(step) & step_ids),
         )
         for step in all_steps
     )
+
+
+def _after(step: Step) -> set[str]:
+    first = {READ_FIRST[step.id]} if step.id in READ_FIRST else set()
+    return first | {KUBELET} if step.id in HOUSEKEEPING else first
 
 
 def _before(step: Step, step_ids: set[str]) -> frozenset[str]:

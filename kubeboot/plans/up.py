@@ -89,7 +89,8 @@ def plan_worker(spec: ClusterSpec, node: NodeSettings, source: Source, cluster: 
     """Plan a machine like `kubeboot join`, and set labels and taints, which a joining machine may not do."""
     plan = join.plan_worker(spec, node, source, cluster)
     uncordon = upgrade.leftover_cordon_step(node.name, spec.kubernetes_version)
-    steps = (*plan.steps, *_label_steps(node), _address_step(node), uncordon)
+    labels = (*_label_steps(node), _address_step(node))
+    steps = (*plan.steps, *labels, dataclasses.replace(uncordon, after=step_order.ids(labels)))
     return dataclasses.replace(plan, steps=steps).without(_VERIFIED_ON_TRANSFER)
 
 
@@ -115,6 +116,7 @@ def _label_steps(node: NodeSettings) -> tuple[Step, ...]:
         title=f"Set the labels and taints of {node.name}",
         on=node.name,
         requires=frozenset({"node/registered"}),
+        after=frozenset({"node/address"}),
         node=node.name,
         labels=labels,
         taints=node.taints,

@@ -124,7 +124,7 @@ def steps(
         stacked_etcd.data_dir_step(spec, node, etcd_pod, may_start_anew=True),
         _wait_for_turn(node, frozenset({"pki/", "etcd/data-dir", *before})),
         _add_learner(spec, node),
-        data.mark_step(node.name, spec.etcd.data_dir, {LEARNER}),
+        data.mark_step(node.name, spec.etcd.data_dir, {LEARNER, "etcd/data-dir"}),
         *data.watch_steps(node),
         _manifest(spec, node, etcd_pod),
         *_copy_data(spec, node, etcd_pod.path),
