@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
-import threading
 from collections.abc import Callable
 
 import pytest
 
 from kubeboot import errors
-from kubeboot.components.control_plane.static_pod import PodReader
-from kubeboot.engine.step import Target
+from kubeboot.engine import scheduler
+from kubeboot.steps.files import EnsureFile
+from kubeboot.steps.restarts import API_SERVER
 from tests.actions.setup.test_existing_cluster import a_cluster, a_member
+from tests.fakes import races
 from tests.fakes.entries import File
 from tests.fakes.pictures import differing, essence
 from tests.fakes.typed import type_init, type_join
@@ -59,22 +59,16 @@ def test_all_reproducible_files_are_recreated(
     assert different == {}
 
 
-def test_steps_that_restart_the_same_pod_run_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    world, prepare_restart = a_cluster(), PodReader.prepare_restart
-    barrier, calls = threading.Barrier(2, timeout=1), []
-
-    def after_meeting_another(reader: PodReader, target: Target) -> None:
-        outcome = "alone"
-        with contextlib.suppress(threading.BrokenBarrierError):
-            barrier.wait()
-            outcome = "together"
-        calls.append(outcome)
-        prepare_restart(reader, target)
-
-    monkeypatch.setattr(PodReader, "prepare_restart", after_meeting_another)
+def test_steps_that_restart_the_same_pod_would_race_without_their_semaphore(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    world = a_cluster()
+    monkeypatch.delattr(EnsureFile, "needed_semaphores")
+    monkeypatch.setattr(scheduler, "MAX_RUNNING", 1)  # no steps overlap, so the run itself is correct
     lose(world, LEFT["the first half"])
     type_init(world)
-    assert calls == ["alone"] * 3
+    both_write = [each for each in races.take_conflicts() if each.count("changes it") == 2]
+    assert [each.partition(":")[0] for each in both_write] == [API_SERVER] * 3
 
 
 def test_a_node_keeps_its_name_when_its_certificate_is_empty() -> None:

@@ -51,7 +51,9 @@ def _equal_journals_are_parsed_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(journal, "_written", lambda data: written(START.sub(b"", data)))
 
 
-def ready(command: Command, world: World, values: Values) -> Iterator[Step]:
+def ready(
+    command: Command, world: World, values: Values, order: random.Random | None = None
+) -> Iterator[Step]:
     """Yield the steps in an order in which no step waits for a later one."""
     steps = {plan.step_key(step): step for step in command.steps.steps}
     sorter = graphlib.TopologicalSorter(plan.predecessors(command.steps))
@@ -59,6 +61,9 @@ def ready(command: Command, world: World, values: Values) -> Iterator[Step]:
     waiting: list[Step] = []
     while sorter.is_active():
         waiting += [steps[n] for n in sorter.get_ready()]
+        if order:
+            waiting.sort(key=plan.step_key)
+            order.shuffle(waiting)
         step = next(
             s
             for s in waiting
@@ -152,6 +157,24 @@ by_name = pytest.mark.parametrize("command", COMMANDS, ids=lambda c: c.name)
 def test_each_step_killed_at_each_failpoint_is_completed_by_one_more_run(command: Command) -> None:
     assert step_by_step(command) > 200
     assert step_by_step(reset_of(command)) > 200
+
+
+def in_random_order(command: Command, seed: int) -> World:
+    world, context = command.make(), RunContext(Values(), quiet, threading.Event())
+    book = journal.Journal(world.host)
+    book.begin(command.name)
+    for step in ready(command, world, context.values, random.Random(seed)):  # noqa: S311 - no secret
+        execute_step(step, world.target(step.on), book, context)
+    return world
+
+
+@by_name
+@pytest.mark.parametrize("seed", range(3))
+def test_any_order_of_the_graph_has_the_same_result_and_can_be_reset(command: Command, seed: int) -> None:
+    world = in_random_order(command, seed)
+    assert differing(command.made, essence(world)) == {}
+    assert go(reset_plan(world), world).failures == ()
+    assert differing(command.before, bare(world)) == {}
 
 
 @by_name

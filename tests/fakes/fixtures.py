@@ -18,6 +18,8 @@ from tests.fakes.download_scene import PATIENT, Scene
 from tests.fakes.internet import User, a_release, using
 from tests.fakes.sshd import Sshd
 
+pytest_plugins = ["tests.fakes.races"]
+
 
 @pytest.fixture
 def sshd(tmp_path: Path) -> Iterator[Sshd]:
