@@ -13,9 +13,9 @@ from lablib.machine_state import Lab
 from lablib.progress import say
 
 REPORTS = {
-    "journal.log": "journalctl --boot --no-pager --output=short-precise",
-    "kubelet.log": "journalctl --boot --no-pager --output=short-precise --unit=kubelet",
-    "containerd.log": "journalctl --boot --no-pager --output=short-precise --unit=containerd",
+    "journal.log": "journalctl --no-pager --output=short-precise",
+    "kubelet.log": "journalctl --no-pager --output=short-precise --unit=kubelet",
+    "containerd.log": "journalctl --no-pager --output=short-precise --unit=containerd",
     "units.txt": "systemctl --no-pager list-units --all",
     "processes.txt": "ps axf -o pid,ppid,user,lstart,rss,args",
     "network.txt": "ip address; ip route show table all; ss -ltnup",
