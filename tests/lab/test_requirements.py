@@ -72,6 +72,8 @@ def test_no_build_tools_or_dockerd_are_needed_if_docker_runs_and_the_bundle_exis
     bundle.parent.mkdir(parents=True)
     bundle.touch()
     requirements.ensure("docker", builds=True)
+    with pytest.raises(errors.KubebootError, match="gcc"):  # `lab prepare` also prepares for other builds
+        requirements.install("docker", builds=True)
 
 
 def test_a_dockerd_that_exits_is_reported_immediately_with_its_log(

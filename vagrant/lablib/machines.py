@@ -112,7 +112,7 @@ def up(
 @click.option("--provider", type=click.Choice(_PROVIDERS), default="docker", show_default=True)
 def prepare(provider: str) -> None:
     """Install the host requirements. `build` and `up` also do this automatically."""
-    requirements.ensure(provider, builds=True)
+    requirements.install(provider, builds=True)
 
 
 @click.command()

@@ -30,10 +30,14 @@ def ensure(provider: str, *, builds: bool, since: str = "", addons: bool = False
 
     `arch` is the architecture that QEMU emulates. A QEMU machine has its own bundle.
     """
-    is_virtual = provider == "qemu"
-    builds = builds and (is_virtual or not build.bundle_path(since=since, addons=addons).exists())
+    builds = builds and (provider == "qemu" or not build.bundle_path(since=since, addons=addons).exists())
+    install(provider, builds=builds, arch=arch)
+
+
+def install(provider: str, *, builds: bool, arch: str = "") -> None:
+    """Install what the provider's machines need and, if `builds` is set, the build tools."""
     needs = (*(BUILD if builds else ()), *MACHINES.get(provider, ()))
-    needs += machine_vm_arch.programs(arch) if is_virtual else ()
+    needs += machine_vm_arch.programs(arch) if provider == "qemu" else ()
     starts = provider == "docker" and not machine_host.docker_answers()
     if starts:
         machine_host.refuse_foreign_docker()
