@@ -11,6 +11,7 @@ import dataclasses
 import os
 import shutil
 import sys
+import sysconfig
 import tempfile
 import zipfile
 from collections.abc import Mapping, Sequence
@@ -110,14 +111,16 @@ def _sources(checkout: Path) -> list[object]:
 def _compile(tree: Path, python: Python) -> None:
     """Byte-compile with the machines' Python. The share is read-only, so they would recompile every time.
 
-    Machines without an image are VMs. For them, the host's Python is used if it has the same version.
+    A container is started only if this Python has another version. Machines without an image are VMs.
     """
-    if not python.image:
-        if same := shutil.which(f"python{python.version}"):
-            tools.run([same, "-m", "compileall", "-q", "-j", "0", str(tree)])
-        return
-    inside = ["--entrypoint", "python3", python.image, "-m", "compileall", "-q", "-j", "0", "/tree"]
-    tools.run(["docker", "run", "--rm", "--network", "none", "--volume", f"{tree}:/tree", *inside])
+    compile_all = ("-m", "compileall", "-q", "-j", "0")
+    if python.version == sysconfig.get_python_version():
+        tools.run([sys.executable, "-I", *compile_all, str(tree)])
+    elif python.image:
+        inside = ["--entrypoint", "python3", python.image, *compile_all, "/tree"]
+        tools.run(["docker", "run", "--rm", "--network", "none", "--volume", f"{tree}:/tree", *inside])
+    elif same := shutil.which(f"python{python.version}"):
+        tools.run([same, *compile_all, str(tree)])
 
 
 def _write_script(path: Path, code: str, packages_by_python: Mapping[str, str]) -> None:
