@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import hashlib
-import platform
 import subprocess
 import tempfile
 from pathlib import Path
@@ -50,8 +49,17 @@ def install(machine: Machine, *names: str) -> None:
     machine.run("sh", "-euc", script, directory)
 
 
-RELEASE = platform.freedesktop_os_release().get("VERSION_CODENAME", "")
-"""The machines use the test host's release, because `apt-get download` fetches packages for it."""
+def download(directory: Path, *names: str) -> None:
+    """Download only these packages of RELEASE, whichever distribution the test host runs."""
+    locked = lock.load()
+    with tempfile.TemporaryDirectory() as home:
+        build_debian.configure_apt(locked.releases[RELEASE], locked.arch, Path(home))
+        for argv in (("update",), ("download", *names)):
+            tools.run(("apt-get", "-q", *argv), cwd=directory, env={"APT_CONFIG": f"{home}/apt.conf"})
+
+
+RELEASE = "bookworm"
+"""The Debian release of the machines that install packages from `download`."""
 REPOSITORY = r"""
 mkdir -p /srv/packages && cd /srv/packages
 echo 'deb [trusted=yes] file:/srv/packages ./' >/etc/apt/sources.list.d/local.list

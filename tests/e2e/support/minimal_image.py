@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import subprocess
 from pathlib import Path
 
-from tests.e2e.support.debian_packages import RELEASE, index_entry
+from tests.e2e.support import debian_packages
+from tests.e2e.support.debian_packages import index_entry
 from tests.e2e.support.harness import (
     Machine,
 )
 
 REMOVED = ("nftables", "kmod", "openssl")
-LIBRARIES = ("libnftables1", "libkmod2", "libssl3" if RELEASE == "bookworm" else "libssl3t64")
+LIBRARIES = ("libnftables1", "libkmod2", "libssl3")
 """The packages above depend on exact versions of these libraries."""
 REPOSITORY = "/srv/packages"
 SOURCE = f"deb [trusted=yes] file:{REPOSITORY} ./\n"
@@ -31,9 +31,7 @@ IS_WAITING = (
 
 def strip(directory: Path, *machines: Machine) -> None:
     """Remove the packages and the package lists. The test host downloads the packages into `directory`."""
-    subprocess.run(
-        ("apt-get", "-qq", "download", *REMOVED, "iproute2", *LIBRARIES), cwd=directory, check=True
-    )
+    debian_packages.download(directory, *REMOVED, "iproute2", *LIBRARIES)
     packages = [path.rename(path.with_name(path.name.replace("%", "_"))) for path in directory.glob("*.deb")]
     index = "\n".join(map(index_entry, packages))
     for machine in machines:

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pyrage
 
+from tests.e2e.support import debian_packages
 from tests.e2e.support.harness import LAB, Lab, Machine, eventually
 from tests.e2e.support.kube import kubectl
 
@@ -60,7 +61,7 @@ def check_cluster(control_plane: Machine, *nodes: str) -> None:
 
 def install_age(place: Path, *machines: Machine) -> None:
     """Install age. The machines have no package lists, so the test host downloads the package."""
-    subprocess.run(("apt-get", "-qq", "download", "age"), cwd=place, check=True)
+    debian_packages.download(place, "age")
     for machine in machines:
         machine.put("/root/age.deb", next(place.glob("age_*.deb")).read_bytes())
         machine.run("dpkg", "--install", "/root/age.deb")

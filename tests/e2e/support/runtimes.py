@@ -7,7 +7,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from tests.e2e.support import component_programs, kubeadm_cluster
+from tests.e2e.support import component_programs, debian_packages, kubeadm_cluster
 from tests.e2e.support.harness import Machine, eventually
 from tests.e2e.support.kube import KUBECTL, items, kubectl
 
@@ -92,7 +92,7 @@ def assert_only_the_owners_container(machine: Machine) -> None:
 def copy_packages(machine: Machine) -> None:
     """Put Debian's packages of Docker and its dependencies in /srv."""
     with tempfile.TemporaryDirectory() as directory:
-        subprocess.run(("apt-get", "-qq", "download", *PACKAGES), cwd=directory, check=True)
+        debian_packages.download(Path(directory), *PACKAGES)
         for package in Path(directory).glob("*.deb"):
             machine.put(f"/srv/{package.name.partition('_')[0]}.deb", package.read_bytes())
 
