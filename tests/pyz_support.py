@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 import sys
 import zipfile
 from collections.abc import Iterable
 from pathlib import Path
 
-from packagelib import pyz, wheels
+from packagelib import pyz, release, wheels
 
 from kubeboot.cli import hide_arguments
 
@@ -20,8 +19,7 @@ TOP = Path(__file__).parents[1]
 
 def build_release(tree: Path) -> Path:
     """Build kubeboot.pyz with .ci/package in `tree`, a copy of the checkout, so that dist/ is unchanged."""
-    skip = shutil.ignore_patterns(".git", ".venv", "dist", ".*_cache", "__pycache__", "tests", ".hypothesis")
-    shutil.copytree(TOP, tree, dirs_exist_ok=True, ignore=skip, symlinks=True)
+    release.copy_source(tree)
     subprocess.run((str(tree / ".ci/package"),), check=True, stdout=subprocess.DEVNULL)
     return tree / "dist/kubeboot.pyz"
 

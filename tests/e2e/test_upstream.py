@@ -13,19 +13,17 @@ from collections.abc import Mapping
 
 import pytest
 from lablib import lock
+from packagelib.release import all_pinned
 
-from kubeboot import render
 from kubeboot.artifacts import lock as lock_file
 from kubeboot.artifacts import releases, upstream
 from kubeboot.config import addons, versions
-from tests.e2e.sites.content import pinned_release
 from tests.e2e.sites.fleet import Workstation
 from tests.e2e.sites.stand_ins import StandIns
-from tests.e2e.support.harness import TOP, Lab
+from tests.e2e.support.harness import Lab
 from tests.e2e.support.kube import kubectl
 
 USES_STAND_INS = os.environ.get("KUBEBOOT_TEST_STAND_INS") == "1"
-KNOWN = TOP / "dist" / ("known-of-stand-ins.yaml" if USES_STAND_INS else "known.yaml")
 RUNNABLE = [name for name in addons.shipped() if not (USES_STAND_INS and name == "headlamp")]
 
 pytestmark = [
@@ -60,12 +58,7 @@ def test_every_pin_is_published_for_both_architectures(lab: Lab, workstation: Wo
         workstation.configure(kubernetesVersion=release.version, **everything(lab, list(addons.shipped())))
         workstation.run("artifacts", "lock", *architectures, inventory=False)
     known = releases.shipped_lock().merge(lock_file.UserLock(workstation.lock_file).read())
-    for release in versions.RELEASES.values():
-        for arch in releases.ARCHITECTURES:
-            assert upstream.missing_entries(pinned_release(release.version, arch), known) == ()
-    KNOWN.parent.mkdir(exist_ok=True)
-    KNOWN.write_text(render.dump({"known": lock_file.to_dict(known)}))
-    print(f"{KNOWN} has {len(known.files)} files and {len(known.images)} images for the shipped lock")
+    assert [name for pins in all_pinned() for name in upstream.missing_entries(pins, known)] == []
 
 
 def test_upstream_artifacts_create_a_cluster_with_a_virtual_ip_and_all_addons(

@@ -23,15 +23,15 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from lablib import build, build_debian, cache, lock
+from packagelib.release import pinned_release
 
 from kubeboot.artifacts import bundle_writer, oci, releases
 from kubeboot.artifacts.bundle_writer import Blob
 from kubeboot.artifacts.mirrors import Reference
-from kubeboot.config import addons, versions
+from kubeboot.config import versions
 
 REPOSITORY_PREFIXES = {"registry.k8s.io": ("k8s-artifacts-prod/images/",), "docker.io": ("", "docker/")}
 """Where the storage has a host's images: registry.k8s.io redirects, and Docker has a second source."""
-_OPTIONAL = frozenset({"keepalived", "kube-network-policies"})
 _STORAGE = "registry/docker/registry/v2"
 
 
@@ -52,12 +52,6 @@ _DOCKER = MediaTypes(
     "application/vnd.docker.image.rootfs.diff.tar.gzip",
 )
 _OCI = MediaTypes(oci.INDEX, oci.MANIFEST, oci.CONFIG, f"{oci.LAYER}+gzip")
-
-
-def pinned_release(version: str, arch: str) -> releases.Release:
-    """Everything that kubeboot pins for a Kubernetes version, with the images of all addons."""
-    images = {name: image for addon in addons.shipped().values() for name, image in addon.images.items()}
-    return releases.find_release(version, arch, optional=_OPTIONAL, addons=images)
 
 
 def published(locked: lock.Lock) -> Path:
