@@ -16,7 +16,7 @@ continue_from_874e1e2c: {minutes: 5, paths: [kubeboot/actions/machine/affiliatio
 continue_from_c72e09a: {minutes: 8, paths: [kubeboot/engine/journal.py, kubeboot/actions/setup/existing_settings.py]}
 continue_from_ce20b4fd: {minutes: 11, paths: [kubeboot/artifacts/lock.yaml, kubeboot/engine/edits/]}
 dedicate_machines: {minutes: 8, paths: [kubeboot/fleet/up/, kubeboot/fleet/discovery/, kubeboot/fleet/address_changes/]}
-download_artifacts: {minutes: 5, paths: [kubeboot/artifacts/]}
+download_artifacts: {minutes: 4, paths: [kubeboot/artifacts/]}
 init_and_join: {minutes: 4, default: true, paths: [kubeboot/actions/setup/, kubeboot/actions/removal/, kubeboot/actions/support/, kubeboot/components/, kubeboot/plans/, kubeboot/steps/, .ci/package]}
 lifecycle: {minutes: 10, default: true, paths: [kubeboot/fleet/]}
 make_release: {minutes: 3, paths: [.ci/release, .ci/packagelib/release.py, .ci/init-single, .ci/as-root]}
@@ -29,7 +29,7 @@ publish_site: {minutes: 12, paths: [docs/addons.md, templates/addons/cert-manage
 recover_etcd: {minutes: 8, paths: [kubeboot/actions/etcd/, kubeboot/components/etcd/, kubeboot/kube/etcd/, kubeboot/plans/etcd_plans.py, templates/etcd/data.sh]}
 renew_credentials: {minutes: 10, paths: [kubeboot/components/credentials/, kubeboot/kube/bootstrap/, kubeboot/pki/, templates/certificates/]}
 restore_backup: {minutes: 7, paths: [kubeboot/actions/backup/, kubeboot/components/backup/, kubeboot/fleet/backup/, kubeboot/plans/drill.py, kubeboot/plans/restore.py, templates/etcd/defragment]}
-resume_runs: {minutes: 8, paths: [kubeboot/engine/, kubeboot/steps/, kubeboot/host/locks.py]}
+resume_runs: {minutes: 7, paths: [kubeboot/engine/, kubeboot/steps/, kubeboot/host/locks.py]}
 resume_upgrade: {minutes: 11, paths: [kubeboot/plans/upgrade.py, kubeboot/components/upgrade/, kubeboot/actions/upgrade_node.py]}
 rotate_keys: {minutes: 14, paths: [kubeboot/components/rotation/, kubeboot/fleet/rotate/, kubeboot/plans/rotation]}
 route_traffic: {minutes: 7, paths: [templates/addons/gateway/, templates/addons/metallb/]}
@@ -37,7 +37,7 @@ run_dedicated_etcd: {minutes: 5, paths: [kubeboot/actions/etcd/member.py, kubebo
 schedule_snapshots: {minutes: 6, paths: [kubeboot/actions/etcd/scheduled.py, kubeboot/components/etcd/snapshots.py, templates/etcd/]}
 secure_cluster: {minutes: 4, paths: [kubeboot/components/network/network_policies.py, kubeboot/pki/, templates/network-policies/, templates/security/]}
 share_machine: {minutes: 2, paths: [kubeboot/components/other_software/]}
-survive_failures: {minutes: 8, paths: [kubeboot/actions/removal/, kubeboot/components/load_balancer/, kubeboot/components/node/leave.py, kubeboot/components/etcd/learner.py, templates/haproxy/, templates/static-pods/]}
+survive_failures: {minutes: 7, paths: [kubeboot/actions/removal/, kubeboot/components/load_balancer/, kubeboot/components/node/leave.py, kubeboot/components/etcd/learner.py, templates/haproxy/, templates/static-pods/]}
 update_os: {minutes: 8, paths: [kubeboot/fleet/maintenance/, kubeboot/plans/maintenance.py, kubeboot/host/os_updates.py, templates/os/]}
 upgrade_and_restore: {minutes: 5, paths: [kubeboot/fleet/upgrade/, kubeboot/components/node/drain.py, kubeboot/preflight/evictions.py]}
 upgrade_dedicated_machines: {minutes: 4, paths: [kubeboot/fleet/upgrade/stages.py, kubeboot/components/etcd/etcd_version.py]}

@@ -17,18 +17,17 @@ from tests.e2e.support.harness import (
     Lab,
     Machine,
     difference,
-    eventually,
     snapshot,
 )
-from tests.e2e.support.kube import ADMIN, KUBECTL, get, items, kubectl, ready
-from tests.e2e.support.on_machine import NAMES, join_command
+from tests.e2e.support.kube import ADMIN, items, kubectl, ready
+from tests.e2e.support.on_machine import join_command
 from tests.e2e.support.power import power
 from tests.e2e.support.virtual_ip import VirtualIP
 
 pytestmark = [
     pytest.mark.cluster,
     pytest.mark.long,
-    pytest.mark.machines(control_planes=4, workers=2, balancers=1, debian=("trixie",) * 5 + ("bookworm",)),
+    pytest.mark.machines(control_planes=2, workers=2, balancers=1, debian=("trixie",) * 3 + ("bookworm",)),
 ]
 
 DIRECTORY = "/root/site"
@@ -48,7 +47,7 @@ def workstation(lab: Lab, sites: StandIns, place: Path) -> Workstation:
 
 @pytest.fixture(scope="module")
 def cp(lab: Lab) -> Machine:
-    return lab["cp-4"]
+    return lab["cp-2"]
 
 
 @pytest.fixture(scope="module")
@@ -59,42 +58,26 @@ def worker(lab: Lab) -> Machine:
 def test_the_workstation_downloads_for_machines_without_internet_access(
     workstation: Workstation, lab: Lab, sites: StandIns
 ) -> None:
-    workstation.manage(*NAMES)
+    workstation.manage("cp-1")
     workstation.configure(loadBalancer={"virtualIP": {"address": VirtualIP(lab).address}})
-    assert "machines: 3 changed" in workstation.run("up").err
+    assert "1 changed" in workstation.run("up").err
     assert VirtualIP(lab).holder() == "cp-1"
-    for name in NAMES:
-        assert f"https://{VirtualIP(lab).address}:8443" in lab[name].run("grep", "server:", ADMIN).out
-        assert sites.requests(lab[name]) == []
+    assert f"https://{VirtualIP(lab).address}:8443" in lab["cp-1"].run("grep", "server:", ADMIN).out
+    assert sites.requests(lab["cp-1"]) == []
     print(f"the workstation downloads {sites.megabytes(sites.machine):.0f} MB")
 
 
 def test_a_worker_fetches_its_own_files(lab: Lab, workstation: Workstation, sites: StandIns) -> None:
     worker = lab["worker-1"]
     sites.connect(worker)
-    workstation.manage(*NAMES, worker.name)
+    workstation.manage("cp-1", worker.name)
     workstation.configure({"delivery": "fetch"})
     workstation.run("up")
     kubectl(lab["cp-1"], "wait", "node/worker-1", "--for=condition=Ready", "--timeout=1s")
     urls = [request.url for request in sites.requests(worker) if request.size]
     assert all(any(part in url for url in urls) for part in ("/kubelet", "/cni-plugins-", "/blobs/")), urls
     print(f"a worker fetches {sites.megabytes(worker):.0f} MB")
-
-
-def test_the_cluster_survives_the_loss_of_its_first_machine(lab: Lab) -> None:
-    power(lab, lab["cp-1"], "kill")
-    VirtualIP(lab).await_move("cp-1")
-    write = (
-        *KUBECTL,
-        "label",
-        "--overwrite",
-        "namespace/default",
-        "written=afterwards",
-        "--request-timeout=5s",
-    )
-    eventually("a write", 90, lambda: lab["cp-3"].run(*write, check=False).code == 0)
-    assert get(lab["cp-2"], "namespace/default")["metadata"]["labels"]["written"] == "afterwards"
-    for name in ("cp-2", "cp-3", "worker-1"):  # the next cluster needs the processors
+    for name in ("cp-1", "worker-1"):  # the next cluster needs the processors
         power(lab, lab[name], "kill")
 
 

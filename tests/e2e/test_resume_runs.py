@@ -41,15 +41,6 @@ def further(lab: Lab, cp: Machine) -> Trial:
     return interruptions.control_plane(cp, lab["cp-2"])
 
 
-def test_one_ctrl_c_finishes_the_current_steps_and_prints_how_to_resume(first: Trial) -> None:
-    done = meanwhile(first.machine, "kill -INT $pid", *INIT)
-    assert done.code == 130, done.err
-    assert "stopping after the current steps" in done.err
-    assert "run the same command again" in done.err
-    first.again()
-    first.back()
-
-
 def test_init_resumes_after_two_ctrl_c_and_then_a_crash_of_the_api_server(cp: Machine, first: Trial) -> None:
     done = meanwhile(cp, "kill -INT $pid; sleep 0.3; kill -INT $pid", *INIT)
     assert done.code == 130, done.err
@@ -93,17 +84,19 @@ def test_init_resumes_after_kills_at_a_tenth_of_its_steps(first: Trial, seed: in
     interruptions.chain(first, seed)
 
 
-def test_a_running_init_hides_its_token_and_refuses_a_second_init(cp: Machine, first: Trial) -> None:
+def test_init_hides_its_token_refuses_a_second_init_and_stops_at_ctrl_c(cp: Machine, first: Trial) -> None:
     secret = secrets.token_hex(8)
     cp.put("/dev/shm/token", f"abcdef.{secret}".encode())  # sudo would log it as an argument
-    observe = "ps -ww -o args= $pid; kubeboot init 2>&1; echo $?"
-    done = meanwhile(cp, observe, "sh", "-c", 'exec kubeboot init --token "$(cat /dev/shm/token)"')
+    init = ("sh", "-c", 'exec kubeboot init --token "$(cat /dev/shm/token)"')
+    done = meanwhile(cp, "ps -ww -o args= $pid; kubeboot init 2>&1; echo $?; kill -INT $pid", *init)
     shown, *_, code = done.out.splitlines()
-    assert (done.code, code) == (0, "7"), done
+    assert (done.code, code) == (130, "7"), done
+    assert "stopping after the current steps" in done.err and "run the same command again" in done.err
     assert "kubeboot" in shown and secret not in done.out
     holder = r"cp-1 is being changed by root@cp-1 pid \d+ since [\d:]+: kubeboot init, at step \S+"
     assert re.search(holder, done.out), done.out
-    first.again()
+    cp.run(*init)
+    first.expect_clean_result()
     assert canaries.leaks(cp, [secret.encode()]) == []
 
 

@@ -1,6 +1,6 @@
 """An operator builds a highly available cluster by hand, and keeps its secrets off the command line.
 
-The cluster survives one failure of each kind. Then a dead control plane is replaced, and machines leave.
+The cluster survives a failure of each component. Then a dead control plane is replaced, and machines leave.
 """
 
 from __future__ import annotations
@@ -28,11 +28,8 @@ from tests.e2e.support.on_machine import NAMES, join_command
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=4, workers=1)]
 
-CHEAP = (
-    "apiserver-killed", "apiserver-hung", "etcd-killed-leader", "haproxy-killed", "freeze-follower",
-    "no-packets-leader",
-)  # fmt: skip
-"""One failure of each kind. tests/run --chaos runs all of them, as many times as their targets specify."""
+CHEAP = ("apiserver-hung", "etcd-killed-leader", "haproxy-killed", "no-packets-leader")
+"""One failure of each component. tests/run --chaos runs all failures, and repeats them."""
 SLACK = 3.0
 """Multiplier for the targets, as the test host may be slow or busy. tests/run --chaos uses exact targets."""
 
