@@ -43,7 +43,7 @@ upgrade_and_restore: {minutes: 5, paths: [kubeboot/fleet/upgrade/, kubeboot/comp
 upgrade_dedicated_machines: {minutes: 4, paths: [kubeboot/fleet/upgrade/stages.py, kubeboot/components/etcd/etcd_version.py]}
 upgrade_from_oldest: {minutes: 25, paths: [kubeboot/fleet/upgrade/kubelet_stops.py, kubeboot/config/etcd_flags.py, kubeboot/components/adoption/held_endpoints.py]}
 use_addons: {minutes: 11, paths: [templates/addons/, kubeboot/components/optional_addons/]}
-use_ipv6: {minutes: 4, paths: [kubeboot/pki/addresses.py, kubeboot/components/node/kernel.py]}
+use_ipv6: {minutes: 3, paths: [kubeboot/pki/addresses.py, kubeboot/components/node/kernel.py]}
 use_newest_software: {minutes: 3, paths: [kubeboot/host/scripts.py, kubeboot/cli/sudo_paths.py, pyproject.toml]}
 use_own_runtime: {minutes: 8, paths: [kubeboot/components/runtime/external_runtime/, kubeboot/host/cri/, kubeboot/preflight/external_runtime.py]}
 use_virtual_ip: {minutes: 7, paths: [kubeboot/components/load_balancer/, templates/haproxy/, templates/keepalived/]}

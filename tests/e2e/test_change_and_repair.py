@@ -15,15 +15,18 @@ from kubeboot.components.load_balancer import haproxy
 from tests.e2e.support.adoption import write_config
 from tests.e2e.support.balancers import server_of
 from tests.e2e.support.harness import Lab, Machine, await_health, eventually
+from tests.e2e.support.ip_families import DUAL_STACK, check_network
 from tests.e2e.support.kube import kubectl, nodes
 from tests.e2e.support.moving import Site
 from tests.e2e.support.on_machine import join_command
 
-pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=2, workers=1)]
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.long,
+    pytest.mark.machines(control_planes=2, workers=1, ipv6=True),
+]
 
-SETTINGS = b"""
-apiVersion: kubeboot.io/v1alpha1
-kind: Cluster
+SETTINGS = """
 etcd: {extraArgs: [{name: quota-backend-bytes, value: "4294967296"}]}
 apiServer: {certSANs: [api.example.org]}
 kubelet: {maxPods: 60}
@@ -60,10 +63,30 @@ def kept_copy(machine: Machine, output: str, subject: str) -> str:
 
 
 def test_coredns_is_spread_after_a_worker_joins(lab: Lab, cp: Machine) -> None:
-    cp.run("kubeboot", "init", "--config", "-", stdin=SETTINGS)
+    cp.run("kubeboot", "init", "--config", "-", stdin=(DUAL_STACK + SETTINGS).encode())
     lab["worker-1"].run(*join_command(cp))
     places = ("get", "pods", "-A", "-l", "k8s-app=kube-dns", "-o", "jsonpath={.items[*].spec.nodeName}")
     eventually("CoreDNS to spread", 120, lambda: sorted(kubectl(cp, *places).split()) == ["cp-1", "worker-1"])
+
+
+def test_the_cluster_has_both_ip_families(lab: Lab, cp: Machine) -> None:
+    check_network(Lab(lab.name, (cp, lab["worker-1"])), [4, 6])
+    kubectl(cp, "delete", "daemonset/web")
+
+
+@pytest.mark.parametrize(
+    ("flags", "code", "reason"),
+    [
+        (("--pod-network-cidr", "10.244.0.0/16"), 4, "KB_IMMUTABLE"),
+        (("--service-cidr", "10.96.0.0/12,fd00:97::/112"), 4, "KB_IMMUTABLE"),
+        (("--pod-network-cidr", "fd00:244::/56,10.244.0.0/16"), 2, "KB_USAGE"),
+    ],
+)
+def test_the_pod_and_service_cidrs_cannot_be_changed(
+    cp: Machine, flags: tuple[str, ...], code: int, reason: str
+) -> None:
+    done = cp.run("kubeboot", "init", *flags, check=False)
+    assert (done.code, reason in done.err) == (code, True), done.err
 
 
 def test_another_timeout_scale_restarts_nothing(site: Site, cp: Machine) -> None:
