@@ -11,7 +11,7 @@ bring_own_network: {minutes: 4, paths: [kubeboot/components/network/other_pod_ne
 change_and_repair: {minutes: 7, paths: [kubeboot/engine/edits/, kubeboot/config/removals.py, kubeboot/actions/setup/joined_control_plane.py, kubeboot/components/node/removed_settings.py]}
 change_pod_network: {minutes: 4, paths: [kubeboot/components/network/, kubeboot/fleet/ipv6/, kubeboot/plans/ipv6.py, templates/flannel/]}
 check_conformance: {minutes: 12, paths: [templates/network-policies/, templates/kube-proxy/]}
-continue_from_60451dfb: {minutes: 4, paths: [kubeboot/kube/records/, templates/keepalived/]}
+continue_from_60451dfb: {minutes: 4, paths: [kubeboot/kube/records/, templates/keepalived/, docs/writing-addons.md, kubeboot/actions/addons/]}
 continue_from_874e1e2c: {minutes: 5, paths: [kubeboot/actions/machine/affiliation.py, kubeboot/components/backup/]}
 continue_from_c72e09a: {minutes: 8, paths: [kubeboot/engine/journal.py, kubeboot/actions/setup/existing_settings.py]}
 continue_from_ce20b4fd: {minutes: 11, paths: [kubeboot/artifacts/lock.yaml, kubeboot/engine/edits/]}
@@ -32,7 +32,7 @@ restore_backup: {minutes: 7, paths: [kubeboot/actions/backup/, kubeboot/componen
 resume_runs: {minutes: 7, paths: [kubeboot/engine/, kubeboot/steps/, kubeboot/host/locks.py]}
 resume_upgrade: {minutes: 11, paths: [kubeboot/plans/upgrade.py, kubeboot/components/upgrade/, kubeboot/actions/upgrade_node.py]}
 rotate_keys: {minutes: 14, paths: [kubeboot/components/rotation/, kubeboot/fleet/rotate/, kubeboot/plans/rotation]}
-route_traffic: {minutes: 7, paths: [templates/addons/gateway/, templates/addons/metallb/]}
+route_traffic: {minutes: 7, paths: [templates/addons/gateway/, templates/addons/metallb/, kubeboot/actions/charts/]}
 run_dedicated_etcd: {minutes: 5, paths: [kubeboot/actions/etcd/member.py, kubeboot/actions/removal/leave_cluster.py, kubeboot/components/etcd/etcd_machine.py, kubeboot/components/etcd/external_etcd.py, kubeboot/preflight/external_etcd.py]}
 schedule_snapshots: {minutes: 6, paths: [kubeboot/actions/etcd/scheduled.py, kubeboot/components/etcd/snapshots.py, templates/etcd/]}
 secure_cluster: {minutes: 4, paths: [kubeboot/components/network/network_policies.py, kubeboot/pki/, templates/network-policies/, templates/security/]}
@@ -47,4 +47,3 @@ use_ipv6: {minutes: 3, paths: [kubeboot/pki/addresses.py, kubeboot/components/no
 use_newest_software: {minutes: 3, paths: [kubeboot/host/scripts.py, kubeboot/cli/sudo_paths.py, pyproject.toml]}
 use_own_runtime: {minutes: 8, paths: [kubeboot/components/runtime/external_runtime/, kubeboot/host/cri/, kubeboot/preflight/external_runtime.py]}
 use_virtual_ip: {minutes: 7, paths: [kubeboot/components/load_balancer/, templates/haproxy/, templates/keepalived/]}
-write_addons: {minutes: 3, paths: [docs/writing-addons.md, kubeboot/actions/addons/, kubeboot/actions/charts/]}

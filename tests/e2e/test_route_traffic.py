@@ -1,4 +1,4 @@
-"""An operator routes external requests into a hardened cluster.
+"""An operator imports charts into a hardened cluster, and routes external requests into it.
 
 Third-party charts provide metrics and addresses at first. The `gateway` addon then serves every kind of
 route, also while Contour is paused and after a machine has died.
@@ -13,24 +13,77 @@ from pathlib import Path
 import pytest
 from lablib import build, lock
 
+from kubeboot import render
 from tests.e2e.support import addons, bare, charts, component_programs, gateway
 from tests.e2e.support.addon_uses import gives_addresses
 from tests.e2e.support.addons import free_addresses, same_objects
 from tests.e2e.support.gateway import GRPC, HOSTS, ROUTES, SHOP, answers, await_greeting
 from tests.e2e.support.harness import Lab, Machine, eventually, ill
-from tests.e2e.support.kube import apply, kubectl
+from tests.e2e.support.kube import apply, get, kubectl
 from tests.e2e.support.on_machine import join_command
 from tests.e2e.support.power import power
+from tests.fakes.charts import a_definition
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2, addons=True)]
 
+CLUSTER = b"""\
+apiVersion: kubeboot.io/v1alpha1
+kind: Cluster
+addonTemplates: {directory: /root/addons}
+addons: {shop: {password: hunter2}, kinds: {}}
+"""
 CA = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt"
 METRICS = {"image": {"tag": "v0.8.1"}, "args": [f"--kubelet-certificate-authority={CA}"]}
 """The lab has only this version of the image."""
 
 
-def test_a_hardened_cluster_is_created(lab: Lab, cp: Machine) -> None:
-    cp.run("kubeboot", "init", "--profile", "hardened")
+def test_one_init_installs_a_chart_and_the_chart_with_its_crd(cp: Machine, place: Path) -> None:
+    charts.give_template(cp, place, "shop", charts.SHOP, "password")
+    charts.give_template(cp, place, "kinds", render.dump(a_definition("Installation")))
+    cp.run("kubeboot", "init", "--profile", "hardened", "--config", "-", stdin=CLUSTER)
+    spec = kubectl(cp, "get", "installation", "default", "-o", "jsonpath={.spec}")
+    assert spec == '{"limit":1000000,"operators":["="],"since":"2024-01-31"}'
+    assert charts.enable(cp, "shop") == 0
+
+
+def test_a_secret_option_of_a_chart_is_not_disclosed(cp: Machine) -> None:
+    assert charts.enable(cp, "shop", "--set", "password=hunter3") > 0
+    assert "hunter" not in kubectl(cp, "get", "configmaps", "-A", "-o", "yaml")
+    assert "hunter" not in cp.run("kubeboot", "addon", "show", "shop").out
+    homes = ("/var/log/kubeboot", "/var/lib/kubeboot", "/etc/kubeboot", "/etc/kubernetes")
+    assert cp.run("grep", "-rlE", "hunter[23]", *homes, check=False).out == ""
+
+
+def test_importing_a_chart_again_keeps_its_objects(cp: Machine, place: Path) -> None:
+    uid = get(cp, "installation", "default")["metadata"]["uid"]
+    charts.give_template(cp, place, "shop", charts.SHOP, "password")  # now with the scope of the kind
+    charts.enable(cp, "shop")
+    assert get(cp, "installation", "default")["metadata"]["uid"] == uid
+
+
+def test_disabling_a_chart_follows_its_resource_policy(cp: Machine) -> None:
+    assert "Secret shop/key is kept" in cp.run("kubeboot", "addon", "disable", "shop").err
+    assert kubectl(cp, "get", "secrets,installations", "-n", "shop", "-o", "name").split() == ["secret/key"]
+    kubectl(cp, "delete", "secret", "key", "-n", "shop")
+    for name in ("shop", "kinds"):
+        addons.disable(cp, name)
+    assert "kubeboot-addon" not in kubectl(cp, "get", "secrets,configmaps", "-A")
+
+
+def test_a_chart_with_an_unknown_kind_or_an_invalid_object_is_refused(cp: Machine, place: Path) -> None:
+    def refusal(name: str) -> str:
+        done = cp.run("kubeboot", "addon", "enable", name, "--templates", "/root/addons", check=False)
+        assert "nothing was changed" in " ".join(done.err.split())
+        assert name not in kubectl(cp, "get", "namespaces,configmaps", "-A")
+        return " ".join(done.err.split())
+
+    assert "does not have the kind Installation" in refusal("shop")
+    charts.give_template(cp, place, "wrong", charts.head("a", "Secret") + "stringData: {a: 4711, b: 4712}")
+    said = refusal("wrong")
+    assert ".stringData.b: expected string" in said and "4711" not in said
+
+
+def test_two_workers_join(lab: Lab, cp: Machine) -> None:
     for name in ("worker-1", "worker-2"):
         lab[name].run(*join_command(cp))
 

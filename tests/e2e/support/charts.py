@@ -21,6 +21,18 @@ from tests.e2e.support.harness import TOP, Machine
 LARGE = ((6000, 60, 20), (20, 25_000, 10), (12, 1, 900_000))
 """Charts that render 10 MB: the number of objects, their keys, and the length of each value."""
 TOO_LARGE = (40, 1, 900_000)
+SHOP = """\
+apiVersion: example.org/v1
+kind: Installation
+metadata: {name: default}
+spec: {since: 2024-01-31, operators: [=], limit: {{ .Values.limit }} }
+---
+apiVersion: v1
+kind: Secret
+metadata: {name: key, annotations: {helm.sh/resource-policy: keep}}
+stringData: {password: {{ .Values.password | quote }} }
+"""
+"""A template whose custom resource is defined by another chart."""
 
 
 @contextlib.contextmanager
@@ -57,6 +69,12 @@ def give(cp: Machine, name: str, chart: Path, values: Mapping[str, Any], *option
     command = (sys.executable, "-m", "kubeboot", "addon", "import", chart, "--name", name, "--replace")
     subprocess.run((*command, "--values", "values.yaml", *options), check=True)
     addons.copy_files(cp, Path("addons", name))
+
+
+def give_template(cp: Machine, place: Path, name: str, template: str, *options: str) -> None:
+    with helm_in(place):
+        write_chart(template, "{limit: 1000000, password: initial}", name)
+        addons.copy_files(cp, imported(name, options=options).directory)
 
 
 def enable(cp: Machine, name: str, *options: str) -> int:
