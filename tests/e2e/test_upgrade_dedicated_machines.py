@@ -23,7 +23,7 @@ from tests.e2e.support.workstation import kubeboot
 pytestmark = [
     pytest.mark.cluster,
     pytest.mark.long,
-    pytest.mark.machines(workers=1, balancers=1, etcd=1, since="1.36"),
+    pytest.mark.machines(balancers=1, etcd=1, since="1.36"),
 ]
 
 
