@@ -294,7 +294,15 @@ class Operator(RuleBasedStateMachine):
         if is_spare and self.local(
             f"etcd remove {old}", cluster, others, machines=cluster.without(old), is_partial=True
         ):
-            self.log.append(f"{self.estate.install(old)} is reinstalled")
+            self._reset_or_reuse(cluster, old)
+
+    def _reset_or_reuse(self, cluster: Cluster, removed: str) -> None:
+        """Reset a removed etcd machine, or leave it running and list it in a restore by mistake."""
+        if cluster.backups and self.one_in(3):
+            self._restore_on_same_machines(cluster, cluster.machines | {removed: "etcd"})
+        elif self.running([removed]):
+            result = self.type("reset", cluster, on=removed, is_partial=True)
+            assert result.code in (0, KILLED), "the reset of a removed etcd machine failed"
 
     # --- staged changes ---
 
@@ -410,9 +418,12 @@ class Operator(RuleBasedStateMachine):
 
     @runs("restore", when=lambda cluster: cluster.backups)
     def restore_on_same_machines(self, cluster: Cluster) -> None:
+        self._restore_on_same_machines(cluster, cluster.machines)
+
+    def _restore_on_same_machines(self, cluster: Cluster, machines: Inventory) -> None:
         for name in self._lose_control_planes(cluster):
             self.log.append(f"{self.estate.install(name)} is reinstalled")
-        self._restore(cluster, cluster.machines)
+        self._restore(cluster, machines)
 
     def _lose_control_planes(self, cluster: Cluster) -> Inventory:
         names = cluster.having(CONTROL_PLANE) + (self.members(cluster) if self.one_in(2) else [])

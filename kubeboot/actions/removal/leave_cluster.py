@@ -12,6 +12,7 @@ from kubeboot.actions.removal import own_cluster
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.cluster import drill_machine
 from kubeboot.components.etcd import etcd_machine, external_etcd, local_member
+from kubeboot.components.etcd.stored_members import read_stored_members
 from kubeboot.components.load_balancer import haproxy, haproxy_machine
 from kubeboot.components.node.server_clients import CheckedClients
 from kubeboot.config.spec import ClusterSpec
@@ -158,10 +159,21 @@ def _leave_etcd_machine(host: HostView, dialler: http.Dialler, force: bool) -> L
         return LeavePlan()
     own, credentials = machine_addresses(host.facts()), own_cluster.etcd_credentials(host)
     others = _hosts(_other_members(host, credentials, own, dialler) or (), own)
-    hosts = dict.fromkeys((*others, *etcd_machine.initial_peers(host), *own))
+    stored = read_stored_members(host)
+    hosts = dict.fromkeys(
+        (*others, *sorted(stored.others if stored else ()), *etcd_machine.initial_peers(host), *own)
+    )
     etcd = cluster_access.connect_etcd(credentials, hosts, dialler=dialler)
     identity = _identify(host, own)
-    member = _find_member(identity, etcd)
+    try:
+        member = identity.find_member(etcd.members())
+    except errors.KubebootError:
+        if stored and stored.is_removed:
+            return LeavePlan()
+        if force:
+            advice = f"if it still lists this member, run `kubeboot etcd remove {node_name(host)}`"
+            return LeavePlan(remark=f"etcd does not respond, so it is not changed; {advice} on another one")
+        member = None  # the step reports the error
     if member is not None and identity.runs_elsewhere(etcd, member):
         return _copy_of(member)
     step = leave.leave_etcd("leave", host.name, identity, checks_clients=not force)

@@ -12,6 +12,7 @@ from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.setup import moved_machine
 from kubeboot.components.etcd import external_etcd, moved_members
 from kubeboot.components.etcd.local_member import LocalMember
+from kubeboot.components.etcd.stored_members import StoredMembers, read_stored_members
 from kubeboot.components.kubelet import serving
 from kubeboot.engine.events import Notice
 from kubeboot.engine.plan import Plan
@@ -19,7 +20,7 @@ from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.address_changes.moved_together import MovedTogether
-from kubeboot.fleet.discovery.machine_state import ControlPlaneState, StoredMembers, read_stored_members
+from kubeboot.fleet.discovery.machine_state import ControlPlaneState
 from kubeboot.fleet.runs import health
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.results import GOOD

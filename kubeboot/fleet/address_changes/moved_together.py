@@ -8,8 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 
 from kubeboot import errors
+from kubeboot.components.etcd.stored_members import read_stored_members
 from kubeboot.components.load_balancer import haproxy
-from kubeboot.fleet.discovery.machine_state import ControlPlaneState, read_stored_members
+from kubeboot.fleet.discovery.machine_state import ControlPlaneState
 from kubeboot.host import model
 
 _INTERRUPTED = "`kubeboot up` was interrupted before it had corrected the addresses of all etcd members"

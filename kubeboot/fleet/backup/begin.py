@@ -89,6 +89,7 @@ def begin(
         ),
         original=running,
         rotated=tuple(m.name for m in machines.survivors if survey.has_newer_ca(m, states[m.name], backup)),
+        etcd_members=etcd.access.etcd.members() if etcd and etcd.invitation else (),
         stored_machines=_encode(() if is_local else inventory.machines, machines.connector) if is_new else {},
     )
     run = FleetRun(

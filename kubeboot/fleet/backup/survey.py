@@ -12,7 +12,7 @@ from kubeboot.actions.backup.contents import Backup
 from kubeboot.actions.machine import membership
 from kubeboot.components.backup import restore_steps
 from kubeboot.components.cluster import cluster_description, drill_machine, identity
-from kubeboot.components.etcd import etcd_machine
+from kubeboot.components.etcd import etcd_machine, local_member
 from kubeboot.config.spec import ClusterSpec, ExternalEtcd
 from kubeboot.engine import journal
 from kubeboot.fleet.access import connect
@@ -24,6 +24,7 @@ from kubeboot.host.api import HostView
 from kubeboot.host.model import machine_addresses
 from kubeboot.inventory.model import Inventory
 from kubeboot.kube.etcd import etcd_client
+from kubeboot.kube.etcd.etcd_api import Member
 from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.pki import pem, sealed
 from kubeboot.plans import rotation
@@ -127,6 +128,17 @@ def has_newer_ca(machine: ConnectedMachine, state: MachineState, backup: Backup)
     is_node = any(node.machine_id == machine.facts.machine_id for node in backup.nodes)
     stored = record.read_machines(backup.api)
     return is_node or any(each.address in machine_addresses(machine.facts) for each in stored)
+
+
+def require_etcd_member(machine: ConnectedMachine, name: str, members: Iterable[Member]) -> None:
+    """Raise Occupied if a surviving etcd machine is not a member, because a restore leaves it as it is."""
+    own = local_member.identify(machine.host, name, machine_addresses(machine.facts))
+    if own.find_member(members) is None:
+        raise errors.Occupied(
+            f"{machine.name} is set up as an etcd machine, but is not a member of etcd; nothing was changed",
+            hint="run `sudo kubeboot reset` there to let it join again, or leave it out of the inventory",
+            reason="KB_ETCD_REMOVED",
+        )
 
 
 def had_user_managed_etcd(backup: Backup) -> bool:

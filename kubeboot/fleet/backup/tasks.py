@@ -28,6 +28,7 @@ from kubeboot.fleet.runs.staged_run import node_of
 from kubeboot.fleet.runs.tasks import NO_FILES, Task, TaskFactory
 from kubeboot.fleet.up.etcd import EtcdMachines
 from kubeboot.kube.clients.api import NoApi
+from kubeboot.kube.etcd.etcd_api import Member
 from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records.rotation_record import Rotation
@@ -60,6 +61,8 @@ class RestoreTasks(TaskFactory):
     original: Original
     rotated: tuple[str, ...]
     """The survivors whose CA is newer than the backup's."""
+    etcd_members: tuple[Member, ...]
+    """The members of the dedicated etcd, if it runs."""
     stored_machines: Mapping[str, str]
     """The fields that replace the stored inventory; empty if an earlier run has replaced it."""
 
@@ -176,6 +179,8 @@ class RestoreTasks(TaskFactory):
             )
         if task.name in self.survivors:
             affiliation.require_connectable(task.machine.view(), task.name, self.known)
+            if task.machine.role == "etcd" and self.etcd_members:
+                survey.require_etcd_member(task.machine, task.on, self.etcd_members)
             return ()
         own = (dataclasses.replace(each, host=task.on) for each in self._find_obstacles(task))
         findings = (*super().run_preflight(task, cluster), *own)

@@ -10,13 +10,9 @@ from kubeboot.actions.machine import cluster_access
 from kubeboot.components.cluster import drill_machine, foreign_cluster
 from kubeboot.components.cluster.foreign_cluster import ForeignCluster
 from kubeboot.components.etcd import external_etcd, local_member, moved_members
-from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult, map_parallel
 from kubeboot.host import batch_reads, model
 from kubeboot.host.api import HostView
-from kubeboot.host.open_file import open_file
-from kubeboot.kube.etcd import etcd_snapshot
-from kubeboot.kube.etcd.etcd_api import Member
 from kubeboot.steps.restarts import API_SERVER, has_api_server
 
 SUPER_ADMIN = "/etc/kubernetes/super-admin.conf"
@@ -136,33 +132,3 @@ def address_of(reached: ConnectedMachine) -> str:
 
 def _addresses(reached: ConnectedMachine) -> tuple[str, ...]:
     return model.machine_addresses(reached.facts)
-
-
-@dataclasses.dataclass(frozen=True)
-class StoredMembers:
-    """The etcd membership as stored on this machine. `entry` is the last log entry in its data."""
-
-    local: LocalMember
-    id: str
-    entry: int
-    members: tuple[Member, ...]
-    """All members as of that entry."""
-
-    @property
-    def others(self) -> frozenset[str]:
-        """The addresses of the other voters."""
-        voters = (member for member in self.members if member.id != self.id and not member.learner)
-        return frozenset(local_member.host_of(member.peer_urls[0]) for member in voters)
-
-
-def read_stored_members(host: HostView) -> StoredMembers | None:
-    """Read the membership from disk, even if etcd is down. Return None if there is no usable data."""
-    local = local_member.find_member(host)
-    member_id = local_member.read_member_id(host, local.data_dir) if local else ""
-    file = open_file(host, local.database) if local and member_id else None
-    if local is None or file is None:
-        return None
-    try:
-        return StoredMembers(local, member_id, *etcd_snapshot.read_members(file, local.database))
-    except etcd_snapshot.InvalidDatabase:
-        return None

@@ -119,11 +119,12 @@ class Store:
         )
         members = _leaf([(b"%x" % int(id), json.dumps(each).encode()) for id, each in self.members.items()])
         cluster = _leaf([(b"clusterVersion", f"{self.version}.0".encode())])
-        pages = {b"cluster": 3, b"key": 5, b"members": 4}
+        applied = _leaf([(b"consistent_index", self.revision.to_bytes(8, "big"))])
+        pages = {b"cluster": 3, b"key": 6, b"members": 4, b"meta": 5}
         root = _leaf([(name, struct.pack("<QQ", page, 0)) for name, page in pages.items()])
         meta = struct.pack("<IIIIQQQQQ", 0xED0CDAED, 2, _PAGE, 0, 2, 0, 0, 0, 1)
         first = (bytes(16) + meta + struct.pack("<Q", etcd_snapshot._fnv1a(meta))).ljust(_PAGE, b"\0")
-        return 2 * first + root + cluster + members + values
+        return 2 * first + root + cluster + members + applied + values
 
     def snapshot(self) -> bytes:
         data = self.database()
