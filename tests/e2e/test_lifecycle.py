@@ -38,6 +38,11 @@ from tests.e2e.support.workstation import kubeboot
 pytestmark = [pytest.mark.cluster, pytest.mark.machines(control_planes=2, workers=1, since="1.36")]
 
 CA = "/etc/kubernetes/pki/ca.crt"
+ONE_POD_PER_NODE = (
+    WEB.replace("replicas: 3", "replicas: 2")
+    .replace("minAvailable: 2", "minAvailable: 1")
+    .replace("ScheduleAnyway", "DoNotSchedule, nodeTaintsPolicy: Honor")
+)
 OWN_FLAG = {"name": "event-ttl", "value": "3h0m0s"}
 
 
@@ -58,7 +63,7 @@ def client(lab: Lab, cp: Machine, worker: Machine) -> Iterator[OutsideClient]:
     kubeadm_cluster.make(dataclasses.replace(lab, machines=(cp, worker)), OLD, settings=settings)
     worker.run("sh", "-c", "echo 'maxPods: 42' >>/var/lib/kubelet/config.yaml && systemctl restart kubelet")
     kubectl(cp, "create", "secret", "generic", "db", "--from-literal=password=1")
-    apply(cp, WEB.replace("replicas: 3", "replicas: 2").replace("minAvailable: 2", "minAvailable: 1"))
+    apply(cp, ONE_POD_PER_NODE)
     kubectl(cp, "rollout", "status", "deployment/web", "--timeout=180s")
     url = f"{worker.address}:{adoption.WEB_PORT}"
     eventually("the Service", 60, lambda: cp.run("curl", "-sfm2", url, check=False).out)
@@ -91,12 +96,14 @@ def test_adopt_restarts_no_workload(lab: Lab, cp: Machine, hosts: Path, client: 
 
 
 def test_upgrade_replaces_every_component(lab: Lab, cp: Machine, hosts: Path, client: OutsideClient) -> None:
-    on_worker = ("get", "pods", "--field-selector=spec.nodeName=worker-1", "-o", "name")
-    pods = set(kubectl(cp, *on_worker).split())
+    """Only the control plane is drained, because the pods of a single worker have nowhere to go."""
+    on_cp = ("pods", "--field-selector=spec.nodeName=cp-1")
+    assert items(cp, *on_cp)
     kubeboot(lab, "upgrade", "apply", NEW, inventory=hosts)
-    assert pods and pods.isdisjoint(kubectl(cp, *on_worker).split()), "the worker was not drained"
+    assert items(cp, *on_cp) == [], "the Node was not drained"
     assert set(versions(lab).values()) == {NEW}
-    assert images(lab) == {NEW, kubeadm_cluster.read_catalog().image("etcd").name.rpartition(":")[2]}
+    pinned = map(kubeadm_cluster.read_catalog().image, ("kube-apiserver", "etcd", "haproxy"))
+    assert images(lab) == {image.name.rpartition(":")[2] for image in pinned}
     proxies = items(cp, "pods", "-n", "kube-system", "-l", "k8s-app=kube-proxy")
     assert [pod["spec"]["containers"][0]["image"].rpartition(":")[2] for pod in proxies] == [NEW, NEW]
     check_cluster(lab, cp, hosts, client)
