@@ -18,11 +18,10 @@ from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.backup import begin, gaps, settings, survey
 from kubeboot.fleet.backup.phases import RestoredCluster
 from kubeboot.fleet.backup.survey import MachineState
-from kubeboot.fleet.discovery import owners_etcd
 from kubeboot.fleet.options import FleetOptions, FleetResult, UpgradeOptions
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.results import run_finished, run_started
-from kubeboot.fleet.runs.run import Request, check_request
+from kubeboot.fleet.runs.run import Request, check_request, without_user_managed_etcd
 from kubeboot.fleet.up import remove, server_lists
 from kubeboot.fleet.up.packages import RequireIp
 from kubeboot.plans.restore import COMMAND
@@ -57,7 +56,8 @@ def restore(options: RestoreOptions, emit: Emit, opener: login.OpenHost = login.
     emit(run_started(COMMAND, dataclasses.replace(options.fleet, spec=options.backup.spec), request.machines))
     prepare = RequireIp(request.options, emit, options.dry_run)
     with Connector(emit, opener, prepare) as connector, interruptible(emit) as stop:
-        request = _without_user_managed_etcd(request, connector, options.backup, emit)
+        if survey.lists_user_managed_etcd(request.given.inventory, connector, options.backup):
+            request = without_user_managed_etcd(request, emit)
         connected, states = _read_machines(request, connector, options.backup)
         if any(state.is_finished for state in states.values()):
             return _report_finished(states, emit)
@@ -95,16 +95,6 @@ def restore(options: RestoreOptions, emit: Emit, opener: login.OpenHost = login.
     if run.cluster is None:
         return RestoreResult(result)
     return RestoreResult(result, run.factory.spec.control_plane_endpoint or "", cluster.absent_workers)
-
-
-def _without_user_managed_etcd(request: Request, connector: Connector, backup: Backup, emit: Emit) -> Request:
-    inventory = request.given.inventory
-    if not survey.lists_user_managed_etcd(inventory, connector, backup):
-        return request
-    names = ", ".join(machine.name for machine in inventory.with_role("etcd"))
-    emit(Notice("info", f"etcd on {names} is not managed by kubeboot and is left unchanged"))
-    given = dataclasses.replace(request.given, inventory=owners_etcd.without_members(inventory))
-    return check_request(given, emit)
 
 
 def _read_machines(

@@ -131,6 +131,12 @@ def _decide_etcd_roles(request: Request, connector: Connector, emit: Emit) -> Re
     if not owners_etcd.is_in_inventory(inventory, connector):
         topology.require_etcd_roles(request.given.spec, inventory)
         return request
+    return without_user_managed_etcd(request, emit)
+
+
+def without_user_managed_etcd(request: Request, emit: Emit) -> Request:
+    """Leave the inventory's etcd group out of the request, and say so."""
+    inventory = request.given.inventory
     names = ", ".join(machine.name for machine in inventory.with_role("etcd"))
     emit(Notice("info", f"etcd on {names} is not managed by kubeboot and is left unchanged"))
     given = dataclasses.replace(request.given, inventory=owners_etcd.without_members(inventory))
