@@ -28,10 +28,10 @@ programs: {minutes: 4, paths: [kubeboot/actions/charts/, .ci/package]}
 publish_site: {minutes: 12, paths: [docs/addons.md, templates/addons/cert-manager/, templates/addons/gateway/]}
 recover_etcd: {minutes: 8, paths: [kubeboot/actions/etcd/, kubeboot/components/etcd/, kubeboot/kube/etcd/, kubeboot/plans/etcd_plans.py, templates/etcd/data.sh]}
 renew_credentials: {minutes: 10, paths: [kubeboot/components/credentials/, kubeboot/kube/bootstrap/, kubeboot/pki/, templates/certificates/]}
-restore_backup: {minutes: 7, paths: [kubeboot/actions/backup/, kubeboot/components/backup/, kubeboot/fleet/backup/, kubeboot/plans/drill.py, kubeboot/plans/restore.py, templates/etcd/defragment]}
+restore_backup: {minutes: 6, paths: [kubeboot/actions/backup/, kubeboot/components/backup/, kubeboot/fleet/backup/, kubeboot/plans/drill.py, kubeboot/plans/restore.py, templates/etcd/defragment]}
 resume_runs: {minutes: 7, paths: [kubeboot/engine/, kubeboot/steps/, kubeboot/host/locks.py]}
 resume_upgrade: {minutes: 7, paths: [kubeboot/plans/upgrade.py, kubeboot/components/upgrade/, kubeboot/actions/upgrade_node.py]}
-rotate_keys: {minutes: 14, paths: [kubeboot/components/rotation/, kubeboot/fleet/rotate/, kubeboot/plans/rotation]}
+rotate_keys: {minutes: 11, paths: [kubeboot/components/rotation/, kubeboot/fleet/rotate/, kubeboot/plans/rotation]}
 route_traffic: {minutes: 7, paths: [templates/addons/gateway/, templates/addons/metallb/, kubeboot/actions/charts/]}
 run_dedicated_etcd: {minutes: 5, paths: [kubeboot/actions/etcd/member.py, kubeboot/actions/removal/leave_cluster.py, kubeboot/components/etcd/etcd_machine.py, kubeboot/components/etcd/external_etcd.py, kubeboot/preflight/external_etcd.py]}
 schedule_snapshots: {minutes: 6, paths: [kubeboot/actions/etcd/scheduled.py, kubeboot/components/etcd/snapshots.py, templates/etcd/]}

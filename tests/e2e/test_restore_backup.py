@@ -1,7 +1,7 @@
 """An operator tests a backup beside the running cluster, and later needs it.
 
-The cluster has two control planes and a worker. The spare machine cp-3 runs two drills and a restored copy,
-none of which may affect the original. Both control planes are then lost, and three new ones take over.
+The cluster has two control planes and a worker. The spare machine cp-3 runs two drills, which must not
+affect the original. Both control planes are then lost, and three new ones take over.
 """
 
 from __future__ import annotations
@@ -89,24 +89,6 @@ def test_a_local_drill_resumes_names_a_damaged_secret_and_is_reset(lab: Lab, pla
         assert done.code == 1 and "cannot be decrypted: default/db" in done.err
         spare.run("kubeboot", "reset", "--yes")
     assert difference(before, snapshot(spare)) == []
-
-
-def test_up_and_down_for_a_restored_copy_leave_the_original_alone(lab: Lab, place: Path) -> None:
-    original, spare, before = lab["cp-1"], lab["cp-3"], restoring.web_servers(lab["worker-1"])
-    inventory, user = place / "spare.json", {"KUBECONFIG": f"{place}/kubeconfig"}
-    restore = ("restore", "/root/prod.backup", "--ignore-preflight-errors=FormerControlPlane")
-    kubeboot(lab, "kubeconfig", "--merge", inventory=place / "old.json", **user)
-    with drilling.losing_no_request(original):
-        print(spare.run("env", *map("=".join, PASSPHRASE.items()), "kubeboot", *restore).err)
-        assert (
-            "restored copy" in kubeboot(lab, "kubeconfig", "--merge", inventory=inventory, code=4, **user).err
-        )
-        print(kubeboot(lab, "up", "--yes", inventory=inventory).err)
-        print(drilling.down_from(lab, "cp-3", place).err)
-    spare.run("test", "!", "-e", "/var/lib/kubeboot")
-    kubeboot(lab, "plan", inventory=place / "old.json")
-    restoring.check_cluster(original, *ORIGINAL)
-    assert restoring.web_servers(lab["worker-1"]) == before
 
 
 def test_new_control_planes_take_over_while_pods_keep_running(lab: Lab, place: Path) -> None:

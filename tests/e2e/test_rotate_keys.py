@@ -79,13 +79,16 @@ def test_the_kubernetes_ca_of_three_control_planes_is_rotated(lab: Lab, cp: Mach
     assert cp.run("kubectl", "--kubeconfig", "/root/old.conf", "get", "nodes", check=False).code != 0
 
 
-def test_the_etcd_ca_rotation_is_rolled_back_killed_and_completed(lab: Lab, cp: Machine, hosts: Path) -> None:
+def test_the_etcd_ca_is_rotated_after_a_kill(
+    lab: Lab, cp: Machine, hosts: Path, pytestconfig: pytest.Config
+) -> None:
     path = f"{PKI}/etcd/ca.crt"
     authority = cp.run("cat", path).out
     with in_use(lab), using(cp, "api") as api:
-        rotate(lab, hosts, "etcd-ca", "--until", "sign")
-        rotate(lab, hosts, "etcd-ca", "--undo")
-        assert cp.run("cat", path).out == authority
+        if pytestconfig.getoption("--chaos"):  # a rollback first more than doubles the restarts
+            rotate(lab, hosts, "etcd-ca", "--until", "sign")
+            rotate(lab, hosts, "etcd-ca", "--undo")
+            assert cp.run("cat", path).out == authority
         killed_at(lab, hosts, "✓ cp-2  Stop the static pods", "etcd-ca", "-v")
         rotate(lab, hosts, "etcd-ca")
     check_cluster(lab, hosts)

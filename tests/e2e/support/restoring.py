@@ -92,9 +92,3 @@ def write_keys(place: Path, **etcd: object) -> tuple[Path, Path]:
     (place / "cluster.yaml").write_text(json.dumps(config))
     (place / "key.txt").write_text(f"{identity}\n")
     return place / "cluster.yaml", place / "key.txt"
-
-
-def scheduled_backup(machine: Machine) -> bytes:
-    """Run the timer's command, and return the backup that was copied off the machine."""
-    machine.run("kubeboot", "etcd", "snapshot", "save")
-    return download(machine, "/root/copied")
