@@ -26,9 +26,10 @@ _SENTENCES = ("title", "summary", "diff", "sentence", "last", "message", "hint",
 
 def map_sentences(event: Event, change: Callable[[str], str]) -> Event:
     """Return the event with `change` applied to its text, but not to the names of machines and steps."""
-    texts = {name: change(text) for name in _SENTENCES if isinstance(text := getattr(event, name, None), str)}
+    texts = {name: text for name in _SENTENCES if isinstance(text := getattr(event, name, None), str)}
+    changed = {name: new for name, text in texts.items() if (new := change(text)) != text}
     replace: Callable[..., Event] = dataclasses.replace
-    return replace(event, **texts) if texts else event
+    return replace(event, **changed) if changed else event
 
 
 def format_seconds(value: float) -> str:

@@ -165,7 +165,8 @@ def parse_spec(text: str, source: str) -> ClusterSpec:
     """Parse a stored spec. It was validated when it was written, so the rules for input do not run again."""
     try:
         stored = {name: value for name, value in dict(render.load(text)).items() if name not in _TYPE_FIELDS}
-        fields = {"profile": ClusterSpec().profile, **stored}  # older clusters have none, and keep that
+        default = ClusterSpec.model_fields["profile"].default
+        fields = {"profile": default, **stored}  # older clusters have none, and keep that
         return ClusterSpec.model_validate_json(json.dumps(fields), by_alias=True, by_name=False)
     except (ValueError, TypeError, yaml.YAMLError) as error:
         raise errors.ConfigInvalid(
