@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
+import fcntl
 import gc
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -19,7 +21,7 @@ settings.load_profile("same")  # the same code gives the same result; --chaos dr
 providers.is_local_module_file = lambda path: False
 
 
-pytest_plugins = ["pytester", "tests.selection", "tests.needs", "tests.fakes.fixtures"]
+pytest_plugins = ["pytester", "tests.selection", "tests.needs", "tests.fakes.caches", "tests.fakes.fixtures"]
 
 # Seconds for each test with one of these marks. pyproject.toml has the default.
 # A long test may first have to compile several versions of Kubernetes.
@@ -40,8 +42,27 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
             item.add_marker(pytest.mark.timeout(max(limits)))
 
 
-def pytest_collection_finish() -> None:
-    gc.freeze()  # about 6,000 tests and their imports live until exit: skip them in garbage collection
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, object, object]:
+    """Let one xdist worker compile each test module, while the others wait for its bytecode."""
+    if not isinstance(collector, pytest.Module):
+        return (yield)
+    with collector.path.open() as source:
+        with contextlib.suppress(OSError):  # NFS locks only files that are open for writing
+            fcntl.flock(source, fcntl.LOCK_EX)
+        return (yield)
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Keep the garbage collector away from the tests and their imports, which live until exit."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.set_threshold(20_000)
+        gc.enable()
 
 
 @pytest.fixture

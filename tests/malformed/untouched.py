@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 import sys
 import threading
@@ -25,9 +26,14 @@ class _Watch:
         self.seen: list[str] | None = None
         self.others: frozenset[int | None] = frozenset()
         self.allowed: tuple[str, ...] = ()
-        sys.addaudithook(self._hook)
 
-    def _hook(self, event: str, args: tuple[Any, ...]) -> None:
+        def hook(event: str, args: tuple[Any, ...]) -> None:  # Python calls a bound method much more slowly
+            if self.seen is not None:
+                self._record(event, args)
+
+        sys.addaudithook(hook)
+
+    def _record(self, event: str, args: tuple[Any, ...]) -> None:
         if self.seen is None or threading.get_ident() in self.others:
             return
         if event == "open" and isinstance(args[2], int) and args[2] & _WRITING:
@@ -47,7 +53,7 @@ class _Watch:
             self.seen.append(f"{event} {text}")
 
 
-_watch = _Watch()
+_the_watch = functools.cache(_Watch)  # created on first use, because the hook slows down all later tests
 
 
 @contextlib.contextmanager
@@ -58,11 +64,12 @@ def watched(*allowed: Path) -> Iterator[list[str]]:
     module. Threads that already exist are ignored: they are servers of other tests, which exit on their own
     schedule.
     """
+    watch = _the_watch()
     found: list[str] = []
-    _watch.others = frozenset(each.ident for each in threading.enumerate()) - {threading.get_ident()}
-    _watch.seen, _watch.allowed = found, tuple(str(path) for path in allowed)
+    watch.others = frozenset(each.ident for each in threading.enumerate()) - {threading.get_ident()}
+    watch.seen, watch.allowed = found, tuple(str(path) for path in allowed)
     compiles, sys.dont_write_bytecode = sys.dont_write_bytecode, True
     try:
         yield found
     finally:
-        _watch.seen, sys.dont_write_bytecode = None, compiles
+        watch.seen, sys.dont_write_bytecode = None, compiles

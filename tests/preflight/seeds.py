@@ -41,9 +41,10 @@ UNITS = "systemd's active units"
 def fit(host: FakeHost | None = None) -> FakeHost:
     """Return a freshly installed Debian machine."""
     host = host or FakeHost()
+    stage = Stage(host)
     names = ("fs/overlayfs/overlay", "net/bridge/br_netfilter", "net/netfilter/nf_conntrack")
     names += ("drivers/net/vxlan/vxlan", "net/netfilter/nf_tables", "net/netfilter/nft_queue")
-    put(MODULES, "".join(f"kernel/{n}.ko.xz:\n" for n in names))(Stage(host))
+    put(MODULES, "".join(f"kernel/{n}.ko.xz:\n" for n in names))(stage)
     for path, text in {
         "/sys/fs/cgroup/cgroup.controllers": "cpuset cpu io memory hugetlb pids rdma misc\n",
         "/proc/1/status": "Name:\tsystemd\nNoNewPrivs:\t0\nSeccomp:\t0\n",
@@ -57,8 +58,8 @@ def fit(host: FakeHost | None = None) -> FakeHost:
         "/usr/lib/sysctl.d/50-default.conf": "net.ipv4.conf.*.rp_filter = 2\nkernel.panic = 0\n",
         "/dev/kmsg": "",
     }.items():
-        put(path, text)(Stage(host))
-    run("systemd-timesyncd.service")(Stage(host))
+        put(path, text)(stage)
+    run("systemd-timesyncd.service")(stage)
     host.changes.clear()
     return host
 

@@ -28,7 +28,7 @@ from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.kube.clients import http
 from kubeboot.kube.etcd import etcd_snapshot
 from kubeboot.pki import age
-from tests.fakes.datacentre import caches, releases, threads
+from tests.fakes.datacentre import releases, threads
 from tests.fakes.datacentre.programs import Request, split
 
 if TYPE_CHECKING:
@@ -136,7 +136,6 @@ def connected(centre: DataCentre, here: Machine) -> contextlib.AbstractContextMa
 
     return replacing(
         *_references(),
-        *caches.REPLACEMENTS,
         (logging.Logger, "isEnabledFor", lambda *_: False),
         *threads.REPLACEMENTS,
         (LocalView, "__init__", _forbidden),

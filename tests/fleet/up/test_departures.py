@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import random
 from typing import Any
 
@@ -19,10 +20,15 @@ def up(centre: DataCentre, machines: Any, flags: str = "", **settings: object) -
     return centre.run(f"up --yes {flags} --config {centre.config(machines, **settings)}")
 
 
-def created(machines: str) -> DataCentre:
+@functools.cache
+def _created(machines: str) -> DataCentre:
     centre = DataCentre()
     finish(centre, machines)
     return centre
+
+
+def created(machines: str) -> DataCentre:
+    return _created(machines).fork()
 
 
 def finish(centre: DataCentre, machines: Any, **settings: Any) -> Result:

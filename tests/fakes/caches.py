@@ -1,0 +1,48 @@
+"""A pytest plugin that caches kubeboot's expensive pure functions, which tests call with the same input."""
+
+from __future__ import annotations
+
+import functools
+import pickle
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from kubeboot import render
+from kubeboot.components.control_plane import static_pod
+from kubeboot.pki import inspect, pem
+
+_cache = functools.lru_cache(2048)
+
+
+def _parser(parse: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    """Each caller gets its own copy of the result."""
+    pickled = _cache(lambda text: pickle.dumps(parse(text)))
+    return lambda text: pickle.loads(pickled(text))  # noqa: S301
+
+
+def _writer(write: Callable[[Any], str]) -> Callable[[Any], str]:
+    written = _cache(lambda data: write(pickle.loads(data)))  # noqa: S301
+    return lambda data: written(pickle.dumps(data))
+
+
+_CACHED = (
+    (render, "load", _parser),
+    (render, "load_all", _parser),
+    (render, "dump", _writer),
+    (render, "check_size", _cache),
+    (render._environment(), "get_template", _cache),
+    (render, "read", _cache),
+    (static_pod, "hide_values", _cache),
+    (pem, "certificates", _cache),
+    (pem, "private_key", _cache),
+    (inspect, "is_signed_by", _cache),
+)
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    patch = pytest.MonkeyPatch()
+    config.add_cleanup(patch.undo)
+    for owner, name, wrap in _CACHED:
+        patch.setattr(owner, name, wrap(getattr(owner, name)))
