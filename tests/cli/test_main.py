@@ -31,7 +31,7 @@ def test_closed_streams_cause_no_traceback() -> None:
         assert "Traceback" not in ended.stderr + ended.stdout
 
 
-@pytest.mark.skipif(not pathlib.Path("/dev/full").exists(), reason="no /dev/full here")
+@pytest.mark.needs("linux")
 @pytest.mark.parametrize("line", ["config schema", "--help", "version"])
 def test_output_that_cannot_be_written_is_an_error(line: str) -> None:
     ended = _spawn(f"{KUBEBOOT} {line} > /dev/full")
@@ -69,7 +69,7 @@ print(blanked, sys.argv[1:], os.environ["KUBEBOOT_TOKEN"])
 """
 
 
-@pytest.mark.skipif(not pathlib.Path("/proc/self/mem").exists(), reason="Linux only")
+@pytest.mark.needs("linux")
 def test_secrets_are_hidden_from_the_process_list_but_stay_available_to_the_process(
     tmp_path: pathlib.Path,
 ) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import getpass
+import io
 import os
 import shutil
 import signal
@@ -12,6 +13,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+from tests import needs
 from tests.fakes import keys, ports
 
 CONFIG = """\
@@ -119,6 +121,7 @@ class Sshd:
 @contextlib.contextmanager
 def running(folder: Path, name: str = "machine", more: str = "", environment: str = "") -> Iterator[Sshd]:
     """Run a server for the duration of the block. It may be stopped and restarted on the same port."""
+    needs.require("linux", "sshd", "ssh")  # this computer is also the remote machine
     with ports.kept() as port:
         sshd = Sshd(folder, port, name, more, environment)
         sshd.start()
@@ -137,10 +140,10 @@ def _end(frozen: int) -> None:
 
 def _below(parent: int) -> list[int]:
     children: dict[int, list[int]] = {}
-    for stat in Path("/proc").glob("[0-9]*/stat"):
-        with contextlib.suppress(OSError):
-            fields = stat.read_text().rpartition(")")[2].split()
-            children.setdefault(int(fields[1]), []).append(int(stat.parent.name))
+    for pid in filter(str.isdigit, os.listdir("/proc")):  # noqa: PTH208 - pathlib is much slower
+        with contextlib.suppress(OSError), io.FileIO(f"/proc/{pid}/stat") as stat:
+            fields = stat.read().rpartition(b")")[2].split()
+            children.setdefault(int(fields[1]), []).append(int(pid))
     found = list(children.get(parent, ()))
     for pid in found:
         found.extend(children.get(pid, ()))

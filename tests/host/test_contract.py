@@ -125,7 +125,7 @@ def test_health_queries_return_results_and_leave_no_files(real: HostTarget, tmp_
     assert isinstance(real.runtime_config(), str)
 
 
-@pytest.mark.skipif(not Path("/etc/dpkg/origins/debian").exists(), reason="needs Debian's package database")
+@pytest.mark.needs("debian")
 def test_files_of_packages_are_found_at_and_below_a_path(real: HostTarget, tmp_path: Path) -> None:
     found = real.packaged_files(("/etc/dpkg/origins", "/etc/debian_v", str(tmp_path)))
     assert ("/etc/dpkg/origins/debian", "base-files", False) in map(dataclasses.astuple, found)

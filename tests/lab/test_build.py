@@ -301,9 +301,8 @@ def test_the_go_command_sets_everything_that_affects_its_output(tmp_path: Path) 
     assert env["GOTOOLCHAIN"] == locked.data["toolchain"]
 
 
+@pytest.mark.needs("linux", "gcc")
 def test_pause_is_built_and_prints_its_version(tmp_path: Path) -> None:
-    if not shutil.which("gcc"):
-        pytest.skip("no C compiler here")
     build_source.build([lock.load().executables["pause"]], lock.own_arch(), tmp_path)
     assert tools.run([str(tmp_path / "pause"), "-v"]) == "pause.c 3.10.2\n"
 

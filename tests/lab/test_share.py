@@ -115,7 +115,8 @@ def test_a_changed_bundle_replaces_the_previous_one(checkout: Path, tmp_path: Pa
 # ---- Vagrant
 
 
-@pytest.mark.skipif(shutil.which("ruby") is None, reason="needs ruby, which comes with Vagrant")
+@pytest.mark.slow
+@pytest.mark.needs("ruby")
 def test_the_vagrantfile_is_valid_ruby() -> None:
     done = subprocess.run(
         ["ruby", "-c", str(TOP / "vagrant" / "Vagrantfile")], capture_output=True, check=False

@@ -5,7 +5,6 @@ from __future__ import annotations
 import dataclasses
 import json
 import os
-import shutil
 import subprocess
 from collections.abc import Mapping
 from pathlib import Path
@@ -23,7 +22,7 @@ MISSPELT = {
 }
 
 pytestmark = [
-    pytest.mark.skipif(shutil.which("vagrant") is None, reason="Vagrant is not installed"),
+    pytest.mark.needs("linux", "vagrant", "ruby"),
     pytest.mark.slow,
 ]
 

@@ -113,6 +113,6 @@ def test_a_manifest_that_was_changed_since_is_left_alone(machine: Machine) -> No
     assert machine.manifest.read_text() == "old"
 
 
-@pytest.mark.skipif(shutil.which("shellcheck") is None, reason="shellcheck is not installed")
+@pytest.mark.needs("shellcheck")
 def test_shellcheck_finds_nothing() -> None:
     subprocess.run(["shellcheck", "-s", "sh", str(SCRIPT)], check=True)

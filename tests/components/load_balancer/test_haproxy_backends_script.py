@@ -184,7 +184,7 @@ def test_a_machine_without_the_haproxy_base_config_is_left_alone(tmp_path: Path)
     assert machine.run() == [f"{A} {A}"]
 
 
-@pytest.mark.skipif(shutil.which("shellcheck") is None, reason="shellcheck is not installed")
+@pytest.mark.needs("shellcheck")
 @pytest.mark.parametrize("ipv6", [False, True])
 def test_shellcheck_finds_nothing(ipv6: bool) -> None:
     text = render.template(TEMPLATE, ipv6=ipv6)

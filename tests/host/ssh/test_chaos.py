@@ -7,7 +7,6 @@ remaining work. `tests/run --chaos` runs each fault 25 times, with different siz
 from __future__ import annotations
 
 import dataclasses
-import os
 import random
 import subprocess
 import threading
@@ -31,6 +30,7 @@ from kubeboot.host.ssh.host import SshHost
 from kubeboot.host.ssh.login import Login
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.clients.api import NoApi
+from tests import needs
 from tests.fakes.proxy import Fault
 from tests.fakes.ssh_trouble import DEADLINES, SUDO, Scene, a_plan
 from tests.fakes.sshd import Sshd
@@ -38,7 +38,7 @@ from tests.fakes.sshd import Sshd
 RUNS = 25
 LIMIT = 120.0
 """Time limit in seconds for a run with any outcome: the sum of all deadlines that it can hit in sequence."""
-pytestmark = [pytest.mark.skipif(os.getuid() != 0, reason="the steps give files to root"), pytest.mark.slow]
+pytestmark = [pytest.mark.needs("linux", "root"), pytest.mark.slow]  # the steps give files to root
 
 
 @dataclasses.dataclass(frozen=True)
@@ -190,6 +190,7 @@ def reboot(scene: Scene) -> None:
 
 
 def full_disk(scene: Scene) -> None:
+    needs.require("namespaces")
     disk = scene.home / "disk"
     disk.mkdir()
     room = scene.chance.randint(16, 60) * 4096

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import io
-import shutil
 from pathlib import Path
 
 import pytest
 
+from tests import needs
 from tests.fakes import sshd as servers
 from tests.fakes.ssh_machine import failing, free, reached
 
@@ -24,7 +24,7 @@ def behind(shell: str, before: str = ":") -> str:
 
 @pytest.mark.parametrize("shell", ["bash", "dash", "tcsh", "fish"])
 def test_every_login_shell_passes_commands_through_unchanged(tmp_path: Path, shell: str) -> None:
-    assert shutil.which(shell), f"{shell} is not installed; tests/run does that"
+    needs.require("linux", shell)
     with servers.running(tmp_path / "sshd", more=behind(shell)) as server, reached(server) as host:
         said, out = ("printf", "%s", ODD), io.BytesIO()
         assert host.connection.run(said, (), 30.0).out == ODD.encode()
