@@ -139,14 +139,25 @@ def plan_control_plane(
 ) -> Plan:
     """Plan a machine like `kubeboot join --control-plane`. `lead`: it also runs the cluster-wide steps."""
     plan = join.plan_control_plane(spec, node, source, cluster, shared_files, has_api_server=has_api_server)
-    shared = cluster_steps(spec, node, source, plan) if lead else ()
     super_admin = kubeconfigs.super_admin_step(spec, node, endpoint.admin_endpoint(spec, node.address))
-    return dataclasses.replace(plan, steps=(*plan.steps, super_admin, *shared)).without(_VERIFIED_ON_TRANSFER)
+    plan = dataclasses.replace(plan, steps=(*plan.steps, super_admin))
+    return (with_cluster_steps(plan, spec, node, source) if lead else plan).without(_VERIFIED_ON_TRANSFER)
 
 
-def cluster_steps(spec: ClusterSpec, node: NodeSettings, source: Source, joined: Plan) -> tuple[Step, ...]:
-    """Return the steps that `init` runs once for the whole cluster: its objects and the addons."""
-    addon_ids = {step.id for step in addons.steps(spec, node, source.catalog())}
-    addon_ids -= {step.id for step in joined.steps}
-    steps = init.plan(spec, node, source, ()).steps
-    return tuple(step for step in steps if step.on == CLUSTER or step.id in addon_ids)
+def with_cluster_steps(joined: Plan, spec: ClusterSpec, node: NodeSettings, source: Source) -> Plan:
+    """Add the steps that `init` runs once for the whole cluster: its objects and the addons.
+
+    An addon's step that the plan already has then follows the addon's objects, as it does in `init`.
+    """
+    of_addons = {step.id: step for step in addons.steps(spec, node, source.catalog())}
+    own = (
+        dataclasses.replace(step, after=step.after | of_addons[step.id].requires)
+        if step.id in of_addons
+        else step
+        for step in joined.steps
+    )
+    missing = of_addons.keys() - step_order.ids(joined.steps)
+    shared = (
+        step for step in init.plan(spec, node, source, ()).steps if step.on == CLUSTER or step.id in missing
+    )
+    return dataclasses.replace(joined, steps=(*own, *shared))

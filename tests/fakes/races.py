@@ -87,6 +87,10 @@ HARMLESS_READS = (
     ("runtime/(binary-containerd|unit|config)", ".* stops containerd.service"),
     # One step reads the pod CIDR, and the others change labels and taints.
     ("network/first-pods", "node/(mark|address) changes Node .*"),
+    # One step asks only whether the file exists, and the other never creates it.
+    ("node/cni-config", "node/mtu changes /run/flannel/subnet.env"),
+    # The step looks for the user's static pods, and ignores those of kubeboot.
+    ("snapshots/keys", ".* changes /etc/kubernetes/manifests/.*"),
 )
 """Patterns for the id of a step, and for a write that may come before or after that step's reads."""
 _UNRECORDED = (

@@ -26,6 +26,7 @@ from kubeboot.components.runtime.external_runtime import advice
 from kubeboot.config import existing_cluster, versions
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
+from kubeboot.engine.step import CLUSTER
 from kubeboot.host.api import HostView
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.kube.clients.api import ApiView, NoApi
@@ -77,6 +78,7 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
     if member.control_plane and stored.settings and (cluster_id := identity.read(host)):
         # The snapshot may have no ID, or that of the cluster from which this one was restored.
         publish = identity.publish_step(cluster_id, {f"{host.name}:restore/finished"})
+        publish = dataclasses.replace(publish, after=frozenset({f"{CLUSTER}:restore/"}))  # the same ConfigMap
         plan = dataclasses.replace(plan, steps=(*plan.steps, publish))
     for warning in () if member.control_plane else remote_control_planes.check(stored, current, etcd):
         emit(Notice("warning", warning))

@@ -5,8 +5,6 @@ It needs no token and no ConfigMap, so it can restore them when the first contro
 
 from __future__ import annotations
 
-import dataclasses
-
 from kubeboot import errors, render
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess
@@ -45,7 +43,7 @@ def plan(
     facts = _cluster_facts(spec, node, shared_files["ca.crt"], host, api if is_ready else None)
     has_api_server = restarts.has_api_server(host)
     joined = join.plan_control_plane(spec, node, source, facts, shared_files, has_api_server=has_api_server)
-    whole = dataclasses.replace(joined, steps=(*joined.steps, *up.cluster_steps(spec, node, source, joined)))
+    whole = up.with_cluster_steps(joined, spec, node, source)
     if external is not None:
         return whole, ClusterAccess(api)
     if not is_ready and host.stat(f"{spec.etcd.data_dir}/member"):
