@@ -1,13 +1,14 @@
 """A pytest plugin for tests that need a program, a privilege or an operating system.
 
 Mark the test with `@pytest.mark.needs("linux", "root", "nft")`, or call `require` in a fixture or helper.
-A name is a key of SYSTEMS or PRIVILEGES, or else a program. If something is missing, the test is skipped with
-the reason. In CI (CI=true), a missing program or privilege fails the test, so that no test is lost unnoticed.
+A name is a key of SYSTEMS or CAPABILITIES, or else a program. If something is missing, the test is skipped
+with the reason. In CI (CI=true) it fails instead, unless it is for another system.
 """
 
 from __future__ import annotations
 
 import functools
+import grp
 import os
 import shutil
 import subprocess
@@ -31,28 +32,49 @@ def _can_create_namespaces() -> bool:
     return bool(shutil.which("unshare")) and subprocess.run(command, capture_output=True).returncode == 0
 
 
+def _can_assign_terminals() -> bool:
+    """sshd gives each terminal to the group tty. Only root may do that, unless /dev/pts already has."""
+    controller, terminal = os.openpty()
+    try:
+        os.fchown(terminal, -1, grp.getgrnam("tty").gr_gid)
+    except PermissionError:
+        return False
+    finally:
+        os.close(terminal)
+        os.close(controller)
+    return True
+
+
+def _has_default_route() -> bool:
+    return bool(shutil.which("ip") and subprocess.check_output(("ip", "route", "show", "default")))
+
+
 SYSTEMS = {
     "linux": Need("Linux", lambda: sys.platform == "linux"),
     "debian": Need("Debian or a derivative", Path("/etc/dpkg/origins/debian").exists),
 }
-PRIVILEGES = {
+CAPABILITIES = {
     "root": Need("root", lambda: os.geteuid() == 0),
     "namespaces": Need("the privilege to create mounts and network namespaces", _can_create_namespaces),
+    "terminals": Need("the privilege to give a terminal to the group tty", _can_assign_terminals),
+    "route": Need("a default route", _has_default_route),
 }
 
 
 def _need(name: str) -> Need:
     program = Need(f"the program {name}", lambda: shutil.which(name))
-    return SYSTEMS.get(name) or PRIVILEGES.get(name) or program
+    return SYSTEMS.get(name) or CAPABILITIES.get(name) or program
 
 
 def require(*names: str) -> None:
     """Skip or fail the current test unless this computer has everything that is named."""
     __tracebackhide__ = True
-    if missing := [name for name in dict.fromkeys(names) if not _need(name).is_met()]:
-        systems = [name for name in missing if name in SYSTEMS]
-        reason = "needs " + " and ".join(_need(name).description for name in systems or missing)
-        if not systems and os.environ.get("CI", "").lower() in ("true", "1"):
+    for name in names:
+        if name in SYSTEMS and not SYSTEMS[name].is_met():
+            pytest.skip(f"needs {SYSTEMS[name].description}")
+    if missing := [need.description for need in map(_need, dict.fromkeys(names)) if not need.is_met()]:
+        reason = "needs " + " and ".join(missing)
+        if os.environ.get("CI", "").lower() in ("true", "1"):
             pytest.fail(f"{reason}, and CI must not skip it", pytrace=False)
         pytest.skip(reason)
 

@@ -75,6 +75,7 @@ def _is_signed_by(sums: Path, key: Path) -> bool:
     return subprocess.run(command, input=sums.read_bytes(), capture_output=True).returncode == 0
 
 
+@pytest.mark.needs("linux", "ssh-keygen")
 def test_the_checksums_are_signed(tmp_path: Path) -> None:
     dist, key = tmp_path / "dist", _new_key(tmp_path / "key")
     dist.mkdir()
@@ -147,6 +148,7 @@ run()
 """
 
 
+@pytest.mark.needs("linux", "ip", "route")
 def test_the_wheel_has_its_templates_its_probe_and_its_lock(installed: Path) -> None:
     plan = _run(str(installed / "bin/python"), "-c", textwrap.dedent(DRIVE))
     assert "dry run: " in plan

@@ -20,6 +20,8 @@ from packagelib import advice, interpreter, restart, wheels
 from tests.every import every
 from tests.pyz_support import THIS, pack
 
+pytestmark = pytest.mark.needs("linux")
+
 DISGUISE = """
 import importlib.machinery, os, sys
 importlib.machinery.EXTENSION_SUFFIXES = ["." + os.environ["FAKE_TAG"] + ".so", ".abi3.so", ".so"]

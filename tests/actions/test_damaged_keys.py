@@ -37,7 +37,7 @@ def keys() -> dict[str, bytes]:
     made = build.new_key()
     found = {"sa.key": pem.encode_key(made), "sa.pub": pem.encode_public_key(made.public_key())}
     for row in profiles.AUTHORITIES:
-        pair = tls.authority(row.common_name)
+        pair = tls.authority.__wrapped__(row.common_name)  # a cached CA may be many minutes old
         found |= {f"{row.file}.crt": pair.certificate, f"{row.file}.key": pair.key}
     return found
 

@@ -27,7 +27,7 @@ from tests.fakes import typed
 from tests.fakes.site import Site
 from tests.fakes.typed_worlds import text
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.needs("ssh-keygen")]
 
 
 def new_key(path: Path, kind: str = "ed25519") -> Path:

@@ -31,6 +31,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     (root / "etc/a.conf").write_text("a")
     (root / "etc/a.conf").chmod(0o600)
     (root / "etc/b.conf").write_text("b")
+    (root / "etc/b.conf").chmod(0o644)
     (root / "etc/link").symlink_to("a.conf")
     lines = (json.dumps({"step": "x", "undo": [undo.encode(one)]}) for one in JOURNAL)
     (root / "var/lib/kubeboot/journal.jsonl").write_text("\n".join((*lines, '{"run": "up"}')) + "\n")

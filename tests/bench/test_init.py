@@ -70,6 +70,7 @@ def test_a_join_report_has_its_own_milestones_and_the_cpu_time_of_kubeboot() -> 
     assert "1.75 s of it by kubeboot" in shown
 
 
+@pytest.mark.needs("linux")
 def test_the_shell_reports_the_processor_time_of_the_command(tmp_path: Path) -> None:
     program = tmp_path / "kubeboot"
     program.write_text(f"#!{sys.executable}\nimport time\nwhile time.process_time() < 0.2: pass\n")
@@ -79,6 +80,7 @@ def test_the_shell_reports_the_processor_time_of_the_command(tmp_path: Path) -> 
     assert 0.15 < peers.steps(said.splitlines(), began=0.0)["own"] < 1.0
 
 
+@pytest.mark.needs("linux")
 def test_the_pod_ignores_the_dns_server_address_and_failed_lookups(tmp_path: Path) -> None:
     nslookup = f"""
     nslookup() {{

@@ -164,6 +164,7 @@ def test_download_progress_is_printed_less_often(verbose: bool, count: int) -> N
     assert len(printed) == count
 
 
+@pytest.mark.needs("linux")
 @pytest.mark.slow
 @pytest.mark.parametrize(("arguments", "pods"), [((), 30), (("--ha",), 3)])
 def test_the_demo_prints_at_most_120_lines(arguments: tuple[str, ...], pods: int, tmp_path: Path) -> None:

@@ -92,6 +92,7 @@ def test_completion_prints_a_script(shell: str) -> None:
     golden(f"cli-completion.{shell}", ran.out)
 
 
+@pytest.mark.needs("linux")
 def test_bash_completes_commands_options_choices_and_files(tmp_path: pathlib.Path) -> None:
     kubeboot = tmp_path / "kubeboot"
     kubeboot.write_text(f'#!/bin/sh\nexec {sys.executable} -m kubeboot "$@"\n')

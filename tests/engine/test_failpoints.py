@@ -25,7 +25,7 @@ from tests.every import every
 from tests.fakes.etcd import FakeEtcd, member
 from tests.fakes.host import FakeHost
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.needs("linux")]
 
 Pair = tuple[subprocess.Popen[str], ...]
 

@@ -41,6 +41,8 @@ Host {name}
   IdentityFile {folder}/client_key
   IdentitiesOnly yes
 """
+SUDO = '#!/bin/sh\nwhile [ "$1" != -- ]; do shift; done; shift; exec "$@"\n'
+"""Runs the command as the same user, so that an ordinary user's tests never call the real sudo."""
 LISTENS = "Server listening on "
 
 
@@ -54,6 +56,11 @@ class Sshd:
             self.make_key(key)
         shutil.copy(folder / "client_key.pub", folder / "authorized_keys")
         self.know()
+        if os.getuid() != 0 and "PATH=" not in environment:
+            (folder / "stand-ins").mkdir(exist_ok=True)
+            (folder / "stand-ins/sudo").write_text(SUDO)
+            (folder / "stand-ins/sudo").chmod(0o755)
+            environment += f" PATH={folder}/stand-ins:/usr/local/bin:/usr/bin:/bin"
         values = {"port": self.port, "folder": folder, "more": more, "environment": environment}
         config = CONFIG.format(**values)
         (folder / "sshd_config").write_text(config)
@@ -79,7 +86,7 @@ class Sshd:
         """Start the server and wait until it listens."""
         if os.getuid() == 0:
             Path("/run/sshd").mkdir(mode=0o755, exist_ok=True)
-        sshd = shutil.which("sshd", path=f"{os.environ['PATH']}:/usr/sbin") or "/usr/sbin/sshd"
+        sshd = shutil.which("sshd") or "/usr/sbin/sshd"
         argv = [sshd, "-D", "-e", "-f", str(self.folder / "sshd_config")]
         log = (self.folder / "log").open("wb")
         self._process = subprocess.Popen(argv, stderr=log, start_new_session=True)

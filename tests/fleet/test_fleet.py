@@ -262,6 +262,7 @@ def test_an_address_is_dialled_through_another_machine_if_its_owner_fails() -> N
         connect.SshDialler({"10.0.0.1": Silent()}).dial("10.0.0.1", 6443, 1.0)  # type: ignore[dict-item]
 
 
+@pytest.mark.needs("linux")
 def test_the_error_for_an_unknown_command_does_not_show_the_shell_wrapper() -> None:
     ran = subprocess.run(
         ["sh", "-c", ssh_exec.quote_for_login_shell("hostname-of-x; true")], capture_output=True, check=False

@@ -113,6 +113,7 @@ def test_nothing_is_cached_on_a_machine_without_a_kubeboot_directory(
     assert host.sha256(str(tmp_path / "absent")) is None
 
 
+@pytest.mark.needs("linux")
 @pytest.mark.parametrize("openssl", ["exit 1", "echo rubbish", "exec sha256sum"])
 def test_checksums_work_without_openssl_and_a_mismatch_is_always_detected(
     openssl: str, tmp_path: Path
@@ -132,6 +133,7 @@ def test_checksums_work_without_openssl_and_a_mismatch_is_always_detected(
     assert notes.read_text().split()[0] == SUM
 
 
+@pytest.mark.needs("linux")
 @pytest.mark.parametrize("ctime", ["%Z", "%Z.000000000"])
 def test_the_cache_is_not_trusted_if_stat_prints_whole_seconds(ctime: str, tmp_path: Path) -> None:
     """The stat of uutils before 0.7 does so, which hides a change in the same second as the cache entry."""

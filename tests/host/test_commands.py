@@ -141,6 +141,7 @@ def test_an_unreachable_network_has_no_source_address() -> None:
         ask.parse_result(Result(1, b"", b'Error: any valid prefix is expected rather than "x".\n'), "cp-1")
 
 
+@pytest.mark.needs("linux")
 def test_a_containers_process_gets_sigterm_and_is_waited_for(tmp_path: Path) -> None:
     with subprocess.Popen(("sleep", "600")) as mine, subprocess.Popen(("sleep", "600")) as other:
         rows = f"TASK PID STATUS\na {mine.pid} RUNNING\nab {other.pid} RUNNING\n"
@@ -171,6 +172,7 @@ def test_a_script_is_named_in_errors_and_its_text_is_not() -> None:
     assert len(describe(("echo", "x" * 500))) < 100
 
 
+@pytest.mark.needs("linux")
 @settings(max_examples=40)
 @given(st.text(st.characters(codec="utf-8", exclude_characters="\0", exclude_categories=["Cs"])))
 def test_arguments_are_never_interpreted_as_shell_code(word: str) -> None:
@@ -183,6 +185,7 @@ def test_arguments_are_never_interpreted_as_shell_code(word: str) -> None:
 SCRIPTS = {name: text for part in (write, read, run) for name, text in vars(part).items() if name.isupper()}
 
 
+@pytest.mark.needs("linux")
 @every("name", SCRIPTS)
 def test_scripts_are_plain_posix_sh(name: str) -> None:
     checked = subprocess.run(["sh", "-n"], input=SCRIPTS[name].encode(), capture_output=True)
@@ -196,6 +199,7 @@ def test_modes_have_five_digits_so_that_special_bits_are_cleared() -> None:
     assert scripts.chmod("/a", 0o4755, "root:root").argv[-2:] == ("04755", "root:root")
 
 
+@pytest.mark.needs("linux")
 @pytest.mark.parametrize(
     ("script", "program"),
     [(read.READ, "cat"), (read.READ_END, "tail"), (read.READ_PART, "dd"), (read.STAT, "stat")],

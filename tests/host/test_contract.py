@@ -17,7 +17,7 @@ from kubeboot.host.ssh.host import SshHost
 from tests.fakes.owners import BYTES, OWNER
 from tests.fakes.ssh_machine import until
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.needs("linux", "ip")]
 
 
 @pytest.fixture(params=["local", "ssh"])
@@ -28,7 +28,18 @@ def real(request: pytest.FixtureRequest) -> HostTarget:
     return LocalHost("machine")
 
 
-@pytest.mark.parametrize("question", ["links", "mounts", "nft_tables", "images", "containers", "listeners"])
+@pytest.mark.parametrize(
+    "question",
+    [
+        "links",
+        "mounts",
+        "listeners",
+        *(
+            pytest.param(name, marks=pytest.mark.needs("namespaces"))
+            for name in ("nft_tables", "images", "containers")
+        ),
+    ],
+)
 def test_local_and_ssh_reads_return_the_same_result(remote: SshHost, question: str) -> None:
     """The comparison is retried: other tests start and stop servers and mounts between the two reads."""
     here = LocalHost("machine")

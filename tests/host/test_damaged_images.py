@@ -13,6 +13,8 @@ import pytest
 from kubeboot.host import containerd
 from kubeboot.host.model import DamagedImage
 
+pytestmark = pytest.mark.needs("linux")
+
 PROXY, DNS = "registry.k8s.io/kube-proxy:v1", "registry.k8s.io/coredns:v1"
 LAYERS = {"base": "usr/lib/libc.so", "proxy": "usr/local/bin/kube-proxy", "dns": "coredns"}
 """Each layer has one file. Both images start with the first layer."""

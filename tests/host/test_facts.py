@@ -82,6 +82,7 @@ def test_truncated_probe_output_is_an_error() -> None:
         ask.parse_result(Result(0, b"hostname=a\nkernel=6", b""), "cp-1")
 
 
+@pytest.mark.needs("linux")
 def test_the_real_probe_finishes_quickly_and_describes_this_machine() -> None:
     ask = commands.probe()
     began = time.perf_counter()

@@ -19,7 +19,7 @@ from tests.fakes.host import FakeHost
 from tests.fakes.owners import BYTES, OWNER
 from tests.fakes.ssh_machine import until
 
-pytestmark = pytest.mark.ssh
+pytestmark = [pytest.mark.ssh, pytest.mark.needs("linux")]
 
 ODD = 'it\'s a $(odd) "name" \\ ü'
 

@@ -23,7 +23,7 @@ from tests.artifacts.bundle_contents import CONTENTS
 from tests.fakes import downloads
 from tests.fakes.internet import Internet, User, a_release
 
-pytestmark = pytest.mark.ssh
+pytestmark = [pytest.mark.ssh, pytest.mark.needs("linux")]
 
 
 @pytest.fixture(params=["bundle", "release"])

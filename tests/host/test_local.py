@@ -24,6 +24,8 @@ from kubeboot.host.api import CommandFailed
 from kubeboot.host.command import Result
 from kubeboot.host.local import LocalHost, LocalView, run
 
+pytestmark = pytest.mark.needs("linux")
+
 
 def test_a_view_has_no_write_methods() -> None:
     writes = {name for name in vars(api.HostTarget) if not name.startswith("_")} - {"name"}

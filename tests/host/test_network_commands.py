@@ -6,10 +6,14 @@ import os
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from kubeboot.config.containerd import CTR, SOCKET
 from kubeboot.host import commands, containerd
 from kubeboot.host.command import Result
 from kubeboot.host.local import LocalView
+
+pytestmark = pytest.mark.needs("linux")
 
 
 def leaked(directory: Path, ctr: str) -> tuple[str, ...]:

@@ -14,6 +14,8 @@ from kubeboot.host.command import Result
 from tests.components.load_balancer.test_haproxy_backends_script import A, Machine
 from tests.host.test_packages import BY_NAME
 
+pytestmark = pytest.mark.needs("linux")
+
 LISTS = {
     "apt-get": """echo 'Inst libc6 [2.36-9] (2.36-9+deb12u1 Debian:12 [amd64])
 Conf libc6 (2.36-9+deb12u1 Debian:12 [amd64])

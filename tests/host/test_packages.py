@@ -10,6 +10,8 @@ import pytest
 from kubeboot.host import packages
 from kubeboot.host.distributions import MANAGERS, PackageManager
 
+pytestmark = pytest.mark.needs("linux")
+
 BY_NAME = {manager.program: manager for manager in MANAGERS}
 APT = BY_NAME["apt-get"]
 LOCKED = {

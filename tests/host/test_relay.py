@@ -11,6 +11,8 @@ import pytest
 from kubeboot.host import scripts
 from tests.every import every
 
+pytestmark = pytest.mark.needs("linux")
+
 WITHIN = 60.0
 
 

@@ -18,7 +18,7 @@ from kubeboot.host.ssh.host import SshHost
 from tests.every import every
 from tests.fakes.owners import OWNER
 
-pytestmark = pytest.mark.ssh
+pytestmark = [pytest.mark.ssh, pytest.mark.needs("linux")]
 
 SUM = hashlib.sha256(b"data").hexdigest()
 RESTORECON = """\

@@ -320,6 +320,7 @@ esac
 """
 
 
+@pytest.mark.needs("patch")
 def test_a_go_build_patches_copies_of_modules_and_reports_progress(
     checkout: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -360,6 +361,7 @@ def test_a_go_build_patches_copies_of_modules_and_reports_progress(
     assert moved[-2].startswith("compiling: 100%") and moved[-1] == ""
 
 
+@pytest.mark.needs("linux")
 def test_a_failed_program_shows_its_last_lines() -> None:
     with pytest.raises(errors.KubebootError) as caught:
         tools.run(["sh", "-c", "seq 40; echo why >&2; exit 3"])

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.needs("linux")]
 
 DEMO = Path(__file__).parents[2] / "vagrant" / "demo"
 HASH = "sha256:" + "ab" * 32

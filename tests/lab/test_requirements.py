@@ -10,6 +10,8 @@ from lablib import build, build_go, lock, machine_host, requirements, tools
 
 from kubeboot import errors
 
+pytestmark = pytest.mark.needs("linux")
+
 
 @pytest.fixture
 def computer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:

@@ -12,7 +12,7 @@ from lablib import machine_host, machine_labs, machine_state
 from kubeboot import errors
 from tests.lab.support import lab
 
-pytestmark = pytest.mark.usefixtures("lab_state")
+pytestmark = [pytest.mark.usefixtures("lab_state"), pytest.mark.needs("linux")]
 
 # ---- state
 

@@ -27,6 +27,8 @@ from lablib.machine_vm_image import Image
 
 from kubeboot import errors
 
+pytestmark = pytest.mark.needs("linux")
+
 CP = Machine("cp-1", "control_plane", "192.168.56.11")
 APT = [
     "bookworm main https://elsewhere.example/repo Somebody",

@@ -24,7 +24,7 @@ from tests.malformed import curated as malformed
 from tests.malformed import files as zoo
 from tests.malformed import runs as malformed_runs
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.needs("linux")]
 
 SEED = int(os.environ.get("KUBEBOOT_SEED", "1"))
 DOCUMENTED = {0, 1, 2, 3, 4, 5, 6, 7, 130}

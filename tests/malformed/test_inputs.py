@@ -21,7 +21,7 @@ from tests.malformed import curated as malformed
 from tests.malformed import runs as malformed_runs
 from tests.malformed.runs import HASH, KEY, TOKEN
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.needs("linux")]
 
 HERE = Path(__file__).parent
 

@@ -19,7 +19,7 @@ from tests.every import every
 from tests.malformed import inventories as wrong
 from tests.malformed import runs as malformed_runs
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.needs("linux")]
 
 SEED = int(os.environ.get("KUBEBOOT_SEED", "1"))
 REFUSED = {"KB_INVENTORY", "KB_CONFIG", "KB_CONFIG_INVALID", "KB_NODE_NAME"}

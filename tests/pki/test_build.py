@@ -146,6 +146,7 @@ def test_a_ca_without_a_key_identifier_can_sign() -> None:
     assert inspect.is_issued_by(leaf(Profile("x"), signer).certificate, signer.certificate)
 
 
+@pytest.mark.needs("openssl")
 def test_a_ca_created_by_openssl_can_be_cross_signed(tmp_path: pathlib.Path) -> None:
     """The Authority Key Identifier of such a CA certificate refers to its own key."""
     key, file = tmp_path / "ca.key", tmp_path / "ca.crt"

@@ -30,6 +30,7 @@ FIXED_BY_SED = (
 )
 
 
+@pytest.mark.needs("linux")
 @pytest.mark.parametrize(("path", "kept", "wrong"), FIXED_BY_SED, ids=[row[0] for row in FIXED_BY_SED])
 def test_the_sed_fix_disables_only_the_offending_line(
     path: str, kept: str, wrong: str, tmp_path: Path

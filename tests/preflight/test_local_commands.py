@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from unittest import mock
 
+import pytest
+
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host import local
@@ -12,6 +14,8 @@ from kubeboot.host.command import Result
 from kubeboot.host.model import Facts
 from kubeboot.preflight import checks
 from kubeboot.preflight.model import Finding, PreflightContext
+
+pytestmark = pytest.mark.needs("linux")
 
 
 def report_units_twice(context: PreflightContext) -> Iterator[Finding]:

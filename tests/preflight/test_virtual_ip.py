@@ -39,6 +39,7 @@ def test_an_entry_in_the_arp_table_is_probed(replies: list[bool | None], levels:
         assert [finding.level for finding in load_balancer.virtual_taken(context)] == levels
 
 
+@pytest.mark.needs("linux")
 @pytest.mark.parametrize(
     ("states", "result"),
     [

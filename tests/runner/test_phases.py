@@ -84,6 +84,7 @@ def test_a_change_selects_the_journeys_that_cover_it() -> None:
     assert {LIFECYCLE} < set(covering("kubeboot/fleet/upgrade/new.py")) < set(ALL)
 
 
+@pytest.mark.needs("git")
 def test_changes_include_commits_edits_and_new_files(tmp_path: Path) -> None:
     script = """git init -b main; git config user.name Test; git config user.email test@example.invalid
         git config commit.gpgsign false; echo 1 | tee kept edited moved; git add .; git commit -m base

@@ -41,6 +41,7 @@ def test_the_space_usage_is_described_in_a_sentence() -> None:
     )
 
 
+@pytest.mark.needs("linux")
 def test_the_suggested_command_compacts_the_history() -> None:
     """A real shell runs the command. It compacts to the current revision, to include later deletions."""
     hint = RoomAdvice(PLAYED).hint(HISTORY, alarmed=True)
@@ -83,6 +84,7 @@ def test_the_suggested_command_depends_on_the_role_and_the_member_count() -> Non
     assert space.advise(etcd_machine.host, "192.0.2.11", 1).command == "kubeboot etcd init"
 
 
+@pytest.mark.needs("linux")
 def test_the_etcdctl_shell_function_calls_the_binary_next_to_the_running_etcd() -> None:
     """The shell stands in for etcd, and `env` for its etcdctl."""
     text = space.etcdctl("fd00::1")

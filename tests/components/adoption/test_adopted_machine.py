@@ -38,6 +38,7 @@ def kubeadm(directory: Path, line: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(("sh", "-c", script, "sh", *line.split()), capture_output=True, text=True)
 
 
+@pytest.mark.needs("linux")
 @pytest.mark.parametrize(
     "line", ["token create --print-join-command", "certs check-expiration", "version", ""]
 )
@@ -46,6 +47,7 @@ def test_harmless_commands_reach_kubeadm(tmp_path: Path, line: str) -> None:
     assert (done.returncode, done.stdout) == (0, f"kubeadm {line}\n")
 
 
+@pytest.mark.needs("linux")
 @pytest.mark.parametrize(
     ("line", "instead"),
     [

@@ -11,7 +11,7 @@ import pytest
 
 from kubeboot.pki import build, inspect, kubeconfig, pem, profiles
 
-pytestmark = [pytest.mark.sim, pytest.mark.slow]
+pytestmark = [pytest.mark.sim, pytest.mark.slow, pytest.mark.needs("linux", "openssl")]
 
 SCRIPT = Path(__file__).parents[3] / "templates/certificates/renew.sh"
 SITE = profiles.CertificateSettings("n" * 70, "10.0.0.11", "10.96.0.0/12,fd00::/108", "cluster.local")

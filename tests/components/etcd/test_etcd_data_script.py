@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.needs("linux")]
 
 SCRIPT = Path(__file__).parents[3] / "templates/etcd/data.sh"
 

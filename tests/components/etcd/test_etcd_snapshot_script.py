@@ -21,7 +21,7 @@ from kubeboot.config.spec import ClusterSpec, Etcd, ObjectStore, Snapshots
 from tests.fakes import s3, stored, tls
 from tests.fakes.tls import Reply, Request, Server
 
-pytestmark = [pytest.mark.sim, pytest.mark.slow]
+pytestmark = [pytest.mark.sim, pytest.mark.slow, pytest.mark.needs("linux")]
 
 NODE = NodeSettings("cp-1", "192.0.2.11", "control_plane")
 UNFINISHED = ".cp-1.unfinished.db"

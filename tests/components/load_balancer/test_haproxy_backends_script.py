@@ -12,7 +12,7 @@ import pytest
 
 from kubeboot import render
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.needs("linux")]
 
 TEMPLATE = "haproxy/backends.sh.j2"
 BASE = "backend apiservers\n    option httpchk\n"

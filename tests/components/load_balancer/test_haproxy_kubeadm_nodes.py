@@ -204,6 +204,7 @@ def has_read(place: Path, *configs: str) -> None:
         time.sleep(0.01)
 
 
+@pytest.mark.needs("linux")
 def test_haproxy_reloads_its_config_when_the_servers_change(place: Path) -> None:
     has_read(place, ONE + "one\n")
     (place / "etc/cp-2.server").write_text("two\n")
@@ -212,6 +213,7 @@ def test_haproxy_reloads_its_config_when_the_servers_change(place: Path) -> None
     has_read(place, ONE + "one\n", "base\n\none\ntwo\n", ONE + "two\n")
 
 
+@pytest.mark.needs("linux")
 def test_a_partial_config_is_never_loaded(place: Path) -> None:
     has_read(place, ONE + "one\n")
     (place / "etc/haproxy.base.cfg").rename(place / "etc/away")

@@ -257,6 +257,7 @@ def machine(tmp_path: Path) -> Machine:
     return made
 
 
+@pytest.mark.needs("linux")
 def test_without_a_firewall_nothing_is_opened_and_the_state_file_is_still_written(machine: Machine) -> None:
     assert set(machine.run("open")) == {"nft list chains"}
     assert (machine.root / "kubeboot-firewall").exists()
@@ -264,6 +265,7 @@ def test_without_a_firewall_nothing_is_opened_and_the_state_file_is_still_writte
     assert not (machine.root / "kubeboot-firewall").exists()
 
 
+@pytest.mark.needs("linux")
 def test_nftables_chains_get_a_jump_rule_and_iptables_chains_are_opened_with_iptables(
     machine: Machine,
 ) -> None:
@@ -283,6 +285,7 @@ def test_nftables_chains_get_a_jump_rule_and_iptables_chains_are_opened_with_ipt
     ]
 
 
+@pytest.mark.needs("linux")
 def test_a_chain_that_iptables_does_not_know_is_opened_by_nft(machine: Machine) -> None:
     (machine.root / "chains").write_text(CHAINS.replace("chain FORWARD", "chain forward"))
     machine.command("iptables-nft", "exit 1")
@@ -291,6 +294,7 @@ def test_a_chain_that_iptables_does_not_know_is_opened_by_nft(machine: Machine) 
     assert not [line for line in told if line.startswith("iptables-nft") and " -S " not in line]
 
 
+@pytest.mark.needs("linux")
 def test_close_removes_the_rules_and_chains_that_open_added(machine: Machine) -> None:
     (machine.root / "chains").write_text(CHAINS)
     machine.command("iptables-nft", 'case "$*" in *-D*) [ ! -e "$ROOT/gone" ] && : >"$ROOT/gone" ;; esac')
@@ -305,6 +309,7 @@ def test_close_removes_the_rules_and_chains_that_open_added(machine: Machine) ->
     ]
 
 
+@pytest.mark.needs("linux")
 def test_legacy_tables_that_nft_does_not_show_are_opened_too(machine: Machine) -> None:
     (machine.root / "ip_tables_names").write_text("nat\nfilter\n")
     machine.command("iptables-legacy", 'case "$*" in *" -D "*|*" -F "*) exit 1 ;; esac')
@@ -313,6 +318,7 @@ def test_legacy_tables_that_nft_does_not_show_are_opened_too(machine: Machine) -
     assert "iptables-legacy -w -I INPUT -j KUBEBOOT-INPUT" in told
 
 
+@pytest.mark.needs("linux")
 def test_firewalld_policies_are_added_on_open_and_removed_on_close(machine: Machine) -> None:
     policies = machine.root / "firewalld" / "policies"
     policies.mkdir(parents=True)
@@ -325,6 +331,7 @@ def test_firewalld_policies_are_added_on_open_and_removed_on_close(machine: Mach
     assert list(policies.iterdir()) == []
 
 
+@pytest.mark.needs("linux")
 def test_vrrp_and_ipv6_pod_traffic_are_allowed_when_configured(machine: Machine) -> None:
     spec = ClusterSpec(
         open_firewall=True,
@@ -345,6 +352,7 @@ PORTS = "TCP 9100\nTCP \nUDP 7946\nTCP 7946\n"
 """The ports of a Node's pods, as kubectl prints them. One of them has no host port."""
 
 
+@pytest.mark.needs("linux")
 def test_the_ports_of_addons_are_opened_while_their_pods_run(machine: Machine) -> None:
     (machine.root / "chains").write_text(CHAINS.replace("ip filter", "ip old"))
     (machine.root / "pods").write_text(PORTS)
@@ -364,6 +372,7 @@ def test_the_ports_of_addons_are_opened_while_their_pods_run(machine: Machine) -
     assert not [line for line in machine.run("open") if "7946" in line]
 
 
+@pytest.mark.needs("linux")
 def test_the_ports_of_addons_stay_open_while_the_cluster_does_not_respond(machine: Machine) -> None:
     (machine.root / "chains").write_text(CHAINS.replace("ip filter", "ip old"))
     machine.command("kubectl", 'echo "TCP 9100"')
@@ -375,6 +384,7 @@ def test_the_ports_of_addons_stay_open_while_the_cluster_does_not_respond(machin
     assert "  add rule inet filter kubeboot-input tcp dport 9100 accept" in machine.run("open")
 
 
+@pytest.mark.needs("linux")
 def test_iptables_and_firewalld_open_the_ports_of_addons_too(machine: Machine) -> None:
     policies = machine.root / "firewalld" / "policies"
     policies.mkdir(parents=True)

@@ -9,6 +9,8 @@ import pytest
 
 from kubeboot import render
 
+pytestmark = pytest.mark.needs("linux")
+
 CONFIG = '{"plugins": [{"type": "flannel"}]}'
 CHAINED = '{"plugins":[{"type":"flannel"},{"type":"istio-cni"}]}'
 

@@ -152,6 +152,7 @@ def test_doctor_reports_broken_policy_enforcement(runs: bool, rules: bool, answe
 PAGE = Path(__file__).parents[3] / "docs" / "security.md"
 
 
+@pytest.mark.needs("linux")
 def test_the_documented_policy_admits_the_hosts_of_all_nodes_and_no_pod(tmp_path: Path) -> None:
     """flannel.1 has the first address of each Node's range, and API servers connect from there."""
     found = re.search(r"^kubectl apply -f - <<END\n.*?^END$", PAGE.read_text(), re.DOTALL | re.MULTILINE)

@@ -157,6 +157,7 @@ def machine(tmp_path: Path) -> Iterator[Machine]:
         program.wait()
 
 
+@pytest.mark.needs("linux")
 def test_a_process_whose_table_is_flushed_is_terminated_and_the_firewall_is_reopened(
     machine: Machine,
 ) -> None:
@@ -171,6 +172,7 @@ def test_a_process_whose_table_is_flushed_is_terminated_and_the_firewall_is_reop
     assert machine.said() == "restarting kb-proxy-1: its packet rules were removed\n"
 
 
+@pytest.mark.needs("linux")
 def test_rules_that_were_flushed_before_the_script_started_are_restored_too(machine: Machine) -> None:
     loser = machine.program("kb-proxy-2")
     machine.flush()
@@ -178,6 +180,7 @@ def test_rules_that_were_flushed_before_the_script_started_are_restored_too(mach
     until(lambda: loser.poll() is not None)
 
 
+@pytest.mark.needs("linux")
 def test_a_program_that_has_never_written_its_table_is_terminated_only_once(machine: Machine) -> None:
     first = machine.program("kb-proxy-3")
     machine.flush()
@@ -193,6 +196,7 @@ def test_a_program_that_has_never_written_its_table_is_terminated_only_once(mach
     until(lambda: second.poll() is not None)
 
 
+@pytest.mark.needs("linux")
 def test_a_process_that_waits_for_the_api_server_before_writing_its_table_is_left_alone(
     machine: Machine,
 ) -> None:
@@ -205,6 +209,7 @@ def test_a_process_that_waits_for_the_api_server_before_writing_its_table_is_lef
     assert waiting.poll() is None
 
 
+@pytest.mark.needs("linux")
 def test_a_process_that_has_just_started_gets_time_to_write_its_table(machine: Machine) -> None:
     starting = machine.program("kb-proxy-4")
     machine.flush()

@@ -11,7 +11,7 @@ from kubeboot.components.optional_addons import objects
 from kubeboot.config import addons
 from kubeboot.config.spec import ClusterSpec
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.needs("linux")]
 
 WGET = """#!/bin/sh
 for url; do :; done

@@ -93,6 +93,7 @@ def test_ansible_is_installed() -> None:
     assert importlib.util.find_spec("ansible"), "the development environment has the extra `ansible`"
 
 
+@pytest.mark.needs("linux", "terminals")
 def test_ansible_connects_to_a_machine_of_the_cluster_file_as_kubeboot_does(
     sshd: Sshd, who: ConnectedMachine
 ) -> None:

@@ -111,6 +111,7 @@ def test_both_log_formats_are_read() -> None:
     assert logs.parse_line(docker[:12]) == ("", docker[:12])
 
 
+@pytest.mark.needs("linux")
 def test_a_process_that_is_only_named_etcd_provides_no_programs(tmp_path: Path) -> None:
     (tmp_path / "db").touch()
     (tmp_path / "etcd").symlink_to(shutil.which("sh") or "")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import getpass
+
 import pytest
 
 from kubeboot.host.ssh import exec
@@ -15,6 +17,7 @@ def test_a_become_method_other_than_sudo_is_rejected_by_name(
     sshd: Sshd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The other method's password is not a sudo password. A root login needs no become method."""
+    monkeypatch.setattr(exec, "ROOT", getpass.getuser())
     with reached(sshd, become_method="su") as host:
         assert host.read("/etc/hostname")
     monkeypatch.setattr(exec, "ROOT", "nobody-at-all")

@@ -20,7 +20,7 @@ from kubeboot.inventory.model import Access, Machine
 from tests.fakes.ssh_machine import PATIENT, failing
 from tests.fakes.sshd import Sshd
 
-pytestmark = pytest.mark.ssh
+pytestmark = [pytest.mark.ssh, pytest.mark.needs("ssh")]
 
 
 @pytest.fixture(params=["ssh", "paramiko"])

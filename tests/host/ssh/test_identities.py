@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import getpass
 import os
 import shutil
 import subprocess
@@ -121,7 +122,7 @@ def test_a_certificate_file_with_a_non_default_name_is_offered(sshd: Sshd, agent
         "-I",
         "me",
         "-n",
-        "root",
+        getpass.getuser(),
         folder / "client_key.pub",
     ]
     subprocess.run(sign, check=True)

@@ -52,6 +52,7 @@ def configure(server: sshd.Sshd, key: str = "") -> tuple[str, str]:
     return "--config", str(path)
 
 
+@pytest.mark.needs("linux", "terminals")
 def test_the_remote_terminal_gets_the_local_terminal_type_size_and_keystrokes(server: sshd.Sshd) -> None:
     script = (
         'trap "stty size" WINCH; trap "exit 7" INT; echo "$TERM é $(stty size)"; while :; do sleep 0.05; done'
@@ -89,6 +90,7 @@ def test_pipes_carry_every_byte_after_the_password(server: sshd.Sshd) -> None:
     assert (done.returncode, done.stderr) == (3, b"a\n") and done.stdout == EVERY_BYTE
 
 
+@pytest.mark.needs("linux", "terminals")
 def test_sudo_gets_the_password_and_the_command_does_not(
     server: sshd.Sshd, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:

@@ -122,6 +122,7 @@ def _stopped(pid: int) -> bool:
     return False
 
 
+@pytest.mark.needs("linux")
 def test_a_lock_is_waited_for_if_its_new_holder_has_not_identified_itself_yet(tmp_path: Path) -> None:
     """A run lost two connections, and the session of the second has terminated that of the first."""
     lock = tmp_path / "lock"
@@ -137,6 +138,7 @@ def test_a_lock_is_waited_for_if_its_new_holder_has_not_identified_itself_yet(tm
         assert subprocess.run(argv, input=b"", stdout=subprocess.PIPE).stdout == b"held\n"
 
 
+@pytest.mark.needs("linux")
 def test_a_lock_excludes_another_run_with_the_same_holder_name(tmp_path: Path) -> None:
     """Different marks identify different runs."""
     first, second = (scripts.lock(str(tmp_path / "lock"), "us", mark, 60.0) for mark in ("one", "two"))
@@ -146,6 +148,7 @@ def test_a_lock_excludes_another_run_with_the_same_holder_name(tmp_path: Path) -
         assert (taken.returncode, taken.stdout.splitlines()[0]) == (scripts.LOCK_TAKEN, b"us")
 
 
+@pytest.mark.needs("linux")
 def test_a_lock_is_released_when_its_heartbeats_stop(tmp_path: Path) -> None:
     """The run keeps its connection open but sends nothing."""
     argv = scripts.lock(str(tmp_path / "lock"), "us", "one", 0.2)

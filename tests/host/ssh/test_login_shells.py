@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import getpass
 import io
 from pathlib import Path
 
@@ -9,6 +10,7 @@ import pytest
 
 from tests import needs
 from tests.fakes import sshd as servers
+from tests.fakes.owners import OWNER
 from tests.fakes.ssh_machine import failing, free, reached
 
 pytestmark = pytest.mark.ssh
@@ -32,7 +34,7 @@ def test_every_login_shell_passes_commands_through_unchanged(tmp_path: Path, she
         assert host.connection.stream(said, None, out, io.BytesIO()) == 0
         assert out.getvalue() == ODD.encode()
         file = tmp_path / "file"
-        host.write(str(file), ODD.encode())
+        host.write(str(file), ODD.encode(), owner=OWNER)
         assert file.read_bytes() == host.read(str(file)) == ODD.encode()
 
 
@@ -59,7 +61,10 @@ def test_a_connection_is_relayed_despite_a_login_greeting(tmp_path: Path) -> Non
         assert there.recv(4) == b"SSH-"
 
 
-def test_the_message_of_an_account_that_cannot_run_commands_is_reported(tmp_path: Path) -> None:
+def test_the_message_of_an_account_that_cannot_run_commands_is_reported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("kubeboot.host.ssh.exec.ROOT", getpass.getuser())
     words = 'Please login as the user "ubuntu" rather than the user "root".'
     more = f"ForceCommand echo '{words}'; exit 142"
     with servers.running(tmp_path / "sshd", more=more) as server, reached(server) as host:

@@ -53,6 +53,7 @@ def shell(name: str, given: bytes) -> subprocess.CompletedProcess[bytes]:
     return subprocess.run(argv, input=given, capture_output=True, env={**os.environ, "LC_ALL": "C"})
 
 
+@pytest.mark.needs("linux")
 @pytest.mark.parametrize("name", SHELLS)
 def test_every_byte_of_arguments_and_input_arrives(name: str) -> None:
     done = shell(name, told((("printf", "%s", WORDS), b""), (("cat",), BYTES), (("no-such",), b"")))
@@ -60,6 +61,7 @@ def test_every_byte_of_arguments_and_input_arrives(name: str) -> None:
     assert done.stderr.count(MARK + b"\n") == 3 and b"not found" in done.stderr
 
 
+@pytest.mark.needs("linux")
 @pytest.mark.parametrize("name", SHELLS)
 def test_a_truncated_command_is_not_run(name: str, tmp_path: Path) -> None:
     path = tmp_path / "there"
@@ -71,6 +73,7 @@ def test_a_truncated_command_is_not_run(name: str, tmp_path: Path) -> None:
     assert path.exists()
 
 
+@pytest.mark.needs("linux")
 @pytest.mark.parametrize("name", SHELLS)
 def test_a_command_does_not_affect_the_next_one(name: str) -> None:
     """Neither the command's shell state nor its unread input carries over."""

@@ -58,6 +58,7 @@ def test_an_interrupted_upload_resumes_unless_the_partial_file_has_other_content
     assert list(tmp_path.glob(".tool*")) == []
 
 
+@pytest.mark.needs("linux")
 def test_late_bytes_from_an_earlier_connection_do_not_corrupt_an_upload(tmp_path: Path) -> None:
     """The bytes arrive after the partial file's size was measured and before the upload resumes."""
     data = b"0123456789" * 1000

@@ -7,6 +7,8 @@ import subprocess
 from importlib import resources
 from pathlib import Path
 
+import pytest
+
 from kubeboot.components.kubelet.certificate import CURRENT_LINK
 from kubeboot.config.spec import ClusterSpec, Networking, NodeOptions
 from kubeboot.host.model import Facts, Nic, parse_facts
@@ -25,6 +27,7 @@ SECOND = Facts(
 )
 
 
+@pytest.mark.needs("linux")
 def test_the_kubelet_certificate_identifies_the_node_and_its_key_stays_on_the_machine(tmp_path: Path) -> None:
     key, path = build.new_key("ECDSA-P256"), tmp_path / "current.pem"
     signed = build.certificate(
