@@ -276,6 +276,7 @@ class Scenario:
                 (execute.TaskRunner, "run", lambda _, task, stage: self._run(task, stage)),
                 (execute, "preview", lambda task, _: mock.Mock(clean=False, steps=())),
                 (health, "wait_until_healthy", lambda *_: self._append(HEALTH_CHECK)),
+                (health, "API_START", 0.0),  # nothing starts by itself here, so waiting cannot help
                 (StagedRun, "warn_of_edits", nothing),
                 (upgrade_checks, "require_ready", nothing),
                 (upgrade_begin, "old_catalogs", lambda *_: {}),
