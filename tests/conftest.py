@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import gc
+import os
 from collections.abc import Callable, Generator
 
 import pytest
@@ -23,9 +24,21 @@ providers.is_local_module_file = lambda path: False
 
 pytest_plugins = ["pytester", "tests.selection", "tests.needs", "tests.fakes.caches", "tests.fakes.fixtures"]
 
+MAX_WORKERS = 6  # each collects all tests and creates its own simulated clusters
 # Seconds for each test with one of these marks. pyproject.toml has the default.
 # A long test may first have to compile several versions of Kubernetes.
 TIMEOUTS = {"cluster": 1200, "long": 5400, "upstream": 5400, "vm": 7200, "chaos": 6 * 3600}
+
+
+@pytest.hookimpl(tryfirst=True)  # before xdist reads its options
+def pytest_cmdline_main(config: pytest.Config) -> None:
+    """Run pytest without arguments on all cores, with one more worker because some tests only wait."""
+    is_bare = set(config.invocation_params.args) <= {"-q", "-v", "-x"} and not os.environ.get(
+        "PYTEST_ADDOPTS"
+    )
+    if is_bare and not hasattr(config, "workerinput"):
+        config.option.numprocesses = min((os.cpu_count() or 1) + 1, MAX_WORKERS)
+        config.option.dist = "worksteal"
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -3,7 +3,7 @@
 | mark | the test runs only if |
 |---|---|
 | cluster, vm, upstream | its file is named, or `-m` asks for one of its marks in this row |
-| long, without machines | its file is named, or `-m` asks for `long` |
+| long, without machines or chaos | its file is named, or `-m` asks for `long` |
 | slow | the command line selects tests in any way: with a path, `-k` or `-m` |
 | chaos | `--chaos` is given |
 
@@ -61,7 +61,7 @@ class Selection:
         marks = {mark.name for mark in item.iter_markers()}
         if ("chaos" in marks and not self.chaos) or ("slow" in marks and self.plain):
             return False
-        expensive = marks & MACHINES or marks & {"long"}
+        expensive = marks & MACHINES or (set() if "chaos" in marks else marks & {"long"})
         return not expensive or bool(expensive & self.marks) or item.path.resolve() in self.paths
 
 

@@ -10,7 +10,7 @@ from tests import selection
 
 # The name of each test lists its marks.
 SUITE = {
-    "test_memory": "sim slow long chaos",
+    "test_memory": "sim slow long chaos long_chaos",
     "e2e/test_lab": "cluster cluster_long cluster_chaos vm upstream",
 }
 
@@ -47,7 +47,7 @@ def suite(pytester, monkeypatch):
         ("test_memory.py", "sim slow long"),
         ("e2e/../e2e/test_lab.py::test_vm", "vm"),
         ("e2e/test_lab.py -m 'not long'", "cluster vm upstream"),
-        ("--chaos -m chaos", "chaos"),
+        ("--chaos -m chaos", "chaos long_chaos"),
         ("--chaos -m chaos e2e/test_lab.py", "cluster_chaos"),
     ],
 )

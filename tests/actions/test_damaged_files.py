@@ -45,6 +45,7 @@ def lose(world: World, left: Callable[[bytes], bytes]) -> None:
     world.turn()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("left", LEFT)
 @pytest.mark.parametrize(("make", "again"), [(lambda: a_cluster(SETTINGS), type_init), (a_member, type_join)])
 def test_all_reproducible_files_are_recreated(

@@ -37,6 +37,7 @@ from tests.fakes.commands import (
 from tests.fakes.deaths import Place, Recorder
 from tests.fakes.pictures import bare, differing, essence
 from tests.fakes.world import State, World
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -177,7 +178,7 @@ def test_any_order_of_the_graph_has_the_same_result_and_can_be_reset(command: Co
     assert differing(command.before, bare(world)) == {}
 
 
-@by_name
+@pytest.mark.parametrize("command", [*COMMANDS[:2], *map(long, COMMANDS[2:])], ids=lambda c: c.name)
 def test_a_run_killed_anywhere_can_be_reset_or_run_again(command: Command) -> None:
     for place in sampled(command.clean[1]):
         converges(command, place)

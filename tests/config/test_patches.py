@@ -210,6 +210,7 @@ json_values = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(json_values, st.sampled_from(["strategic", "merge", "json"]))
 def test_any_patch_is_applied_or_refused_with_a_patch_error(change: object, kind: str) -> None:
     try:

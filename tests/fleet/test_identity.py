@@ -11,6 +11,7 @@ from kubeboot.cli import prompt
 from kubeboot.components.cluster import identity
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
 from tests.fakes.datacentre.earlier import forget_identities
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 with_and_without_ids = pytest.mark.parametrize("has_ids", [True, False], ids=["with-ids", "without-ids"])
@@ -184,11 +185,12 @@ def test_down_removes_a_broken_cluster_and_says_what_it_could_not_check(lost: st
 
 @with_and_without_ids
 @pytest.mark.parametrize("machines", [DEDICATED, "cp-1 cp-2 cp-3"])
-def test_an_interrupted_down_resumes(machines: str, has_ids: bool) -> None:
+@pytest.mark.parametrize("part", [3, *map(long, (0, 1, 2, 4))])
+def test_an_interrupted_down_resumes(machines: str, has_ids: bool, part: int) -> None:
     start = created(machines, has_ids=has_ids)
     line = f"down --yes --config {start.config(machines)}"
     count = len(start.fork().run(line).changes)
-    for limit in range(1, count, count // 12):
+    for limit in range(1, count, count // 12)[part::5]:
         centre = start.fork()
         centre.run(line, kill_after=limit)
         centre.run(line).require_success()

@@ -132,6 +132,7 @@ INTERRUPTED: dict[str, Run] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", INTERRUPTED)
 def test_after_a_failure_in_any_stage_init_is_refused_and_the_same_command_finishes(change: str) -> None:
     """Each run gets one stage further than the one before it."""

@@ -10,6 +10,7 @@ from kubeboot.actions.machine import affiliation
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, Disruptions, Result
 from tests.model.estate import CONTROL_PLANE, Inventory, starting_state
 from tests.model.session import Command, Session
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -72,7 +73,7 @@ def test_a_dedicated_etcd_warns_about_a_snapshot_with_a_retired_encryption_key()
     assert "cannot check that the API servers have it" in script.centre.run(preview, on="a-e-1").text
 
 
-@pytest.mark.parametrize("topology", ["small dedicated", "dedicated"])
+@pytest.mark.parametrize("topology", ["small dedicated", long("dedicated")])
 @pytest.mark.parametrize("line", ["upgrade apply 1.37", "upgrade abort"])
 def test_an_upgrade_starts_the_etcd_member_that_a_killed_run_stopped(topology: str, line: str) -> None:
     stops = [each.subject for each in Script(topology).fleet("upgrade apply 1.37").disruptions]

@@ -55,7 +55,7 @@ def test_a_few_sequences_keep_the_invariants() -> None:
     assert {outcome for _, outcome in counts} >= {"succeeded", "refused", "interrupted"}
 
 
-@pytest.mark.slow
+@pytest.mark.long
 def test_a_sequence_depends_only_on_its_seed() -> None:
     first, second = (
         re.findall(r"\S+ kubeboot \w+|\w+ after \d+", str(run_sequence(180, collections.Counter())))

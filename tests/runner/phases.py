@@ -9,8 +9,8 @@ from tests.runner import changes, journeys
 from tests.runner.options import Options
 
 MINUTES_WITHOUT_MACHINES = 10
-_WORKERS = ("-n", "4", "--dist", "worksteal")
-"""Two cores are enough for four workers, because many tests wait for an SSH server or a timeout."""
+_WORKERS = ("-n", "3", "--dist", "worksteal")
+"""Two cores are enough for three workers, because some tests wait. Each worker repeats the collection."""
 _WITHOUT_MACHINES = {
     "fast": "not slow and not long",
     "default": "not long",

@@ -25,6 +25,7 @@ def test_scalars_keep_their_meaning(monkeypatch: MonkeyPatch) -> None:
     assert repr(found) == repr(["=", "2024-01-31", 1000000, "1e+06", True, "y", braces])
 
 
+@pytest.mark.slow
 def test_size_limits_apply_to_each_object_separately(monkeypatch: MonkeyPatch) -> None:
     data = f"data: {{a: {'b' * 900_000}, c: [{'1,' * 21_000}]}}\n"
     use_chart(monkeypatch, lambda _: "".join(HEAD.replace("name: a", f"name: a{n}") + data for n in range(5)))

@@ -77,6 +77,7 @@ def damages(command: Command, world: World, *, empties: bool) -> dict[tuple[str,
     return {words: damage for words, damage in found.items() if copy not in words}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", [INIT, FURTHER], ids=["first", "joined"])
 @every(("empties", "number"), [(empties, number) for empties in (False, True) for number in range(ROUNDS)])
 def test_doctor_names_each_damage_and_its_fix_repairs_it(

@@ -13,6 +13,7 @@ from kubeboot.pki import profiles
 from kubeboot.steps.restarts import MANIFEST_DIR
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
 from tests.fleet.up.test_departures import created, up, with_uninformed_worker
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -93,7 +94,7 @@ def test_the_endpoint_of_workers_without_haproxy_stays(line: str, on: str) -> No
 
 
 @pytest.mark.parametrize("has_id", [True, False])
-@pytest.mark.parametrize("mode", ["local", "external"])
+@pytest.mark.parametrize("mode", ["local", long("external")])
 @pytest.mark.parametrize("is_copy_stale", [True, False])
 def test_a_cluster_with_the_same_ca_and_endpoint_is_not_changed(
     mode: str, has_id: bool, is_copy_stale: bool

@@ -81,6 +81,7 @@ def test_steps_show_no_secret_and_no_clock() -> None:
     assert "clock" not in text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("after", [False, True], ids=["before the write", "after the write"])
 @pytest.mark.parametrize("write", range(1, 27))
 def test_the_run_after_a_kill_at_any_write_keeps_every_key(host: FakeHost, write: int, after: bool) -> None:

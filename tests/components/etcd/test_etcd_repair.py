@@ -189,6 +189,7 @@ def test_a_clean_run_preserves_the_manifests_and_keeps_the_old_data(verb: str) -
     assert found == OLD if verb == "recover" else found.endswith(SNAPSHOT)
 
 
+@pytest.mark.slow
 def test_a_rerun_converges_after_a_kill_at_any_change(verb: str) -> None:
     clean = Scene(plan(verb), quorum=verb == "restore")
     clean.run()

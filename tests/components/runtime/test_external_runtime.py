@@ -159,6 +159,7 @@ def test_a_reset_is_blocked_by_a_stopped_runtime_but_not_by_an_uninstalled_one()
     assert isinstance(check(steps["sweep/pods"], host), Blocked)
 
 
+@pytest.mark.slow
 @pytest.mark.sim
 @pytest.mark.parametrize("kind", [TwoControlPlanes, DedicatedMachines])
 def test_no_role_installs_containerd_and_each_machine_stores_its_socket(kind: type[Site]) -> None:

@@ -14,6 +14,7 @@ from kubeboot.components.etcd import etcd_machine
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.fleet.discovery import record
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre, Result
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -89,7 +90,7 @@ def test_a_newer_kubelet_is_reported_and_then_replaced_after_a_drain() -> None:
     check_complete(centre, machines, OLD)
 
 
-@pytest.mark.parametrize("others", [WORKERS, DEDICATED])
+@pytest.mark.parametrize("others", [long(WORKERS), DEDICATED])
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.chaos) for n in range(1, 12))])
 def test_a_killed_restore_resumes_on_new_and_surviving_machines(others: str, seed: int) -> None:
     centre, machines = lose(running(others, UPGRADE)), f"cp-2 {others} w-3"
@@ -100,8 +101,9 @@ def test_a_killed_restore_resumes_on_new_and_surviving_machines(others: str, see
     check_complete(centre, machines, NEW if others == DEDICATED else OLD)
 
 
-@pytest.mark.parametrize("is_finished", [False, True])
-@pytest.mark.parametrize("progress", [0.4, 0.7])
+@pytest.mark.parametrize(
+    ("progress", "is_finished"), [(0.4, True), (0.7, False), long(0.4, False), long(0.7, True)]
+)
 def test_an_upgrade_that_the_backup_interrupted_can_be_resumed(progress: float, is_finished: bool) -> None:
     centre, old, new = running(WORKERS), f"cp-1 {WORKERS}", f"cp-2 {WORKERS}"
     run(centre, UPGRADE, old, kill_after=int(progress * len(run(centre.fork(), UPGRADE, old).changes)))
@@ -127,7 +129,7 @@ def test_survivors_keep_other_settings_until_the_next_up() -> None:
     check_complete(centre, machines, OLD)
 
 
-@pytest.mark.parametrize("others", [WORKERS, DEDICATED])
+@pytest.mark.parametrize("others", [WORKERS, long(DEDICATED)])
 def test_the_same_backup_can_be_restored_twice(others: str) -> None:
     centre = running(others)
     for lost, new in (("cp-1", "cp-2"), ("cp-2", "cp-3")):
@@ -228,7 +230,8 @@ def test_a_backup_from_before_a_ca_rotation_is_refused_with_a_way_out() -> None:
 
 @pytest.mark.parametrize("subject", ["ca", "sa"])
 @pytest.mark.parametrize(
-    ("saved", "reached"), [("", "trust"), ("trust", "trust"), ("trust", "distrust"), ("sign", "distrust")]
+    ("saved", "reached"),
+    [("", "trust"), long("trust", "trust"), ("trust", "distrust"), long("sign", "distrust")],
 )
 def test_survivors_reconnect_from_a_later_stage_of_a_rotation(subject: str, saved: str, reached: str) -> None:
     rotate, machines = f"certs rotate-ca {subject}", f"cp-2 {WORKERS}"
@@ -277,7 +280,9 @@ def test_three_control_planes_and_a_worker_that_is_newer_than_the_backup_need_no
     check_complete(centre, machines, OLD)
 
 
-@pytest.mark.parametrize("step", ["upgrade/drain", "kubelet/service", "node/uncordon", "restore/complete"])
+@pytest.mark.parametrize(
+    "step", [long("upgrade/drain"), "kubelet/service", long("node/uncordon"), long("restore/complete")]
+)
 def test_a_rerun_finishes_the_replacement_of_a_kubelet(step: str) -> None:
     centre, machines = lose(running(WORKERS, UPGRADE)), f"cp-2 {WORKERS}"
     for failing in ("upgrade/cordon:journal", f"{step}:journal"):

@@ -212,6 +212,7 @@ def test_the_encryption_key_is_not_rotated_if_a_secret_is_not_found_in_etcd() ->
     assert begin(made, "encryption")[0].subject == "encryption"
 
 
+@pytest.mark.slow
 @pytest.mark.needs("openssl")
 @pytest.mark.parametrize("current", [None, dataclasses.replace(RECORD, subject="ca", stage="trust")])
 def test_a_ca_with_pathlen_0_is_refused_before_anything_changes(

@@ -101,6 +101,7 @@ def test_after_one_command_the_other_has_nothing_to_change(order: tuple[Apply, A
         assert planned_by_the_other(site, apply, said if (seed + number) % 2 else {}) == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds())
 @pytest.mark.parametrize("apply", [by_up, by_init_and_join])
 def test_every_setting_can_be_reverted(apply: Apply, seed: int) -> None:
@@ -116,6 +117,7 @@ def test_every_setting_can_be_reverted(apply: Apply, seed: int) -> None:
     assert planned_by_the_other(site, apply, undone) == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds())
 @pytest.mark.parametrize("layout", [TwoControlPlanes, DedicatedMachines])
 def test_the_commands_agree_for_the_other_roles_too(layout: type[Site], seed: int) -> None:

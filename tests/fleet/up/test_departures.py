@@ -10,6 +10,7 @@ import pytest
 
 from kubeboot.components.load_balancer import haproxy
 from tests.fakes.datacentre.centre import KILLED, DataCentre, Result
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -50,7 +51,7 @@ def with_uninformed_worker() -> DataCentre:
     return centre
 
 
-@pytest.mark.parametrize("others", ["w-1", "lb-1 w-1", "e-1 w-1"])
+@pytest.mark.parametrize("others", ["w-1", long("lb-1 w-1"), long("e-1 w-1")])
 def test_two_runs_replace_the_only_control_plane(others: str) -> None:
     centre = created(f"cp-1 {others}")
     finish(centre, f"cp-1 cp-2 {others}")
@@ -74,7 +75,7 @@ def test_one_run_replaces_the_endpoint(before: str, after: Any) -> None:
     finish(centre, after)
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", [0, *map(long, range(1, 6))])
 def test_random_replacements_are_complete(seed: int) -> None:
     chance = random.Random(seed)  # noqa: S311 - test data
     kinds = ("cp", "w", *((), ("lb",), ("e",))[seed % 3])
@@ -153,7 +154,7 @@ def test_the_plan_shows_the_operations_of_a_removal() -> None:
         assert text in result.text
 
 
-@pytest.mark.parametrize("percent", [3, 8, 12, 16, 50, 97])
+@pytest.mark.parametrize("percent", [8, 16, 97, *map(long, (3, 12, 50))])
 def test_an_interrupted_replacement_is_finished_by_the_next_run(percent: int) -> None:
     centre = created("cp-1 cp-2 w-1")
     config = centre.config("cp-2 w-1")

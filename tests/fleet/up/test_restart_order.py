@@ -14,6 +14,7 @@ pytestmark = pytest.mark.sim
 SETTINGS = {"kubelet": {"maxPods": 60}, "apiServer": {"extraArgs": [{"name": "event-ttl", "value": "2h"}]}}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("apply", [by_up, by_init_and_join])
 def test_the_api_server_manifest_is_updated_before_the_kubelet_restarts(apply: Apply) -> None:
     site = TwoControlPlanes()

@@ -158,6 +158,7 @@ def test_a_lock_is_released_when_its_heartbeats_stop(tmp_path: Path) -> None:
         assert free(str(tmp_path / "lock"))
 
 
+@pytest.mark.slow
 def test_a_lock_is_held_as_long_as_its_holder_sends_heartbeats(
     sshd: Sshd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

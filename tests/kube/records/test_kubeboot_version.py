@@ -16,6 +16,7 @@ def recorded(site: Site) -> str:
     return settings["metadata"]["annotations"][ANNOTATION]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["init_and_join", "up"])
 def test_only_a_run_that_changes_something_is_recorded(command: str, monkeypatch: pytest.MonkeyPatch) -> None:
     site, first = Site(), kubeboot.__version__
