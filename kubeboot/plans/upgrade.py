@@ -81,7 +81,9 @@ def plan_control_plane(
     kept = plan.only(lambda step: step.on != CLUSTER and part_of(step) in parts)
     pause = Pause(phase, node, port)
     stop = pause.stop(static_pod(plan, control_plane_pods.API_SERVER), after={"pki/"})
-    steps = with_order(kept.steps, {control_plane_pods.API_SERVER: stop})
+    # A changed configuration file rewrites the manifest too, which could end the pause.
+    writers = (control_plane_pods.API_SERVER, *control_plane_pods.CONFIG_STEPS)
+    steps = with_order(kept.steps, dict.fromkeys(writers, stop))
     return _upgrade(kept, (*stop, *steps, pause.resume(control_plane_pods.API_SERVER)))
 
 
