@@ -87,4 +87,7 @@ def pytest_configure() -> None:
 
 @pytest.hookimpl(tryfirst=True)  # before any fixture starts
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    require(*(name for mark in item.iter_markers("needs") for name in mark.args))
+    try:
+        require(*(name for mark in item.iter_markers("needs") for name in mark.args))
+    except pytest.skip.Exception as skipped:
+        item.add_marker(pytest.mark.skip(skipped.msg))  # pytest then reports the test's location

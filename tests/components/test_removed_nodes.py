@@ -69,7 +69,7 @@ def test_a_token_that_may_not_read_the_policy_treats_it_as_deleted() -> None:
     assert removed_nodes.find_policy(api, "w-1") is None
 
 
-@pytest.mark.needs("linux")
+@pytest.mark.needs("linux", "openssl")
 @pytest.mark.parametrize(
     ("removed_at", "is_admitted"),
     [("2026-03-01T09:59:59Z", True), ("2026-03-01T10:00:01Z", False), ("", False)],

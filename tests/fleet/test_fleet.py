@@ -78,6 +78,7 @@ def test_the_inventory_takes_precedence_over_the_users_ssh_configuration(
     assert found.gateway is not None and found.gateway.settings.destination == "gate"
 
 
+@pytest.mark.needs("ssh")
 def test_global_options_in_the_users_ssh_configuration_apply_to_jump_hosts_too(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -79,6 +79,7 @@ def docker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return bin_
 
 
+@pytest.mark.needs("kill")
 def test_a_daemon_that_the_lab_started_is_stopped_once_it_is_unused(docker: Path, lab_state: Path) -> None:
     machine_host.ensure_docker()
     pid = int((lab_state / "dockerd.pid").read_text().split()[0])

@@ -24,6 +24,7 @@ PACKAGES = {
     "ip": "iproute2",
     "ssh": "openssh-client",
     "sshd": "openssh-server",
+    "kill": "procps",
     "patch": "patch",
     "tcsh": "tcsh",
     "fish": "fish",

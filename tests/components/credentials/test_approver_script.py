@@ -23,7 +23,7 @@ from kubeboot import render
 from kubeboot.pki import build
 from tests.fakes import tls
 
-pytestmark = [pytest.mark.sim, pytest.mark.slow, pytest.mark.needs("linux", "openssl")]
+pytestmark = [pytest.mark.sim, pytest.mark.slow, pytest.mark.needs("linux", "openssl", "kill")]
 
 KUBECTL = """#!/bin/sh
 cd {place}

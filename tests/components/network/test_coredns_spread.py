@@ -91,7 +91,7 @@ def test_a_tainted_node_counts_only_if_the_pods_tolerate_it() -> None:
     assert isinstance(found(*nodes, *pods), Drift)
 
 
-@pytest.mark.needs("linux")
+@pytest.mark.needs("linux", "openssl")
 @pytest.mark.parametrize(
     ("pods", "worker", "moves"),
     [

@@ -214,6 +214,7 @@ def test_the_machines_of_a_cluster_file_are_written_as_an_ansible_inventory(tmp_
                       "lb": ["old"]}  # fmt: skip
 
 
+@pytest.mark.needs("ssh")
 def test_an_ansible_inventory_gets_the_ssh_configuration_of_kubeboot(tmp_path: Path) -> None:
     """The configuration is an extra variable, which overrides any SSH arguments in the inventory."""
     options = (("ProxyJump", "ops@192.0.2.1"), ("ServerAliveInterval", "5"))
