@@ -20,7 +20,7 @@ from packagelib import advice, interpreter, restart, wheels
 from tests.every import every
 from tests.pyz_support import THIS, pack
 
-pytestmark = pytest.mark.needs("linux")
+pytestmark = [pytest.mark.needs("linux"), pytest.mark.slow]
 
 DISGUISE = """
 import importlib.machinery, os, sys

@@ -35,7 +35,7 @@ from tests.fakes.typed import type_init
 from tests.fakes.typed_worlds import made_with
 from tests.fakes.world import ADDRESS, World
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 PKI = "/etc/kubernetes/pki"
 

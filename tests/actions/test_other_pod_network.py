@@ -32,7 +32,7 @@ from tests.fakes.pictures import differing, essence
 from tests.fakes.typed import read, type_init, type_join
 from tests.fakes.world import State, World
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 OTHER = "networking: {podNetwork: none}\nkubeProxy: {mode: iptables}\n"
 NO_PROXY = "networking: {podNetwork: none, kubeProxy: false}\n"

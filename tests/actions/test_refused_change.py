@@ -16,7 +16,7 @@ from tests.fakes.pictures import differing, essence
 from tests.fakes.typed import type_init
 from tests.fakes.world import World
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 CONFIG = "/var/lib/kubelet/config.yaml"
 REFUSED = 13

@@ -16,7 +16,7 @@ from kubeboot.artifacts.registry import Credentials, Login, Registries
 from tests.fakes import registry
 from tests.fakes.internet import User
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 
 def test_tokens_are_fetched_once_for_each_repository(user: User) -> None:

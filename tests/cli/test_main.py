@@ -25,6 +25,7 @@ def test_a_broken_pipe_is_not_an_error() -> None:
     assert (ended.returncode, ended.stderr) == (0, "")
 
 
+@pytest.mark.slow
 def test_closed_streams_cause_no_traceback() -> None:
     for redirect in (">&-", "2>&-", ">&- 2>&-", "<&-", "<&- >&- 2>&-"):
         ended = _spawn(f"{KUBEBOOT} version {redirect}; {KUBEBOOT} nonsense {redirect}; true")
@@ -39,6 +40,7 @@ def test_output_that_cannot_be_written_is_an_error(line: str) -> None:
     assert ended.stderr.startswith("error: cannot write to standard output: No space left on device")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("locale", ["C", "POSIX"])
 def test_errors_are_ascii_in_a_locale_without_utf_8(locale: str, tmp_path: pathlib.Path) -> None:
     path = tmp_path / "c.yaml"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 import yaml
 from hypothesis import given
 from hypothesis import strategies as st
@@ -52,6 +53,7 @@ def _refused_or_valid(text: str | bytes) -> None:
         assert all_rules.check(found.spec) == []
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(PATHS, YAML_VALUES), max_size=3))
 def test_any_values_in_any_fields_are_valid_or_refused(values: list[tuple[str, Any]]) -> None:
     data: dict[str, Any] = {"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster"}

@@ -71,6 +71,7 @@ def own_files(command: Command) -> list[tuple[str, str]]:
     return sorted(row[:2] for row in writers(command) - (set() if command is INIT else writers(INIT)))
 
 
+@pytest.mark.slow
 @every("command", (INIT, JOIN, FURTHER, ETCD), lambda command: command.name)
 def test_an_edited_file_is_kept_or_is_previewed_backed_up_and_reported(command: Command) -> None:
     make, reported = after(command), 0
@@ -98,6 +99,7 @@ def leaves(value: Any, path: tuple[str, ...] = ()) -> Iterator[tuple[str, ...]]:
             yield (*path, name)
 
 
+@pytest.mark.slow
 @every("is_removed", (False, True))
 def test_an_edited_object_is_previewed_backed_up_and_reported(is_removed: bool) -> None:
     make, reported = after(INIT), 0

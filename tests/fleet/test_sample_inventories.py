@@ -78,6 +78,7 @@ def ids(steps: list[StepFinished]) -> set[str]:
     return {step.step for step in steps}
 
 
+@pytest.mark.slow
 def test_the_sample_with_dedicated_etcd_machines_is_planned() -> None:
     steps = planned(separate_etcd())
     assert "etcd/ready" in ids(steps["etcd-1"]) and "control-plane/ready" not in ids(steps["etcd-1"])

@@ -163,6 +163,7 @@ def test_a_ca_created_by_openssl_can_be_cross_signed(tmp_path: pathlib.Path) -> 
         assert inspect.is_signed_by(made, pem.certificates(signer.certificate)[0])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("algorithm", ["ECDSA-P256", "ECDSA-P384", "RSA-2048", "RSA-3072"])
 def test_every_algorithm_produces_keys_that_sign_in_a_format_that_go_reads(algorithm: str) -> None:
     signer = authority(algorithm=algorithm)

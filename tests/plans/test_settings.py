@@ -52,6 +52,7 @@ def test_every_setting_of_the_schema_has_a_value_for_the_generated_tests() -> No
     assert [name for name in fields() if name not in known and not name.startswith(NOT_STORED)] == []
 
 
+@pytest.mark.slow
 @every("name", sorted({*VALUES, *INCLUDED} - {"addons", "apiServer.verifyKubelets"}))
 def test_a_setting_is_kept_until_it_or_its_section_is_null(name: str) -> None:
     stored = INCLUDED.get(name, name)

@@ -96,6 +96,7 @@ def test_a_field_is_delivered_or_checked(field: str) -> None:
         assert not [finding for finding in stage.findings() if PATH in finding.message]
 
 
+@pytest.mark.slow
 @every("flag", FLAGS)
 def test_the_file_of_a_flag_is_checked_at_the_host_path_of_its_volume(flag: tuple[str, str]) -> None:
     (component, name), host = flag, FakeHost()

@@ -171,6 +171,7 @@ FOUND: tuple[tuple[str, str, Seed], ...] = (
 )
 
 
+@pytest.mark.slow
 @every(("finding", "seed"), [f[1:] for f in FOUND], ids=[f"{f[1]}-{f[0]}" for f in FOUND])
 def test_every_variant_of_a_fault_is_detected(finding: str, seed: Seed) -> None:
     stage = Stage(seeds.fit())

@@ -32,6 +32,7 @@ def test_size_limits_apply_to_each_object_separately(monkeypatch: MonkeyPatch) -
     assert len(objects_of(import_shop())) == 6
 
 
+@pytest.mark.slow
 @every(
     ("text", "words"),
     [

@@ -31,7 +31,7 @@ from tests.fakes.typed import SCALE, type_init
 from tests.fakes.world import State, World
 from tests.preflight import seeds
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 VENDOR_UNIT = f"/usr/lib/systemd/system/{UNIT}"
 FORWARDING = "net.ipv4.ip_forward"

@@ -250,6 +250,7 @@ _plain: Any = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(
     _plain,
     st.sampled_from(["password", "registryPassword", "clientSecret", "auth", "access_key", "env"]),

@@ -173,6 +173,7 @@ values = st.text(st.characters(exclude_categories=("Cs", "Cc")), max_size=20)
 arguments = st.lists(st.builds(Argument, name=flags, value=values), max_size=6)
 
 
+@pytest.mark.slow
 @given(st.dictionaries(flags, values, max_size=6), arguments)
 def test_extra_arguments_replace_defaults_by_name_and_keep_their_own_order(
     defaults: dict[str, str], extra: list[Argument]
@@ -186,6 +187,7 @@ def test_extra_arguments_replace_defaults_by_name_and_keep_their_own_order(
     assert list(kept) == [f"--{n}={defaults[n]}" for n in sorted(defaults) if n not in named]
 
 
+@pytest.mark.slow
 @given(
     arguments, st.lists(st.builds(Variable, name=st.from_regex(r"\A[A-Z_]{1,9}\Z"), value=values), max_size=4)
 )

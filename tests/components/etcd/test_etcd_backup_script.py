@@ -10,7 +10,7 @@ from kubeboot.components.backup import archive, saved_files
 from kubeboot.config.spec import ClusterSpec, Snapshots
 from tests.components.etcd.test_etcd_snapshot_script import SAVED, Machine
 
-pytestmark = [pytest.mark.sim, pytest.mark.needs("linux")]
+pytestmark = [pytest.mark.sim, pytest.mark.needs("linux"), pytest.mark.slow]
 
 
 class ControlPlane(Machine):

@@ -16,7 +16,7 @@ from kubeboot.config.spec import ClusterSpec, Etcd
 from kubeboot.engine import journal
 from kubeboot.kube.objects import configmaps
 
-pytestmark = [pytest.mark.sim, pytest.mark.needs("linux")]
+pytestmark = [pytest.mark.sim, pytest.mark.needs("linux"), pytest.mark.slow]
 
 ETCDCTL = """\
 #!/bin/sh

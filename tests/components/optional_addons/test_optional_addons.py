@@ -90,6 +90,7 @@ def test_an_alert_names_the_alerts_that_cannot_fire_without_systemd_s_metrics() 
     assert dependent == {name for name in rules if name in guard["annotations"]["summary"]} != set()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("ranges", "has_ipv6", "exporter"),
     [

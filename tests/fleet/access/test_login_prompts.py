@@ -24,7 +24,7 @@ from tests.fakes import swarm
 from tests.fakes.ssh_trouble import SUDO
 from tests.fakes.sshd import Sshd
 
-pytestmark = pytest.mark.ssh
+pytestmark = [pytest.mark.ssh, pytest.mark.slow]
 
 
 class Person:

@@ -12,6 +12,7 @@ from tests.fakes.kubeadm_site import KubeadmSite
 pytestmark = pytest.mark.sim
 
 
+@pytest.mark.slow
 def test_a_worker_keeps_docker_while_the_control_plane_keeps_containerd() -> None:
     site = KubeadmSite()
     worker = site.hosts["w-1"]

@@ -20,7 +20,7 @@ from tests.every import every
 from tests.fakes.kubeadm_site import COMPONENTS, DROP_IN, KubeadmSite
 from tests.fleet.adopt.edits import get, manifest_path, put, read_kubelet, read_manifest
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 DEFAULT, SYSCONFIG = kubelet_service.ENVIRONMENT_FILES
 DNS_POD = ("spec", "template", "spec")

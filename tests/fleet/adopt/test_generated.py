@@ -48,6 +48,7 @@ def try_edits(seed: int, count: int) -> None:
     } == {}
 
 
+@pytest.mark.slow
 def test_many_edits_at_once() -> None:
     try_edits(FIRST_SEED, 60)
 

@@ -55,6 +55,7 @@ def made_by_kubespray() -> KubeadmSite:
     return site
 
 
+@pytest.mark.slow
 def test_a_kubespray_cluster_is_adopted_and_rolled_back(monkeypatch: pytest.MonkeyPatch) -> None:
     """The simulated servers do not follow symlinks, so the certificate files stay where they are."""
     monkeypatch.setattr(certificate_directory, "find", lambda host: SSL)

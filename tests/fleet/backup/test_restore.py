@@ -135,6 +135,7 @@ def kill_and_continue(place: Place) -> bool:
     return killer.done
 
 
+@pytest.mark.slow
 def test_a_restore_that_was_killed_halfway_through_its_data_resumes() -> None:
     assert kill_and_continue(("restore/data", "after-3"))
 
@@ -149,6 +150,7 @@ def test_a_restore_resumes_from_each_of_its_own_failpoints_and_a_sample_of_other
     assert own <= {place for place in (*sorted(own), *others) if kill_and_continue(place)}
 
 
+@pytest.mark.slow
 def test_a_rerun_reconnects_a_worker_that_was_unreachable() -> None:
     site, read = Disaster(), survey.read_machine
 

@@ -162,6 +162,7 @@ def test_the_timeout_scale_applies_to_new_machines_and_restarts_no_running_one()
     assert running.plan({}).clean
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("values", "is_kept"), [(("7", "9"), True), (("9", "7"), False)])
 def test_etcd_restarts_for_sorted_flags_only_if_another_value_wins(
     values: tuple[str, str], is_kept: bool

@@ -24,7 +24,7 @@ from tests.fakes.host import FakeHost
 from tests.fakes.source import FakeSource
 from tests.fakes.typed import read
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 IMAGES = {"cp-1": DEBIAN, "cp-2": ROCKY, "w-1": LEAP}
 ALL = {

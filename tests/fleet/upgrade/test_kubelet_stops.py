@@ -27,7 +27,7 @@ from tests.fakes.source import FakeSource
 from tests.fleet.scenario import Scenario
 from tests.fleet.upgrade.test_apply import node
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 V = {minor: release.version for minor, release in versions.RELEASES.items()}
 API_SERVER, KUBELET = "control-plane/kube-apiserver", "kubelet/binary"

@@ -24,7 +24,7 @@ from tests.fakes import sshd as servers
 from tests.fakes.ssh_machine import PATIENT, QUICK, failing, in_thread, reached, until
 from tests.fakes.sshd import Sshd
 
-pytestmark = pytest.mark.ssh
+pytestmark = [pytest.mark.ssh, pytest.mark.slow]
 
 HASTY = Deadlines(banner=0.5, handshake=0.6)
 

@@ -20,7 +20,7 @@ from kubeboot.host.ssh.login import Login
 from tests.fakes.ssh_machine import PATIENT, failing
 from tests.fakes.sshd import Sshd
 
-pytestmark = pytest.mark.ssh
+pytestmark = [pytest.mark.ssh, pytest.mark.slow]
 
 
 @pytest.fixture

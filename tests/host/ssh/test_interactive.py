@@ -23,7 +23,7 @@ from tests.cli import support
 from tests.fakes import sshd
 from tests.fakes.ssh_machine import host_key, reached
 
-pytestmark = pytest.mark.ssh
+pytestmark = [pytest.mark.ssh, pytest.mark.slow]
 
 EVERY_BYTE = bytes(range(256)) * 300
 SUDO = """#!/bin/sh

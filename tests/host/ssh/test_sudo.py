@@ -131,6 +131,7 @@ def test_a_disconnect_during_sudo_is_not_a_sudo_refusal(sudo: Callable[..., Sshd
         assert host.read("/etc/hostname")
 
 
+@pytest.mark.slow
 def test_a_sudo_that_never_starts_the_command_times_out(
     sudo: Callable[..., Sshd], monkeypatch: pytest.MonkeyPatch
 ) -> None:
