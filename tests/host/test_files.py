@@ -69,12 +69,13 @@ def test_written_bytes_are_read_back_unchanged(host: HostTarget, folder: str, da
     assert names(host, f"{folder}/{ODD}") == ("file",), "no temporary file is left"
 
 
-def test_writing_again_changes_bytes_and_mode(host: HostTarget, folder: str) -> None:
+@pytest.mark.parametrize("mode", [0o755, pytest.param(0o4755, marks=pytest.mark.needs("root"))], ids=oct)
+def test_writing_again_changes_bytes_and_mode(host: HostTarget, folder: str, mode: int) -> None:
     host.write(f"{folder}/a", b"1", 0o600, OWNER)
-    host.write(f"{folder}/a", b"2", 0o4755, OWNER)
+    host.write(f"{folder}/a", b"2", mode, OWNER)
     found = host.stat(f"{folder}/a")
     assert host.read(f"{folder}/a") == b"2"
-    assert found is not None and found.mode == 0o4755
+    assert found is not None and found.mode == mode
 
 
 def test_stats_returns_the_same_as_stat_for_each_path(host: HostTarget, folder: str) -> None:
