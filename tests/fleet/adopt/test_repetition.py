@@ -11,7 +11,7 @@ from kubeboot.steps.restarts import MANIFEST_DIR
 from tests.fakes.datacentre import kubeadm
 from tests.fakes.datacentre.centre import KILLED, DataCentre, roles
 
-pytestmark = [pytest.mark.sim, pytest.mark.long]
+pytestmark = [pytest.mark.sim, pytest.mark.long, pytest.mark.slow]
 
 MACHINES = roles("cp-1 cp-2 cp-3 w-1")
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.fakes.datacentre.centre import KILLED, DataCentre
 
-pytestmark = [pytest.mark.sim, pytest.mark.long]
+pytestmark = [pytest.mark.sim, pytest.mark.long, pytest.mark.slow]
 
 MILESTONES = ("configmaps/kube-system/kubeboot-config", "/kube-apiserver.yaml", "/kube-proxy", "/bin/kubelet")
 """What the stages change: the record, an API server, an addon and a kubelet."""
