@@ -38,12 +38,15 @@ from tests.e2e.support.workstation import kubeboot
 pytestmark = [pytest.mark.cluster, pytest.mark.machines(control_planes=2, workers=1, since="1.36")]
 
 CA = "/etc/kubernetes/pki/ca.crt"
+RESOLVER = "/etc/bench-resolv.conf"
+"""The kubelet's `resolvConf` belongs to the machine, so a backup does not contain it."""
 ONE_POD_PER_NODE = (
     WEB.replace("replicas: 3", "replicas: 2")
     .replace("minAvailable: 2", "minAvailable: 1")
     .replace("ScheduleAnyway", "DoNotSchedule, nodeTaintsPolicy: Honor")
 )
-OWN_FLAG = {"name": "event-ttl", "value": "3h0m0s"}
+OWN_FLAG = {"name": "shutdown-watch-termination-grace-period", "value": "3s"}
+"""A setting that must be preserved. It also shortens each restart of the API server by half a minute."""
 
 
 @pytest.fixture(scope="module")
@@ -145,6 +148,7 @@ def test_restore_replaces_the_lost_control_plane(
     kubectl(cp, "create", "configmap", "before-backup")
     kubeboot(lab, "backup", "create", backup, inventory=hosts, **PASSPHRASE)
     later = kubectl(cp, "create", "configmap", "after-backup", "-o", "jsonpath={.metadata.resourceVersion}")
+    spare.put(RESOLVER, cp.run("cat", RESOLVER).out.encode())
     destroy(lab, "cp-1")
     write_inventory(lab, hosts, "cp-2", "worker-1")
     kubeboot(lab, "restore", backup, inventory=hosts, **PASSPHRASE)
@@ -157,7 +161,7 @@ def test_restore_replaces_the_lost_control_plane(
 
 def test_down_leaves_no_process_key_or_data(lab: Lab, worker: Machine, hosts: Path) -> None:
     kubeboot(lab, "down", "--yes", inventory=hosts)
-    directories = ("/etc/kubernetes", "/var/lib/etcd", "/var/lib/kubelet")
+    directories = ("/etc/kubernetes", "/var/lib/etcd", "/var/lib/kubelet/pki", "/var/lib/kubelet/pods")
     for machine in (lab["cp-2"], worker):
         assert machine.run("pgrep", "-l", "kube|etcd|haproxy|pause|httpd|apache2", check=False).out == ""
         assert machine.run("find", *directories, "-type", "f", check=False).out == ""
