@@ -8,7 +8,6 @@ from collections.abc import Mapping
 from kubeboot.components.control_plane import availability, control_plane_pods
 from kubeboot.components.etcd import etcd_version
 from kubeboot.components.load_balancer import haproxy
-from kubeboot.components.network import coredns
 from kubeboot.components.node import container_check, drain, os_update_steps
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -29,11 +28,6 @@ def plan_record(host: str, record: Maintenance) -> Plan:
     """Store the record in the cluster."""
     step = RecordChange(id="os/record", title="Record the maintenance", on=CLUSTER, record=record)
     return Plan(PHASE, record.sentence, (step,), {host: "control_plane"})
-
-
-def plan_dns(host: str) -> Plan:
-    """Spread the CoreDNS pods, which the drains may have left on one Node."""
-    return Plan(PHASE, "spread the CoreDNS pods", (coredns.spread_step(),), {host: "control_plane"})
 
 
 def plan_request(node: NodeSettings) -> Plan:

@@ -7,6 +7,7 @@ import collections
 import pytest
 
 from kubeboot.actions.machine import affiliation
+from tests.fakes.datacentre import controllers
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, Disruptions, Result
 from tests.model.estate import CONTROL_PLANE, Inventory, starting_state
 from tests.model.session import Command, Session
@@ -37,6 +38,16 @@ def test_the_invariants_notice_a_broken_guard(monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setattr(affiliation, "classify", lambda *_: affiliation.Affiliation.MEMBER)
     with pytest.raises(AssertionError, match="another cluster was changed"):
         script.fleet("down", script.cluster.machines | {"b-w-1": "worker"})
+
+
+def test_a_ca_rotation_does_not_leave_both_dns_pods_on_one_node() -> None:
+    script = Script("small")
+    rotate = f"certs rotate-ca ca {script.estate.config(script.cluster, None)}"
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(controllers, "_emptiest", lambda store, owner, names: names[0])
+        script.centre.run(f"{rotate} --until sign").require_success()
+    script.centre.run(rotate).require_success()
+    script.centre.run(f"plan {script.estate.config(script.cluster, None)}").require_success()
 
 
 def test_a_backup_finds_the_external_etcd_of_a_paused_api_server() -> None:

@@ -74,12 +74,8 @@ class ClusterMaintenance(StagedRun):
 
     def finish(self) -> None:
         """Update the record. It stays unfinished for interrupted machines that --limit has left out."""
-        cluster = self._cluster
-        if cluster.facts.spec.dns.managed and any(each.drains for each in self._needs.values()):
-            # The scheduler may choose the same Node again, which does not fail the run.
-            self._run.runner.run(
-                Task(cluster.lead, self._lead, plans.plan_dns(self._lead), cluster.api), "finishing"
-            )
+        if any(each.drains for each in self._needs.values()):
+            self._spread_dns()
         self._save(self._record.only({*self._record.machines} - self._tasks.keys()))
 
     def _save(self, record: Maintenance) -> None:

@@ -26,6 +26,10 @@ class KubernetesCaRotation(ClusterRotation):
         yield Stage(self._require_renewed_elsewhere)
         yield from super()._forward_stages(until)
 
+    def finish(self) -> None:
+        self._spread_dns()
+        super().finish()
+
     def _use(self, use: Use, stage: str) -> None:
         spec, known = self._run.factory.spec, self._cross_signer(use)
         self._run_all(

@@ -16,6 +16,7 @@ from kubeboot import errors
 from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.machine.run_plan import ClusterAccess, interruptible
 from kubeboot.artifacts.api import Catalog
+from kubeboot.components.network import coredns
 from kubeboot.components.upgrade import upgrade_steps
 from kubeboot.config import existing_cluster
 from kubeboot.config.node import NodeSettings, Role
@@ -235,6 +236,18 @@ class StagedRun:
         if result.message:
             self._run.results.add(result)
         self._stop_at_failure()
+
+    def _spread_dns(self) -> None:
+        """Spread the CoreDNS pods, which a drain or a rolling restart may have left on one Node.
+
+        The scheduler may choose the same Node again, which does not fail the run.
+        """
+        cluster = self._cluster
+        if cluster.facts.spec.dns.managed:
+            plan = Plan(
+                "up", "spread the CoreDNS pods", (coredns.spread_step(),), {self._lead: "control_plane"}
+            )
+            self._run.runner.run(Task(cluster.lead, self._lead, plan, cluster.api), "spreading CoreDNS")
 
     def _report_other_daemon_sets(self) -> None:
         """Warn about unfinished rollouts of user-managed DaemonSets, which the run does not wait for."""
