@@ -18,13 +18,13 @@ continue_from_ce20b4fd: {minutes: 11, paths: [kubeboot/artifacts/lock.yaml, kube
 dedicate_machines: {minutes: 8, paths: [kubeboot/fleet/up/, kubeboot/fleet/discovery/, kubeboot/fleet/address_changes/]}
 download_artifacts: {minutes: 4, paths: [kubeboot/artifacts/]}
 init_and_join: {minutes: 4, default: true, paths: [kubeboot/actions/setup/, kubeboot/actions/removal/, kubeboot/actions/support/, kubeboot/components/, kubeboot/plans/, kubeboot/steps/, .ci/package]}
-lifecycle: {minutes: 10, default: true, paths: [kubeboot/fleet/]}
+lifecycle: {minutes: 13, default: true, paths: [kubeboot/fleet/]}
 make_release: {minutes: 3, paths: [.ci/release, .ci/packagelib/release.py, .ci/init-single, .ci/as-root]}
 manage_fleet: {minutes: 5, default: true, paths: [kubeboot/fleet/up/, kubeboot/fleet/runs/, kubeboot/fleet/discovery/, kubeboot/inventory/, kubeboot/host/, kubeboot/components/etcd/]}
 move_machines: {minutes: 9, paths: [kubeboot/fleet/address_changes/, kubeboot/actions/setup/moved_machine.py, kubeboot/components/etcd/moved_members.py, kubeboot/plans/moved_members.py]}
 open_firewalls: {minutes: 4, paths: [kubeboot/components/network/firewall.py, kubeboot/components/load_balancer/haproxy_machine.py, kubeboot/preflight/firewalls.py, templates/firewall/]}
 prepare_machines: {minutes: 5, paths: [kubeboot/preflight/, kubeboot/actions/setup/packages.py, kubeboot/fleet/up/packages.py, kubeboot/host/packages.py, kubeboot/steps/packages.py]}
-programs: {minutes: 4, paths: [kubeboot/actions/charts/, .ci/package]}
+programs: {minutes: 4, paths: [kubeboot/actions/charts/, kubeboot/kube/bootstrap/, kubeboot/config/kubeadm/, .ci/package]}
 publish_site: {minutes: 12, paths: [docs/addons.md, templates/addons/cert-manager/, templates/addons/gateway/]}
 recover_etcd: {minutes: 8, paths: [kubeboot/actions/etcd/, kubeboot/components/etcd/, kubeboot/kube/etcd/, kubeboot/plans/etcd_plans.py, templates/etcd/data.sh]}
 renew_credentials: {minutes: 10, paths: [kubeboot/components/credentials/, kubeboot/kube/bootstrap/, kubeboot/pki/, templates/certificates/]}

@@ -27,7 +27,7 @@ from tests.e2e.support import bare
 from tests.e2e.support.bare_objects import CP, SPEC, all_objects, known, sign, where
 from tests.fakes.host import FakeHost
 
-pytestmark = pytest.mark.cluster
+pytestmark = [pytest.mark.cluster, pytest.mark.long]
 
 
 @pytest.fixture(scope="module")
