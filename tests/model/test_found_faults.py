@@ -7,6 +7,7 @@ import collections
 import pytest
 
 from kubeboot.actions.machine import affiliation
+from kubeboot.components.load_balancer import haproxy
 from tests.fakes.datacentre import controllers
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, Disruptions, Result
 from tests.model.estate import CONTROL_PLANE, Inventory, starting_state
@@ -47,6 +48,13 @@ def test_a_ca_rotation_does_not_leave_both_dns_pods_on_one_node() -> None:
         patch.setattr(controllers, "_emptiest", lambda store, owner, names: names[0])
         script.centre.run(f"{rotate} --until sign").require_success()
     script.centre.run(rotate).require_success()
+    script.centre.run(f"plan {script.estate.config(script.cluster, None)}").require_success()
+
+
+def test_the_plan_is_empty_before_the_first_run_of_haproxys_timer_after_a_boot() -> None:
+    script = Script("small")
+    worker = script.centre["a-w-1"]
+    worker.files = {path: file for path, file in worker.files.items() if not path.startswith(haproxy.STATE)}
     script.centre.run(f"plan {script.estate.config(script.cluster, None)}").require_success()
 
 
