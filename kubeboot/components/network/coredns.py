@@ -171,6 +171,7 @@ def corefile(spec: ClusterSpec) -> str:
 # A pod stays where it was scheduled, so CoreDNS is spread when a second machine joins.
 
 NAMESPACE, LABELS = "kube-system", "k8s-app=kube-dns"
+_CONDITION_TAINTS = (_NOT_READY, "node.kubernetes.io/unreachable", "node.kubernetes.io/unschedulable")
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -196,6 +197,39 @@ def spread_step(*requires: str) -> Step:
     """Return the step for a machine that joins with administrator rights."""
     title = "Spread the CoreDNS pods across nodes"
     return SpreadDns(id="dns/spread", title=title, on=CLUSTER, requires=frozenset(requires))
+
+
+@dataclasses.dataclass(frozen=True)
+class TaintsLifted:
+    """No available Node still has the taint of a cordon or an outage, if CoreDNS needs another Node.
+
+    The controller manager removes these taints. After a restart, it must first acquire its Lease.
+    """
+
+    deadline: float = 60.0
+    sentence: str = "the Nodes to accept pods again"
+
+    def unmet_reason(self, view: View, values: Values) -> str | None:
+        nodes = view.api.list("v1", "Node", keep=without_images) if _pods_on_one_node(view.api) else ()
+        for node in filter(_is_available, nodes):
+            for taint in node["spec"].get("taints") or ():
+                if taint["key"] in _CONDITION_TAINTS:
+                    return f"{node['metadata']['name']} still has the taint {taint['key']}"
+        return None
+
+    def explain(self, view: View) -> str:
+        return ""
+
+
+def spread_again_steps() -> tuple[Step, Step]:
+    """Return the steps for the end of a run that has drained Nodes or restarted the pods."""
+    title = "Wait for the Nodes to accept pods"
+    wait = step_waits.Await(id="dns/nodes", title=title, on=CLUSTER, condition=TaintsLifted())
+    return wait, spread_step(wait.id)
+
+
+def _is_available(node: Object) -> bool:
+    return step_waits.is_ready(node) and not node["spec"].get("unschedulable")
 
 
 def _live_pods(api: ApiView) -> Sequence[Object]:
@@ -226,8 +260,7 @@ def _accepts(node: Object, pod: Object) -> bool:
     labels, tolerations = node["metadata"].get("labels") or {}, pod.get("tolerations") or ()
     taints = (taint for taint in node["spec"].get("taints") or () if taint["key"] != _NOT_READY)
     return (
-        step_waits.is_ready(node)
-        and not node["spec"].get("unschedulable")
+        _is_available(node)
         and (pod.get("nodeSelector") or {}).items() <= labels.items()
         and all(any(_tolerates(each, taint) for each in tolerations) for taint in taints)
     )

@@ -245,7 +245,7 @@ class StagedRun:
         cluster = self._cluster
         if cluster.facts.spec.dns.managed:
             plan = Plan(
-                "up", "spread the CoreDNS pods", (coredns.spread_step(),), {self._lead: "control_plane"}
+                "up", "spread the CoreDNS pods", coredns.spread_again_steps(), {self._lead: "control_plane"}
             )
             self._run.runner.run(Task(cluster.lead, self._lead, plan, cluster.api), "spreading CoreDNS")
 

@@ -268,6 +268,7 @@ class ClusterUpgrade(StagedRun):
         record = self._record
         self.clean_up()
         if not self._options.is_local:
+            self._spread_dns()
             self._run.save_inventory(self._cluster)
         if record.source != record.target:
             ended = dataclasses.replace(record, finished=True)

@@ -62,6 +62,22 @@ def test_pods_that_a_graceful_node_shutdown_has_left_do_not_count(phase: str, pl
     assert found(*nodes, pod("coredns-a"), ended) == Ok()
 
 
+@pytest.mark.parametrize("condition", ["unschedulable", "unreachable", "not-ready"])
+def test_a_run_waits_only_for_a_taint_that_is_about_to_be_removed(condition: str) -> None:
+    taints = [{"key": f"node.kubernetes.io/{condition}", "effect": "NoSchedule"}]
+    wait, _ = coredns.spread_again_steps()
+
+    def waits(other: dict[str, Any], second_pod: str = "cp-1") -> bool:
+        api = FakeApi(node("cp-1"), other, pod("coredns-a"), pod("coredns-b", second_pod))
+        return wait.check(clusters.on(api).view, Values()) != Ok()
+
+    assert waits(node("cp-2", taints=taints))
+    assert not waits(node("cp-2", taints=taints), second_pod="cp-2")
+    assert not waits(node("cp-2", taints=taints, unschedulable=True))
+    assert not waits(node("cp-2", "False", taints=taints))
+    assert not waits(node("cp-2", taints=[{"key": "dedicated", "effect": "NoSchedule"}]))
+
+
 def test_machines_that_join_concurrently_move_only_one_pod() -> None:
     api = FakeApi(node("cp-1"), node("cp-2"), node("cp-3"), pod("coredns-a"), pod("coredns-b"))
     api.put(pod("coredns-b", deletionTimestamp="2026-11-20T00:00:00Z"))
