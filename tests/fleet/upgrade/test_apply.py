@@ -87,6 +87,7 @@ def test_api_servers_are_upgraded_before_any_kubelet(fleet: World) -> None:
     assert stages(fleet) == [
         "preparing", "recording", "replacing the API server", "updating the cluster's objects", "draining",
         "replacing the kubelet", "uncordoning", "finishing",
+        "spreading CoreDNS",
     ]  # fmt: skip
     assert machines(fleet, "replacing the API server") == [*PLANES]
     assert machines(fleet, "replacing the kubelet") == ["w-1", "w-2", "w-3", *PLANES]
