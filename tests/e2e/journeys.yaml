@@ -1,5 +1,5 @@
 # The journeys, by the name of their file without `test_`, in alphabetical order.
-#   minutes  the approximate duration on two cores, by which `tests/run --shard` balances the shards
+#   minutes  the estimated duration on two cores, by which `tests/run --shard` balances the shards
 #   paths    prefixes of the source paths whose change makes `tests/run --changed` run the journey
 #   default  whether plain `tests/run` runs it; `--changed` runs these for a source path that is not listed
 adopt_customized: {minutes: 7, paths: [kubeboot/fleet/adopt/, kubeboot/fleet/upgrade/kept_containerd.py]}
@@ -17,7 +17,7 @@ continue_from_c72e09a: {minutes: 8, paths: [kubeboot/engine/journal.py, kubeboot
 continue_from_ce20b4fd: {minutes: 11, paths: [kubeboot/artifacts/lock.yaml, kubeboot/engine/edits/]}
 dedicate_machines: {minutes: 8, paths: [kubeboot/fleet/up/, kubeboot/fleet/discovery/, kubeboot/fleet/address_changes/]}
 download_artifacts: {minutes: 4, paths: [kubeboot/artifacts/]}
-init_and_join: {minutes: 4, default: true, paths: [kubeboot/actions/setup/, kubeboot/actions/removal/, kubeboot/actions/support/, kubeboot/components/, kubeboot/plans/, kubeboot/steps/, .ci/package]}
+init_and_join: {minutes: 3, default: true, paths: [kubeboot/actions/setup/, kubeboot/actions/removal/, kubeboot/actions/support/, kubeboot/components/, kubeboot/plans/, kubeboot/steps/, .ci/package]}
 lifecycle: {minutes: 13, default: true, paths: [kubeboot/fleet/]}
 make_release: {minutes: 3, paths: [.ci/release, .ci/packagelib/release.py, .ci/init-single, .ci/as-root]}
 manage_fleet: {minutes: 5, default: true, paths: [kubeboot/fleet/up/, kubeboot/fleet/runs/, kubeboot/fleet/discovery/, kubeboot/inventory/, kubeboot/host/, kubeboot/components/etcd/]}
