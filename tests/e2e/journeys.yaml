@@ -18,7 +18,7 @@ continue_from_ce20b4fd: {minutes: 11, paths: [kubeboot/artifacts/lock.yaml, kube
 dedicate_machines: {minutes: 8, paths: [kubeboot/fleet/up/, kubeboot/fleet/discovery/, kubeboot/fleet/address_changes/]}
 download_artifacts: {minutes: 4, paths: [kubeboot/artifacts/]}
 init_and_join: {minutes: 3, default: true, paths: [kubeboot/actions/setup/, kubeboot/actions/removal/, kubeboot/actions/support/, kubeboot/components/, kubeboot/plans/, kubeboot/steps/, .ci/package]}
-lifecycle: {minutes: 13, default: true, paths: [kubeboot/fleet/]}
+lifecycle: {minutes: 11, default: true, paths: [kubeboot/fleet/]}
 make_release: {minutes: 3, paths: [.ci/release, .ci/packagelib/release.py, .ci/init-single, .ci/as-root]}
 manage_fleet: {minutes: 5, default: true, paths: [kubeboot/fleet/up/, kubeboot/fleet/runs/, kubeboot/fleet/discovery/, kubeboot/inventory/, kubeboot/host/, kubeboot/components/etcd/]}
 move_machines: {minutes: 9, paths: [kubeboot/fleet/address_changes/, kubeboot/actions/setup/moved_machine.py, kubeboot/components/etcd/moved_members.py, kubeboot/plans/moved_members.py]}
