@@ -78,6 +78,7 @@ def test_a_failed_init_leaves_logs_that_the_runner_can_read(sites: StandIns, cp:
     sites.limit(cp)
     assert done.code != 0 and "KB_DOWNLOAD" in done.err, done.err
     assert cp.run(*AS_RUNNER, "sh", "-c", "tar -tf /srv/logs/support-*.tar.gz").out
+    cp.run("python3", "/srv/kubeboot.pyz", "reset", "--yes")
 
 
 def test_the_release_creates_a_cluster_without_asking_for_a_checksum(sites: StandIns, cp: Machine) -> None:
