@@ -14,14 +14,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.e2e.support import canaries, interruptions, killing
-from tests.e2e.support.harness import (
-    Lab,
-    Machine,
-    difference,
-    snapshot,
-)
+from tests.e2e.support.harness import Lab, Machine, difference, snapshot
 from tests.e2e.support.interruptions import DAMAGE, ETCD, INIT, SERVES, meanwhile
 from tests.e2e.support.killing import Trial
+from tests.e2e.support.kube import kubectl
 from tests.e2e.support.picture import picture
 from tests.e2e.support.power import container, power
 
@@ -102,6 +98,8 @@ def test_init_hides_its_token_refuses_a_second_init_and_stops_at_ctrl_c(cp: Mach
 
 def test_join_resumes_after_kills_at_a_tenth_of_its_steps(lab: Lab, cp: Machine, seed: int) -> None:
     interruptions.chain(interruptions.worker(cp, lab["worker-1"]), seed)
+    # Otherwise, the garbage collector would delete these pods between two of the next comparisons.
+    kubectl(cp, "delete", "pods", "--all-namespaces", "--field-selector=spec.nodeName=worker-1", "--force")
 
 
 def test_join_can_be_repeated_after_the_api_server_is_killed(further: Trial) -> None:
