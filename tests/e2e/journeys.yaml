@@ -23,7 +23,7 @@ make_release: {minutes: 3, paths: [.ci/release, .ci/packagelib/release.py, .ci/i
 manage_fleet: {minutes: 5, default: true, paths: [kubeboot/fleet/up/, kubeboot/fleet/runs/, kubeboot/fleet/discovery/, kubeboot/inventory/, kubeboot/host/, kubeboot/components/etcd/]}
 move_machines: {minutes: 9, paths: [kubeboot/fleet/address_changes/, kubeboot/actions/setup/moved_machine.py, kubeboot/components/etcd/moved_members.py, kubeboot/plans/moved_members.py]}
 open_firewalls: {minutes: 4, paths: [kubeboot/components/network/firewall.py, kubeboot/components/load_balancer/haproxy_machine.py, kubeboot/preflight/firewalls.py, templates/firewall/]}
-prepare_machines: {minutes: 5, paths: [kubeboot/preflight/, kubeboot/actions/setup/packages.py, kubeboot/fleet/up/packages.py, kubeboot/host/packages.py, kubeboot/steps/packages.py]}
+prepare_machines: {minutes: 5, paths: [kubeboot/preflight/, kubeboot/actions/setup/packages.py, kubeboot/fleet/up/packages.py, kubeboot/host/packages.py, kubeboot/steps/packages.py, kubeboot/components/other_software/]}
 programs: {minutes: 4, paths: [kubeboot/actions/charts/, kubeboot/kube/bootstrap/, kubeboot/config/kubeadm/, .ci/package]}
 publish_site: {minutes: 12, paths: [docs/addons.md, templates/addons/cert-manager/, templates/addons/gateway/]}
 recover_etcd: {minutes: 8, paths: [kubeboot/actions/etcd/, kubeboot/components/etcd/, kubeboot/kube/etcd/, kubeboot/plans/etcd_plans.py, templates/etcd/data.sh]}
@@ -36,7 +36,6 @@ route_traffic: {minutes: 7, paths: [templates/addons/gateway/, templates/addons/
 run_dedicated_etcd: {minutes: 5, paths: [kubeboot/actions/etcd/member.py, kubeboot/actions/removal/leave_cluster.py, kubeboot/components/etcd/etcd_machine.py, kubeboot/components/etcd/external_etcd.py, kubeboot/preflight/external_etcd.py]}
 schedule_snapshots: {minutes: 6, paths: [kubeboot/actions/etcd/scheduled.py, kubeboot/components/etcd/snapshots.py, templates/etcd/]}
 secure_cluster: {minutes: 4, paths: [kubeboot/components/network/network_policies.py, kubeboot/pki/, templates/network-policies/, templates/security/]}
-share_machine: {minutes: 2, paths: [kubeboot/components/other_software/]}
 survive_failures: {minutes: 7, paths: [kubeboot/actions/removal/, kubeboot/components/load_balancer/, kubeboot/components/node/leave.py, kubeboot/components/etcd/learner.py, templates/haproxy/, templates/static-pods/]}
 update_os: {minutes: 8, paths: [kubeboot/fleet/maintenance/, kubeboot/plans/maintenance.py, kubeboot/host/os_updates.py, templates/os/]}
 upgrade_and_restore: {minutes: 5, paths: [kubeboot/fleet/upgrade/, kubeboot/components/node/drain.py, kubeboot/preflight/evictions.py]}

@@ -1,7 +1,8 @@
 """An operator receives machines that are not as kubeboot expects them.
 
 Preflight finds every fault on cp-3. cp-2 has a strict umask and either iptables backend. The other machines
-lack nftables, kmod and openssl, and form a cluster after kubeboot has installed these packages.
+lack nftables, kmod and openssl, and form a cluster after kubeboot has installed these packages. Later, the
+operator installs containerd and Docker on the workers, and then removes the cluster.
 """
 
 from __future__ import annotations
@@ -13,16 +14,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.support import minimal_image
+from tests.e2e.support import minimal_image, runtimes
 from tests.e2e.support.debian_packages import RELEASE
-from tests.e2e.support.harness import (
-    Lab,
-    Machine,
-    difference,
-    eventually,
-    snapshot,
-)
-from tests.e2e.support.kube import nodes
+from tests.e2e.support.harness import Lab, Machine, await_health, difference, eventually, snapshot
+from tests.e2e.support.kube import kubectl, nodes
 from tests.e2e.support.minimal_image import HOLD_LOCK, IS_WAITING, REMOVED, REPOSITORY, SOURCE, installed
 from tests.e2e.support.on_machine import join_command
 from tests.e2e.support.preflight_faults import FUNCTIONS, USUAL, faults, findings
@@ -39,6 +34,8 @@ pytestmark = [
 RULES = "nft -s list ruleset; for t in ip ip6; do ${t}tables-legacy-save; done 2>/dev/null | grep -- -A"
 EMPTY_CHAIN = re.compile(r"^\tchain \S+ \{\n(\t\ttype .*policy accept;\n)?\t\}\n", re.MULTILINE)
 """iptables creates its built-in chains on first use and never removes them."""
+NESTED_DOCKER = b'{"storage-driver": "vfs", "iptables": false, "bip": "172.29.0.1/24"}'
+PODMAN = "/etc/cni/net.d/87-podman.conflist"
 
 
 def picture(machine: Machine) -> dict[str, str]:
@@ -141,7 +138,7 @@ def test_join_reads_the_environment_variable_and_installs_what_a_worker_needs(la
 def test_up_installs_packages_on_a_machine_without_python_and_on_an_existing_node(
     lab: Lab, place: Path
 ) -> None:
-    lab["worker-2"].run("sh", "-ec", "apt-get -qq --yes purge iproute2; rm /usr/bin/python3")
+    lab["worker-2"].run("sh", "-ec", "apt-get -qq --yes purge iproute2; mv /usr/bin/python3 /srv")
     hosts = write_inventory(lab, place / "hosts.json", "cp-1", "worker-1", "worker-2")
     refused = kubeboot(lab, "up", "--limit", "worker-2", code=1, inventory=hosts)
     assert "FileExisting-ip" in refused.err and "--install-packages" in refused.err
@@ -151,8 +148,55 @@ def test_up_installs_packages_on_a_machine_without_python_and_on_an_existing_nod
     assert installed(lab["worker-2"]) >= {"iproute2", "nftables", "kmod"}
     assert "kmod" in installed(lab["worker-1"])
     kubeboot(lab, "plan", "--install-packages", inventory=hosts)
+    lab["worker-2"].run("mv", "/srv/python3", "/usr/bin")
 
 
-def test_reset_leaves_the_packages(lab: Lab) -> None:
-    lab["worker-1"].run("kubeboot", "reset", "--yes")
-    assert installed(lab["worker-1"]) >= {"nftables", "kmod"}
+def test_reset_leaves_the_packages_and_a_later_containerd_package_takes_over(lab: Lab) -> None:
+    worker = lab["worker-2"]
+    runtimes.copy_packages(worker)
+    runtimes.install_packages(worker, "containerd", "runc")
+    done = worker.run("kubeboot", "reset", "--yes")
+    assert installed(worker) >= {"nftables", "kmod"}
+    assert "the package containerd" in done.out + done.err
+    assert "config.toml" not in worker.run("dpkg", "--verify", "containerd").out
+    worker.run("/usr/bin/ctr", "version")
+    worker.run("test", "!", "-e", "/usr/local/bin/containerd")
+
+
+def test_a_purged_containerd_needs_no_undo(lab: Lab, cp: Machine) -> None:
+    worker = lab["worker-2"]
+    kubectl(cp, "delete", "node", worker.name, "--ignore-not-found")
+    worker.run(*join_command(cp), "--ignore-preflight-errors=all")
+    worker.run("dpkg", "--purge", "containerd")
+    worker.run("kubeboot", "reset", "--yes")
+    assert worker.run("find", "/etc", "-name", "containerd.service", "-o", "-name", "config.toml").out == ""
+
+
+def test_a_later_docker_keeps_working_through_reset_up_and_down(lab: Lab, cp: Machine, place: Path) -> None:
+    worker = lab["worker-1"]
+    worker.put("/etc/docker/daemon.json", NESTED_DOCKER)
+    runtimes.copy_packages(worker)
+    runtimes.install_packages(worker, *runtimes.PACKAGES)
+    worker.run("systemctl", "start", "docker")
+    runtimes.start_owners_container(worker)
+    worker.run("docker", "exec", "canary", "/bin/sleep", "0")
+    assert "Service-docker" in worker.run("kubeboot", "doctor", check=False).out
+    for option in ("--dry-run", "--yes"):
+        done = worker.run("kubeboot", "reset", option)
+        assert "containerd is kept for Docker and the containerd namespace moby" in done.out + done.err
+    worker.run("docker", "exec", "canary", "/bin/sleep", "0")
+    assert worker.run("ctr", "-n", "k8s.io", "images", "ls", "-q").out == ""
+    assert "k8s.io" not in worker.run("cat", "/proc/mounts").out
+
+    kubectl(cp, "delete", "nodes", "worker-1", "worker-2", "--ignore-not-found")
+    hosts = write_inventory(lab, place / "hosts.json", "cp-1", "worker-1")
+    kubeboot(lab, "up", inventory=hosts)
+    await_health(worker)
+    worker.put(PODMAN, b'{"name": "podman"}')
+    removed = kubeboot(lab, "down", "--yes", inventory=hosts)
+    assert PODMAN in removed.err.partition("left on worker-1 for other software")[2]
+    assert worker.run("find", "/etc/cni/net.d", "-mindepth", "1").out.split() == [PODMAN]
+    worker.run("systemctl", "restart", "containerd")
+    worker.run("docker", "exec", "canary", "/bin/sleep", "0")
+    worker.run("docker", "run", "--rm", "sleep", "/bin/sleep", "0")
+    assert worker.run("cat", "/proc/sys/net/ipv4/ip_forward").out == "1\n"
