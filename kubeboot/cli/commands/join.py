@@ -47,6 +47,7 @@ _HINT = "on a control plane, `kubeboot token create --print-join-command` prints
 )
 @options.certificate_key_options
 @options.node_name_option
+@options.advertise_address_option
 @options.cri_socket_option
 @options.bundle_option
 @options.open_firewall_option
