@@ -28,13 +28,12 @@ programs: {minutes: 4, paths: [kubeboot/actions/charts/, kubeboot/kube/bootstrap
 publish_site: {minutes: 12, paths: [docs/addons.md, templates/addons/cert-manager/, templates/addons/gateway/]}
 recover_etcd: {minutes: 8, paths: [kubeboot/actions/etcd/, kubeboot/components/etcd/, kubeboot/kube/etcd/, kubeboot/plans/etcd_plans.py, templates/etcd/data.sh]}
 renew_credentials: {minutes: 10, paths: [kubeboot/components/credentials/, kubeboot/kube/bootstrap/, kubeboot/pki/, templates/certificates/]}
-restore_backup: {minutes: 6, paths: [kubeboot/actions/backup/, kubeboot/components/backup/, kubeboot/fleet/backup/, kubeboot/plans/drill.py, kubeboot/plans/restore.py, templates/etcd/defragment]}
+restore_backup: {minutes: 10, paths: [kubeboot/actions/backup/, kubeboot/components/backup/, kubeboot/fleet/backup/, kubeboot/plans/drill.py, kubeboot/plans/restore.py, kubeboot/actions/etcd/scheduled.py, kubeboot/components/etcd/snapshots.py, templates/etcd/]}
 resume_runs: {minutes: 7, paths: [kubeboot/engine/, kubeboot/steps/, kubeboot/host/locks.py]}
 resume_upgrade: {minutes: 7, paths: [kubeboot/plans/upgrade.py, kubeboot/components/upgrade/, kubeboot/actions/upgrade_node.py]}
 rotate_keys: {minutes: 11, paths: [kubeboot/components/rotation/, kubeboot/fleet/rotate/, kubeboot/plans/rotation]}
 route_traffic: {minutes: 7, paths: [templates/addons/gateway/, templates/addons/metallb/, kubeboot/actions/charts/]}
 run_dedicated_etcd: {minutes: 5, paths: [kubeboot/actions/etcd/member.py, kubeboot/actions/removal/leave_cluster.py, kubeboot/components/etcd/etcd_machine.py, kubeboot/components/etcd/external_etcd.py, kubeboot/preflight/external_etcd.py]}
-schedule_snapshots: {minutes: 6, paths: [kubeboot/actions/etcd/scheduled.py, kubeboot/components/etcd/snapshots.py, templates/etcd/]}
 secure_cluster: {minutes: 4, paths: [kubeboot/components/network/network_policies.py, kubeboot/pki/, templates/network-policies/, templates/security/]}
 survive_failures: {minutes: 7, paths: [kubeboot/actions/removal/, kubeboot/components/load_balancer/, kubeboot/components/node/leave.py, kubeboot/components/etcd/learner.py, templates/haproxy/, templates/static-pods/]}
 update_os: {minutes: 8, paths: [kubeboot/fleet/maintenance/, kubeboot/plans/maintenance.py, kubeboot/host/os_updates.py, templates/os/]}

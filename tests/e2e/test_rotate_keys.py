@@ -1,7 +1,7 @@
 """An operator rotates every CA and key of a cluster that is in use, and the old credentials stop working.
 
-The first rotations have one control plane. Two more then join for the Kubernetes CA and the etcd CA, because
-their servers must trust each other at every stage.
+The first rotations have one control plane. A second joins for the Kubernetes CA, because their servers must
+trust each other at every stage, and a third for the etcd CA, so that etcd keeps its quorum.
 """
 
 from __future__ import annotations
@@ -66,8 +66,8 @@ def test_the_service_account_and_encryption_keys_are_rotated(lab: Lab, cp: Machi
     check_cluster(lab, hosts)
 
 
-def test_the_kubernetes_ca_of_three_control_planes_is_rotated(lab: Lab, cp: Machine, hosts: Path) -> None:
-    kubeboot(lab, "up", inventory=write_inventory(lab, hosts, *CONTROL_PLANES, "worker-1"))
+def test_the_kubernetes_ca_of_two_control_planes_is_rotated(lab: Lab, cp: Machine, hosts: Path) -> None:
+    kubeboot(lab, "up", inventory=write_inventory(lab, hosts, "cp-1", "cp-2", "worker-1"))
     cp.run("cp", ADMIN, "/root/old.conf")
     authority = cp.run("cat", f"{PKI}/ca.crt").out
     with in_use(lab):
@@ -82,6 +82,7 @@ def test_the_kubernetes_ca_of_three_control_planes_is_rotated(lab: Lab, cp: Mach
 def test_the_etcd_ca_is_rotated_after_a_kill(
     lab: Lab, cp: Machine, hosts: Path, pytestconfig: pytest.Config
 ) -> None:
+    kubeboot(lab, "up", inventory=write_inventory(lab, hosts, *CONTROL_PLANES, "worker-1"))
     path = f"{PKI}/etcd/ca.crt"
     authority = cp.run("cat", path).out
     with in_use(lab), using(cp, "api") as api:
