@@ -78,6 +78,8 @@ class RunFinished:
     skipped: int
     seconds: float
     interrupted: bool = False
+    cluster: bool = False
+    """Whether `changed` counts the cluster's own objects as one entry, in addition to the machines."""
 
 
 HostState = Literal["ok", "changed", "failed", "unreachable", "skipped", "drift"]

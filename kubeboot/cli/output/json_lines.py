@@ -61,7 +61,10 @@ class JsonReporter:
             case HostStage() | HostFinished():
                 return type(event).__name__, dataclasses.asdict(event)
             case RunFinished():
-                return "RunFinished", dataclasses.asdict(event) | {"seconds": round(event.seconds, 3)}
+                fields = dataclasses.asdict(event) | {"seconds": round(event.seconds, 3)}
+                if not event.cluster:
+                    del fields["cluster"]
+                return "RunFinished", fields
 
     def _waiting(self, event: StepWaiting) -> dict[str, Any]:
         fields = {"message": event.sentence, "last": event.last, "deadline": event.deadline}

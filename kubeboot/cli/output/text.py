@@ -171,7 +171,9 @@ def format_fleet_plan_summary(event: RunFinished) -> str:
     if event.failed:
         return f"{event.failed} {'machine' if event.failed == 1 else 'machines'} could not be examined"
     if event.changed:
-        return f"dry run: {event.changed} of {event.ok + event.changed} machines would change"
+        machines = event.changed - event.cluster
+        objects = "cluster objects and " if event.cluster else ""
+        return f"dry run: {objects}{machines} of {event.ok + machines} machines would change"
     return f"nothing would change on any of {event.ok} machines"
 
 

@@ -9,6 +9,7 @@ from typing import TypeVar
 
 from kubeboot import errors
 from kubeboot.engine.events import Emit, HostFinished, HostState, RunFinished, RunStarted
+from kubeboot.engine.step import CLUSTER
 from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.inventory.model import Machine
 
@@ -29,7 +30,8 @@ def run_finished(result: FleetResult, *, interrupted: bool = False) -> RunFinish
     count = [host.state for host in result.hosts].count
     failed = count("failed") + count("unreachable")
     changed = count("changed") + count("drift")
-    return RunFinished(count("ok"), changed, failed, count("skipped"), result.seconds, interrupted)
+    cluster = any(host.host == CLUSTER for host in result.hosts)
+    return RunFinished(count("ok"), changed, failed, count("skipped"), result.seconds, interrupted, cluster)
 
 
 class MachineResults:

@@ -10,6 +10,7 @@ from pathlib import Path
 
 from kubeboot.config.node import Role
 from kubeboot.engine.events import Emit, HostFinished, Notice, StepFinished
+from kubeboot.engine.step import CLUSTER
 from kubeboot.fleet.access import connect, login
 from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.discovery.discover import Cluster
@@ -45,17 +46,34 @@ def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
         runner = TaskRunner(emit, threading.Event(), options.timeout_scale)
         run = discover_cluster(request, connector, runner, PLAN, dry_run=True)
         run.discover_etcd()
+        listed = _ListedSteps()
         if run.cluster is None:
-            _report_all(run, _new_cluster_tasks(run), ())
+            _report_all(run, _new_cluster_tasks(run), (), listed)
         else:
-            _report_update(run, run.cluster)
-        stored = _stored_inventory(run, run.cluster) if run.cluster else ()
+            _report_update(run, run.cluster, listed)
+        stored = _report_last_task(run, run.cluster, listed) if run.cluster else ()
     total = FleetResult((*run.final_results(), *stored), time.monotonic() - start)
     emit(run_finished(total))
     return total
 
 
-def _report_update(run: FleetRun, cluster: Cluster) -> None:
+class _ListedSteps:
+    """Lists a cluster step only with the first task that has it, because the others would find it done."""
+
+    def __init__(self) -> None:
+        self._seen: set[tuple[str, str, str]] = set()
+
+    def without_repeats(self, preview: Preview) -> Preview:
+        """Return the preview without the cluster steps that were already listed with the same result."""
+        shared = {
+            step: (step.step, step.state, step.summary) for step in preview.steps if step.host == CLUSTER
+        }
+        steps = tuple(step for step in preview.steps if shared.get(step) not in self._seen)
+        self._seen.update(shared.values())
+        return dataclasses.replace(preview, steps=steps)
+
+
+def _report_update(run: FleetRun, cluster: Cluster, listed: _ListedSteps) -> None:
     removed = update.removed_machines(run, cluster)
     demoted = remove.find_demoted(cluster, run.pending, run.connector)
     run.pending = tuple(machine for machine in run.pending if machine not in demoted)
@@ -68,14 +86,16 @@ def _report_update(run: FleetRun, cluster: Cluster) -> None:
             tasks = add_ipv6.preview(run)
         else:
             tasks = run.plan_machines(cluster, run.plan_etcd_machines(cluster), removed)
-        _report_all(run, update.expecting_new_members(tasks), (*removed, *demoted))
+        _report_all(run, update.expecting_new_members(tasks), (*removed, *demoted), listed)
         clients = departures.Clients(run, cluster, leaving)
         run.removal_results = tuple(plan_departures.report(clients, each) for each in leaving)
 
 
-def _report_all(run: FleetRun, tasks: Mapping[str, Task], leaving: Iterable[Machine]) -> None:
+def _report_all(
+    run: FleetRun, tasks: Mapping[str, Task], leaving: Iterable[Machine], listed: _ListedSteps
+) -> None:
     for preview in _previews(run, tasks, leaving):
-        _report(run, preview)
+        _report(run, listed.without_repeats(preview))
 
 
 def _new_cluster_tasks(run: FleetRun) -> dict[str, Task]:
@@ -193,11 +213,11 @@ _ROLES: Mapping[Role, str] = {
 }
 
 
-def _stored_inventory(run: FleetRun, cluster: Cluster) -> tuple[HostFinished, ...]:
-    """Return an outcome for `@cluster` if the inventory that the cluster stores would change."""
-    preview = run.preview_inventory(cluster)
+def _report_last_task(run: FleetRun, cluster: Cluster, listed: _ListedSteps) -> tuple[HostFinished, ...]:
+    """Return an outcome for `@cluster` if the stored inventory or the placement of CoreDNS would change."""
+    preview = listed.without_repeats(run.preview_inventory(cluster))
     if run.options.limit or preview.clean:
         return ()
     for step in preview.steps:
         run.runner.emit(step)
-    return (HostFinished("@cluster", "drift", changed=1),)
+    return (HostFinished(CLUSTER, "drift", changed=1),)
