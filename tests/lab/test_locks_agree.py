@@ -61,6 +61,11 @@ def test_the_locks_differ_only_where_a_reason_is_given() -> None:
     assert found == set(EXCEPTIONS)
 
 
+def test_the_cloud_addon_of_the_journeys_uses_the_image_that_the_lab_builds() -> None:
+    addon = (lock.HERE.parent / "tests/e2e/support/lab-cloud/addon.yaml").read_text()
+    assert lock.load(addons=True).images["addon-lab-cloud-manager"].name in addon.split()
+
+
 def test_each_minor_maps_to_the_pinned_patch_version() -> None:
     text = resources.files("kubeboot.artifacts").joinpath("lock.yaml").read_text()
     assert re.findall(r"^    kubernetes: (\S+)", text, re.MULTILINE) == [
