@@ -45,18 +45,26 @@ def visit(
 
     `hosts`: addresses by name, as in /etc/hosts. `authority`: a CA certificate to import into the browser.
     """
-    rules = ",".join(f"MAP {name} {place}" for name, place in (hosts or {}).items())
     with tempfile.TemporaryDirectory() as home:
         if authority:
             _import(authority, Path(home))
         argv = (
-            _chromium(), "--headless=new", "--no-sandbox", "--disable-gpu", "--enable-logging=stderr",
-            f"--user-data-dir={home}/profile", f"--window-size={size}", f"--host-resolver-rules={rules}",
+            *_command(home, size, hosts or {}), "--enable-logging=stderr",
             f"--virtual-time-budget={seconds * 1000}", f"--screenshot={picture}", "--dump-dom", address,
         )  # fmt: skip
         environment = {**os.environ, "HOME": home}
         done = subprocess.run(argv, capture_output=True, text=True, check=True, timeout=180, env=environment)
     return Visit(done.stdout, tuple(_CONSOLE.findall(done.stderr)))
+
+
+def _command(home: str, size: str, hosts: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the command for a browser that reaches only these hosts and the loopback interface."""
+    rules = [f"MAP {name} {place}" for name, place in {**hosts, "*": "~NOTFOUND"}.items()]
+    return (
+        _chromium(), "--headless=new", "--no-sandbox", "--disable-gpu", "--no-proxy-server",
+        f"--user-data-dir={home}/profile", f"--window-size={size}",
+        f"--host-resolver-rules={','.join(rules)},EXCLUDE 127.0.0.1,EXCLUDE localhost",
+    )  # fmt: skip
 
 
 def _chromium() -> str:
@@ -113,10 +121,7 @@ class Tab:
 def tab(address: str, size: str = "1400,1000") -> Iterator[Tab]:
     """Keep a page open during the block."""
     with tempfile.TemporaryDirectory() as home:
-        argv = (
-            _chromium(), "--headless=new", "--no-sandbox", "--disable-gpu", "--remote-debugging-pipe",
-            f"--user-data-dir={home}/profile", f"--window-size={size}",
-        )  # fmt: skip
+        argv = (*_command(home, size, {}), "--remote-debugging-pipe")
         pipes = 'exec "$@" 3<&0 4>&1 </dev/null >/dev/null 2>&1'  # Chromium uses descriptors 3 and 4
         with subprocess.Popen(
             ("sh", "-c", pipes, "sh", *argv), stdin=subprocess.PIPE, stdout=subprocess.PIPE
