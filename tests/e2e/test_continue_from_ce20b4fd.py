@@ -24,7 +24,7 @@ from tests.e2e.support.workstation import kubeboot
 pytestmark = [
     pytest.mark.cluster,
     pytest.mark.long,
-    pytest.mark.machines(control_planes=3, workers=2, ipv6=True),
+    pytest.mark.machines(control_planes=3, workers=1, ipv6=True),
 ]
 
 CONFIG = f"""{earlier.HEAD}

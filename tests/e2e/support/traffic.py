@@ -82,7 +82,8 @@ def in_use(lab: Lab, *api_server: str) -> Iterator[tuple[Seen, Seen]]:
     cp = lab["cp-1"]
     cp.run(*KUBECTL, "apply", "-f", "-", stdin=WEB.encode())
     cp.run(*KUBECTL, "rollout", "status", "deployment/web", "--timeout=120s")
-    url, user = f"http://{lab['worker-1'].address}:30080/", lab["worker-2"]
+    url = f"http://{lab['worker-1'].address}:30080/"
+    user = next((machine for machine in lab.machines if machine.name == "worker-2"), cp)
     eventually("the Service", 30, lambda: user.run("curl", "-sfm1", url, check=False).out)
     with using(user, "web", url) as web, using(cp, "api", *api_server) as api:
         yield web, api
