@@ -1,26 +1,32 @@
 """An operator goes from an empty machine to an HTTPS page in a browser, with the commands in docs/addons.md.
 
-The site then gets a LoadBalancer address, an ACME certificate and monitoring. Finally, the same images run
-the Gateway API conformance suite.
+The cluster is then hardened and gets workers. The site gets a LoadBalancer address, an ACME certificate and
+monitoring. The gateway serves every kind of route, also while Contour is paused and after a machine has died.
+Finally, its images run the Gateway API conformance suite.
 """
 
 from __future__ import annotations
 
 import json
 import re
+import subprocess
+import time
 from pathlib import Path
 from urllib.parse import quote
 
 import pytest
+from lablib import build, lock
 
-from tests.e2e.support import acme_server, addons, gateway, gateway_suite
+from tests.e2e.support import acme_server, addons, bare, gateway, gateway_suite
 from tests.e2e.support.addons import free_addresses, opened, panels
 from tests.e2e.support.browser import tab, visit
-from tests.e2e.support.gateway import answers
-from tests.e2e.support.harness import TOP, Machine, eventually, ill, repeatedly
-from tests.e2e.support.kube import apply, kubectl
+from tests.e2e.support.gateway import GRPC, HOSTS, ROUTES, SHOP, answers, await_greeting
+from tests.e2e.support.harness import TOP, Lab, Machine, eventually, ill, repeatedly
+from tests.e2e.support.kube import KUBECTL, apply, kubectl
+from tests.e2e.support.on_machine import join_command
+from tests.e2e.support.power import power
 
-pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(addons=True)]
+pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2, addons=True)]
 
 HOST = "web.example.com"
 PAGE = TOP / "docs/addons.md"
@@ -45,6 +51,13 @@ spec:
 """An Ingress whose Service targets a port on which nothing listens."""
 
 
+@pytest.fixture(scope="module")
+def address(cp: Machine) -> str:
+    """Enable MetalLB, and return the address that the gateway gets."""
+    addons.enable(cp, "metallb", f"--set=addresses=[{free_addresses(cp)}]")
+    return gateway.enable(cp)[0]
+
+
 def test_five_documented_commands_show_the_page_in_a_browser(cp: Machine, tmp_path: Path) -> None:
     commands = PAGE.read_text().partition(SECTION)[2].split("```\n")[1]
     lines = re.sub(r"<<END\n.*?\nEND\n", "\n", commands, flags=re.DOTALL).splitlines()
@@ -56,17 +69,31 @@ def test_five_documented_commands_show_the_page_in_a_browser(cp: Machine, tmp_pa
     assert found, typed
     place = f"{found[1]}:{found[2]}"
     eventually("the page", 60, lambda: answers(place, HOST, "/", authority).startswith("200"))
-    address, hosts = f"https://{HOST}:{found[2]}", {HOST: found[1]}
+    url, hosts = f"https://{HOST}:{found[2]}", {HOST: found[1]}
     picture = tmp_path / "page.png"
-    assert WORKS in visit(address, picture, hosts=hosts, authority=authority).html
-    assert WORKS not in visit(address, picture, hosts=hosts).html, "it trusts everybody"
+    assert WORKS in visit(url, picture, hosts=hosts, authority=authority).html
+    assert WORKS not in visit(url, picture, hosts=hosts).html, "it trusts everybody"
     assert ill(cp) == []
 
 
-def test_a_certificate_is_issued_through_acme(cp: Machine, tmp_path: Path) -> None:
-    addons.enable(cp, "metallb", f"--set=addresses=[{free_addresses(cp)}]", "--set=controlPlanes=true")
-    place = gateway.enable(cp)[0]
-    with acme_server.running(f"{cp.address.rpartition('.')[0]}.1", place, tmp_path) as acme:
+def test_every_node_of_a_hardened_cluster_serves_the_page(lab: Lab, cp: Machine) -> None:
+    cp.run("kubeboot", "init", "--profile=hardened")
+    baseline = (
+        "label",
+        "--overwrite",
+        "namespace/cert-manager",
+        "pod-security.kubernetes.io/enforce=baseline",
+    )
+    assert cp.run(*KUBECTL, *baseline, "--dry-run=server").err == ""
+    for name in ("worker-1", "worker-2"):
+        lab[name].run(*join_command(cp))
+    eventually("two ports of three Nodes", 60, lambda: len(gateway.enable(cp)) == 6)
+    for port, authority in zip(gateway.enable(cp), (b"", gateway.cluster_issuer(cp)) * 3, strict=True):
+        eventually(port, 60, lambda p=port, a=authority: WORKS in answers(p, HOST, "/", a))
+
+
+def test_a_certificate_is_issued_through_acme(cp: Machine, address: str, tmp_path: Path) -> None:
+    with acme_server.running(f"{cp.address.rpartition('.')[0]}.1", address, tmp_path) as acme:
         dns = f"dns: {{upstream: ['{acme.address}:{acme.dns}']}}\n"
         config = f"apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\n{dns}"
         cp.run("kubeboot", "init", "--config", "-", stdin=config.encode())
@@ -74,22 +101,23 @@ def test_a_certificate_is_issued_through_acme(cp: Machine, tmp_path: Path) -> No
         addons.enable(cp, "cert-manager", *values)
         kubectl(cp, "annotate", "--overwrite", "ingress", "web", "cert-manager.io/cluster-issuer=acme")
         authority = acme.root()
-        took = eventually("HTTPS", 120, lambda: answers(place, HOST, "/", authority).startswith("200"))
+        took = eventually("HTTPS", 120, lambda: answers(address, HOST, "/", authority).startswith("200"))
         print(f"the certificate is served after {took:.0f} s")
-    page = visit(f"https://{HOST}", tmp_path / "page.png", hosts={HOST: place}, authority=authority)
-    assert WORKS in page.html
-    assert ill(cp) == []
+        assert addons.enable(cp, "cert-manager")["changed"] == 0
+        assert ill(cp) == []
+        addons.disable(cp, "cert-manager")
+    page = visit(f"https://{HOST}", tmp_path / "page.png", hosts={HOST: address}, authority=authority)
+    assert WORKS in page.html, "the certificate outlives cert-manager"
 
 
-def test_monitoring_shows_requests_errors_latency_and_certificates(cp: Machine, tmp_path: Path) -> None:
+def test_monitoring_shows_the_traffic_and_certificates(cp: Machine, address: str, tmp_path: Path) -> None:
     addons.enable(cp, "local-path")
     addons.enable(cp, "victoria-metrics", "--set", "interval=5")
     apply(cp, BROKEN)
-    place = gateway.enable(cp)[0]
 
     def ask() -> None:
         for host in (HOST, HOST, "broken.example.com"):
-            answers(place, host)
+            answers(address, host)
 
     with repeatedly(ask, 0.2), opened("monitoring", cp) as page:
 
@@ -105,28 +133,106 @@ def test_monitoring_shows_requests_errors_latency_and_certificates(cp: Machine, 
         services = {"default_web_80": 0, "default_broken_80": 100}
         eventually("errors", 60, lambda: services.items() <= values(errors).items())
         assert 0 < values(latency)["default_web_80"] < 2000
-        assert [round(each) for each in values(days).values()] == [89]
+        assert {round(each) for each in values(days).values()} == {89}
         with tab(page.start, "1600,3600") as seen:
             eventually("the dashboard", 30, lambda: seen.evaluate(f"{ROW} != null"))
             seen.evaluate(f"{ROW}.click()")
             for word in ("2xx", "5xx", *services, *values(days)):
                 eventually(word, 30, lambda word=word: word in seen.evaluate("document.body.innerText"))
             seen.draw(tmp_path / "dashboard.png")
+    addons.disable(cp, "victoria-metrics")
 
 
-def test_a_new_cluster_runs_the_gateway_provisioner(cp: Machine, tmp_path: Path) -> None:
-    """The provisioner brings its own CRDs, and uses the addon's namespace."""
-    cp.run("kubeboot", "reset", "--yes")
-    cp.run("kubeboot", "init", "--single")
+def test_cert_manager_is_removed_completely_after_the_site(cp: Machine) -> None:
+    kubectl(cp, "delete", "ingress/web", "ingress/broken", "namespace/cert-manager")
+    addons.disable(cp, "cert-manager")
+    assert "cert-manager" not in kubectl(cp, "get", "crds,namespaces", "-o", "name")
+
+
+def test_every_kind_of_route_is_served_and_pods_see_the_client_ip(cp: Machine, address: str) -> None:
+    authority, network = bare.authority("shop"), cp.address.rpartition(".")[0]
+    assert address.startswith(f"{network}.20")
+    apply(cp, SHOP)
+    for host in HOSTS:
+        gateway.give_certificate(cp, authority, host)
+    gateway.enable(cp, "--set", "certificates={route.example.com: shop/route}")
+    apply(cp, ROUTES)
+    kubectl(cp, "rollout", "status", "-n", "shop", "deployment/web", "--timeout=120s")
+    for host in (*HOSTS, "proxy.example.com"):
+        await_greeting(address, host)
+    for host in HOSTS:
+        await_greeting(address, host, authority.certificate)
+    assert answers(address, "route.example.com", "/cgi-bin/client") == f"200 {network}.1"
+    assert addons.enable(cp, "contour")["changed"] == 0
+    assert ill(cp) == []
+
+
+def test_websockets_and_grpc_are_proxied(cp: Machine, address: str) -> None:
+    for host in HOSTS:
+        assert gateway.echo(address, host) == "to and fro", host
+    locked = lock.load()
+    apply(cp, GRPC.replace("IMAGE", locked.images["etcd"].name))
+    client = build.executables(locked, "etcdctl")["etcdctl"]
+
+    def call(*argv: str) -> str:
+        command = (client, f"--endpoints=http://{address}", "--command-timeout=2s", *argv)
+        return subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip()
+
+    eventually("an answer by gRPC", 60, lambda: call("put", "word", "kept") == "OK")
+    assert call("get", "word", "--print-value-only") == "kept"
+    kubectl(cp, "delete", "grpcroute,service,pod", "grpc", "-n", "shop")
+
+
+def test_a_new_certificate_is_served_without_a_restart(cp: Machine, address: str) -> None:
+    other = bare.authority("another")
+    for host in HOSTS:
+        gateway.give_certificate(cp, other, host)
+        await_greeting(address, host, other.certificate)
+
+
+def test_envoy_keeps_serving_while_contour_is_paused(cp: Machine, lab: Lab, address: str) -> None:
+    for machine in lab.machines:
+        machine.run("pkill", "-STOP", "-f", "^contour serve")
+    later = ROUTES.partition("---")[0].replace("name: web, namespace", "name: later, namespace")
+    later = later.replace("route.example.com", "later.example.com")
+    apply(cp, later)
+    time.sleep(3)  # a running Contour would have configured the route by now
+    assert answers(address, "route.example.com") == "200 greeted"
+    assert answers(address, "later.example.com").startswith("404")
+    for machine in lab.machines:
+        machine.run("pkill", "-CONT", "-f", "^contour serve")
+    await_greeting(address, "later.example.com")
+
+
+def test_the_address_moves_when_its_machine_dies(cp: Machine, lab: Lab, address: str) -> None:
+    path = "jsonpath={.items[0].status.node}"
+    node = kubectl(cp, "get", "servicel2statuses", "-n", "metallb-system", "-o", path)
+    power(lab, lab[node], "kill")
+    try:
+        took = await_greeting(address)
+        print(f"the address answers {took:.0f} s after {node} has died")
+    finally:
+        power(lab, lab[node], "start")
+    eventually("all Nodes", 120, lambda: "NotReady" not in kubectl(cp, "get", "nodes"))
+
+
+def test_routes_outlive_the_addon(cp: Machine) -> None:
+    addons.disable(cp, "gateway")
+    assert kubectl(cp, "get", "httproute", "-n", "shop", "web", "-o", "name")
+    await_greeting(gateway.enable(cp)[0])
+
+
+def test_disabling_the_addon_without_routes_removes_its_crds_and_namespace(cp: Machine) -> None:
+    kubectl(cp, "delete", "namespace", "shop")
+    addons.disable(cp, "gateway")
+    assert "projectcontour" not in kubectl(cp, "get", "crds,namespaces", "-o", "name")
+
+
+def test_as_many_conformance_tests_pass_as_in_the_upstream_report(cp: Machine, tmp_path: Path) -> None:
+    kubectl(cp, "cordon", "worker-1", "worker-2")
     gateway_suite.prepare(cp, tmp_path)
-
-
-@pytest.mark.parametrize(("profile", "core", "extended"), [("TLS", 11, 0), ("GRPC", 12, 0), ("HTTP", 32, 21)])
-def test_at_least_as_many_tests_pass_as_in_the_upstream_report(
-    cp: Machine, tmp_path: Path, profile: str, core: int, extended: int
-) -> None:
-    """`core` and `extended` are the numbers of tests that Contour 1.33.0 passed."""
-    found = gateway_suite.run(cp, tmp_path, profile)
-    for level, wanted in (("core", core), ("extended", extended)):
-        statistics = found.get(level, {}).get("statistics", {"Passed": 0, "Failed": 0})
-        assert (statistics["Failed"], statistics["Passed"] >= wanted) == (0, True), found
+    report = gateway_suite.run(cp, tmp_path)
+    for profile, passed in gateway_suite.UPSTREAM.items():
+        for level, wanted in passed.items():
+            found = report[profile].get(level, {}).get("statistics", {"Passed": 0, "Failed": 0})
+            assert found["Failed"] == 0 and found["Passed"] >= wanted, report[profile]

@@ -1,7 +1,7 @@
-"""An operator enables, uses and removes the built-in addons, and then repeats the setup with IPv6 only.
+"""An operator enables, uses and removes imported charts and built-in addons, and then uses IPv6 only.
 
-The first cluster has an external cloud provider, whose controller is a custom addon. Its firewalls drop
-traffic by default, and its kubelets remove unused images, which no registry can replace.
+The first cluster is hardened and has an external cloud provider, whose controller is a custom addon. Its
+firewalls drop traffic by default, and its kubelets remove unused images, which no registry can replace.
 """
 
 from __future__ import annotations
@@ -10,12 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.support import addons, firewalls, image_collection, ip_families
-from tests.e2e.support.addon_uses import USES
+from kubeboot import render
+from tests.e2e.support import addons, charts, component_programs, firewalls, image_collection, ip_families
+from tests.e2e.support.addon_uses import USES, gives_addresses
 from tests.e2e.support.addons import free_addresses, same_objects
 from tests.e2e.support.harness import SUPPORT, Lab, Machine, await_health, eventually, ill
 from tests.e2e.support.kube import apply, configmaps, get, items, kubectl
 from tests.e2e.support.on_machine import join_command
+from tests.fakes.charts import a_definition
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1, addons=True, ipv6=True)]
 
@@ -25,7 +27,13 @@ kind: Cluster
 node:
   kubeletExtraArgs: [{name: cloud-provider, value: external}]
 """
-CLUSTER = NODE + "addons: {lab-cloud: {}}\naddonTemplates: {directory: /root/addons}\n"
+CLUSTER = f"""{NODE}
+addonTemplates: {{directory: /root/addons}}
+addons: {{lab-cloud: {{}}, shop: {{password: hunter2}}, kinds: {{}}}}
+"""
+CA = "/var/run/secrets/kubernetes.io/serviceaccount/ca.crt"
+METRICS = {"image": {"tag": "v0.8.1"}, "args": [f"--kubelet-certificate-authority={CA}"]}
+"""The lab has only this version of the image."""
 
 
 @pytest.fixture(scope="module")
@@ -38,7 +46,11 @@ def test_the_cloud_controller_initializes_the_nodes(lab: Lab, cp: Machine, place
     for machine in lab.machines:
         machine.run("nft", "-f", "-", stdin=firewalls.RULES)
     addons.copy_files(cp, SUPPORT / "lab-cloud")
-    cp.run("kubeboot", "init", "--open-firewall", "--config", "-", stdin=CLUSTER.encode())
+    charts.give_template(cp, place, "shop", charts.SHOP, "password")
+    charts.give_template(cp, place, "kinds", render.dump(a_definition("Installation")))
+    cp.run(
+        "kubeboot", "init", "--profile=hardened", "--open-firewall", "--config", "-", stdin=CLUSTER.encode()
+    )
     assert {pod["status"]["phase"] for pod in items(cp, "pods", "-A", "-lk8s-app=kube-dns")} == {"Running"}
     lab["worker-1"].run(*join_command(cp), "--open-firewall", "--config", "-", stdin=NODE.encode())
     specs = [node["spec"] for node in items(cp, "nodes")]
@@ -46,6 +58,94 @@ def test_the_cloud_controller_initializes_the_nodes(lab: Lab, cp: Machine, place
     assert not any("uninitialized" in taint["key"] for spec in specs for taint in spec.get("taints", ()))
     assert ill(cp) == []
     image_collection.start(lab, place)
+
+
+def test_init_also_installed_a_chart_and_the_chart_with_its_crd(cp: Machine) -> None:
+    spec = kubectl(cp, "get", "installation", "default", "-o", "jsonpath={.spec}")
+    assert spec == '{"limit":1000000,"operators":["="],"since":"2024-01-31"}'
+    assert charts.enable(cp, "shop") == 0
+
+
+def test_a_secret_option_of_a_chart_is_not_disclosed(cp: Machine) -> None:
+    assert charts.enable(cp, "shop", "--set", "password=hunter3") > 0
+    assert "hunter" not in kubectl(cp, "get", "configmaps", "-A", "-o", "yaml")
+    assert "hunter" not in cp.run("kubeboot", "addon", "show", "shop").out
+    homes = ("/var/log/kubeboot", "/var/lib/kubeboot", "/etc/kubeboot", "/etc/kubernetes")
+    assert cp.run("grep", "-rlE", "hunter[23]", *homes, check=False).out == ""
+
+
+def test_importing_a_chart_again_keeps_its_objects(cp: Machine, place: Path) -> None:
+    uid = get(cp, "installation", "default")["metadata"]["uid"]
+    charts.give_template(cp, place, "shop", charts.SHOP, "password")  # now with the scope of the kind
+    charts.enable(cp, "shop")
+    assert get(cp, "installation", "default")["metadata"]["uid"] == uid
+
+
+def test_disabling_a_chart_follows_its_resource_policy(cp: Machine) -> None:
+    assert "Secret shop/key is kept" in cp.run("kubeboot", "addon", "disable", "shop").err
+    assert kubectl(cp, "get", "secrets,installations", "-n", "shop", "-o", "name").split() == ["secret/key"]
+    kubectl(cp, "delete", "secret", "key", "-n", "shop")
+    for name in ("shop", "kinds"):
+        addons.disable(cp, name)
+    left = kubectl(cp, "get", "secrets,configmaps", "-A").split()
+    assert [name for name in left if "kubeboot-addon" in name and "lab-cloud" not in name] == []
+
+
+def test_a_chart_with_an_unknown_kind_or_an_invalid_object_is_refused(cp: Machine, place: Path) -> None:
+    def refusal(name: str) -> str:
+        done = cp.run("kubeboot", "addon", "enable", name, "--templates", "/root/addons", check=False)
+        assert "nothing was changed" in " ".join(done.err.split())
+        assert name not in kubectl(cp, "get", "namespaces,configmaps", "-A")
+        return " ".join(done.err.split())
+
+    assert "does not have the kind Installation" in refusal("shop")
+    charts.give_template(cp, place, "wrong", charts.head("a", "Secret") + "stringData: {a: 4711, b: 4712}")
+    said = refusal("wrong")
+    assert ".stringData.b: expected string" in said and "4711" not in said
+
+
+def test_a_chart_is_enabled_upgraded_and_disabled(cp: Machine, tmp_path: Path) -> None:
+    earlier, later = (
+        component_programs.module_files("metrics-server", f"sigs.k8s.io/metrics-server@{version}")
+        / "charts/metrics-server"
+        for version in ("v0.7.2", "v0.8.1")
+    )
+    with charts.helm_in(tmp_path), same_objects(cp):
+        charts.give(cp, "metrics", earlier, METRICS)
+        assert charts.enable(cp, "metrics") > 0
+        eventually("the worker's metrics", 60, lambda: "worker-1" in kubectl(cp, "top", "nodes"))
+        charts.give(cp, "metrics", later, METRICS, "--option", "replicas")
+        assert charts.enable(cp, "metrics", "--set", "replicas=2") > 0
+        path = "jsonpath={.metadata.labels.helm\\.sh/chart} {.status.availableReplicas}"
+        found = kubectl(cp, "get", "deployment", "-n", "metrics", "metrics-metrics-server", "-o", path)
+        assert found == "metrics-server-3.13.0 2"
+        assert "worker-1" in kubectl(cp, "top", "nodes")
+        assert charts.enable(cp, "metrics") == 0
+        assert ill(cp) == []
+        addons.disable(cp, "metrics")
+
+
+def test_a_chart_with_custom_resources_and_webhooks_works(cp: Machine, tmp_path: Path) -> None:
+    chart = component_programs.module_files("metallb", "go.universe.tf/metallb") / "charts/metallb"
+    values = {"frrk8s": {"enabled": False}, "speaker": {"frr": {"enabled": False}}}
+    pool = f"""
+apiVersion: metallb.io/v1beta1
+kind: IPAddressPool
+metadata: {{name: pool, namespace: balancer}}
+spec: {{addresses: [{free_addresses(cp)}]}}
+---
+apiVersion: metallb.io/v1beta1
+kind: L2Advertisement
+metadata: {{name: pool, namespace: balancer}}
+"""
+    with charts.helm_in(tmp_path), same_objects(cp):
+        charts.give(cp, "balancer", chart, values)
+        assert charts.enable(cp, "balancer") > 0
+        assert charts.enable(cp, "balancer") == 0
+        apply(cp, pool)
+        gives_addresses(cp)
+        kubectl(cp, "delete", "-f", "-", stdin=pool.encode())
+        addons.disable(cp, "balancer")
 
 
 @pytest.mark.usefixtures("before")

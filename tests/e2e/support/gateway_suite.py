@@ -27,7 +27,9 @@ CLASS = """\
 apiVersion: projectcontour.io/v1alpha1
 kind: ContourDeployment
 metadata: {name: contour, namespace: projectcontour}
-spec: {contour: {deployment: {replicas: 1}}}
+spec:
+  contour: {deployment: {replicas: 1}}
+  envoy: {workloadType: Deployment, deployment: {replicas: 1}}
 ---
 apiVersion: gateway.networking.k8s.io/v1
 kind: GatewayClass
@@ -45,10 +47,16 @@ SKIPPED = (
 )
 """Contour's upstream runs skip these tests, and exempt the feature below."""
 EXEMPT = "HTTPRouteRequestPercentageMirror"
+UPSTREAM = {
+    "GATEWAY-TLS": {"core": 11, "extended": 0},
+    "GATEWAY-GRPC": {"core": 12, "extended": 0},
+    "GATEWAY-HTTP": {"core": 32, "extended": 21},
+}
+"""The numbers of tests that Contour 1.33.0 passed, by profile and support level."""
 
 
 def prepare(cp: Machine, directory: Path) -> None:
-    """Install Contour's provisioner and an address pool for the Gateways on a single-machine cluster."""
+    """Install Contour's provisioner and an address pool for Gateways that all run on the control plane."""
     programs = component_programs.build("gateway-conformance", **PROGRAMS)
     contour = component_programs.module_files("contour", "github.com/projectcontour/contour")
     image = image_archive.write(ECHO, programs / "echo-basic", directory)
@@ -62,15 +70,14 @@ def prepare(cp: Machine, directory: Path) -> None:
     apply(cp, CLASS)
 
 
-def run(cp: Machine, directory: Path, profile: str) -> Any:
-    """Run the tests of a conformance profile, and return its report."""
+def run(cp: Machine, directory: Path) -> dict[str, Any]:
+    """Run the suite, and return the report of each profile."""
     programs = component_programs.build("gateway-conformance", **PROGRAMS)
-    # the previous profile's pods may take five minutes to terminate while clients are connected
-    kubectl(cp, "delete", "namespace", "-l", "gateway-conformance", "--timeout=360s")
     config, report = directory / "admin.conf", directory / "report.yaml"
     config.write_text(cp.run("kubeboot", "kubeconfig").out)
     command = (
-        programs / "suite", "-test.v", "-gateway-class=contour", f"-conformance-profiles=GATEWAY-{profile}",
+        programs / "suite", "-test.v", "-gateway-class=contour", "-cleanup-base-resources=false",
+        f"-conformance-profiles={','.join(UPSTREAM)}",
         f"-skip-tests={','.join(SKIPPED)}", f"-exempt-features={EXEMPT}", f"-report-output={report}",
         "-organization=projectcontour", "-project=contour", "-url=https://projectcontour.io",
         "-version=v1.33.8", "-contact=@projectcontour/maintainers",
@@ -79,6 +86,6 @@ def run(cp: Machine, directory: Path, profile: str) -> Any:
         environment = {**os.environ, "KUBECONFIG": str(config)}
         subprocess.run(command, stdout=log, stderr=log, check=False, env=environment)
     assert report.exists(), (directory / "suite.log").read_text()[-4000:]
-    [found] = yaml.safe_load(report.read_text())["profiles"]
+    found = yaml.safe_load(report.read_text())["profiles"]
     print(yaml.safe_dump(found))
-    return found
+    return {profile["name"]: profile for profile in found}
