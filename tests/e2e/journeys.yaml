@@ -3,10 +3,9 @@
 #   paths    prefixes of the source paths whose change makes `tests/run --changed` run the journey
 #   default  whether plain `tests/run` runs it; `--changed` runs these for a source path that is not listed
 adopt_customized: {minutes: 7, paths: [kubeboot/fleet/adopt/, kubeboot/fleet/upgrade/kept_containerd.py]}
-adopt_docker: {minutes: 3, paths: [kubeboot/fleet/adopt/machine_checks.py]}
 adopt_ha: {minutes: 15, paths: [kubeboot/fleet/adopt/stages.py, kubeboot/plans/adoption.py, kubeboot/plans/pause.py]}
 adopt_kubespray: {minutes: 7, paths: [kubeboot/fleet/adopt/installers/]}
-adopt_own_parts: {minutes: 8, paths: [kubeboot/fleet/adopt/rollback.py, kubeboot/components/adoption/]}
+adopt_own_parts: {minutes: 8, paths: [kubeboot/fleet/adopt/machine_checks.py, kubeboot/fleet/adopt/rollback.py, kubeboot/components/adoption/]}
 bring_own_network: {minutes: 4, paths: [kubeboot/components/network/other_pod_network.py, kubeboot/preflight/load_balancer.py]}
 change_and_repair: {minutes: 7, paths: [kubeboot/engine/edits/, kubeboot/config/removals.py, kubeboot/actions/setup/joined_control_plane.py, kubeboot/components/node/removed_settings.py]}
 change_pod_network: {minutes: 4, paths: [kubeboot/components/network/, kubeboot/fleet/ipv6/, kubeboot/plans/ipv6.py, templates/flannel/]}

@@ -1,4 +1,4 @@
-"""Adopt a kubeadm cluster with three control planes despite repeated kills, then repair and upgrade it.
+"""Adopt a kubeadm cluster with three control planes despite repeated kills, then upgrade and repair it.
 
 The worker writes through the API, and lb-1 sends requests to a LoadBalancer Service from outside the cluster.
 """
@@ -118,15 +118,6 @@ def test_the_kubeadm_e2e_suite_passes(cp: Machine, tmp_path: Path) -> None:
     assert kubernetes_specs.run_kubeadms(cp, tmp_path) > 20
 
 
-def test_doctor_reports_and_up_repairs_a_kubelet_whose_package_was_removed(lab: Lab, hosts: Path) -> None:
-    worker = lab["worker-1"]
-    worker.run("dpkg", "--remove", "kubelet")
-    assert any("kubelet" in line for line in ill(worker)), ill(worker)
-    kubeboot(lab, "up", inventory=hosts)
-    assert worker.run("systemctl", "is-enabled", "kubelet").out == "enabled\n"
-    await_health(worker)
-
-
 def test_the_upgrade_disturbs_no_client(lab: Lab, cp: Machine, hosts: Path) -> None:
     with (
         watching_etcd(lab, "3.6.16", "3.7.3"),
@@ -139,10 +130,14 @@ def test_the_upgrade_disturbs_no_client(lab: Lab, cp: Machine, hosts: Path) -> N
     assert api.gap < 5, "haproxy must fail over instead of waiting for a restart"
 
 
-def test_machines_are_reset_and_join_again(lab: Lab, hosts: Path) -> None:
-    for machine in (lab["cp-3"], lab["worker-1"]):
-        machine.run("kubeboot", "reset", "--yes")
-        assert not machine.run("sh", "-c", "ls /etc/kubernetes/manifests; pgrep -x kubelet", check=False).out
+def test_up_rejoins_a_reset_machine_and_repairs_a_kubelet_without_its_package(lab: Lab, hosts: Path) -> None:
+    third, worker = lab["cp-3"], lab["worker-1"]
+    third.run("kubeboot", "reset", "--yes")
+    assert not third.run("sh", "-c", "ls /etc/kubernetes/manifests; pgrep -x kubelet", check=False).out
+    worker.run("dpkg", "--remove", "kubelet")
+    assert any("kubelet" in line for line in ill(worker)), ill(worker)
     kubeboot(lab, "up", inventory=hosts)
-    assert members(lab["cp-3"]) == dict.fromkeys(NAMES, True)
-    assert "--request-timeout=70s" in lab["cp-3"].run("cat", API_SERVER).out
+    assert members(third) == dict.fromkeys(NAMES, True)
+    assert "--request-timeout=70s" in third.run("cat", API_SERVER).out
+    assert worker.run("systemctl", "is-enabled", "kubelet").out == "enabled\n"
+    await_health(worker)

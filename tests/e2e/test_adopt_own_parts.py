@@ -1,4 +1,4 @@
-"""Adopt and upgrade a cluster whose owner keeps managing its load balancer, etcd and pod network.
+"""Adopt and upgrade a cluster whose owner keeps managing its load balancer, etcd, pod network and Docker.
 
 The first attempt is refused, and the second is killed at the last control plane and rolled back.
 """
@@ -14,19 +14,20 @@ from tests.e2e.support import (
     own_parts,
 )
 from tests.e2e.support.adoption import Event, without_failed_requests
-from tests.e2e.support.harness import Lab, Machine, await_health, eventually
+from tests.e2e.support.debian_packages import RELEASE
+from tests.e2e.support.harness import Lab, Machine, eventually
 from tests.e2e.support.kube import (
     ADMIN,
     KUBECTL,
     items,
     kubectl,
-    versions,
 )
 from tests.e2e.support.own_parts import RANGES, own_files, virtual_address
-from tests.e2e.support.power import power
+from tests.e2e.support.power import boot, power
 from tests.e2e.support.upgrading import (
     NEW,
     OLD,
+    require_version,
     without_lost_writes,
 )
 from tests.e2e.support.workstation import kubeboot
@@ -34,7 +35,7 @@ from tests.e2e.support.workstation import kubeboot
 pytestmark = [
     pytest.mark.cluster,
     pytest.mark.long,
-    pytest.mark.machines(control_planes=2, workers=1, etcd=1, since="1.36"),
+    pytest.mark.machines(control_planes=2, workers=1, etcd=1, debian=(RELEASE,), since="1.36"),
 ]
 
 NEWER_COREDNS = "CoreDNSUnsupportedPlugins,CoreDNSMigration"
@@ -52,6 +53,13 @@ def hosts(lab: Lab, place: Path) -> Path:
 def external(place: Path) -> tuple[str, ...]:
     """Return the options that the finding recommends."""
     return ("--config", adoption.write_config(place / "cluster.yaml", loadBalancer={"mode": "external"}))
+
+
+def require_docker(cp: Machine) -> None:
+    """Assert that Docker runs the pods, and that the owner's container has never stopped."""
+    assert cp.run("docker", "ps", "--quiet", "--filter=name=k8s_kube-proxy").out
+    cp.run("test", "!", "-e", "/etc/containerd/kept-by-kubeboot", "-a", "!", "-e", "/usr/local/bin/ctr")
+    cp.run("docker", "exec", "canary", "/bin/sleep", "0")
 
 
 def test_conflicting_static_pod_names_and_port_block_the_adoption(lab: Lab, hosts: Path) -> None:
@@ -95,6 +103,7 @@ def test_the_virtual_ip_and_the_kubelets_respond_throughout_the_adoption(
     assert api.gap < 5, "one API server must always be available"
     assert (own_files(lab), adoption.started(cp)) == before
     adoption.require_nothing_left(lab, *RANGES, inventory=hosts)
+    require_docker(cp)
 
 
 def test_a_static_pod_that_mounts_admin_conf_gets_the_renewed_one(lab: Lab, hosts: Path) -> None:
@@ -110,15 +119,15 @@ def test_the_user_managed_pod_network_survives_a_reboot_and_an_upgrade(
     lab: Lab, cp: Machine, hosts: Path
 ) -> None:
     before, worker = own_files(lab), lab["worker-1"]
-    for verb in ("stop", "start"):
-        power(lab, worker, verb)
-    worker.host.close()
+    power(lab, worker, "stop")
+    boot(lab, worker.name)
     kubeboot(lab, "upgrade", "apply", "1.37", inventory=hosts)
-    assert set(versions(lab).values()) == {NEW} and own_files(lab) == before
+    assert own_files(lab) == before
     assert not any("podCIDR" in each["spec"] for each in items(cp, "nodes"))
     assert "flannel" not in kubectl(cp, "get", "all,configmaps,clusterroles,namespaces", "-A", "-o", "name")
     assert "KUBE-SVC-" in worker.run("iptables-save", "-t", "nat").out
     assert worker.run("find", "/etc", "/opt/cni", "/run", "/sys/class/net", "-iname", "*flannel*").out == ""
     url = f"http://{worker.address}:{adoption.WEB_PORT}"
     eventually("the Service", 120, lambda: "It works" in cp.run("curl", "-sm2", url, check=False).out)
-    await_health(cp, worker)
+    require_version(lab, NEW, hosts)
+    require_docker(cp)

@@ -17,7 +17,7 @@ from tests.e2e.support.kube import (
     ready,
     versions,
 )
-from tests.e2e.support.power import power
+from tests.e2e.support.power import boot, power
 from tests.e2e.support.restoring import write_inventory
 from tests.e2e.support.upgrading import (
     BREAK_NEW_SCHEDULER,
@@ -71,7 +71,7 @@ def test_the_control_plane_loses_power(lab: Lab, cp: Machine, hosts: Path) -> No
     with upgrading_until(lab, "Wait for the API server to exit", hosts) as run:
         power(lab, cp, "kill")
         assert run.wait(240) != 0
-    power(lab, cp, "start")
+    boot(lab, "cp-1")
 
 
 def test_runs_are_killed_while_the_kubelet_is_stopped(lab: Lab, hosts: Path) -> None:
@@ -85,7 +85,7 @@ def test_the_next_run_finishes_with_the_data_intact(cp: Machine) -> None:
 
 
 def test_the_worker_stays_cordoned_until_it_is_upgraded(lab: Lab, cp: Machine) -> None:
-    power(lab, lab["worker-1"], "start")
+    boot(lab, "worker-1")
     eventually("a Ready Node", 180, lambda: ready(cp)["worker-1"] == "True")
     assert get(cp, "node", "worker-1")["spec"]["unschedulable"]
     for command in ("status", "doctor"):

@@ -1,7 +1,7 @@
 """An operator uses container runtimes that kubeboot does not manage.
 
 The first cluster has Docker on the control plane and on one worker, and gets its images from a bundle. It is
-upgraded, restored and removed. The second has two control planes that pull their images through the CRI: one
+restored and removed. The second has two control planes that pull their images through the CRI: one
 with containerd at a custom socket, and one with Docker.
 """
 
@@ -14,17 +14,16 @@ from tests.e2e.sites.stand_ins import StandIns
 from tests.e2e.support import runtimes
 from tests.e2e.support.debian_packages import RELEASE
 from tests.e2e.support.harness import Lab, Machine, await_health, members
-from tests.e2e.support.kube import apply, versions
+from tests.e2e.support.kube import apply
 from tests.e2e.support.on_machine import join_command
 from tests.e2e.support.restoring import restore_scheduled_snapshot
 from tests.e2e.support.runtimes import assert_pods_talk
-from tests.e2e.support.upgrading import NEW, OLD
 from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [
     pytest.mark.cluster,
     pytest.mark.long,
-    pytest.mark.machines(workers=2, debian=(RELEASE,), since="1.36"),
+    pytest.mark.machines(workers=2, debian=(RELEASE,)),
 ]
 
 SOCKET = "/run/own/cri.sock"
@@ -51,7 +50,7 @@ def test_preflight_reports_what_docker_needs(lab: Lab, cp: Machine) -> None:
 
 
 def test_init_join_and_up_create_one_cluster(lab: Lab, cp: Machine) -> None:
-    cp.run("kubeboot", "init", "--cri-socket", runtimes.DOCKER, "--kubernetes-version", OLD)
+    cp.run("kubeboot", "init", "--cri-socket", runtimes.DOCKER)
     join = join_command(cp)
     lab["worker-1"].run(*join, "--cri-socket", runtimes.DOCKER)
     kubeboot(lab, "up")
@@ -65,6 +64,7 @@ def test_pods_communicate_across_runtimes(lab: Lab, cp: Machine) -> None:
     apply(cp, runtimes.WEB)
     assert_pods_talk(cp)
     await_health(*lab.machines)
+    kubeboot(lab, "plan")
 
 
 def test_containers_survive_a_restart_of_the_kubelet(lab: Lab, cp: Machine) -> None:
@@ -73,13 +73,6 @@ def test_containers_survive_a_restart_of_the_kubelet(lab: Lab, cp: Machine) -> N
     worker.run("systemctl", "restart", "kubelet")
     assert_pods_talk(cp)
     assert before and worker.run(*running).out == before
-
-
-def test_the_cluster_is_upgraded_by_one_minor_version(lab: Lab, cp: Machine) -> None:
-    kubeboot(lab, "upgrade", "apply", "1.37")
-    assert set(versions(lab).values()) == {NEW}
-    assert_pods_talk(cp)
-    kubeboot(lab, "plan")
 
 
 def test_etcd_is_saved_by_the_timer_and_restored(cp: Machine) -> None:

@@ -27,7 +27,7 @@ from tests.fakes import flannel_release
 
 DOMAIN = "lab.example"
 KUBELET = "/var/lib/kubelet/config.yaml"
-WORKERS = ("worker-1", "worker-2")
+LATE = "worker-2"
 FLANNEL = "/etc/bench/flannel.yaml"
 SYSTEM = ("-n", "kube-system")
 DNS_OPTIONS = {"options": [{"name": "ndots", "value": "2"}]}
@@ -74,8 +74,8 @@ def run_pod(cp: Machine, name: str, field: str, container: str = "") -> None:
 
 
 def make(lab: Lab) -> None:
-    """Create the cluster with flannel's release manifest, on cp-1 and two workers."""
-    cp, first = lab["cp-1"], tuple(lab[name] for name in ("cp-1", *WORKERS))
+    """Create the cluster with flannel's release manifest, on cp-1 and worker-1."""
+    cp, first = lab["cp-1"], (lab["cp-1"], lab["worker-1"])
 
     def before_init() -> None:
         both = f'{NETWORK} "EnableIPv6": true, "IPv6Network": "fd00:244::/56",'
@@ -88,10 +88,11 @@ def make(lab: Lab) -> None:
     kubeadm_cluster.make(part, OLD, before_init=before_init, settings={"networking": RANGES}, domain=DOMAIN)
 
 
-def join_worker(lab: Lab, name: str) -> None:
-    kubeadm_cluster.prepare(machines.of(lab.name)[name], kubeadm_cluster.read_catalog(OLD))
-    lab[name].run("sh", "-c", FORWARD)
-    kubeadm_cluster.join_worker(lab, name, DOMAIN)
+def join_late_worker(lab: Lab) -> None:
+    kubeadm_cluster.prepare(machines.of(lab.name)[LATE], kubeadm_cluster.read_catalog(OLD))
+    lab[LATE].run("sh", "-c", FORWARD)
+    lab[LATE].put("/etc/default/kubelet", b"KUBELET_EXTRA_ARGS=--max-pods=43\n")
+    kubeadm_cluster.join_worker(lab, LATE, DOMAIN)
 
 
 def customize(lab: Lab) -> None:
@@ -101,10 +102,8 @@ def customize(lab: Lab) -> None:
     cp.run("sh", "-c", MOVE_DATA + EDIT_MACHINE)
     adoption.await_api_servers(cp)
     lab["worker-1"].run("tee", "-a", KUBELET, stdin=b"maxPods: 42\n")
-    lab["worker-2"].put("/etc/default/kubelet", b"KUBELET_EXTRA_ARGS=--max-pods=43\n")
-    for name in WORKERS:
-        lab[name].run("systemctl", "restart", "kubelet")
-        lab[name].run("ctr", "-n", "k8s.io", "images", "rm", haproxy)
+    lab["worker-1"].run("systemctl", "restart", "kubelet")
+    lab["worker-1"].run("ctr", "-n", "k8s.io", "images", "rm", haproxy)
     corefile = get(cp, *SYSTEM, "configmap/coredns")["data"]["Corefile"]
     containers = [{"name": "coredns", "resources": {"limits": {"memory": "300Mi"}}}]
     for name, patch in {
@@ -123,7 +122,7 @@ def customize(lab: Lab) -> None:
 
 def require_kept(cp: Machine) -> None:
     """Assert that all customizations are present and working."""
-    assert [each["status"]["capacity"]["pods"] for each in items(cp, "nodes")[:3]] == ["44", "42", "43"]
+    assert [each["status"]["capacity"]["pods"] for each in items(cp, "nodes")] == ["44", "42", "43"]
     unit = cp.run("systemctl", "show", "kubelet", "-pLimitNOFILE,Environment").out
     assert "LimitNOFILE=4321" in unit and "GOGC=90" in unit
     config = kubectl(cp, "get", "--raw", f"/api/v1/nodes/{node('cp-1')}/proxy/configz")
@@ -140,7 +139,7 @@ def require_kept(cp: Machine) -> None:
     assert flannel["selector"]["matchLabels"] == {"app": "flannel", "k8s-app": "flannel"}
     assert "kubeboot.io/inputs" in flannel["template"]["metadata"]["annotations"]
     assert "flannel" not in cp.run("nft", "list", "tables").out
-    for name in WORKERS:
+    for name in ("worker-1", LATE):
         run_pod(cp, name, f"nodeName: {node(name)}\n  runtimeClassName: own")
         assert "192.0.2.7" in kubectl(cp, "exec", name, "--", "nslookup", "-type=a", "printer.example.")
         kubectl(cp, "delete", "pod", name)

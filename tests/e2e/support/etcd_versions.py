@@ -14,7 +14,6 @@ from tests.e2e.support import (
     image_archive,
 )
 from tests.e2e.support.harness import Lab, Machine, repeatedly
-from tests.e2e.support.on_machine import NAMES
 
 KUBEADMS_ETCD = "3.5.24"
 PKI = "/etc/kubernetes/pki/etcd"
@@ -22,6 +21,10 @@ ASK_ETCD = (
     "curl", "--silent", "--max-time", "2", "--cacert", f"{PKI}/ca.crt", "--data", "{}",
     "--cert", f"{PKI}/healthcheck-client.crt", "--key", f"{PKI}/healthcheck-client.key", "--write-out", r"\n",
 )  # fmt: skip
+
+
+def _members(lab: Lab) -> tuple[str, ...]:
+    return tuple(machine.name for machine in lab.machines if machine.role == "control_plane")
 
 
 @dataclasses.dataclass
@@ -34,7 +37,7 @@ class EtcdSeen:
     def look(self, lab: Lab) -> None:
         """Query each member directly. A member that is being replaced does not respond."""
         paths = ("cluster/member/list", "maintenance/status")
-        urls = (f"https://{lab[name].address}:2379/v3/{path}" for name in NAMES for path in paths)
+        urls = (f"https://{lab[name].address}:2379/v3/{path}" for name in _members(lab) for path in paths)
         for line in lab["cp-1"].run(*ASK_ETCD, *urls, check=False).out.splitlines():
             answer = json.loads(line or "{}")
             if "members" in answer:
@@ -46,14 +49,14 @@ class EtcdSeen:
 
 @contextmanager
 def watching_etcd(lab: Lab, *expected: str) -> Iterator[None]:
-    """Assert that etcd keeps its three members during the block, and each runs these versions in order."""
+    """Assert that etcd keeps its members during the block, and each runs these versions in order."""
     seen = EtcdSeen()
     seen.look(lab)
     with repeatedly(lambda: seen.look(lab), every=2):
         yield
     seen.look(lab)
-    assert seen.lists == {NAMES}
-    assert list(seen.versions.values()) == [list(expected)] * 3
+    assert seen.lists == {_members(lab)}
+    assert list(seen.versions.values()) == [list(expected)] * len(_members(lab))
 
 
 def import_kubeadms_etcd(machine: Machine, directory: Path) -> None:

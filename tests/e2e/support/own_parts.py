@@ -1,4 +1,4 @@
-"""A kubeadm cluster with a user-managed haproxy, keepalived, etcd, pod network and static pod."""
+"""A kubeadm cluster with a user-managed haproxy, keepalived, etcd, pod network, static pod and Docker."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from tests.bench import machines
 from tests.e2e.support import (
     adoption,
     kubeadm_cluster,
+    runtimes,
 )
 from tests.e2e.support.harness import Lab, Machine
 from tests.e2e.support.kube import (
@@ -135,6 +136,8 @@ def make(lab: Lab) -> None:
             for file in CLIENT.values():
                 text = etcd.run("cat", f"/etc/own-etcd/{file}").out
                 write(lab[name], f"/etc/kubernetes/pki/own-etcd/{file}", text)
+        runtimes.use_docker_for_kubeadm(lab["cp-1"], OLD)
+        lab["cp-1"].run("iptables", "--policy", "FORWARD", "ACCEPT")  # for the owner's pod network
 
     files = {field: f"/etc/kubernetes/pki/own-etcd/{file}" for field, file in CLIENT.items()}
     settings = {

@@ -7,6 +7,10 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+from lablib import build
+
+from kubeboot.artifacts import docker_archive
+from kubeboot.artifacts.bundle import Bundle
 from tests.e2e.support import component_programs, debian_packages, kubeadm_cluster
 from tests.e2e.support.harness import Machine, eventually
 from tests.e2e.support.kube import KUBECTL, items, kubectl
@@ -75,6 +79,19 @@ def configure_docker(machine: Machine) -> None:
     machine.run("systemctl", "daemon-reload")
     machine.run("systemctl", "restart", "docker.service", "cri-docker.service")
     start_owners_container(machine)
+
+
+def use_docker_for_kubeadm(machine: Machine, version: str) -> None:
+    """Replace the runtime of a machine that is prepared for `kubeadm init`, and load the images."""
+    machine.run("systemctl", "stop", "containerd")
+    machine.run("sh", "-c", f"rm -r {kubeadm_cluster.CONTAINERD} /var/lib/containerd/*")
+    install_docker(machine)
+    configure_docker(machine)
+    bundle = Bundle(build.bundle_path(), version)
+    for image in bundle.catalog().images:
+        archive = docker_archive.from_layout(bundle.image(image), image.name)
+        machine.run("docker", "load", stdin=b"".join(archive))
+    machine.run("sed", "-i", f"s|^nodeRegistration:|&\\n  criSocket: {DOCKER}|", kubeadm_cluster.CONFIG)
 
 
 def start_owners_container(machine: Machine) -> None:
