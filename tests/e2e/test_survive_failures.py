@@ -46,7 +46,7 @@ def confidential() -> set[bytes]:
 
 
 def test_machines_join_at_the_same_time_and_no_secret_leaks(
-    lab: Lab, cp: Machine, confidential: set[bytes]
+    lab: Lab, cp: Machine, cluster: Cluster, confidential: set[bytes]
 ) -> None:
     token, key = secrets.token_hex(8).encode(), secrets.token_hex(32).encode()
     with_key = ("--certificate-key-file", "/root/key")
@@ -61,7 +61,8 @@ def test_machines_join_at_the_same_time_and_no_secret_leaks(
         words[at : at + 2] = ["--token-file", "/root/token"]
         lab[name].run(*words, *(("--control-plane", *with_key) if name in NAMES else ()))
 
-    with canaries.watching() as shown, ThreadPoolExecutor() as pool:
+    roots = [cluster.machine(name).root for name in cluster.members]
+    with canaries.watching(*roots) as shown, ThreadPoolExecutor() as pool:
         cp.run("kubeboot", "init", "--upload-certs", *with_key, "--token-file", "-", stdin=b"abcdef." + token)
         confidential.add(cp.run("kubeboot", "certs", "upload").out.strip().encode())
         cp.run("kubeboot", "certs", "upload", *with_key)
@@ -70,7 +71,7 @@ def test_machines_join_at_the_same_time_and_no_secret_leaks(
     assert members(lab["cp-2"]) == dict.fromkeys(NAMES, True)
     assert ready(lab["cp-3"]) == dict.fromkeys((*NAMES, "worker-1"), "True")
     confidential.update((token, key), canaries.keys(lab))
-    assert len(confidential) > 80
+    assert len(confidential) > 80 and any(b"--token-file" in words for words in shown)
     assert [words for words in shown if any(secret in words for secret in confidential)] == []
     for name in ("cp-1", "cp-2", "worker-1"):
         assert canaries.leaks(lab[name], confidential) == [], name

@@ -37,12 +37,13 @@ rm /root/canaries /root/journal
 
 
 @contextlib.contextmanager
-def watching() -> Iterator[set[bytes]]:
-    """Collect the arguments of all processes during the block, including those on the lab's machines."""
+def watching(*roots: Path) -> Iterator[set[bytes]]:
+    """Collect the arguments of all processes during the block, on the machines at `roots` or on this host."""
     seen: set[bytes] = set()
 
     def look() -> None:
-        for path in Path("/proc").iterdir():  # a glob would fail if a process exits during the scan
+        # A glob would fail if a process exits during the scan.
+        for path in (each for root in roots or (Path("/"),) for each in (root / "proc").iterdir()):
             with contextlib.suppress(OSError):
                 seen.add((path / "cmdline").read_bytes())
 
