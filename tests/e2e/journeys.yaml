@@ -9,7 +9,7 @@ adopt_own_parts: {minutes: 8, paths: [kubeboot/fleet/adopt/machine_checks.py, ku
 bring_own_network: {minutes: 4, paths: [kubeboot/components/network/other_pod_network.py, kubeboot/preflight/load_balancer.py]}
 change_and_repair: {minutes: 7, paths: [kubeboot/engine/edits/, kubeboot/config/removals.py, kubeboot/actions/setup/joined_control_plane.py, kubeboot/components/node/removed_settings.py]}
 change_pod_network: {minutes: 4, paths: [kubeboot/components/network/, kubeboot/fleet/ipv6/, kubeboot/plans/ipv6.py, templates/flannel/]}
-check_conformance: {minutes: 12, paths: [templates/network-policies/, templates/kube-proxy/]}
+check_conformance: {minutes: 12, paths: [templates/network-policies/, templates/kube-proxy/, kubeboot/host/scripts.py, kubeboot/cli/sudo_paths.py, pyproject.toml]}
 continue_from_60451dfb: {minutes: 4, paths: [kubeboot/kube/records/, templates/keepalived/, docs/writing-addons.md, kubeboot/actions/addons/]}
 continue_from_874e1e2c: {minutes: 5, paths: [kubeboot/actions/machine/affiliation.py, kubeboot/components/backup/]}
 continue_from_c72e09a: {minutes: 8, paths: [kubeboot/engine/journal.py, kubeboot/actions/setup/existing_settings.py]}
@@ -40,6 +40,5 @@ upgrade_dedicated_machines: {minutes: 4, paths: [kubeboot/fleet/upgrade/stages.p
 upgrade_from_oldest: {minutes: 25, paths: [kubeboot/fleet/upgrade/kubelet_stops.py, kubeboot/config/etcd_flags.py, kubeboot/components/adoption/held_endpoints.py]}
 use_addons: {minutes: 11, paths: [templates/addons/, kubeboot/components/optional_addons/, kubeboot/actions/charts/]}
 use_ipv6: {minutes: 3, paths: [kubeboot/pki/addresses.py, kubeboot/components/node/kernel.py]}
-use_newest_software: {minutes: 3, paths: [kubeboot/host/scripts.py, kubeboot/cli/sudo_paths.py, pyproject.toml]}
 use_own_runtime: {minutes: 8, paths: [kubeboot/components/runtime/external_runtime/, kubeboot/host/cri/, kubeboot/preflight/external_runtime.py]}
 use_virtual_ip: {minutes: 7, paths: [kubeboot/components/load_balancer/, templates/haproxy/, templates/keepalived/]}

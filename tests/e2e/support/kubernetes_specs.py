@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from tests.e2e.support import component_programs, image_archive
@@ -12,6 +13,8 @@ from tests.e2e.support.harness import Lab, Machine
 PROGRAMS = {"specs": "kubeboot.io/lab/conformance", "agnhost": "k8s.io/kubernetes/test/images/agnhost"}
 IMAGE = "registry.k8s.io/e2e-test-images/agnhost:2.66.1"
 """The image that the specs' pods run."""
+SHARES = ("^(...)*(.|..)$", "^(...)*(..)?$", "^(...)*.?$")
+"""Specs mostly wait, so three processes divide them by the length of their names. Each skips one pattern."""
 
 
 def prepare(lab: Lab, directory: Path) -> Path:
@@ -19,14 +22,16 @@ def prepare(lab: Lab, directory: Path) -> Path:
     programs = component_programs.build("conformance", **PROGRAMS)
     data = image_archive.write(IMAGE, programs / "agnhost", directory, image_archive.SHELL)
     for machine in lab.machines:
-        machine.run("ctr", "-n", "k8s.io", "images", "import", "-", stdin=data)
+        machine.run("/usr/local/bin/ctr", "-n", "k8s.io", "images", "import", "-", stdin=data)
     return programs
 
 
 def run(programs: Path, cp: Machine, directory: Path, focus: str, *flags: str) -> int:
     """Run the non-SCTP specs that match `focus`, assert that they pass, and return how many ran."""
-    chosen = (f"--ginkgo.focus={focus}", "--ginkgo.skip=SCTP|sctp")
-    return _run(programs / "specs", cp, directory, "--allowed-not-ready-nodes=0", *flags, *chosen)
+    flags += (_kubeconfig_flag(cp, directory), "--allowed-not-ready-nodes=0", f"--ginkgo.focus={focus}")
+    skips = [f"--ginkgo.skip=SCTP|sctp|{share}" for share in SHARES]
+    with ThreadPoolExecutor(len(skips)) as pool:
+        return sum(pool.map(lambda skip: _run(programs / "specs", *flags, skip), skips))
 
 
 def run_kubeadms(cp: Machine, directory: Path) -> int:
@@ -35,14 +40,17 @@ def run_kubeadms(cp: Machine, directory: Path) -> int:
     The specs that need `--upload-certs` are skipped.
     """
     program = component_programs.build_tests("conformance", "k8s.io/kubernetes/test/e2e_kubeadm")
-    return _run(program, cp, directory, "--ginkgo.skip=copy-certs")
+    return _run(program, _kubeconfig_flag(cp, directory), "--ginkgo.skip=copy-certs")
 
 
-def _run(program: Path, cp: Machine, directory: Path, *flags: str) -> int:
+def _kubeconfig_flag(cp: Machine, directory: Path) -> str:
     config = directory / "admin.conf"
-    config.write_text(cp.run("kubeboot", "kubeconfig").out)
-    command = (program, f"--kubeconfig={config}", *flags, "--ginkgo.v")
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    config.write_text(cp.run("/usr/local/bin/kubeboot", "kubeconfig").out)
+    return f"--kubeconfig={config}"
+
+
+def _run(program: Path, *flags: str) -> int:
+    done = subprocess.run((program, *flags, "--ginkgo.v"), capture_output=True, text=True, check=False)
     print(done.stdout[-4000:])
     assert done.returncode == 0, done.stdout[-8000:]
     found = re.search(r"Ran (\d+) of \d+ Specs", done.stdout)
