@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import re
 from collections.abc import Iterator
 from typing import Any
@@ -117,6 +118,14 @@ def changes_despite_refusal(result: Result) -> Iterator[str]:
         if result.code in _REFUSAL_CODES or getattr(where, "name", "") in refused:
             yield f"a refusal changed {getattr(where, 'name', 'the cluster')}: {op} {subject}"
             return
+
+
+def nested_runs(result: Result) -> Iterator[str]:
+    """A plan that is part of a fleet run does not report a start and a summary of its own."""
+    frames = [each for each in result.events if each["kind"] in ("RunStarted", "RunFinished")]
+    for outer, inner in itertools.pairwise(frames):
+        if outer["kind"] == inner["kind"] == "RunStarted" and outer["fleet"] and not inner["fleet"]:
+            yield f"`{inner['title']}` was reported as a run within another run"
 
 
 def effective_changes(result: Result) -> list[Any]:

@@ -97,6 +97,7 @@ class Session:
         if preview.code and preview.code != result.code:
             self.log.append(f"    the dry run had failed: {invariants.pending(preview)[:1]}")
         self.require_none(witness.harm(result))
+        self.require_none(invariants.nested_runs(result))
         # A run first starts the server that a killed run had paused. Until then, nothing can be checked.
         is_resumed = "that an earlier run stopped" in result.out
         if not is_resumed:

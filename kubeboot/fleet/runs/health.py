@@ -11,7 +11,7 @@ from types import MappingProxyType
 
 from kubeboot import errors
 from kubeboot.actions.machine import affiliation
-from kubeboot.actions.machine.run_plan import run_plan
+from kubeboot.actions.machine.run_plan import run_plan, without_frame
 from kubeboot.components.cluster import foreign_cluster, identity
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.network import other_pod_network
@@ -137,7 +137,7 @@ def resume_api_servers(
         what = "etcd member" if machine.role == "etcd" else "API server"
         runner.emit(Notice("info", f"starting the {what} that an earlier run stopped", machine.name))
         plan = pause.plan_resumption(machine.name, command)
-        run_plan(plan, machine.host, NoApi(), runner.emit, timeout_scale=runner.timeout_scale)
+        run_plan(plan, machine.host, NoApi(), without_frame(runner.emit), timeout_scale=runner.timeout_scale)
     if servers and (stopped or len(planes) == 1):
         wait_for_api([each for each in stopped if each in servers] or servers, runner, read_foreign)
 
