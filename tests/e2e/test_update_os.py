@@ -7,6 +7,7 @@ stops at a broken canary. Finally, worker-2 does not come back from its reboot.
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 from pathlib import Path
 
@@ -17,6 +18,7 @@ from tests.e2e.support.harness import Lab, Machine, eventually
 from tests.e2e.support.kube import ADMIN, apply, get, kubectl, nodes
 from tests.e2e.support.power import container, power
 from tests.e2e.support.traffic import WEB, using
+from tests.e2e.support.upgrading import without_lost_writes
 from tests.e2e.support.workstation import kubeboot, running_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3, workers=2)]
@@ -33,6 +35,7 @@ echo edited >/etc/tool.conf
 """
 FIRST = ("cp-1", "cp-2", "cp-3", "worker-1")
 KILLED_AFTER = ("Install the updates", "Reboot worker-1", "Wait for the API server to exit")
+IN_FLIGHT = re.compile("closed connection|Connection reset|EOF|raft proposal dropped")
 
 
 def cordoned(cp: Machine) -> list[str]:
@@ -51,7 +54,7 @@ def test_the_plan_lists_the_updates_but_no_held_package(lab: Lab, cp: Machine) -
     assert "does not install the updates of cri-o on" in shown
 
 
-def test_killed_runs_reboot_each_machine_once_and_lose_no_request(
+def test_killed_runs_reboot_each_machine_once_and_keep_the_cluster_available(
     lab: Lab, cp: Machine, tmp_path: Path
 ) -> None:
     user, upgrade = lab["worker-2"], ("os", "upgrade", "--limit", ",".join(FIRST))
@@ -61,7 +64,7 @@ def test_killed_runs_reboot_each_machine_once_and_lose_no_request(
     url = f"http://{get(cp, 'service', 'web')['spec']['clusterIP']}/"
     user.put(ADMIN, cp.run("cat", ADMIN).out.encode())
     eventually("the Service", 60, lambda: user.run("curl", "-sfm1", url, check=False).out)
-    with using(user, "web", url) as web, using(user, "api") as api:
+    with using(user, "web", url) as web, without_lost_writes(user) as api:
         for number, step in enumerate(KILLED_AFTER):
             with running_until(lab, upgrade, step, tmp_path / str(number)) as run:
                 run.kill()
@@ -70,7 +73,10 @@ def test_killed_runs_reboot_each_machine_once_and_lose_no_request(
     reboots = subprocess.check_output(("docker", "inspect", "--format={{.RestartCount}}", *containers))
     assert reboots.split() == [b"1"] * 4 and len(nodes(lab)) == 5 and cordoned(cp) == ["node/cp-2"]
     assert "nothing to do" in kubeboot(lab, *upgrade).out
-    assert (web.failed, api.failed) == ([], []) and min(len(web.good), len(api.good)) > 50
+    assert web.failed == [] and len(web.good) > 50
+    # A stopping API server closes its connections, and etcd rejects writes while it transfers its leadership.
+    assert [each for each in api.failed if not IN_FLIGHT.search(each)] == []
+    assert len(api.failed) <= 5 and api.gap < 5, "four stops and one transfer each affect only one request"
 
 
 def test_only_the_selected_machines_and_unprotected_packages_were_updated(lab: Lab) -> None:
@@ -87,7 +93,7 @@ def test_a_canary_that_cannot_start_a_container_stops_the_run(lab: Lab, cp: Mach
     for name in ("worker-1", "worker-2"):
         lab[name].run("sh", "-euc", f"{REPOSITORY}package image 3 /opt/image")
     canary.run("mv", shim, f"{shim}.away")
-    failed = kubeboot(lab, *upgrade, "--timeout-scale=0.4", code=1).err
+    failed = kubeboot(lab, *upgrade, "--timeout-scale=0.3", code=1).err
     assert "worker-1 to start a test container" in failed and "node/worker-1" in cordoned(cp)
     lab["worker-2"].run("test", "!", "-e", "/opt/image")
     canary.run("mv", f"{shim}.away", shim)
