@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.runtime.external_runtime.service import FORWARDING_UNIT
 from kubeboot.config import containerd, cri
 from kubeboot.host.model import RuntimeStatus
 from tests.fakes.kubeadm_site import KubeadmSite
@@ -24,3 +25,6 @@ def test_a_worker_keeps_docker_while_the_control_plane_keeps_containerd() -> Non
     assert cri.DOCKER_ENDPOINT.encode() in worker.files[kubelet_service.NODE_CONFIG].data
     assert kubelet_service.ADOPTED_CONFIG not in worker.files
     assert containerd.KEPT not in worker.files and containerd.KEPT in site.hosts["cp-1"].files
+    assert worker.unit(FORWARDING_UNIT).active == "active"
+    site.undo()
+    assert worker.unit(FORWARDING_UNIT).active == "inactive", "stopping it removes its packet rules"
