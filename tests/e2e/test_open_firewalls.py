@@ -43,7 +43,7 @@ def joins(lab: Lab, cp: Machine) -> Joins:
 
 def test_preflight_detects_each_firewall(lab: Lab, cp: Machine) -> None:
     for name, firewall in FIREWALLS.items():
-        assert firewalls.findings(lab[name]) == {f"Firewall-{firewall.replace('nftables', 'policy')}"}
+        assert firewalls.findings(lab[name]) == {f"Firewall-{firewall}"}
     preview = cp.run("kubeboot", "init", "--open-firewall", "--dry-run")
     assert "which opens inet filter input, inet filter forward" in preview.out + preview.err
 
