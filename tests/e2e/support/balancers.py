@@ -22,7 +22,7 @@ def server_of(machine: Machine, config: str) -> str:
 
 
 def has_haproxy(machine: Machine) -> bool:
-    return "haproxy.yaml" in machine.run("ls", "/etc/kubernetes/manifests").out
+    return "haproxy.yaml" in machine.run("find", "/etc/kubernetes").out
 
 
 def run_nginx(machine: Machine, control_planes: list[str]) -> None:
