@@ -109,17 +109,21 @@ def save_now(host: HostTarget | None = None) -> str:
     host = host or LocalHost(LocalView().name)
     _require_timer(host)
     directory = _settings(host).directory
-    before = snapshots.list_snapshots(host, directory)[:1]
+    before = snapshots.list_snapshots(host, directory)
     with contextlib.suppress(errors.TimedOut, CommandFailed):  # the unit's state gives more detail
         host.start(snapshots.SERVICE)
     while host.unit(snapshots.SERVICE).active == "activating":
         time.sleep(1)
-    newest = snapshots.list_snapshots(host, directory)[:1]
-    if problem := _failure(host):
-        saved = f"; {directory}/{newest[0].name} is saved" if newest != before else ""
-        hint = f"see `journalctl -u {snapshots.SERVICE}`, then run the same command again"
-        raise errors.KubebootError(f"{problem}{saved}", hint=hint, reason="KB_SNAPSHOT_FAILED")
-    return f"{directory}/{newest[0].name}"
+    new = (each for each in snapshots.list_snapshots(host, directory) if each not in before)
+    path, problem = next((f"{directory}/{each.name}" for each in new), None), _failure(host)
+    if path and not problem:
+        return path
+    problem = problem or f"{snapshots.SERVICE} left no new snapshot in {directory}"
+    raise errors.KubebootError(
+        f"{problem}; {path} is saved" if path else problem,
+        hint=f"see `journalctl -u {snapshots.SERVICE}`, then run the same command again",
+        reason="KB_SNAPSHOT_FAILED",
+    )
 
 
 def preview() -> tuple[str, ...]:

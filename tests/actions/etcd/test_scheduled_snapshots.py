@@ -149,6 +149,24 @@ def test_a_snapshot_that_is_saved_but_not_copied_is_an_error_that_reports_both(w
     assert raised.value.reason == "KB_SNAPSHOT_FAILED"
 
 
+@pytest.mark.parametrize("fails", [False, True])
+@pytest.mark.parametrize("earlier", [(), (OLDER,), (NEWER,), (OLDER, NEWER)])
+def test_a_run_that_leaves_no_new_snapshot_is_an_error(
+    world: World, earlier: tuple[str, ...], fails: bool
+) -> None:
+    def start(host: FakeHost) -> None:
+        host.remove(f"{DIRECTORY}/{NEWER}")
+        if fails:
+            fail(host)
+
+    for name in earlier:
+        world.host.write(f"{DIRECTORY}/{name}", b"")
+    world.host.on_start[snapshots.SERVICE] = start
+    with pytest.raises(errors.KubebootError, match="failed$" if fails else "left no new snapshot") as raised:
+        scheduled.save_now(world.host)
+    assert raised.value.reason == "KB_SNAPSHOT_FAILED"
+
+
 def test_without_the_timer_a_file_must_be_named(world: World) -> None:
     world.host.stop(snapshots.TIMER)
     with pytest.raises(errors.UsageProblem, match="scheduled snapshots are not active"):
