@@ -29,6 +29,16 @@ def label_issuers(data: bytes) -> bytes:
     return data
 
 
+def is_bundle(data: bytes) -> bool:
+    """Return whether Kubernetes components find more than one certificate in the file."""
+    return sum(_OLDER_LABEL not in block for block in pem.blocks(data, "CERTIFICATE")) > 1
+
+
+def first_certificate(data: bytes) -> bytes:
+    """Return a file with only the first certificate, which belongs to the CA's key."""
+    return b"".join(block.rstrip() + b"\n" for block in pem.blocks(data, "CERTIFICATE")[:1])
+
+
 def _chain(data: bytes) -> tuple[x509.Certificate, ...]:
     """Return the first certificate, its issuer, and so on, as far as they are in the file."""
     first, *others = pem.certificates(data)

@@ -11,7 +11,7 @@ import functools
 from collections.abc import Iterable, Iterator, Sequence
 
 from kubeboot.components.cluster import addons
-from kubeboot.components.control_plane import api_server_pause, control_plane_pods
+from kubeboot.components.control_plane import api_server_pause, control_plane_pods, signing_certificate
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod, PodReader
 from kubeboot.components.credentials import certificates
 from kubeboot.components.kubelet import serving
@@ -94,12 +94,7 @@ def _with_signing_file(steps: Sequence[Step], *, alone: bool) -> Iterator[Step]:
     """Give the controller manager a signing file with a single certificate, while ca.crt has two."""
     for step in steps:
         if alone and isinstance(step, EnsureStaticPod) and step.id == CONTROLLER_MANAGER:
-            flag = "--cluster-signing-cert-file="
-            words = tuple(
-                f"{flag}{rotation_steps.SIGNING_CERTIFICATE}" if word.startswith(flag) else word
-                for word in step.pod.command
-            )
-            yield dataclasses.replace(step, pod=dataclasses.replace(step.pod, command=words))
+            yield dataclasses.replace(step, pod=signing_certificate.with_separate_file(step.pod))
         else:
             yield step
 

@@ -10,11 +10,11 @@ from pathlib import PurePosixPath
 from kubeboot import render
 from kubeboot.components.backup.archive import MAX_FILE_BYTES, SavedFile
 from kubeboot.components.cluster import cluster_description
+from kubeboot.components.control_plane import signing_certificate
 from kubeboot.components.etcd import external_etcd
 from kubeboot.components.node import machine_paths
 from kubeboot.components.node.machine_paths import MachinePath
 from kubeboot.components.rotation.rotation_steps import DIRECTORY as ROTATION_DIRECTORY
-from kubeboot.components.rotation.rotation_steps import SIGNING_CERTIFICATE
 from kubeboot.components.runtime.containerd import KUBELET_CREDENTIALS
 from kubeboot.config import own_address
 from kubeboot.config.etcd_access import with_local_etcd
@@ -29,7 +29,7 @@ from kubeboot.steps import files
 from kubeboot.steps.restarts import INPUTS_ANNOTATION, MANIFEST_DIR
 
 FORMER_ENCRYPTION = f"{PKI_DIRECTORY}/encryption-*"
-PATTERNS = (FORMER_ENCRYPTION, f"{ROTATION_DIRECTORY}/*", SIGNING_CERTIFICATE)
+PATTERNS = (FORMER_ENCRYPTION, f"{ROTATION_DIRECTORY}/*", signing_certificate.PATH)
 """Shell patterns for the keys that rotations leave behind, or need while they are in progress."""
 MANIFESTS = f"{MANIFEST_DIR}/*"
 RESTORED_MANIFESTS = "/etc/kubernetes/restored-manifests"

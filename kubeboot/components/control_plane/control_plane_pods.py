@@ -9,7 +9,7 @@ from typing import Any
 from kubeboot import errors, render
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.cluster import default_rbac
-from kubeboot.components.control_plane import availability, static_pod
+from kubeboot.components.control_plane import availability, signing_certificate, static_pod
 from kubeboot.components.control_plane.static_pod import (
     PKI,
     RUNS,
@@ -67,7 +67,9 @@ def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step
 
 
 def _manifest(node: NodeSettings, pod: StaticPod, impact: Impact, *requires: StepRef) -> Step:
-    return EnsureStaticPod(
+    signs = pod.name == "kube-controller-manager"
+    kind = signing_certificate.EnsureControllerManager if signs else EnsureStaticPod
+    return kind(
         id=f"control-plane/{pod.name}",
         title=f"Write the {pod.name} static pod manifest",
         on=node.name,

@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from kubeboot import errors, render
+from kubeboot.components.control_plane import signing_certificate
 from kubeboot.components.control_plane.static_pod import PodReader
 from kubeboot.components.credentials import certificates, shared_certs
 from kubeboot.components.rotation import secret_encryption
@@ -24,7 +25,7 @@ from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap import uploaded_certs
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.records.rotation_record import Rotation
-from kubeboot.pki import build, inspect, pem, profiles, tokens
+from kubeboot.pki import authority_chain, build, inspect, pem, profiles, tokens
 from kubeboot.steps import files
 
 SA, ENCRYPTION, FRONT_PROXY, CA, ETCD = "sa", "encryption", "front-proxy-ca", "ca", "etcd-ca"
@@ -39,8 +40,6 @@ SUBJECTS: Mapping[str, str] = {
 DIRECTORY = "/etc/kubernetes/rotation"
 """Holds both key pairs on every control plane until the rotation has finished."""
 _PKI = profiles.PKI_DIRECTORY
-SIGNING_CERTIFICATE = f"{_PKI}/signing-ca.crt"
-"""The signing CA alone, while ca.crt has two certificates. The controller manager accepts only one."""
 
 _END = b"-----END CERTIFICATE-----\n"
 
@@ -186,7 +185,8 @@ def shared_content(subject: str, use: Use) -> dict[str, bytes]:
     stem = f"{_PKI}/{SA if subject == SA else authority_row(subject).file}"
     public = f"{stem}.pub" if subject == SA else f"{stem}.crt"
     bundle = b"".join(pair.certificate.rstrip() + b"\n" for pair in (use.signer, *use.accepted))
-    alone = {SIGNING_CERTIFICATE: use.signer.certificate} if subject == CA and use.accepted else {}
+    first = authority_chain.first_certificate(use.signer.certificate)
+    alone = {signing_certificate.PATH: first} if subject == CA and use.accepted else {}
     public_data = bundle if use.accepted else use.signer.certificate
     return {**alone, public: public_data, f"{stem}.key": use.signer.key}
 
@@ -358,7 +358,8 @@ class ForgetPairs(Step):
         old = target.host.read(f"{DIRECTORY}/old.key")
         if self.kept_key and old:
             target.host.write(self.kept_key, old, certificates.KEY_MODE)
-        target.host.remove(SIGNING_CERTIFICATE)
+        if not signing_certificate.is_needed(target.host):
+            target.host.remove(signing_certificate.PATH)
         for name in sorted(target.host.listdir(DIRECTORY), key=lambda name: name == "old.key"):
             target.host.remove(f"{DIRECTORY}/{name}")
 

@@ -14,7 +14,6 @@ from kubeboot.components.backup import restore_steps, saved_files
 from kubeboot.components.backup.archive import SavedFile
 from kubeboot.components.etcd import repair
 from kubeboot.components.rotation import rotation_steps
-from kubeboot.components.rotation.rotation_steps import SIGNING_CERTIFICATE
 from kubeboot.config import versions
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -33,7 +32,7 @@ from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records.rotation_record import Rotation
 from kubeboot.kube.records.upgrade_record import Upgrade
-from kubeboot.pki import addresses
+from kubeboot.pki import addresses, authority_chain
 from kubeboot.plans import reconnection, restore, rotation, rotation_ca, up
 from kubeboot.plans.node_settings import CONTROL_PLANE_TAINT
 from kubeboot.preflight import checks
@@ -240,9 +239,8 @@ class RestoreTasks(TaskFactory):
         return restore.Snapshot(backup.snapshot, backup.sha256, bump, backup.leases)
 
     def _during_rotation(self, plan: Plan) -> Plan:
-        return (
-            rotation_ca.with_signing_certificate(plan) if SIGNING_CERTIFICATE in self.backup.files else plan
-        )
+        has_both = self._is_rotating("ca") and authority_chain.is_bundle(self.backup.shared_files["ca.crt"])
+        return rotation_ca.with_signing_certificate(plan) if has_both else plan
 
     def _on_new_machine(self, task: Task, plan: Plan) -> Task:
         plan = restore.with_files(plan, task.on, self._files(node_of(task)))

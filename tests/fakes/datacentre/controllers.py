@@ -8,10 +8,10 @@ from typing import Any
 
 from cryptography import x509
 
-from kubeboot.pki import build, profiles, tokens
+from kubeboot.pki import build, inspect, pem, profiles, tokens
 from tests.fakes.datacentre.api_server import ApiServer
 from tests.fakes.datacentre.kubelet import Kubelet, status_of_pod
-from tests.fakes.datacentre.programs import Program, read_kubeconfig
+from tests.fakes.datacentre.programs import Crash, Program, read_kubeconfig
 from tests.fakes.datacentre.store import Store, name_of
 
 _MAX_ROUNDS = 10
@@ -84,6 +84,10 @@ class ControllerManager(Program):
         self.client = read_kubeconfig(self.machine, self.flags["kubeconfig"])
         self.authority = self.file("root-ca-file").decode()
         self.signer = build.KeyPair(*(self.file(f"cluster-signing-{half}-file") for half in ("cert", "key")))
+        if (count := self.signer.certificate.count(b"BEGIN CERTIFICATE")) != 1:
+            raise Crash(f"error reading CA cert file: expected 1 certificate, found {count}")
+        if not inspect.matches_key(pem.certificates(self.signer.certificate)[0], self.signer.key):
+            raise Crash("tls: private key does not match public key")
 
     def reconcile(self, store: Store) -> None:
         for namespace in store.tables["namespaces"]:

@@ -17,8 +17,9 @@ from kubeboot import errors
 from kubeboot.actions.backup import contents
 from kubeboot.components.backup import restore_steps
 from kubeboot.components.backup.archive import SavedFile
+from kubeboot.components.control_plane import signing_certificate
 from kubeboot.components.load_balancer import haproxy
-from kubeboot.components.rotation.rotation_steps import DIRECTORY, SIGNING_CERTIFICATE
+from kubeboot.components.rotation.rotation_steps import DIRECTORY
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import failpoints
@@ -196,16 +197,17 @@ def test_a_small_disk_is_refused(unchanged: Disaster) -> None:
 def test_a_single_machine_restore_writes_rotation_files_but_no_unrelated_files() -> None:
     site = Disaster()
     del site.worlds["w-1"]
-    wanted, foreign = (SIGNING_CERTIFICATE, f"{DIRECTORY}/new.key"), ("/etc/other", f"{DIRECTORY}/../other")
+    wanted, foreign = (
+        (signing_certificate.PATH, f"{DIRECTORY}/new.key"),
+        ("/etc/other", f"{DIRECTORY}/../other"),
+    )
     files = {**site.backup.files, **dict.fromkeys((*wanted, *foreign), SavedFile(b"x"))}
     site.backup = dataclasses.replace(site.backup, files=files)
     result, host = site.run(), site.first.host
     assert (result.fleet.failed, result.absent_workers) == ((), ("w-1",))
     assert {path for path, file in host.files.items() if file.data == b"x"} == {*wanted}
-    assert (
-        SIGNING_CERTIFICATE.encode()
-        in host.files["/etc/kubernetes/manifests/kube-controller-manager.yaml"].data
-    )
+    manifest = host.files["/etc/kubernetes/manifests/kube-controller-manager.yaml"].data
+    assert signing_certificate.PATH.encode() not in manifest, "ca.crt has only one certificate"
 
 
 @pytest.mark.parametrize(
