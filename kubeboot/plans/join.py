@@ -89,6 +89,7 @@ def plan_worker(spec: ClusterSpec, node: NodeSettings, source: Source, cluster: 
         *load_balancer,
         *pod_network,
         *kubelet_service.steps(spec, node, catalog, source, cluster.kubelet_config, before_kubelet),
+        *(() if MANIFEST in step_order.ids(load_balancer) else (kubelet_service.manifest_dir_step(node),)),
         *node_registration.worker_steps(spec, node),
     )
     title = f"{spec.cluster_name}: worker {node.name} ({node.address}), {spec.kubernetes_version}"

@@ -18,7 +18,8 @@ from kubeboot.config import command_line, containerd, cri, derived, security
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.patches import user_patches
 from kubeboot.config.spec import ClusterSpec, Patch
-from kubeboot.engine.step import Blocked, ConfiguredUnit, Drift, Step, StepRef
+from kubeboot.engine.step import Blocked, Check, ConfiguredUnit, Drift, Ok, Step, StepRef, View
+from kubeboot.engine.values import Values
 from kubeboot.host import distributions
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts, Unit
@@ -221,6 +222,25 @@ def steps(
             node, reader, frozenset({*needed, "kernel/", "runtime/", *enabled.requires, *requires})
         ),
         pull_records.step(node, catalog),
+    )
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureManifestDir(files.EnsureDir):
+    """The static pod directory exists, in any mode. Without it, the kubelet logs an error every second."""
+
+    def check(self, view: View, values: Values) -> Check:
+        return Ok() if view.host.stat(self.path) else super().check(view, values)
+
+
+def manifest_dir_step(node: NodeSettings) -> Step:
+    """Return the step for a machine on which no static pod's manifest creates the directory."""
+    return EnsureManifestDir(
+        id="kubelet/manifest-dir",
+        title="Create the directory for static pods",
+        on=node.name,
+        path=restarts.MANIFEST_DIR,
+        requires=frozenset({"kubelet/unit"}),
     )
 
 
