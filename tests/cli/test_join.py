@@ -17,11 +17,11 @@ from tests.every import every
 
 
 def test_join_reads_its_options_from_the_command_line(acts: Actions) -> None:
-    ran = run(*JOIN, "--node-name", "w-1")
+    ran = run(*JOIN, "--node-name", "w-1", "--apiserver-advertise-address", "10.0.0.21")
     assert (ran.code, ran.out) == (0, "")
     (found,) = acts.asked
     assert (found.host, found.port, found.token, found.ca_pins) == ("10.0.0.11", 8443, Secret(TOKEN), (PIN,))
-    assert found.spec.node.name == "w-1"
+    assert (found.spec.node.name, found.spec.node.advertise_address) == ("w-1", "10.0.0.21")
     golden("cli-join-screen.txt", ran.err)
 
 

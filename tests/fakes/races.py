@@ -89,6 +89,8 @@ HARMLESS_READS = (
     ("network/first-pods", "node/(mark|address) changes Node .*"),
     # One step asks only whether the file exists, and the other never creates it.
     ("node/cni-config", "node/mtu changes /run/flannel/subnet.env"),
+    # Whether or not the step recreates its directory in /run after a boot, the timer's script does.
+    ("load-balancer/backends-state|firewall/addons-state", ".* containerd.service"),
     # The step looks for the user's static pods, and ignores those of kubeboot.
     ("snapshots/keys", ".* changes /etc/kubernetes/manifests/.*"),
 )

@@ -170,24 +170,14 @@ def updater_settings(spec: ClusterSpec, node: NodeSettings) -> tuple[tuple[str, 
     )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class EnsureUpdaterState(files.EnsureDir):
-    """The updater's directory in /run. After a boot, it is missing until the timer's first run creates it."""
-
-    def check(self, view: View, values: Values) -> Check:
-        is_gone = view.host.stat(self.path) is None and view.host.unit(TIMER).active == "active"
-        return Ok() if is_gone else super().check(view, values)
-
-
 def updater_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Return the steps for the script and its units. The timer starts once the credentials exist."""
-    state = EnsureUpdaterState(
+    state = files.EnsureDataDir(
         id="load-balancer/backends-state",
         title="Create the state directory of the haproxy updater",
         on=node.name,
         requires=frozenset({"trees/"}),
         path=STATE,
-        owns_content=True,
     )
     credentials = "kubeconfig/load-balancer" if node.role == "load_balancer" else "kubeconfig/kubelet"
     *written, timer = _UPDATER.triggered_steps(

@@ -156,13 +156,12 @@ _ADDON_PORTS = NodeService(
 
 def _addon_steps(node: NodeSettings) -> tuple[Step, ...]:
     """Return the steps for the addon ports timer, which starts once the kubelet's credentials exist."""
-    state = files.EnsureDir(
+    state = files.EnsureDataDir(
         id="firewall/addons-state",
         title="Create the state directory for addon ports",
         on=node.name,
         requires=frozenset({"trees/"}),
         path=ADDONS_STATE,
-        owns_content=True,
     )
     *written, timer = _ADDON_PORTS.triggered_steps(node.name, requires={*_KUBELET, state.id, "firewall/open"})
     return (*written, state, timer)
