@@ -112,9 +112,9 @@ def plan_control_plane(
 
     `shared_files` are the certificates and keys that all control planes share, by name.
 
-    `has_api_server`: the machine already has an API server manifest. As in `init`, it is then updated before
-    the kubelet restarts. If a manifest is replaced just after the kubelet has started, the kubelet waits
-    minutes for the volumes of the old pod, and does not start the new one.
+    `has_api_server`: the machine already has an API server manifest. It is then updated before the kubelet
+    restarts, as are those of the load balancer. If a manifest is replaced just after the kubelet has started,
+    the kubelet waits minutes for the volumes of the old pod, and does not start the new one.
     """
     catalog = source.catalog()
     backends = control_plane_backends(spec, node, cluster)
@@ -124,7 +124,8 @@ def plan_control_plane(
     before_kubelet = step_order.ids(pod_network) | joining_member.before_kubelet(spec)
     before_api_server = _IMAGES
     if has_api_server:
-        before_kubelet |= {control_plane_pods.API_SERVER}
+        manifests = step_order.ids(load_balancer) & {MANIFEST, keepalived.MANIFEST}
+        before_kubelet |= {control_plane_pods.API_SERVER, *manifests}
     elif spec.etcd.external is None:
         before_api_server |= {joining_member.PROMOTED}  # a learner rejects most requests
     steps: tuple[Step, ...] = (

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.etcd.stacked_etcd import MANIFEST
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec
@@ -121,6 +122,14 @@ def test_static_pods_are_replaced_while_the_kubelet_is_stopped() -> None:
             "upgrade/api-server-resumed",
         )
         assert sorted(wanted, key=order.index) == list(wanted)
+
+
+@pytest.mark.parametrize("role", ["control_plane", "worker"])
+@pytest.mark.parametrize("name", ["machine", "other minor"])
+def test_the_new_kubelet_starts_after_all_manifests_are_written(role: Role, name: str) -> None:
+    stage = stages(role)[name]
+    manifests = {(step.on, step.id) for step in stage.steps if isinstance(step, EnsureStaticPod)}
+    assert manifests and manifests <= predecessors(stage)["m-1", "kubelet/service"]
 
 
 def test_no_stage_queries_etcd_while_its_only_member_is_down() -> None:
