@@ -115,22 +115,19 @@ def opening(name: str, cp: Machine) -> Iterator[IO[str]]:
     """Run `kubeboot open` during the block, and yield its output."""
     with tempfile.NamedTemporaryFile(buffering=0) as kubeconfig:
         kubeconfig.write(cp.run("kubeboot", "kubeconfig").out.encode())
-        argv = (
-            sys.executable,
-            "-m",
-            "kubeboot",
-            "open",
-            name,
-            "--no-browser",
-            "--kubeconfig",
-            kubeconfig.name,
-        )
-        with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as process:
+        with subprocess.Popen(
+            (sys.executable, "-m", "kubeboot", "open", name, "--no-browser", "--kubeconfig", kubeconfig.name),
+            stdout=subprocess.PIPE,
+            text=True,
+            preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),  # a background job ignores it
+        ) as process:
             try:
                 assert process.stdout is not None
                 yield process.stdout
-            finally:
                 process.send_signal(signal.SIGINT)
+                process.wait(30)
+            finally:
+                process.kill()
         assert process.returncode == 0
 
 
