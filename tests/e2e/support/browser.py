@@ -103,7 +103,8 @@ class Tab:
         self.requests.write(json.dumps(message).encode() + b"\0")
         self.requests.flush()
         while True:
-            text = b"".join(iter(lambda: self.answers.read(1), b"\0"))
+            text = b"".join(iter(lambda: self.answers.read(1) or b"\0", b"\0"))
+            assert text, "the browser has exited"
             answer = json.loads(text)
             if answer.get("id") == number:
                 return answer["result"]

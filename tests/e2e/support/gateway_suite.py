@@ -76,7 +76,8 @@ def run(cp: Machine, directory: Path) -> dict[str, Any]:
     config, report = directory / "admin.conf", directory / "report.yaml"
     config.write_text(cp.run("kubeboot", "kubeconfig").out)
     command = (
-        programs / "suite", "-test.v", "-gateway-class=contour", "-cleanup-base-resources=false",
+        programs / "suite", "-test.v", "-test.timeout=15m",
+        "-gateway-class=contour", "-cleanup-base-resources=false",
         f"-conformance-profiles={','.join(UPSTREAM)}",
         f"-skip-tests={','.join(SKIPPED)}", f"-exempt-features={EXEMPT}", f"-report-output={report}",
         "-organization=projectcontour", "-project=contour", "-url=https://projectcontour.io",
