@@ -197,7 +197,7 @@ class PodReadyOn:
                 for pod in (*on_node, *current)
                 if not is_ready(pod)
             ),
-            "it does not exist yet",
+            "it still has the previous template" if on_node else "it does not exist yet",
         )
 
     def explain(self, view: View) -> str:
@@ -225,6 +225,12 @@ def has_template_of(pod: Object, daemon_set: Object) -> bool:
     generation = (daemon_set["metadata"].get("annotations") or {}).get(_GENERATION)
     labels = pod["metadata"].get("labels") or {}
     return generation is None or labels.get("pod-template-generation") == generation
+
+
+def is_observed(workload: Object) -> bool:
+    """Return whether a workload's controller has seen its current spec."""
+    observed = (workload.get("status") or {}).get("observedGeneration", 0)
+    return bool(observed >= workload["metadata"].get("generation", 0))
 
 
 def is_ready(obj: Object) -> bool:

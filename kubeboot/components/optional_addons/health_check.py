@@ -63,8 +63,8 @@ def _rollout_problem(api: ApiView, key: ObjectKey) -> str | None:
     live: Object | None = api.get(*key)
     if live is None:
         return f"{key} does not exist"
-    status, meta, spec = live.get("status") or {}, live["metadata"], live.get("spec") or {}
-    if status.get("observedGeneration", 0) < meta.get("generation", 0):
+    status, spec = live.get("status") or {}, live.get("spec") or {}
+    if not waits.is_observed(live):
         return f"{key}: its controller has not observed the latest change yet"
     if key.kind == "DaemonSet":
         wanted, old = status.get("desiredNumberScheduled", 0), 0

@@ -60,6 +60,7 @@ class ReplaceHeldPods(Step):
 
     def apply(self, target: Target, values: Values) -> None:
         for namespace, name, pod in tuple(self._held(target.api)):
+            self._await_controller(target.api, namespace, name)
             target.api.delete("v1", "Pod", pod.name, namespace, uid=pod.uid)
             self._await_successor(target.api, namespace, name, pod.node)
 
@@ -74,19 +75,34 @@ class ReplaceHeldPods(Step):
                 if nodes.get(pod.node) and not pod.is_current:
                     yield namespace, name, pod
 
+    def _await_controller(self, api: ApiView, namespace: str, name: str) -> None:
+        """After an API outage, the controller's cache lags, and it would recreate the outdated pod."""
+        if not self._becomes(api, namespace, name, waits.is_observed):
+            raise errors.TimedOut(
+                f"the controller has not observed the change of {namespace}/{name} after {self.within:.0f}s",
+                hint="run `kubectl -n kube-system logs -l component=kube-controller-manager` to see why",
+            )
+
     def _await_successor(self, api: ApiView, namespace: str, name: str, node: str) -> None:
+        def has_successor(daemon_set: Object) -> bool:
+            return any(pod.node == node and pod.is_current and pod.is_ready for pod in _pods(api, daemon_set))
+
+        if not self._becomes(api, namespace, name, has_successor):
+            raise errors.TimedOut(
+                f"the new pod of {namespace}/{name} on {node} is not Ready after {self.within:.0f}s",
+                hint=f"run `kubectl -n {namespace} describe pods` to see why",
+            )
+
+    def _becomes(self, api: ApiView, namespace: str, name: str, condition: Callable[[Object], bool]) -> bool:
+        """Return whether the DaemonSet meets the condition before the deadline."""
         limit = self.clock() + self.within
         while self.clock() < limit:
             with contextlib.suppress(ApiUnavailable):  # retry until the deadline
                 daemon_set = api.get("apps/v1", "DaemonSet", name, namespace)
-                pods = _pods(api, daemon_set) if daemon_set else ()
-                if any(pod.node == node and pod.is_current and pod.is_ready for pod in pods):
-                    return
+                if daemon_set and condition(daemon_set):
+                    return True
             self.pause(_INTERVAL)
-        raise errors.TimedOut(
-            f"the new pod of {namespace}/{name} on {node} is not Ready after {self.within:.0f}s",
-            hint=f"run `kubectl -n {namespace} describe pods` to see why",
-        )
+        return False
 
 
 def _name_and_readiness(node: Object) -> tuple[str, bool]:

@@ -292,7 +292,7 @@ def _unfinished_rollouts(api: ApiView, *, own: bool) -> Iterator[str]:
             continue
         wanted = status.get("desiredNumberScheduled", 0) - silent
         done = min(status.get("updatedNumberScheduled", 0), status.get("numberAvailable", 0))
-        if status.get("observedGeneration", 0) < meta.get("generation", 0):
+        if not waits.is_observed(each):
             yield f"{full_name(each)}: the DaemonSet controller has not observed the change yet"
         elif done < wanted:
             by_hand = each.get("spec", {}).get("updateStrategy", {}).get("type") == "OnDelete"

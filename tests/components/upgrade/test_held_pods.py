@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from typing import Any
 
 import pytest
@@ -30,7 +31,12 @@ def daemon_set(limit: int | str = "25%", wanted: int = 3, strategy: str = "Rolli
     return {
         "apiVersion": "apps/v1",
         "kind": "DaemonSet",
-        "metadata": {"name": "kube-proxy", "namespace": "kube-system", "annotations": {GENERATION: "2"}},
+        "metadata": {
+            "name": "kube-proxy",
+            "namespace": "kube-system",
+            "generation": 2,
+            "annotations": {GENERATION: "2"},
+        },
         "spec": {"selector": {"matchLabels": {"k8s-app": "kube-proxy"}}, "updateStrategy": update},
         "status": {"desiredNumberScheduled": wanted},
     }
@@ -54,14 +60,21 @@ def api(limit: int | str = "25%", wanted: int = 3, strategy: str = "RollingUpdat
     return FakeApi(*nodes, *pods, daemon_set(limit, wanted, strategy))
 
 
-def step(cluster: FakeApi, *, works: bool = True) -> ReplaceHeldPods:
-    """Return the step. During its pauses, a simulated controller creates the next pod."""
+def step(cluster: FakeApi, *, works: bool = True, lag: int = 0) -> ReplaceHeldPods:
+    """Return the step. During its pauses, a simulated controller creates the next pod.
+
+    `lag`: the number of pauses for which the controller still uses the previous template.
+    """
+    observed = itertools.chain([1] * lag, itertools.repeat(2))
     clock = iter(range(10_000))
 
     def pause(_: float) -> None:
+        generation, seen = next(observed), daemon_set()
+        seen["status"]["observedGeneration"] = generation
+        cluster.put(seen)
         for name in ("cp-1", "cp-2"):
             if cluster.get("v1", "Pod", f"kube-proxy-{name}-1", "kube-system") is None:
-                cluster.put(pod(name, "2", str(works)))
+                cluster.put(pod(name, str(generation), str(works)))
 
     daemon_sets = frozenset({("kube-system", "kube-proxy")})
     return ReplaceHeldPods(
@@ -69,9 +82,10 @@ def step(cluster: FakeApi, *, works: bool = True) -> ReplaceHeldPods:
     )
 
 
-def test_each_ready_node_gets_the_new_pod_and_the_next_waits_for_it() -> None:
+@pytest.mark.parametrize("lag", [0, 1, 120])
+def test_each_ready_node_gets_the_new_pod_and_the_next_waits_for_it(lag: int) -> None:
     cluster = api()
-    replace, target = step(cluster), clusters.on(cluster)
+    replace, target = step(cluster, lag=lag), clusters.on(cluster)
     found = replace.check(target.view, Values())
     assert isinstance(found, Drift)
     assert "kube-system/kube-proxy-cp-1-1, kube-system/kube-proxy-cp-2-1" in found.summary
@@ -79,6 +93,13 @@ def test_each_ready_node_gets_the_new_pod_and_the_next_waits_for_it() -> None:
     deleted = [Change("delete", f"Pod kube-system/kube-proxy-{name}-1") for name in ("cp-1", "cp-2")]
     assert cluster.changes == deleted
     assert replace.check(target.view, Values()) == Ok()
+
+
+def test_no_pod_is_deleted_if_the_controller_never_observes_the_change() -> None:
+    cluster = api()
+    with pytest.raises(errors.TimedOut, match="has not observed the change of kube-system/kube-proxy"):
+        step(cluster, lag=1000).apply(clusters.on(cluster), Values())
+    assert cluster.changes == []
 
 
 def test_a_template_that_does_not_work_stops_at_the_first_node() -> None:
