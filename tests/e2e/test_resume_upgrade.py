@@ -92,4 +92,6 @@ def test_the_worker_stays_cordoned_until_it_is_upgraded(lab: Lab, cp: Machine) -
         assert "sudo kubeboot upgrade node" in cp.run("kubeboot", command, check=False).out
     lab["worker-1"].run("kubeboot", "upgrade", "node")
     assert "unschedulable" not in get(cp, "node", "worker-1")["spec"]
+    assert set(versions(lab).values()) == {NEW}
+    kubeboot(lab, "up")  # only a workstation spreads CoreDNS and updates the stored inventory
     require_version(lab, NEW)
