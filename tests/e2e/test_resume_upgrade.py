@@ -59,7 +59,7 @@ def test_runs_are_killed_before_and_while_the_api_server_is_stopped(lab: Lab, ho
 def test_a_failing_scheduler_rolls_back_everything_but_etcd(lab: Lab, cp: Machine, hosts: Path) -> None:
     failed = kubeboot(lab, "upgrade", "apply", "1.37", inventory=hosts, code=1)
     cp.run("systemctl", "stop", "refuse")
-    assert "etcd stays at version 3.7." in failed.err, failed.err
+    assert "etcd stays at version 3.7." in failed.err and "restored, and works" in failed.err, failed.err
     assert "etcd:3.7." in cp.run("grep", " image: ", "/etc/kubernetes/manifests/etcd.yaml").out
     assert set(versions(lab).values()) == {OLD}
     eventually("a Ready Node", 120, lambda: ready(cp)["cp-1"] == "True")
@@ -68,7 +68,7 @@ def test_a_failing_scheduler_rolls_back_everything_but_etcd(lab: Lab, cp: Machin
 
 
 def test_the_control_plane_loses_power(lab: Lab, cp: Machine, hosts: Path) -> None:
-    with upgrading_until(lab, "Wait for the API server to exit", hosts) as run:
+    with upgrading_until(lab, "Wait for the API server to exit", hosts, "--timeout-scale=0.3") as run:
         power(lab, cp, "kill")
         assert run.wait(240) != 0
     boot(lab, "cp-1")

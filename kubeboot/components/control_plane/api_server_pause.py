@@ -31,6 +31,8 @@ OTHERS = ETCD | {"kube-controller-manager", "kube-scheduler"}
 """The programs of the other static pods. haproxy is omitted: two instances can listen on one port."""
 _REQUESTS = 3.0
 """Seconds allowed for in-flight requests after the API server has stopped listening."""
+_SHUTDOWN = 10.0
+"""Seconds allowed for the shutdown of an API server, which may otherwise wait for its open watches."""
 _INTERVAL = 0.2
 _LONGEST = 40.0
 """Seconds after which the kubelet has certainly killed the process."""
@@ -171,10 +173,16 @@ class EndStaticPods(Step):
         self._end(target.host, self.names | {NAME})
 
     def _end(self, host: HostTarget, names: frozenset[str]) -> None:
+        """The API server exits first, because its shutdown hangs for minutes without etcd.
+
+        The stopped kubelet enforces no grace period, so a process that exceeds it is killed here.
+        """
         host.stop(restarts.KUBELET_UNIT)
-        for pid in static_pod_pids(host, names):
-            host.kill(pid, signal.SIGTERM)
-        wait_for_exit(host, names, _LONGEST, self.pause)
+        for programs, grace in ((names & {NAME}, _SHUTDOWN), (names - {NAME}, _LONGEST)):
+            for number in (signal.SIGTERM, signal.SIGKILL):
+                for pid in static_pod_pids(host, programs):
+                    host.kill(pid, number)
+                wait_for_exit(host, programs, grace, self.pause)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

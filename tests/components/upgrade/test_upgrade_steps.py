@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import hashlib
+import signal
 from typing import Any
 
 import pytest
@@ -368,6 +369,22 @@ def test_no_static_pod_runs_twice_after_a_kubelet_rollback() -> None:
     assert saved.restore(target).any
     assert b"etcd:1" in host.files[NEW.pod.path].data and host.process_table == {}
     assert host.unit("kubelet.service").active == "active" and running_at_start == []
+
+
+@pytest.mark.parametrize("hanging", [set(), {"kube-apiserver"}, {"etcd"}, {"kube-apiserver", "etcd"}])
+def test_a_rollback_ends_the_api_server_before_etcd_and_kills_only_what_hangs(
+    hanging: set[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    host, ended = running(), []
+    host.process_table = {1: Process(1, "etcd", STATIC_POD), 2: Process(2, "kube-apiserver", STATIC_POD)}
+
+    def kill(pid: int, number: int) -> None:
+        if number == signal.SIGKILL or host.process_table[pid].name not in hanging:
+            ended.append((host.process_table.pop(pid).name, number == signal.SIGKILL))
+
+    monkeypatch.setattr(host, "kill", kill)
+    EndStaticPods(replaced=KUBELET, pause=lambda _: None, **ON).before_restore(Target(host, FakeApi()))
+    assert ended == [(name, name in hanging) for name in ("kube-apiserver", "etcd")]
 
 
 def test_static_pods_keep_running_when_the_kubelet_is_already_upgraded() -> None:

@@ -42,11 +42,13 @@ def make_old_cluster(lab: Lab, directory: Path, inventory: Path = INVENTORY) -> 
 
 
 @contextmanager
-def upgrading_until(lab: Lab, step: str, inventory: Path) -> Iterator[subprocess.Popen[str]]:
+def upgrading_until(lab: Lab, step: str, inventory: Path, *flags: str) -> Iterator[subprocess.Popen[str]]:
     """Start the upgrade from a new home directory, and yield the process once `step` has finished."""
     with (
         tempfile.TemporaryDirectory() as directory,
-        running_until(lab, ("upgrade", "apply", "1.37"), step, Path(directory, "home"), inventory) as run,
+        running_until(
+            lab, ("upgrade", "apply", "1.37", *flags), step, Path(directory, "home"), inventory
+        ) as run,
     ):
         yield run
 
