@@ -72,7 +72,7 @@ class Site:
         for each, address in containers.items():
             _docker("network", "connect", "--ip", address, network or former, each)
         _docker("start", *containers)
-        machine_egress.check(self.lab.name)
+        machine_egress.refuse(self.lab.name, machine_egress.container_ways_out(self.lab.name))
         for name, address in moves.items():
             self._reconnect(name, address)
 
