@@ -38,8 +38,6 @@ from tests.e2e.support.workstation import kubeboot
 pytestmark = [pytest.mark.cluster, pytest.mark.machines(control_planes=2, workers=1, since="1.36")]
 
 CA = "/etc/kubernetes/pki/ca.crt"
-RESOLVER = "/etc/bench-resolv.conf"
-"""The kubelet's `resolvConf` belongs to the machine, so a backup does not contain it."""
 ONE_POD_PER_NODE = (
     WEB.replace("replicas: 3", "replicas: 2")
     .replace("minAvailable: 2", "minAvailable: 1")
@@ -148,7 +146,7 @@ def test_restore_replaces_the_lost_control_plane(
     kubectl(cp, "create", "configmap", "before-backup")
     kubeboot(lab, "backup", "create", backup, inventory=hosts, **PASSPHRASE)
     later = kubectl(cp, "create", "configmap", "after-backup", "-o", "jsonpath={.metadata.resourceVersion}")
-    spare.put(RESOLVER, cp.run("cat", RESOLVER).out.encode())
+    adoption.copy_resolv_conf(cp, spare)
     destroy(lab, "cp-1")
     write_inventory(lab, hosts, "cp-2", "worker-1")
     kubeboot(lab, "restore", backup, inventory=hosts, **PASSPHRASE)

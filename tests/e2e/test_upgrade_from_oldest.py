@@ -49,8 +49,6 @@ VERSIONS = {minor: lock.load(minor=minor).kubernetes for minor in lock.earlier_m
 OLDEST = VERSIONS["1.33"]
 PLANES, WORKERS = ("cp-1", "cp-2"), ("worker-1", "worker-2")
 ALONE_PORT = 30081
-RESOLVER = "/etc/bench-resolv.conf"
-"""The adopted `resolvConf` of the kubelets, which a new machine needs too."""
 API_SERVICE = ("10.96.0.1", "443")
 """Used before the adoption, when no machine has a local load balancer."""
 REMOVE_POD_NETWORK = """
@@ -181,7 +179,7 @@ def test_a_snapshot_is_restored(cp: Machine) -> None:
 
 def test_machines_join_again_with_settings_named_as_in_etcd_3_6(lab: Lab, cp: Machine, place: Path) -> None:
     lab["cp-2"].run("kubeboot", "reset", "--yes")
-    lab["worker-2"].put(RESOLVER, cp.run("cat", RESOLVER).out.encode())
+    adoption.copy_resolv_conf(cp, lab["worker-2"])
     quota = 4 << 30
     flags = [
         {"name": "quota-backend-bytes", "value": str(quota)},

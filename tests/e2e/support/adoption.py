@@ -110,6 +110,12 @@ def errors(plan: dict[str, Any]) -> set[tuple[str, str]]:
     return {(each["name"], each["host"]) for each in plan["findings"] if each["level"] == "error"}
 
 
+def copy_resolv_conf(adopted: Machine, new: Machine) -> None:
+    """Give a new machine the kubelets' `resolvConf`, which neither the cluster nor its backup contains."""
+    path = "/etc/bench-resolv.conf"
+    new.put(path, adopted.run("cat", path).out.encode())
+
+
 def write_config(path: Path, **fields: object) -> str:
     """Write a Cluster file with these fields and return its path."""
     path.write_text(yaml.safe_dump({"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster", **fields}))
