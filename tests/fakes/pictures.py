@@ -8,6 +8,8 @@ import operator
 import re
 from typing import Any
 
+from kubeboot.components.load_balancer import haproxy
+from kubeboot.components.network import firewall
 from kubeboot.kube.objects.cluster import IDENTITY_ANNOTATION
 from tests.fakes.api import BOOKKEEPING
 from tests.fakes.entries import File
@@ -19,12 +21,15 @@ SECRET = re.compile(
 INPUTS = re.compile(rb"(kubeboot\.io/inputs: )\S+")
 STAYS = ("net.bridge.bridge-nf-call-iptables", "net.bridge.bridge-nf-call-ip6tables")
 """Sysctls that remain after a reset, because their kernel module stays loaded."""
+CREATED_ON_DEMAND = (haproxy.STATE, firewall.ADDONS_STATE)
+"""A resumed run may leave these directories to the timers' scripts, which also create them after a boot."""
 
 
 def essence(world: World) -> dict[str, Any]:
     """Return the state that two runs have in common: without keys, signatures and derived values."""
     found = world.host.snapshot()
     found["files"] = {path: _plain(path, file) for path, file in found["files"].items()}
+    found["dirs"] = {path: entry for path, entry in found["dirs"].items() if path not in CREATED_ON_DEMAND}
     objects = sorted(map(_object, world.api.objects.values()), key=operator.itemgetter(0))
     return found | world.cluster() | {"objects": objects}
 
