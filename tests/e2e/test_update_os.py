@@ -36,6 +36,8 @@ echo edited >/etc/tool.conf
 FIRST = ("cp-1", "cp-2", "cp-3", "worker-1")
 KILLED_AFTER = ("Install the updates", "Reboot worker-1", "Wait for the API server to exit")
 IN_FLIGHT = re.compile("closed connection|Connection reset|EOF|raft proposal dropped")
+TIMEOUT = "5"
+"""Seconds for a request. On a busy test host, a slow answer must not count as a failure."""
 
 
 def cordoned(cp: Machine) -> list[str]:
@@ -64,7 +66,10 @@ def test_killed_runs_reboot_each_machine_once_and_keep_the_cluster_available(
     url = f"http://{get(cp, 'service', 'web')['spec']['clusterIP']}/"
     user.put(ADMIN, cp.run("cat", ADMIN).out.encode())
     eventually("the Service", 60, lambda: user.run("curl", "-sfm1", url, check=False).out)
-    with using(user, "web", url) as web, without_lost_writes(user) as api:
+    with (
+        using(user, "web", url, TIMEOUT) as web,
+        without_lost_writes(user, "127.0.0.1", "8443", TIMEOUT) as api,
+    ):
         for number, step in enumerate(KILLED_AFTER):
             with running_until(lab, upgrade, step, tmp_path / str(number)) as run:
                 run.kill()

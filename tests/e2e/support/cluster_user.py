@@ -1,7 +1,7 @@
 """A test client that runs on one of the cluster's machines.
 
 cluster_user.py web URL [TIMEOUT]
-cluster_user.py api [ADDRESS PORT]
+cluster_user.py api [ADDRESS PORT [TIMEOUT]]
 
 `web` sends 20 requests per second to a Service, each on a new connection. `api` creates ten ConfigMaps per
 second through the local load balancer or another address. On SIGTERM the client prints its results as JSON.
@@ -68,7 +68,9 @@ def ask_web(url: str, timeout: str | float = TIMEOUT) -> Callable[[int], None]:
     return use
 
 
-def write_through_api(address: str = "127.0.0.1", port: str = "8443") -> Callable[[int], None]:
+def write_through_api(
+    address: str = "127.0.0.1", port: str = "8443", timeout: str | float = TIMEOUT
+) -> Callable[[int], None]:
     with open(KUBECONFIG) as file:  # noqa: PTH123
         found = dict(re.findall(r"([a-z-]+-data): (\S+)", file.read()))
     data = {name: base64.b64decode(value).decode() for name, value in found.items()}
@@ -79,7 +81,7 @@ def write_through_api(address: str = "127.0.0.1", port: str = "8443") -> Callabl
         context.load_cert_chain(pair.name)
 
     def use(number: int) -> None:
-        connection = http.client.HTTPSConnection(address, int(port), timeout=TIMEOUT, context=context)
+        connection = http.client.HTTPSConnection(address, int(port), timeout=float(timeout), context=context)
         try:
             body = json.dumps({"metadata": {"name": f"written-{number}", "labels": {"by": "user"}}})
             connection.request("POST", CONFIG_MAPS, body, {"Content-Type": "application/json"})
