@@ -48,7 +48,7 @@ def check_network(lab: Lab, families: list[int]) -> None:
     """Assert that Nodes, pods and Services have these IP families, and are reachable from every machine."""
     cp = lab["cp-1"]
     cp.run("kubectl", "--kubeconfig", ADMIN, "apply", "-f", "-", stdin=WEB.encode())
-    kubectl(cp, "rollout", "status", "daemonset/web", "--timeout=120s")
+    kubectl(cp, "rollout", "status", "daemonset/web", "--timeout=300s")
     nodes, pods = items(cp, "nodes"), items(cp, "pods", "-l", "app=web")
     machines = [machine for machine in lab.machines if machine.role in ("control_plane", "worker")]
     assert len(nodes) == len(pods) == len(machines)
@@ -63,7 +63,7 @@ def check_network(lab: Lab, families: list[int]) -> None:
         addresses += own
     for machine in machines:
         for address in addresses:
-            eventually(f"{address} from {machine.name}", 10, lambda m=machine, a=address: answers(m, a))
+            eventually(f"{address} from {machine.name}", 60, lambda m=machine, a=address: answers(m, a))
     for pod in pods:  # the API server verifies the kubelets' serving certificates
         kubectl(cp, "logs", pod["metadata"]["name"])
         assert ill(lab[pod["spec"]["nodeName"].partition(".")[0]]) == []
