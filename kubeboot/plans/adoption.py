@@ -24,7 +24,7 @@ from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes, haproxy_stand_in
 from kubeboot.components.node import cleanup
 from kubeboot.components.runtime import containerd as runtime_steps
-from kubeboot.components.upgrade import upgrade_steps
+from kubeboot.components.upgrade import kubelet_restart, upgrade_steps
 from kubeboot.config import containerd
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -124,17 +124,30 @@ class AdoptedMachine:
             dataclasses.replace(part, steps=steps, skipped=part.skipped - {step.id for step in steps})
         )
 
-    def replace_etcd(self) -> Plan:
-        """Replace etcd's static pod, and wait until the cluster sees the new one."""
+    def replace_etcd(self, *, is_only_control_plane: bool) -> Plan:
+        """Replace etcd's static pod, and wait until the cluster sees the new one.
+
+        The kubelet of the only control plane has now lost the API twice, and would back off for about a
+        minute before it watches pods again. It is restarted instead, if its pods stay ready meanwhile.
+        """
         part = upgrade.plan_etcd(self.plan, self.node, self._port, phase=PHASE)
+        restart = kubelet_restart.RestartKubelet(
+            id=f"{PHASE}/kubelet-restarted",
+            title="Restart the kubelet",
+            on=self.node.name,
+            requires=frozenset({control_plane_pods.READY}),
+            components=frozenset({"etcd"}),
+        )
+        keeps_readiness = not held_endpoints.is_needed(self.spec.kubernetes_version)
+        restarted = (restart,) if is_only_control_plane and keeps_readiness else ()
         seen = waits.Await(
             id=f"{PHASE}/etcd-pod",
             title="Wait for the etcd pod",
             on=self.node.name,
-            requires=frozenset({control_plane_pods.READY}),
+            requires=frozenset({control_plane_pods.READY, *(step.id for step in restarted)}),
             condition=restarts.StaticPodReady(self.node.name, "etcd"),
         )
-        return self._adopt(dataclasses.replace(part, steps=(*part.steps, seen)))
+        return self._adopt(dataclasses.replace(part, steps=(*part.steps, *restarted, seen)))
 
     @property
     def _port(self) -> int:

@@ -1,4 +1,4 @@
-"""The restart of a control plane's kubelet in a minor version that the kubelets skip."""
+"""The restart of a control plane's kubelet that is slow to report its replaced static pods."""
 
 from __future__ import annotations
 

@@ -157,11 +157,13 @@ class ClusterAdoption(KubeletRestarts):
         """Replace API server, controller manager, scheduler and etcd of each control plane."""
         self._verify_kubelets()
         self._announce("replacing the control plane pods, one machine at a time")
-        for task in sorted(self._control_planes(), key=self._leads_etcd):
+        planes = sorted(self._control_planes(), key=self._leads_etcd)
+        for task in planes:
             machine = self._machines[task.name]
             self._run_when_healthy(task, machine.replace_pods(), "replacing the API server")
             if self._etcd() is not None:
-                self._run_when_healthy(task, machine.replace_etcd(), "replacing etcd")
+                plan = machine.replace_etcd(is_only_control_plane=len(planes) == 1)
+                self._run_when_healthy(task, plan, "replacing etcd")
 
     def _verify_kubelets(self) -> None:
         """Make API servers verify kubelet certificates if all kubelets now have one signed by the cluster."""
