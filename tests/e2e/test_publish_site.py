@@ -21,10 +21,10 @@ from tests.e2e.support import acme_server, addons, bare, gateway, gateway_suite
 from tests.e2e.support.addons import free_addresses, opened, panels
 from tests.e2e.support.browser import tab, visit
 from tests.e2e.support.gateway import GRPC, HOSTS, ROUTES, SHOP, answers, await_greeting
-from tests.e2e.support.harness import TOP, Lab, Machine, eventually, ill, repeatedly
+from tests.e2e.support.harness import TOP, Lab, Machine, await_health, eventually, ill, repeatedly
 from tests.e2e.support.kube import KUBECTL, apply, kubectl
 from tests.e2e.support.on_machine import join_command
-from tests.e2e.support.power import power
+from tests.e2e.support.power import boot, power
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2, addons=True)]
 
@@ -212,7 +212,8 @@ def test_the_address_moves_when_its_machine_dies(cp: Machine, lab: Lab, address:
         took = await_greeting(address)
         print(f"the address answers {took:.0f} s after {node} has died")
     finally:
-        power(lab, lab[node], "start")
+        boot(lab, node)
+    await_health(lab[node], cp, seconds=240)  # the control plane may be the machine that died
     eventually("all Nodes", 120, lambda: "NotReady" not in kubectl(cp, "get", "nodes"))
 
 
