@@ -55,11 +55,13 @@ systemctl restart kubelet
 chown -R 990:990 /var/lib/etcd-restored
 """
 MOVE_DATA = """set -e
-mv /etc/kubernetes/manifests/etcd.yaml /root/
+mv /etc/kubernetes/manifests/etcd.yaml /etc/kubernetes/manifests/kube-apiserver.yaml /root/
 while pgrep -x etcd >/dev/null; do sleep 0.2; done
+systemctl stop kubelet
+for pid in $(pgrep -x kube-apiserver); do kill -9 $pid; done # without etcd, it blocks the kubelet for minutes
 mkdir -m 700 /var/lib/etcd-restored && mv /var/lib/etcd/member /var/lib/etcd-restored/
 sed -i 's,^      path: /var/lib/etcd$,&-restored,' /root/etcd.yaml
-mv /root/etcd.yaml /etc/kubernetes/manifests/
+mv /root/etcd.yaml /root/kube-apiserver.yaml /etc/kubernetes/manifests/
 """
 """Reproduces a restore as in the Kubernetes documentation: only the volume's host path changes."""
 
