@@ -125,7 +125,7 @@ class AdoptedMachine:
         )
 
     def replace_etcd(self, *, is_only_control_plane: bool) -> Plan:
-        """Replace etcd's static pod, and wait until the cluster sees the new one.
+        """Replace etcd's static pod, and wait until the cluster sees it and the controllers as ready.
 
         The kubelet of the only control plane has now lost the API twice, and would back off for about a
         minute before it watches pods again. It is restarted instead, if its pods stay ready meanwhile.
@@ -147,7 +147,17 @@ class AdoptedMachine:
             requires=frozenset({control_plane_pods.READY, *(step.id for step in restarted)}),
             condition=restarts.StaticPodReady(self.node.name, "etcd"),
         )
-        return self._adopt(dataclasses.replace(part, steps=(*part.steps, *restarted, seen)))
+        clients = (  # They exit if they lose their Leases during the pause.
+            dataclasses.replace(
+                step,
+                id=f"{PHASE}/{step.id.partition('/')[2]}",
+                requires=frozenset({seen.id}),
+                rollback_on_failure=False,
+            )
+            for step in self.plan.steps
+            if isinstance(step, waits.Await) and step.part is Part.CONTROLLERS
+        )
+        return self._adopt(dataclasses.replace(part, steps=(*part.steps, *restarted, seen, *clients)))
 
     @property
     def _port(self) -> int:
