@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import dataclasses
+import subprocess
 from collections.abc import Mapping
 from typing import Any
 
 import pytest
+import yaml
 
 from kubeboot import render
 from kubeboot.components.control_plane import control_plane_pods
@@ -117,6 +119,16 @@ def test_a_workers_addresses_are_recorded_as_labels_for_its_serving_certificate(
             "fd00-0056-0000-0000-0000-0000-0000-0021",
         ),
     )
+
+
+@pytest.mark.parametrize(("addresses", "ipv6"), [("192.0.2.1,fd00::1", "fd00::1"), ("192.0.2.1", "")])
+def test_flannel_gets_an_ipv6_address_only_if_the_node_reports_one(addresses: str, ipv6: str) -> None:
+    text = render.template("flannel/objects.yaml.j2", image="x", **flannel.values(DUAL_STACK))
+    daemon_set = next(obj for obj in yaml.safe_load_all(text) if obj["kind"] == "DaemonSet")
+    command = daemon_set["spec"]["template"]["spec"]["containers"][0]["command"]
+    argv = [word.replace("exec /opt/bin/flanneld", "echo") for word in (*command, "--ip-masq")]
+    printed = subprocess.check_output(argv, env={"NODE_IP": "192.0.2.1", "NODE_IPS": addresses}, text=True)
+    assert printed.split() == ["--ip-masq", f"--public-ipv6={ipv6}"]
 
 
 def test_flannel_uses_the_nodes_own_ipv6_address() -> None:
