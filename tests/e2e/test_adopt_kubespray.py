@@ -28,9 +28,6 @@ BUDGET = ("create", "poddisruptionbudget", "web", "--selector=app=web", "--min-a
 
 @pytest.fixture(scope="module")
 def hosts(lab: Lab, place: Path) -> Path:
-    kubespray_cluster.make(lab, OLD)
-    adoption.deploy(lab["cp-1"])
-    kubectl(lab["cp-1"], *BUDGET)
     return kubespray_cluster.write_inventory(lab, place)
 
 
@@ -55,6 +52,9 @@ def require_working(lab: Lab, cp: Machine) -> None:
 
 
 def test_the_plan_reports_kubespray_and_the_components_that_stay_user_managed(lab: Lab, hosts: Path) -> None:
+    kubespray_cluster.make(lab, OLD)
+    adoption.deploy(lab["cp-1"])
+    kubectl(lab["cp-1"], *BUDGET)
     plan = adoption.preview(lab, inventory=hosts)
     assert adoption.errors(plan) == set()
     assert [name for name in ("kubespray", *NAMED) if name not in json.dumps(plan["findings"])] == []
@@ -80,7 +80,7 @@ def test_the_cluster_is_upgraded_without_a_failed_request(lab: Lab, cp: Machine,
     require_working(lab, cp)
 
 
-def test_a_reset_keeps_the_user_managed_etcd(cp: Machine, hosts: Path) -> None:
+def test_a_reset_keeps_the_user_managed_etcd(cp: Machine) -> None:
     script = "systemctl show -p MainPID etcd && ls /var/lib/etcd/member/snap/db /etc/ssl/etcd/ssl"
     before = cp.run("sh", "-c", script).out
     cp.run("kubeboot", "reset", "--yes", "--force")

@@ -44,8 +44,6 @@ NEWER_COREDNS = "CoreDNSUnsupportedPlugins,CoreDNSMigration"
 
 @pytest.fixture(scope="module")
 def hosts(lab: Lab, place: Path) -> Path:
-    """Create the cluster and return its inventory, which excludes the etcd machine."""
-    own_parts.make(lab)
     return adoption.without(lab, place, "etcd-1")
 
 
@@ -63,6 +61,7 @@ def require_docker(cp: Machine) -> None:
 
 
 def test_conflicting_static_pod_names_and_port_block_the_adoption(lab: Lab, hosts: Path) -> None:
+    own_parts.make(lab)
     before = adoption.files(lab)
     refused = kubeboot(lab, "adopt", inventory=hosts, code=3).err
     for text in ("haproxy.yaml", "keepalived.yaml", "8443", "loadBalancer: {mode: external}"):
