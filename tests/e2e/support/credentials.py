@@ -15,7 +15,7 @@ from kubeboot.kube.bootstrap import removed_nodes
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.pki import build, pem, profiles
 from tests.e2e.support.harness import Lab, Machine, eventually
-from tests.e2e.support.kube import apply, items, kubectl, nodes
+from tests.e2e.support.kube import KUBECTL, apply, items, kubectl, nodes
 
 AS_KUBELET = ("kubectl", "--kubeconfig", "/etc/kubernetes/kubelet.conf")
 _KINDS = "validatingadmissionpolicies,validatingadmissionpolicybindings,clusterroles,clusterrolebindings"
@@ -82,6 +82,18 @@ def presented(cp: Machine, machine: Machine) -> str:
     return cp.run("sh", "-c", ask, check=False).out
 
 
+def _through_kubelet(cp: Machine, *argv: str) -> str:
+    """Run kubectl, and repeat it once if the API server closes its own connection to the kubelet.
+
+    When a handshake loads a renewed client certificate, client-go closes all connections, including that one.
+    """
+    done = cp.run(*KUBECTL, *argv, check=False)
+    if "use of closed network connection" in done.err:
+        return kubectl(cp, *argv)
+    assert done.code == 0, done.err
+    return done.out
+
+
 def use_every_component(cp: Machine) -> None:
     """Start a pod on both Nodes, and run `kubectl logs` and `exec` on each."""
     apply(cp, _PODS)
@@ -89,8 +101,8 @@ def use_every_component(cp: Machine) -> None:
     pods = items(cp, "pods", "-l", "app=everywhere")
     assert {pod["spec"]["nodeName"] for pod in pods} == {"cp-1", "worker-1"}
     for name in (pod["metadata"]["name"] for pod in pods):
-        kubectl(cp, "logs", name)
-        assert "Apache" in kubectl(cp, "exec", name, "--", "httpd", "-v")
+        _through_kubelet(cp, "logs", name)
+        assert "Apache" in _through_kubelet(cp, "exec", name, "--", "httpd", "-v")
     kubectl(cp, "delete", "daemonset/everywhere", "--cascade=foreground")
 
 
