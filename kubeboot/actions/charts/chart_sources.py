@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import gzip
 import itertools
 import os
 import re
 import tarfile
+import zlib
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 from typing import IO
@@ -17,7 +19,7 @@ _HAS_API = re.compile(rb'APIVersions\.Has\s+"([\w.-]+/v\w+(?:/\w+)?)"')
 _LOOKUP = re.compile(rb'\{\{[^}]{0,200}\blookup\s+"')
 _RANDOM = re.compile(rb"rand[A-Z]|gen[A-Z]|uuidv4|htpasswd|bcrypt|shuffle|encryptAES|now\b")
 """Helm's functions whose result differs in each rendering."""
-_UNREADABLE = (OSError, EOFError, tarfile.TarError)
+_UNREADABLE = (OSError, EOFError, tarfile.TarError, zlib.error)
 _MAX_NESTING = 4
 _MAX_BYTES = 32 << 20
 
@@ -60,7 +62,8 @@ def _files(chart: Path) -> Iterator[bytes]:
 
 
 def _archived(file: IO[bytes], nesting: int) -> Iterator[bytes]:
-    with tarfile.open(fileobj=file, mode="r|*") as archive:
+    # Helm writes an extra field into the gzip header, on which tarfile's streams fail in Python 3.11.2.
+    with gzip.open(file) as unpacked, tarfile.open(fileobj=unpacked, mode="r|") as archive:
         for member in archive:
             if member.isfile() and (content := archive.extractfile(member)):
                 is_chart = member.name.endswith(".tgz") and nesting < _MAX_NESTING
