@@ -41,7 +41,8 @@ def kubeadm_join(lab: Lab, name: str, command: list[str]) -> None:
     machine = machines.of(lab.name)[name]
     machines.prepare(machine)
     peers.place_kubeadm(machine, Bundle(build.bundle_path()).catalog(), tuned=False)
-    flags = b"KUBELET_EXTRA_ARGS=--fail-cgroupv1=false --resolv-conf=/etc/bench-resolv.conf\n"
+    flags = b"KUBELET_EXTRA_ARGS=--fail-cgroupv1=false --resolv-conf=/etc/bench-resolv.conf"
+    flags += b" --config-dir=/var/lib/kubelet/config.yaml.d\n"  # It has the lab's eviction thresholds.
     machine.write("/etc/default/kubelet", flags)
     machine.write("/etc/bench/join.yaml", peers.join_config(command, machine).encode())
     machine.run("kubeadm", "join", "--config", "/etc/bench/join.yaml", "--ignore-preflight-errors=all")
