@@ -12,7 +12,7 @@ import pytest
 
 from kubeboot import render
 from tests.e2e.support import addons, charts, component_programs, firewalls, image_collection, ip_families
-from tests.e2e.support.addon_uses import USES, gives_addresses
+from tests.e2e.support.addon_uses import USES, await_metrics, gives_addresses
 from tests.e2e.support.addons import free_addresses, same_objects
 from tests.e2e.support.harness import SUPPORT, Lab, Machine, await_health, eventually, ill
 from tests.e2e.support.kube import apply, configmaps, get, items, kubectl
@@ -28,6 +28,7 @@ node:
   kubeletExtraArgs: [{name: cloud-provider, value: external}]
 """
 CLUSTER = f"""{NODE}
+kubelet: {{serverTLSBootstrap: true}} # not the default with a cloud provider, but monitoring needs it
 addonTemplates: {{directory: /root/addons}}
 addons: {{lab-cloud: {{}}, shop: {{password: hunter2}}, kinds: {{}}}}
 """
@@ -113,13 +114,13 @@ def test_a_chart_is_enabled_upgraded_and_disabled(cp: Machine, tmp_path: Path) -
     with charts.helm_in(tmp_path), same_objects(cp):
         charts.give(cp, "metrics", earlier, METRICS)
         assert charts.enable(cp, "metrics") > 0
-        eventually("the worker's metrics", 60, lambda: "worker-1" in kubectl(cp, "top", "nodes"))
+        await_metrics(cp)
         charts.give(cp, "metrics", later, METRICS, "--option", "replicas")
         assert charts.enable(cp, "metrics", "--set", "replicas=2") > 0
         path = "jsonpath={.metadata.labels.helm\\.sh/chart} {.status.availableReplicas}"
         found = kubectl(cp, "get", "deployment", "-n", "metrics", "metrics-metrics-server", "-o", path)
         assert found == "metrics-server-3.13.0 2"
-        assert "worker-1" in kubectl(cp, "top", "nodes")
+        await_metrics(cp)
         assert charts.enable(cp, "metrics") == 0
         assert ill(cp) == []
         addons.disable(cp, "metrics")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import collections
 import contextlib
 import json
+import re
 import urllib.request
 from collections.abc import Callable, Mapping
 from urllib.parse import quote
@@ -90,9 +91,14 @@ def keeps_volumes(cp: Machine) -> None:
     kubectl(cp, "delete", "pod", "user")
 
 
+def await_metrics(cp: Machine) -> None:
+    """Wait for the worker's CPU usage. `kubectl top` also lists a Node that has no metrics."""
+    eventually("the worker's metrics", 90, lambda: re.search(r"worker-1 +\d+m", kubectl(cp, "top", "nodes")))
+
+
 def scales(cp: Machine) -> None:
     """Check that `kubectl top` reports the worker, and that an autoscaler adds pods."""
-    eventually("metrics of both", 60, lambda: "worker-1" in kubectl(cp, "top", "nodes"))
+    await_metrics(cp)
     apply(cp, SPINNING)
     kubectl(cp, "autoscale", "deployment", "spinning", "--cpu=50%", "--min=1", "--max=3")
     replicas = ("get", "deployment", "spinning", "-o", "jsonpath={.spec.replicas}")
