@@ -151,6 +151,15 @@ def test_the_etcd_group_may_list_user_managed_members(flags: tuple[str, ...], is
     assert roles == {"cp-1": "control_plane", "w-1": "worker"}
 
 
+def test_a_worker_that_was_connected_as_an_etcd_machine_loses_that_role() -> None:
+    listed = Machine("w-1", frozenset({"worker", "etcd"}))
+    _, worker = owners_etcd.without_members(Inventory("inventory.ini", (PLANE, listed))).machines
+    with Connector(lambda event: None, lambda machine: control_plane()) as connector:
+        assert connector.connect_and_read(listed, lambda each: each.role).result() == "etcd"
+        assert connector.connect_and_read(worker, lambda each: each.role).result() == "worker"
+        assert connector.connect(worker).role == connector.reuse(worker).role == "worker"
+
+
 OWN_PROXY = existing_cluster.from_data({"networking": {"kubeProxy": False}})
 
 
