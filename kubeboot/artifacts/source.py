@@ -236,13 +236,14 @@ def extract(paths: Sequence[Path], name: str) -> Iterator[bytes]:
     """Stream a regular file from the first archive that contains it. Archives may be compressed."""
     for path in paths:
         try:
-            with tarfile.open(path, "r|*") as tar:
+            with tarfile.open(path) as tar:  # The stream mode of Python 3.11.2 fails on some gzip headers.
                 for member in tar:
                     if member.isreg() and posixpath.normpath(member.name) == name:
                         yield from _read_member(tar, member)
                         return
         except _ARCHIVE_ERRORS as error:
-            raise invalid_artifact(f"{path} is not a readable archive: {error}") from None
+            cause = str(error).partition(":\n")[0]  # The other lines list each compression that was tried.
+            raise invalid_artifact(f"{path} is not a readable archive: {cause}") from None
     raise invalid_artifact(
         f"{' '.join(map(str, paths))} has no file {name}", "check that this is the expected version"
     )

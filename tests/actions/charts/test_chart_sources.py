@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from kubeboot.actions.charts import chart_sources
+from kubeboot.artifacts import source
 
 
 def packaged(name: str, content: bytes) -> bytes:
@@ -32,6 +33,11 @@ def test_packaged_charts_and_subcharts_are_searched(tmp_path: Path, nesting: int
         [note] = chart_sources.unanswered_questions(chart, ())
         assert "`lookup`" in note
         assert not chart_sources.may_generate(chart, ())
+
+
+def test_an_artifact_may_have_the_same_gzip_header(tmp_path: Path) -> None:
+    (tmp_path / "tools.tgz").write_bytes(packaged("bin/tool", b"content"))
+    assert b"".join(source.extract([tmp_path / "tools.tgz"], "bin/tool")) == b"content"
 
 
 def test_a_damaged_archive_is_assumed_to_generate_values(tmp_path: Path) -> None:
