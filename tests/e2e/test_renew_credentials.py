@@ -13,9 +13,7 @@ import json
 import time
 
 import pytest
-from lablib.build import bundle_path
 
-from kubeboot.artifacts.bundle import Bundle
 from kubeboot.components.credentials import certificate_approver
 from kubeboot.components.credentials.certificate_timer import SERVICE, TIMER
 from kubeboot.components.kubelet.certificate import CURRENT_LINK, SERVER_LINK
@@ -23,8 +21,8 @@ from kubeboot.components.kubelet.config import ADDRESS
 from kubeboot.fleet.discovery.machine_state import SUPER_ADMIN
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.pki import build, pem, profiles
-from tests.bench import machines, peers
 from tests.e2e.support import credentials
+from tests.e2e.support.balancers import kubeadm_join
 from tests.e2e.support.credentials import AS_KUBELET, await_readmission, expiries, presented, remove_worker
 from tests.e2e.support.etcd import await_configmap
 from tests.e2e.support.harness import Lab, Machine, await_health, eventually, ill
@@ -198,15 +196,10 @@ def test_the_control_plane_outlives_its_certificates_without_a_restart(cp: Machi
 
 
 def test_kubeadm_joins_a_removed_worker(lab: Lab, cp: Machine, worker: Machine) -> None:
-    join, machine = join_command(cp), machines.of(lab.name)["worker-1"]
+    join = join_command(cp)
     remove_worker(cp, worker)
     worker.run("kubeboot", "reset", "--yes")
-    machines.prepare(machine)
-    peers.place_kubeadm(machine, Bundle(bundle_path()).catalog(), tuned=False)
-    flags = b"KUBELET_EXTRA_ARGS=--fail-cgroupv1=false --resolv-conf=/etc/bench-resolv.conf\n"
-    worker.put("/etc/default/kubelet", flags)
-    worker.put("/etc/bench/join.yaml", peers.join_config(join[join.index("kubeboot") :], machine).encode())
-    worker.run("kubeadm", "join", "--config", "/etc/bench/join.yaml", "--ignore-preflight-errors=all")
+    kubeadm_join(lab, "worker-1", join[join.index("kubeboot") :])
     await_readmission(lab)
 
 
