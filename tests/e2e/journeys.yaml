@@ -2,19 +2,19 @@
 #   minutes  the estimated duration on two cores, by which `tests/run --shard` balances the shards
 #   paths    prefixes of the source paths whose change makes `tests/run --changed` run the journey
 #   default  whether plain `tests/run` runs it; `--changed` runs these for a source path that is not listed
-adopt_customized: {minutes: 7, paths: [kubeboot/fleet/adopt/, kubeboot/fleet/upgrade/kept_containerd.py]}
+adopt_customized: {minutes: 8, paths: [kubeboot/fleet/adopt/, kubeboot/fleet/upgrade/kept_containerd.py]}
 adopt_ha: {minutes: 15, paths: [kubeboot/fleet/adopt/stages.py, kubeboot/plans/adoption.py, kubeboot/plans/pause.py]}
 adopt_kubespray: {minutes: 7, paths: [kubeboot/fleet/adopt/installers/]}
 adopt_own_parts: {minutes: 8, paths: [kubeboot/fleet/adopt/machine_checks.py, kubeboot/fleet/adopt/rollback.py, kubeboot/components/adoption/]}
-bring_own_network: {minutes: 4, paths: [kubeboot/components/network/other_pod_network.py, kubeboot/preflight/load_balancer.py]}
-change_and_repair: {minutes: 7, paths: [kubeboot/engine/edits/, kubeboot/config/removals.py, kubeboot/actions/setup/joined_control_plane.py, kubeboot/components/node/removed_settings.py]}
+bring_own_network: {minutes: 3, paths: [kubeboot/components/network/other_pod_network.py, kubeboot/preflight/load_balancer.py]}
+change_and_repair: {minutes: 8, paths: [kubeboot/engine/edits/, kubeboot/config/removals.py, kubeboot/actions/setup/joined_control_plane.py, kubeboot/components/node/removed_settings.py]}
 change_pod_network: {minutes: 5, paths: [kubeboot/components/network/, kubeboot/fleet/ipv6/, kubeboot/plans/ipv6.py, templates/flannel/]}
 check_conformance: {minutes: 12, paths: [templates/network-policies/, templates/kube-proxy/, kubeboot/host/scripts.py, kubeboot/cli/sudo_paths.py, pyproject.toml]}
 continue_from_60451dfb: {minutes: 6, paths: [kubeboot/kube/records/, templates/keepalived/, docs/writing-addons.md, kubeboot/actions/addons/]}
 continue_from_874e1e2c: {minutes: 5, paths: [kubeboot/actions/machine/affiliation.py, kubeboot/components/backup/]}
 continue_from_c72e09a: {minutes: 13, paths: [kubeboot/engine/journal.py, kubeboot/actions/setup/existing_settings.py]}
 continue_from_ce20b4fd: {minutes: 11, paths: [kubeboot/artifacts/lock.yaml, kubeboot/engine/edits/]}
-dedicate_machines: {minutes: 8, paths: [kubeboot/fleet/up/, kubeboot/fleet/discovery/, kubeboot/fleet/address_changes/]}
+dedicate_machines: {minutes: 13, paths: [kubeboot/fleet/up/, kubeboot/fleet/discovery/, kubeboot/fleet/address_changes/]}
 download_artifacts: {minutes: 4, paths: [kubeboot/artifacts/]}
 init_and_join: {minutes: 3, default: true, paths: [kubeboot/actions/setup/, kubeboot/actions/removal/, kubeboot/actions/support/, kubeboot/components/, kubeboot/plans/, kubeboot/steps/, .ci/package]}
 lifecycle: {minutes: 11, default: true, paths: [kubeboot/fleet/]}
@@ -23,22 +23,22 @@ manage_fleet: {minutes: 5, default: true, paths: [kubeboot/fleet/up/, kubeboot/f
 move_machines: {minutes: 19, paths: [kubeboot/fleet/address_changes/, kubeboot/actions/setup/moved_machine.py, kubeboot/components/etcd/moved_members.py, kubeboot/plans/moved_members.py]}
 open_firewalls: {minutes: 4, paths: [kubeboot/components/network/firewall.py, kubeboot/components/load_balancer/haproxy_machine.py, kubeboot/preflight/firewalls.py, templates/firewall/]}
 prepare_machines: {minutes: 6, paths: [kubeboot/preflight/, kubeboot/actions/setup/packages.py, kubeboot/fleet/up/packages.py, kubeboot/host/packages.py, kubeboot/steps/packages.py, kubeboot/components/other_software/]}
-programs: {minutes: 4, paths: [kubeboot/actions/charts/, kubeboot/kube/bootstrap/, kubeboot/config/kubeadm/, .ci/package]}
+programs: {minutes: 3, paths: [kubeboot/actions/charts/, kubeboot/kube/bootstrap/, kubeboot/config/kubeadm/, .ci/package]}
 publish_site: {minutes: 15, paths: [docs/addons.md, templates/addons/cert-manager/, templates/addons/gateway/, templates/addons/metallb/]}
-recover_etcd: {minutes: 8, paths: [kubeboot/actions/etcd/, kubeboot/components/etcd/, kubeboot/kube/etcd/, kubeboot/plans/etcd_plans.py, templates/etcd/data.sh]}
-renew_credentials: {minutes: 10, paths: [kubeboot/components/credentials/, kubeboot/kube/bootstrap/, kubeboot/pki/, templates/certificates/]}
+recover_etcd: {minutes: 11, paths: [kubeboot/actions/etcd/, kubeboot/components/etcd/, kubeboot/kube/etcd/, kubeboot/plans/etcd_plans.py, templates/etcd/data.sh]}
+renew_credentials: {minutes: 8, paths: [kubeboot/components/credentials/, kubeboot/kube/bootstrap/, kubeboot/pki/, templates/certificates/]}
 restore_backup: {minutes: 10, paths: [kubeboot/actions/backup/, kubeboot/components/backup/, kubeboot/fleet/backup/, kubeboot/plans/drill.py, kubeboot/plans/restore.py, kubeboot/actions/etcd/scheduled.py, kubeboot/components/etcd/snapshots.py, templates/etcd/]}
-resume_runs: {minutes: 7, paths: [kubeboot/engine/, kubeboot/steps/, kubeboot/host/locks.py]}
+resume_runs: {minutes: 11, paths: [kubeboot/engine/, kubeboot/steps/, kubeboot/host/locks.py]}
 resume_upgrade: {minutes: 7, paths: [kubeboot/plans/upgrade.py, kubeboot/components/upgrade/, kubeboot/actions/upgrade_node.py]}
 rotate_keys: {minutes: 11, paths: [kubeboot/components/rotation/, kubeboot/fleet/rotate/, kubeboot/plans/rotation]}
 run_dedicated_etcd: {minutes: 5, paths: [kubeboot/actions/etcd/member.py, kubeboot/actions/removal/leave_cluster.py, kubeboot/components/etcd/etcd_machine.py, kubeboot/components/etcd/external_etcd.py, kubeboot/preflight/external_etcd.py]}
 secure_cluster: {minutes: 3, paths: [kubeboot/components/network/network_policies.py, kubeboot/pki/, templates/network-policies/, templates/security/]}
-survive_failures: {minutes: 7, paths: [kubeboot/actions/removal/, kubeboot/components/load_balancer/, kubeboot/components/node/leave.py, kubeboot/components/etcd/learner.py, templates/haproxy/, templates/static-pods/]}
+survive_failures: {minutes: 9, paths: [kubeboot/actions/removal/, kubeboot/components/load_balancer/, kubeboot/components/node/leave.py, kubeboot/components/etcd/learner.py, templates/haproxy/, templates/static-pods/]}
 update_os: {minutes: 8, paths: [kubeboot/fleet/maintenance/, kubeboot/plans/maintenance.py, kubeboot/host/os_updates.py, templates/os/]}
 upgrade_and_restore: {minutes: 5, paths: [kubeboot/fleet/upgrade/, kubeboot/components/node/drain.py, kubeboot/preflight/evictions.py]}
 upgrade_dedicated_machines: {minutes: 4, paths: [kubeboot/fleet/upgrade/stages.py, kubeboot/components/etcd/etcd_version.py]}
 upgrade_from_oldest: {minutes: 25, paths: [kubeboot/fleet/upgrade/kubelet_stops.py, kubeboot/config/etcd_flags.py, kubeboot/components/adoption/held_endpoints.py]}
-use_addons: {minutes: 13, paths: [templates/addons/, kubeboot/components/optional_addons/, kubeboot/actions/charts/]}
+use_addons: {minutes: 10, paths: [templates/addons/, kubeboot/components/optional_addons/, kubeboot/actions/charts/]}
 use_ipv6: {minutes: 2, paths: [kubeboot/pki/addresses.py, kubeboot/components/node/kernel.py]}
-use_own_runtime: {minutes: 8, paths: [kubeboot/components/runtime/external_runtime/, kubeboot/host/cri/, kubeboot/preflight/external_runtime.py]}
-use_virtual_ip: {minutes: 7, paths: [kubeboot/components/load_balancer/, templates/haproxy/, templates/keepalived/]}
+use_own_runtime: {minutes: 6, paths: [kubeboot/components/runtime/external_runtime/, kubeboot/host/cri/, kubeboot/preflight/external_runtime.py]}
+use_virtual_ip: {minutes: 5, paths: [kubeboot/components/load_balancer/, templates/haproxy/, templates/keepalived/]}
