@@ -20,6 +20,9 @@ IMAGES = {
 }
 """The image of each static pod. It is imported first: otherwise the kubelet would pull it from a registry."""
 
+AFTER_DESCRIPTION = frozenset({*IMAGES, "etcd/data-dir"})
+"""Steps whose result a rerun with other settings would not replace, so the settings are recorded first."""
+
 KUBELET = "kubelet/service"
 HOUSEKEEPING = frozenset(
     {"renewal/timer", "packet-rules/service", "load-balancer/timer", "etcd/data-watch", "node/cni-enabled"}
@@ -65,5 +68,7 @@ def _after(step: Step) -> set[str]:
 def _before(step: Step, step_ids: set[str]) -> frozenset[str]:
     image = IMAGES.get(step.id, "")
     needs_directories = step.on != CLUSTER and not step.id.startswith("trees/")
-    requirements = {image, "images/pause", cluster_description.STEP_ID} if image else set()
+    requirements = {image, "images/pause"} if image else set()
+    if step.id in AFTER_DESCRIPTION:
+        requirements.add(cluster_description.STEP_ID)
     return frozenset({"trees/"} if needs_directories else ()) | frozenset(requirements & step_ids)

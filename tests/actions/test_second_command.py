@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from hypothesis import Phase, given, settings
+from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 
 from kubeboot import errors
@@ -143,6 +143,7 @@ def test_after_a_killed_init_its_settings_are_kept_or_none_of_them_was_used(scal
 
     @drawn(3, scale)
     @given(st.sampled_from(places(first)))
+    @example(("etcd/data-dir", "after-1"))
     def check(place: Place) -> None:
         world = killed_at(first, place)
         type_init(world)
