@@ -11,6 +11,7 @@ from typing import Any
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.network import firewall
 from kubeboot.kube.objects.cluster import IDENTITY_ANNOTATION
+from kubeboot.kube.records import kubeboot_version
 from tests.fakes.api import BOOKKEEPING
 from tests.fakes.entries import File
 from tests.fakes.world import World
@@ -49,6 +50,8 @@ def _object(obj: dict[str, Any]) -> tuple[str, object]:
         return name, sorted(obj["data"])
     if IDENTITY_ANNOTATION in meta.get("annotations", ()):
         meta = {**meta, "annotations": {**meta["annotations"], IDENTITY_ANNOTATION: "***"}}
+        # A run that is killed after its last change does not record its version, and neither does the rerun.
+        meta["annotations"].pop(kubeboot_version.ANNOTATION, None)
     ignored = (*BOOKKEEPING, "annotations") if kind == "Pod" else BOOKKEEPING
     return name, {**obj, "metadata": {key: value for key, value in meta.items() if key not in ignored}}
 
