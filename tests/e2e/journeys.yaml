@@ -9,7 +9,7 @@ adopt_own_parts: {minutes: 8, paths: [kubeboot/fleet/adopt/machine_checks.py, ku
 bring_own_network: {minutes: 3, paths: [kubeboot/components/network/other_pod_network.py, kubeboot/preflight/load_balancer.py]}
 change_and_repair: {minutes: 8, paths: [kubeboot/engine/edits/, kubeboot/config/removals.py, kubeboot/actions/setup/joined_control_plane.py, kubeboot/components/node/removed_settings.py]}
 change_pod_network: {minutes: 5, paths: [kubeboot/components/network/, kubeboot/fleet/ipv6/, kubeboot/plans/ipv6.py, templates/flannel/]}
-check_conformance: {minutes: 12, paths: [templates/network-policies/, templates/kube-proxy/, kubeboot/host/scripts.py, kubeboot/cli/sudo_paths.py, pyproject.toml]}
+check_conformance: {minutes: 16, paths: [templates/network-policies/, templates/kube-proxy/, kubeboot/host/scripts.py, kubeboot/cli/sudo_paths.py, pyproject.toml]}
 continue_from_60451dfb: {minutes: 6, paths: [kubeboot/kube/records/, templates/keepalived/, docs/writing-addons.md, kubeboot/actions/addons/]}
 continue_from_874e1e2c: {minutes: 5, paths: [kubeboot/actions/machine/affiliation.py, kubeboot/components/backup/]}
 continue_from_c72e09a: {minutes: 13, paths: [kubeboot/engine/journal.py, kubeboot/actions/setup/existing_settings.py]}
