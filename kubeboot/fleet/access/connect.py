@@ -124,16 +124,18 @@ class Connector:
     def connect_and_read(self, machine: Machine, look: Callable[[ConnectedMachine], T]) -> Future[T]:
         """Connect in the background, and return what `look` reads from the machine."""
         connecting = self._connecting.get(machine.name) or self._start(machine)
-        return self._background.submit(lambda: look(_with_roles_of(machine, connecting.result())))
+        return self._background.submit(lambda: look(_with_current_roles(machine, connecting.result())))
 
     def connect(self, machine: Machine) -> ConnectedMachine:
         """Return the connected machine with its facts. Raise Unreachable or another error on failure."""
         connecting = self._connecting.get(machine.name)
-        return self._connect(machine) if connecting is None else _with_roles_of(machine, connecting.result())
+        if connecting is None:
+            return self._connect(machine)
+        return _with_current_roles(machine, connecting.result())
 
     def reuse(self, machine: Machine) -> ConnectedMachine:
         """Return the machine as it was last connected, or connect to it if it has not been."""
-        return _with_roles_of(machine, self._latest.get(machine.name) or self.connect(machine))
+        return _with_current_roles(machine, self._latest.get(machine.name) or self.connect(machine))
 
     def connect_all(self, machines: Iterable[Machine]) -> ConnectResult:
         """Connect to all given machines in parallel."""
@@ -190,7 +192,7 @@ class Connector:
             return _read_facts(machine, host)
 
 
-def _with_roles_of(machine: Machine, connected: ConnectedMachine) -> ConnectedMachine:
+def _with_current_roles(machine: Machine, connected: ConnectedMachine) -> ConnectedMachine:
     """A run may correct a machine's roles after it has connected, as it does for a user-managed etcd."""
     if connected.entry.roles == machine.roles:
         return connected
