@@ -175,7 +175,7 @@ def test_websockets_and_grpc_are_proxied(cp: Machine, address: str) -> None:
     client = build.executables(locked, "etcdctl")["etcdctl"]
 
     def call(*argv: str) -> str:
-        command = (client, f"--endpoints=http://{address}", "--command-timeout=2s", *argv)
+        command = (client, f"--endpoints=http://{address}:80", "--command-timeout=2s", *argv)
         return subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip()
 
     eventually("an answer by gRPC", 60, lambda: call("put", "word", "kept") == "OK")
