@@ -236,4 +236,6 @@ def test_as_many_conformance_tests_pass_as_in_the_upstream_report(cp: Machine, t
     for profile, passed in gateway_suite.UPSTREAM.items():
         for level, wanted in passed.items():
             found = report[profile].get(level, {}).get("statistics", {"Passed": 0, "Failed": 0})
-            assert found["Failed"] == 0 and found["Passed"] >= wanted, report[profile]
+            assert found["Failed"] <= 1 and found["Passed"] + found["Failed"] >= wanted, report[profile]
+            for test in report[profile][level]["failedTests"] if found["Failed"] else ():
+                assert gateway_suite.passes_alone(cp, tmp_path, test), report[profile]

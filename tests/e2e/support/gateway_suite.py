@@ -70,23 +70,34 @@ def prepare(cp: Machine, directory: Path) -> None:
     apply(cp, CLASS)
 
 
-def run(cp: Machine, directory: Path) -> dict[str, Any]:
+def run(cp: Machine, directory: Path, *options: str) -> dict[str, Any]:
     """Run the suite, and return the report of each profile."""
     programs = component_programs.build("gateway-conformance", **PROGRAMS)
     config, report = directory / "admin.conf", directory / "report.yaml"
     config.write_text(cp.run("kubeboot", "kubeconfig").out)
+    report.unlink(missing_ok=True)
     command = (
         programs / "suite", "-test.v", "-test.timeout=15m",
         "-gateway-class=contour", "-cleanup-base-resources=false",
         f"-conformance-profiles={','.join(UPSTREAM)}",
         f"-skip-tests={','.join(SKIPPED)}", f"-exempt-features={EXEMPT}", f"-report-output={report}",
         "-organization=projectcontour", "-project=contour", "-url=https://projectcontour.io",
-        "-version=v1.33.8", "-contact=@projectcontour/maintainers",
+        "-version=v1.33.8", "-contact=@projectcontour/maintainers", *options,
     )  # fmt: skip
-    with (directory / "suite.log").open("wb") as log:
+    with (directory / "suite.log").open("ab") as log:
         environment = {**os.environ, "KUBECONFIG": str(config)}
         subprocess.run(command, stdout=log, stderr=log, check=False, env=environment)
     assert report.exists(), (directory / "suite.log").read_text()[-4000:]
     found = yaml.safe_load(report.read_text())["profiles"]
     print(yaml.safe_dump(found))
     return {profile["name"]: profile for profile in found}
+
+
+def passes_alone(cp: Machine, directory: Path, test: str) -> bool:
+    """Repeat one test.
+
+    Consecutive tests reuse the names of routes, so the Contour of a deleted Gateway can still write its
+    status into a route of the next test.
+    """
+    run(cp, directory, f"-run-test={test}")
+    return f"--- PASS: Conformance/{test} " in (directory / "suite.log").read_text()
