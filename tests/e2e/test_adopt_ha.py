@@ -115,7 +115,8 @@ def test_nothing_is_lost_or_left_to_do(lab: Lab, hosts: Path) -> None:
 
 
 def test_the_kubeadm_e2e_suite_passes(cp: Machine, tmp_path: Path) -> None:
-    assert kubernetes_specs.run_kubeadms(cp, tmp_path) > 20
+    """This operator has removed the control planes' taint, and the adoption keeps that choice."""
+    assert kubernetes_specs.run_kubeadms(cp, tmp_path, "labelled and tainted") > 20
 
 
 def test_the_upgrade_disturbs_no_client(lab: Lab, cp: Machine, hosts: Path) -> None:

@@ -34,13 +34,14 @@ def run(programs: Path, cp: Machine, directory: Path, focus: str, *flags: str) -
         return sum(pool.map(lambda skip: _run(programs / "specs", *flags, skip), skips))
 
 
-def run_kubeadms(cp: Machine, directory: Path) -> int:
+def run_kubeadms(cp: Machine, directory: Path, *skipped: str) -> int:
     """Run kubeadm's e2e suite, assert that it passes, and return how many specs ran.
 
-    The specs that need `--upload-certs` are skipped.
+    The specs that need `--upload-certs` are always skipped.
     """
     program = component_programs.build_tests("conformance", "k8s.io/kubernetes/test/e2e_kubeadm")
-    return _run(program, _kubeconfig_flag(cp, directory), "--ginkgo.skip=copy-certs")
+    skip = "|".join(("copy-certs", *skipped))
+    return _run(program, _kubeconfig_flag(cp, directory), f"--ginkgo.skip={skip}")
 
 
 def _kubeconfig_flag(cp: Machine, directory: Path) -> str:
