@@ -6,6 +6,7 @@ The worker writes through the API, and lb-1 sends requests to a LoadBalancer Ser
 from __future__ import annotations
 
 import itertools
+import uuid
 from pathlib import Path
 
 import pytest
@@ -137,6 +138,7 @@ def test_up_rejoins_a_reset_machine_and_repairs_a_kubelet_without_its_package(la
     assert not third.run("sh", "-c", "ls /etc/kubernetes/manifests; pgrep -x kubelet", check=False).out
     worker.run("dpkg", "--remove", "kubelet")
     assert any("kubelet" in line for line in ill(worker)), ill(worker)
+    third.run("tee", "/etc/machine-id", stdin=f"{uuid.uuid4().hex}\n".encode())  # a clone cannot join
     kubeboot(lab, "up", inventory=hosts)
     assert members(third) == dict.fromkeys(NAMES, True)
     assert "--request-timeout=70s" in third.run("cat", API_SERVER).out
