@@ -16,7 +16,7 @@ from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config import containerd
 from kubeboot.engine import journal
-from kubeboot.engine.edits import fingerprints
+from kubeboot.engine.edits import detect, fingerprints
 from kubeboot.engine.edits.guard import COPIES_DIR
 from kubeboot.engine.events import Event, Notice
 from kubeboot.engine.plan import Plan
@@ -29,6 +29,7 @@ from tests.every import every
 from tests.fakes import products, tls
 from tests.fakes.commands import ETCD, FURTHER, INIT, JOIN, Command, after
 from tests.fakes.drift import look
+from tests.fakes.host import FakeHost
 from tests.fakes.typed import type_init
 from tests.fakes.typed_worlds import made_with
 from tests.fakes.world import World
@@ -210,6 +211,13 @@ def test_without_a_record_lost_settings_are_reported_and_new_versions_are_not() 
     change(world, containerd.CONFIG, data=f"{text}[debug]\n".encode())
     (warning,) = warnings_of(world, config_plan(text))
     assert "conf.d" in warning and copy_named_in(world, warning).endswith(b"[debug]\n")
+
+
+@pytest.mark.parametrize(("page", "is_edit"), [("serving", False), ("mine", True)])
+def test_the_earlier_health_check_of_keepalived_is_not_an_edit(page: str, is_edit: bool) -> None:
+    host, path = FakeHost(), "/etc/kubernetes/keepalived/keepalived.conf"
+    host.write(path, f'    script "/usr/bin/wget -q -O /dev/null http://127.0.0.1:8444/{page}"\n'.encode())
+    assert (detect.in_unrecorded_file(host, path, b"") is not None) is is_edit
 
 
 def test_a_run_records_the_unchanged_files_of_an_earlier_version() -> None:

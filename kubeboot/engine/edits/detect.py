@@ -15,8 +15,11 @@ from kubeboot.kube.clients.api import describe_object
 from kubeboot.kube.objects import edited_fields
 from kubeboot.kube.records import addon_records
 
-_VERSION_LINE = re.compile(rb"\s*(#|$|image: |sandbox = |kubeboot\.io/|Environment=\"?KUBEBOOT_INPUTS=)")
-"""Lines that always differ between two versions of kubeboot or Kubernetes."""
+_VERSION_LINE = re.compile(
+    rb'\s*(#|$|image: |sandbox = |kubeboot\.io/|Environment="?KUBEBOOT_INPUTS='
+    rb'|script "/usr/bin/wget -q -O /dev/null http://\S+/serving"$)'
+)
+"""Lines that differ between versions of kubeboot or Kubernetes."""
 
 
 @dataclasses.dataclass(frozen=True)
