@@ -64,7 +64,8 @@ def template(name: str, **values: object) -> str:
 
 def read(name: str) -> str:
     """Return templates/NAME without rendering it, for scripts that contain literal braces."""
-    return next(path for path in (each / name for each in _directories()) if path.is_file()).read_text()
+    paths = (each / name for each in _directories())
+    return next(filter(Path.is_file, paths)).read_text(encoding="utf-8")
 
 
 def untrusted_template(text: str, **values: object) -> str:

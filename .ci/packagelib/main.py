@@ -32,7 +32,7 @@ def main() -> None:
     (own,) = DIST.glob("*.whl")
     dependencies = wheels.locked(TOP / "requirements.lock", wheels.cache())
     pyz.build(own, dependencies, DIST / "kubeboot.pyz")
-    (DIST / "kubeboot.1").write_text(manpage.page())
+    (DIST / "kubeboot.1").write_text(manpage.page(), encoding="utf-8")
     sbom.write(TOP, {wheel for paths in dependencies.values() for wheel in paths}, DIST / "kubeboot.cdx.json")
     sums = write_sums(DIST)
     if key is not None:
@@ -45,7 +45,9 @@ def write_sums(directory: Path) -> Path:
     """Write SHA256SUMS for all files in the directory, and return its path."""
     files = sorted(directory.iterdir())
     sums = directory / "SHA256SUMS"
-    sums.write_text("".join(f"{hashlib.sha256(f.read_bytes()).hexdigest()}  {f.name}\n" for f in files))
+    sums.write_text(
+        "".join(f"{hashlib.sha256(f.read_bytes()).hexdigest()}  {f.name}\n" for f in files), encoding="utf-8"
+    )
     return sums
 
 

@@ -74,8 +74,8 @@ def copy_source(tree: Path) -> Path:
 
 def write_known(path: Path, known: lock.LockData) -> None:
     """Replace `known`, the last section of a shipped lock, and keep the comments before it."""
-    pins = path.read_text().partition("\nknown:")[0]
-    path.write_text(f"{pins}\n{render.dump({'known': lock.to_dict(known)})}")
+    pins = path.read_text(encoding="utf-8").partition("\nknown:")[0]
+    path.write_text(f"{pins}\n{render.dump({'known': lock.to_dict(known)})}", encoding="utf-8")
 
 
 def require_complete(wheel: Path) -> None:

@@ -18,7 +18,7 @@ _UNDECLARED_LICENCES = {"pyrage": "MIT"}
 
 def write(top: Path, wheels: Iterable[Path], to: Path) -> None:
     """Write the SBOM of the project in `top` and these wheels. It contains no timestamp and no path."""
-    found = subprocess.run((top / ".ci/venv", "sbom"), stdout=subprocess.PIPE, text=True, check=True)
+    found = subprocess.run((top / ".ci/venv", "sbom"), stdout=subprocess.PIPE, check=True, encoding="utf-8")
     tool = Path(found.stdout.strip(), "bin/cyclonedx-py")
     # The tool would also list every package on PYTHONPATH.
     environ = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
@@ -28,7 +28,7 @@ def write(top: Path, wheels: Iterable[Path], to: Path) -> None:
         output = ("--output-reproducible", "--spec-version", "1.6", "--output-file", str(to))
         command = (str(tool), "environment", *project, *output, directory)
         subprocess.run(command, cwd=directory, env=environ, check=True)
-    require_licences(json.loads(to.read_text()))
+    require_licences(json.loads(to.read_text(encoding="utf-8")))
 
 
 def _install_metadata(wheels: Iterable[Path], directory: Path) -> None:

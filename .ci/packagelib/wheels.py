@@ -66,7 +66,7 @@ TARGETS = tuple(Target(minor, machine) for minor in MINORS for machine in MACHIN
 
 def locked(lock: Path, cache: Path) -> dict[Target, tuple[Path, ...]]:
     """The wheels of each target: from the cache, or downloaded into it."""
-    text = lock.read_text()
+    text = lock.read_text(encoding="utf-8")
     key = hashlib.sha256(f"{text}{TARGETS}{GLIBC}".encode()).hexdigest()[:16]
     directory = cache / f"wheels-{key}"
     if not directory.exists():
@@ -115,7 +115,7 @@ def _download_all(lock: str, directory: Path) -> None:
             wanted = [
                 entry for package, entry in requirements(lock, target).items() if package not in present
             ]
-            listed.write_text("\n".join(wanted))
+            listed.write_text("\n".join(wanted), encoding="utf-8")
             _download(listed, partial, target)
         try:
             partial.rename(directory)

@@ -89,7 +89,7 @@ def _verify(bundle: Path, key_file: Path, signers: str, signature: bytes, file_s
     try:
         with tempfile.TemporaryDirectory(prefix="kubeboot-") as directory:
             signers_file, signature_file = Path(directory, "allowed_signers"), Path(directory, "signature")
-            signers_file.write_text(signers)
+            signers_file.write_text(signers, encoding="utf-8")
             signature_file.write_bytes(signature)
             files = ("-f", str(signers_file), "-s", str(signature_file))
             command = (_ssh_keygen(), "-Y", "verify", "-n", NAMESPACE, "-I", _PRINCIPAL, *files)

@@ -202,7 +202,7 @@ def shipped() -> Mapping[str, Addon]:
             path.name,
             AddonTemplate(
                 description=render.load((path / DESCRIPTION).read_bytes()),
-                objects=(path / OBJECTS).read_text(),
+                objects=(path / OBJECTS).read_text(encoding="utf-8"),
             ),
             is_own=False,
         )

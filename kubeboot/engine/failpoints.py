@@ -83,7 +83,7 @@ class Recorder:
 
     def reach(self, step: str, operation: str, leave: LeavePartialState) -> None:
         """Write one line with a single short append, so that the lines of several threads do not mix."""
-        with Path(self.path).open("a") as file:
+        with Path(self.path).open("a", encoding="utf-8") as file:
             file.write(f"{step}:{operation}\n")
 
 

@@ -33,7 +33,9 @@ def serve(parts: tuple[Part, ...]) -> Iterator[str]:
     with _Registry(parts) as registry, tempfile.TemporaryDirectory(prefix="kubeboot-images-") as directory:
         hosts = Path(directory, "_default", "hosts.toml")
         hosts.parent.mkdir()
-        hosts.write_text(_HOSTS.format(url=f"http://127.0.0.1:{registry.server_address[1]}"))
+        hosts.write_text(
+            _HOSTS.format(url=f"http://127.0.0.1:{registry.server_address[1]}"), encoding="utf-8"
+        )
         threading.Thread(target=registry.serve_forever, args=(0.01,), daemon=True).start()
         try:
             yield directory

@@ -22,7 +22,7 @@ class LookupModule(LookupBase):  # type: ignore[misc]
 
     def run(self, terms: list[Any], variables: Any = None, **_: Any) -> list[str]:  # noqa: ANN401 - Ansible's
         """Evaluate the variables. `terms` holds the request's path and the file descriptor for the reply."""
-        request = json.loads(Path(terms[0]).read_text())
+        request = json.loads(Path(terms[0]).read_text(encoding="utf-8"))
         values: dict[str, dict[str, Any]] = {}
         failures: dict[str, dict[str, str]] = {}
         omitted = (variables.get("omit"), "<<Omit>>")  # until ansible-core 2.18, and since then
@@ -36,7 +36,7 @@ class LookupModule(LookupBase):  # type: ignore[misc]
                     failures.setdefault(host, {})[name] = str(error)
         settings = {name: _setting(*option) for name, option in request["settings"].items()}
         reply = {"values": values, "failures": failures, "settings": settings}
-        with os.fdopen(int(terms[1]), "w") as pipe:
+        with os.fdopen(int(terms[1]), "w", encoding="utf-8") as pipe:
             json.dump(reply, pipe)
         return []
 

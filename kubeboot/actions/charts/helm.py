@@ -58,10 +58,14 @@ class Chart:
         """Return the chart's values merged with the user's. Helm merges them by rendering a stub chart."""
         defaults = _run(("show", "values", self.path))
         with tempfile.TemporaryDirectory(prefix="kubeboot-chart-") as directory:
-            Path(directory, "Chart.yaml").write_text("{apiVersion: v2, name: values, version: 1.0.0}")
+            Path(directory, "Chart.yaml").write_text(
+                "{apiVersion: v2, name: values, version: 1.0.0}", encoding="utf-8"
+            )
             Path(directory, "values.yaml").write_bytes(defaults)
             Path(directory, "templates").mkdir()
-            Path(directory, "templates/values.yaml").write_text("values: {{ toJson .Values }}")
+            Path(directory, "templates/values.yaml").write_text(
+                "values: {{ toJson .Values }}", encoding="utf-8"
+            )
             merged = self._mapping(self._template(("values", directory), self.files, ()))["values"]
         return _with_nulls(merged or {}, self._mapping(defaults))
 

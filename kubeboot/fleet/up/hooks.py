@@ -195,7 +195,9 @@ def run_playbook(playbook_run: PlaybookRun, emit: Emit) -> None:
     events, ansible_login = AnsibleEvents(playbook_run, emit), _login(playbook_run.machine)
     with PARALLEL_RUNS, tempfile.TemporaryDirectory(prefix="kubeboot-hook-") as name:
         folder = Path(name)
-        (folder / "known_hosts").write_text("".join(f"{line}\n" for line in ansible_login.known))
+        (folder / "known_hosts").write_text(
+            "".join(f"{line}\n" for line in ansible_login.known), encoding="utf-8"
+        )
         source, variables = ansible_inventory(playbook_run, folder)
         result = ansible_runner.run(
             private_data_dir=name,
@@ -248,8 +250,12 @@ def ansible_inventory(playbook_run: PlaybookRun, folder: Path) -> tuple[str, tup
         return given.ansible_path, ()
     file, variables = folder / "ssh_config", folder / "variables.json"
     names = " ".join(filter(None, (machine.name, machine.access.host)))  # Ansible dials the address
-    file.write_text(ssh_config(machine).replace(f"Host {machine.name}\n", f"Host {names}\n", 1))
-    variables.write_text(json.dumps({"ansible_ssh_extra_args": shlex.join(("-F", str(file)))}))
+    file.write_text(
+        ssh_config(machine).replace(f"Host {machine.name}\n", f"Host {names}\n", 1), encoding="utf-8"
+    )
+    variables.write_text(
+        json.dumps({"ansible_ssh_extra_args": shlex.join(("-F", str(file)))}), encoding="utf-8"
+    )
     return given.ansible_path, ("--extra-vars", f"@{variables}")
 
 

@@ -293,7 +293,7 @@ def _parse_with_paramiko(source: Source, destination: str) -> tuple[Values, tupl
 
 def _text(path: Path) -> str:
     try:
-        return path.read_text(errors="surrogateescape")
+        return path.read_text(errors="surrogateescape", encoding="utf-8")
     except OSError:
         return ""
 

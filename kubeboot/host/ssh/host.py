@@ -136,7 +136,7 @@ class SshHost(SshView, CommandTarget):
         deadlines: Deadlines | None = None,
     ) -> SshHost:
         """From an ssh_config (a file or its text) that describes `name`, as `vagrant ssh-config` does."""
-        text = config.read_text() if isinstance(config, Path) else config
+        text = config.read_text(encoding="utf-8") if isinstance(config, Path) else config
         login = Login(name, text, host_keys=host_keys, deadlines=deadlines or Deadlines())
         return cls(Connection(login))
 

@@ -216,7 +216,7 @@ def remember_host_key(file: Path, line: str) -> None:
     """Append a line to a known-hosts file, durably."""
     try:
         file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        with file.open("a") as stream:
+        with file.open("a", encoding="utf-8") as stream:
             stream.write(f"{line}\n")
             stream.flush()
             os.fsync(stream.fileno())
@@ -288,7 +288,7 @@ def read(file: Path) -> KnownHosts:
 @functools.lru_cache(maxsize=16)
 def _read(file: Path, mtime: int, size: int) -> KnownHosts:
     """Parse a file. `mtime` and `size` only invalidate the cache when the file changes."""
-    return parse(file.read_text(errors="replace"))
+    return parse(file.read_text(errors="replace", encoding="utf-8"))
 
 
 def parse(text: str) -> KnownHosts:
