@@ -127,9 +127,22 @@ def test_a_short_wait_is_not_reported() -> None:
 
 
 def test_a_long_wait_is_reported_less_and_less_often_with_its_latest_state() -> None:
-    found = reported({0: wait("refused"), 1: DNS, 20: wait("HTTP 500")}, 340)
+    changes = {second: wait(f"state {second}") for second in range(40, 340)}
+    found = reported({0: wait("refused"), 1: DNS, 20: wait("HTTP 500"), **changes}, 340)
     assert list(found) == [5, 35, 95, 215, 335]
     assert found[5].endswith("refused") and found[35].endswith("HTTP 500")
+
+
+def test_a_long_wait_does_not_repeat_a_line() -> None:
+    events: dict[int, Event] = {0: wait("refused"), 200: wait("HTTP 500"), 400: wait("refused")}
+    assert list(reported(events, 900)) == [5, 200]
+    clock = Clock()
+    verbose = plain.LineFormatter(Terminal(), True, clock)
+    counts = []
+    for second, event in events.items():
+        clock.now = second
+        counts.append(len(verbose.format_event(event)))
+    assert counts == [1, 1, 0]
 
 
 @pytest.mark.parametrize(("end", "seconds"), [(10, [5, 15]), (3, [6])])

@@ -25,7 +25,17 @@ class Phase:
 PHASES = (
     Phase(
         "Machine and container runtime",
-        ("trees", "kernel", "packet-rules", "artifacts", "runtime", "images", "cleanup", "identity"),
+        (
+            "trees",
+            "kernel",
+            "packet-rules",
+            "artifacts",
+            "runtime",
+            "crictl",
+            "images",
+            "cleanup",
+            "identity",
+        ),
         "kubelet/service",
     ),
     Phase(
@@ -118,12 +128,14 @@ class WaitTracker:
     """Selects the waits and the download progress that are worth a line.
 
     Many steps wait for the same cause at once, so only the oldest wait of each machine is reported. When that
-    wait ends, the next one gets a few more seconds, because it usually ends right afterwards.
+    wait ends, the next one gets a few more seconds, because it usually ends right afterwards. A wait gets
+    another line only for a state that it has not reported yet.
     """
 
     def __init__(self) -> None:
         self._waits: dict[str, dict[str, tuple[StepWaiting, float]]] = {}
         self._schedules: dict[str, _Schedule] = {}
+        self._reported: dict[tuple[str, str], set[StepWaiting]] = {}
         self._downloads = _Schedule(float("-inf"))
 
     def record(self, event: StepWaiting | StepFinished, now: float, machine: str) -> None:
@@ -135,6 +147,7 @@ class WaitTracker:
             return
         was_oldest = key == next(iter(waits), None)
         waits.pop(key, None)
+        self._reported.pop((event.host, event.step), None)
         if not was_oldest:
             return
         was_reported = self._schedules.pop(machine).pause > _FIRST_PAUSE
@@ -144,8 +157,14 @@ class WaitTracker:
 
     def take_due(self, now: float) -> list[StepWaiting]:
         """Return the waits that should be reported now."""
-        due = [machine for machine, schedule in self._schedules.items() if schedule.take(now)]
-        return [next(iter(self._waits[machine].values()))[0] for machine in due]
+        due = []
+        for machine, schedule in self._schedules.items():
+            wait, _ = next(iter(self._waits[machine].values()))
+            reported = self._reported.setdefault((wait.host, wait.step), set())
+            if wait not in reported and schedule.take(now):
+                reported.add(wait)
+                due.append(wait)
+        return due
 
     def should_print(self, notice: Notice, now: float) -> bool:
         """Return whether a notice gets a line. Only download progress is ever left out."""

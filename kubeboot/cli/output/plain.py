@@ -37,7 +37,7 @@ class LineFormatter:
         self._terminal = terminal
         self._verbose = verbose
         self._clock = clock
-        self._waited: dict[tuple[str, str], float] = {}
+        self._waited: dict[tuple[str, str], dict[StepWaiting, float]] = {}
         self._phases = brief.PhaseTracker()
         self._waits = brief.WaitTracker()
         self._stages: dict[str, str] = {}
@@ -83,9 +83,10 @@ class LineFormatter:
         if not self._verbose:
             self._waits.record(event, now, self._machine(event.host))
             return []
-        if now - self._waited.get(key, -_WAIT_INTERVAL) < _WAIT_INTERVAL:
+        printed = self._waited.setdefault(key, {})
+        if event in printed or now - max(printed.values(), default=-_WAIT_INTERVAL) < _WAIT_INTERVAL:
             return []
-        self._waited[key] = now
+        printed[event] = now
         return [text.format_wait(event, self._terminal, self.hosts)]
 
     def _machine(self, host: str) -> str:
