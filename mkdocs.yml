@@ -1,4 +1,4 @@
-# Build the site with .ci/docs, which copies docs/ to build/docs and adds the README as the home page.
+# Build the site with .ci/docs, which copies docs/ to build/docs, and adds the README and the command reference.
 site_name: kubeboot
 docs_dir: build/docs
 site_dir: build/site
@@ -10,8 +10,15 @@ theme:
   font: false # The site loads nothing from other hosts.
   features: [content.code.copy, navigation.footer, navigation.sections, search.highlight]
 extra_css: [site.css]
+extra_javascript: [site.js]
+
+plugins:
+  - search:
+      separator: '[\s\-=]+'
+      pipeline: [trimmer] # Without the filter for stop words, which would hide flags such as --from.
 
 markdown_extensions:
+  - attr_list
   - pymdownx.highlight
   - pymdownx.superfences
   - tables
@@ -54,6 +61,8 @@ nav:
       - writing-addons.md
       - charts.md
   - Reference:
+      - commands.md
+      - flags.md
       - configuration.md
       - kubeadm-files.md
       - preflight.md

@@ -22,7 +22,7 @@ from unittest import mock
 
 import click
 import pytest
-from packagelib import main, manpage, pyz, sbom, unpack, wheels
+from packagelib import command_tree, main, manpage, pyz, sbom, unpack, wheels
 from packaging.utils import canonicalize_name
 
 import kubeboot
@@ -330,7 +330,7 @@ def test_the_start_up_code_has_nothing_that_python_3_6_rejects(packed: Path) -> 
 
 def _commands() -> Iterator[str]:
     root = click.Context(app.cli, info_name="kubeboot")
-    yield from (ctx.command_path for ctx in manpage._walk(root))
+    yield from (ctx.command_path for ctx in command_tree.walk(root))
 
 
 def test_the_man_page_has_every_command_and_every_option() -> None:

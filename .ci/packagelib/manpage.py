@@ -7,7 +7,8 @@ from collections.abc import Iterator
 import click
 
 import kubeboot
-from kubeboot.cli import app, runtime
+from kubeboot.cli import app
+from packagelib import command_tree
 
 _EXIT = (
     (0, "everything is as it should be"),
@@ -31,7 +32,7 @@ _FILES = (
 
 def page() -> str:
     """The whole page, as roff."""
-    root = click.Context(app.cli, info_name="kubeboot", obj=runtime.Runtime())
+    root = command_tree.root()
     return "\n".join((*_head(), *_commands(root), *_tail())) + "\n"
 
 
@@ -56,7 +57,7 @@ def _tail() -> Iterator[str]:
 
 def _commands(root: click.Context) -> Iterator[str]:
     yield ".SH COMMANDS"
-    for ctx in _walk(root):
+    for ctx in command_tree.walk(root):
         pieces = ctx.command.collect_usage_pieces(ctx)
         yield rf".SS {_text(ctx.command_path)} {_text(' '.join(pieces))}"
         yield _text((ctx.command.help or "").strip())
@@ -66,28 +67,14 @@ def _commands(root: click.Context) -> Iterator[str]:
     yield from _records(root, shared=True)
 
 
-def _walk(ctx: click.Context) -> Iterator[click.Context]:
-    """Every command that does something, below this one."""
-    if not isinstance(ctx.command, click.Group):
-        yield ctx
-        return
-    for name in ctx.command.list_commands(ctx):
-        found = ctx.command.get_command(ctx, name)
-        if found is not None:
-            yield from _walk(click.Context(found, info_name=name, parent=ctx))
-
-
 def _options(ctx: click.Context) -> Iterator[str]:
     yield from _records(ctx, shared=False)
 
 
 def _records(ctx: click.Context, *, shared: bool) -> Iterator[str]:
     """Options with what they do; what a command shares with all others is said once for all."""
-    for param in ctx.command.get_params(ctx):
-        record = param.get_help_record(ctx)
-        everywhere = not param.expose_value and param.name != "output"
-        if record is not None and everywhere == shared:
-            yield from (".TP", rf"\fB{_text(record[0])}\fR", _text(record[1]))
+    for _, syntax, meaning in command_tree.options(ctx, shared=shared):
+        yield from (".TP", rf"\fB{_text(syntax)}\fR", _text(meaning))
 
 
 def _examples(command: click.Command) -> Iterator[str]:

@@ -1,0 +1,15 @@
+// The search reads a leading dash as "without this word", so it would find no flag. The theme has no hook for
+// queries, so they are rewritten on their way to its worker: `--dry-run` becomes `+dry +run* flag^9`,
+// whose last term ranks the flag's own section first.
+{
+  const QUERY = 2;
+  const FLAG = /(^|\s)-+(\w[\w-]*)(=\S*)?/g;
+  const requireWords = (_, space, name) => `${space}+${name.match(/\w+/g).join(" +")}* flag^9`;
+  const post = Worker.prototype.postMessage;
+  Worker.prototype.postMessage = function (message, ...rest) {
+    if (message?.type === QUERY) {
+      message = { ...message, data: message.data.replace(FLAG, requireWords) };
+    }
+    post.call(this, message, ...rest);
+  };
+}
