@@ -81,6 +81,7 @@ class JoinOptions(RunOptions):
     spec: ClusterSpec
     role: Role = "worker"
     certificate_key: Secret[str] | None = None
+    wait: datetime.timedelta = datetime.timedelta(0)
 
 
 @dataclasses.dataclass(frozen=True)

@@ -25,6 +25,10 @@ COMMANDS = {
     "up": (f"{_COMMANDS}.up:up", "create or update a whole cluster over SSH"),
     "plan": (f"{_COMMANDS}.up:plan", "show what `up` would do on each machine, without changing anything"),
     "down": (f"{_COMMANDS}.up:down", "remove a whole cluster from its machines"),
+    "cloud-init": (
+        f"{_COMMANDS}.cloud_init:cloud_init",
+        "write the credentials and user data for machines that boot unattended",
+    ),
     "upgrade": (
         f"{_COMMANDS}.upgrade:upgrade",
         "upgrade a cluster to another Kubernetes version, or roll it back",

@@ -51,7 +51,7 @@ def load_config(
         runtime.say(f"{runtime.stderr.paint('warn', 'warning:')} {warning}")
     if loaded.implies_flannel and purpose.cluster_may_exist:
         runtime.say(f"note: {combine.FLANNEL_NOTE}")
-    if loaded.spec.artifacts.is_offline or loaded.spec.artifacts.locked:
+    if purpose.local_artifacts and (loaded.spec.artifacts.is_offline or loaded.spec.artifacts.locked):
         from kubeboot.artifacts import sources as artifact_sources
 
         return dataclasses.replace(loaded, spec=artifact_sources.with_available_patch(loaded.spec))

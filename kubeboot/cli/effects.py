@@ -26,7 +26,7 @@ _COMMANDS = {
     Effect.SESSION: ("exec", "ssh", "cp", "open"),
     Effect.FILES: (
         "backup create", "backup extract", "etcd export", "etcd snapshot save", "kubeconfig", "support",
-        "addon import", "artifacts lock", "artifacts pull", "bundle create", "bundle push",
+        "addon import", "artifacts lock", "artifacts pull", "bundle create", "bundle push", "cloud-init",
     ),
     Effect.NOTHING: (
         "plan", "upgrade plan", "status", "doctor", "preflight", "completion", "version",

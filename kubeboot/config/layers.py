@@ -89,12 +89,14 @@ class Purpose:
     `joins_cluster`: the cluster exists, and its settings apply instead of the defaults.
     `cluster_may_exist`: the cluster may exist; conflicts with defaults are errors only if it does not.
     `include_files`: include the contents of files that the configuration refers to.
+    `local_artifacts`: the paths of bundles and lock files are on this machine.
     """
 
     ignored_kinds: frozenset[str] = frozenset()
     joins_cluster: bool = False
     cluster_may_exist: bool = False
     include_files: bool = True
+    local_artifacts: bool = True
 
 
 INSPECT = Purpose()
@@ -103,6 +105,8 @@ PRINT = Purpose(include_files=False)
 """For printing the configuration as it was written."""
 CREATE = Purpose(ignored_kinds=frozenset({"JoinConfiguration"}), cluster_may_exist=True)
 """For `init` and `up`."""
+USER_DATA = Purpose(ignored_kinds=frozenset({"JoinConfiguration"}), local_artifacts=False)
+"""For `cloud-init`."""
 JOIN = Purpose(ignored_kinds=frozenset({"InitConfiguration"}), joins_cluster=True)
 """For `join`."""
 ETCD_MACHINE = Purpose(
@@ -137,11 +141,13 @@ class RunSettings:
     ca_pins: tuple[str, ...] = ()
     control_plane: bool = False
     certificate_key: ConfiguredSecret | None = None
+    discovery_timeout: datetime.timedelta | None = None
 
     def merged_over(self, lower: RunSettings) -> RunSettings:
         """Merge these settings over the lower ones. The lists of phases and errors to skip are joined."""
         merged = {f.name: getattr(self, f.name) or getattr(lower, f.name) for f in dataclasses.fields(self)}
         for name in ("skip_phases", "ignore_preflight_errors"):
             merged[name] = tuple(dict.fromkeys((*getattr(lower, name), *getattr(self, name))))
-        merged["token_ttl"] = lower.token_ttl if self.token_ttl is None else self.token_ttl
+        for name in ("token_ttl", "discovery_timeout"):  # zero is a value
+            merged[name] = getattr(lower if getattr(self, name) is None else self, name)
         return RunSettings(**merged)

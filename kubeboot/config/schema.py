@@ -26,6 +26,7 @@ def to_document(spec: ClusterSpec) -> dict[str, Any]:
 def suggest_flags(run: RunSettings) -> list[str]:
     """Return the flag that replaces each run setting of kubeadm's documents with a Cluster document."""
     ttl = syntax.format_duration(run.token_ttl) if run.token_ttl else "0"
+    wait = syntax.format_duration(run.discovery_timeout) if run.discovery_timeout else "0"
     table: tuple[tuple[str, object, str], ...] = (
         ("the bootstrap token", run.token, "use --token-file"),
         ("the token's lifetime", run.token_ttl, f"use --token-ttl {ttl}"),
@@ -38,6 +39,7 @@ def suggest_flags(run: RunSettings) -> list[str]:
         ("dryRun", run.dry_run, "use --dry-run"),
         ("the API server's address", run.endpoint, f"use `kubeboot join {run.endpoint}`"),
         ("caCertHashes", run.ca_pins, f"use --discovery-token-ca-cert-hash {','.join(run.ca_pins)}"),
+        ("the discovery timeout", run.discovery_timeout, f"use --wait {wait}"),
         ("controlPlane", run.control_plane, "use --control-plane"),
         ("certificateKey", run.certificate_key, "use --certificate-key-file"),
     )

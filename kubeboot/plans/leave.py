@@ -188,11 +188,12 @@ def plan_reset(
     changed unless `force` is set. `has_leftovers`: the journal is empty, but a killed reset has left files.
     """
     title = f"{host}: remove kubeboot from this machine"
-    if not scope.undo_list and not has_leftovers:
+    undo_list = (*scope.undo_list, *scope.user_data_undos)
+    if not undo_list and not has_leftovers:
         return Plan("reset", title, (), {host: "worker"})
     # Without a journal, nothing that runs here is managed by kubeboot.
     clean_up = _clean_up(host, scope) if scope.undo_list else ()
-    undo_changes = undo.undo_steps(host, scope.undo_list, frozenset({step.id for step in clean_up[-1:]}))
+    undo_changes = undo.undo_steps(host, undo_list, frozenset({step.id for step in clean_up[-1:]}))
     remove_journal = cleanup.EnsureAbsent(
         id="reset/journal",
         title="Remove the journal",

@@ -92,7 +92,7 @@ NOTED: list[tuple[str, Mapping[str, Any], str]] = [
     (INIT, {"nodeRegistration": {"imagePullSerial": False}}, "nodeRegistration.imagePullSerial"),
     (INIT, {"bootstrapTokens": [{"description": "x"}]}, "bootstrapTokens[0].description"),
     (INIT, {"bootstrapTokens": [{}, {"ttl": "1h"}]}, "bootstrapTokens[1]"),
-    (JOIN, {"discovery": {"timeout": "6m"}}, "discovery.timeout"),
+    (JOIN, {"timeouts": {"tlsBootstrap": "6m"}}, "timeouts.tlsBootstrap"),
 ]  # fmt: skip
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import os
 from collections.abc import Mapping
 
@@ -12,6 +13,7 @@ from kubeboot.actions.machine import affiliation, artifact_source, cluster_acces
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import ADMIN_CONF, JoinOptions, JoinResult
 from kubeboot.actions.setup import existing_settings, moved_machine, packages, preflight, rejoining_worker
+from kubeboot.actions.setup.cluster_wait import ClusterWait
 from kubeboot.actions.setup.open_firewalls import open_firewalls_if_blocked
 from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Source
@@ -50,11 +52,13 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
         open_firewalls_if_blocked(
             options.host, options.port, options.spec, options.role, emit, "join", options.timeout_scale
         )
-    api, authority = discovery.discover(_discovery(options))
-    machine = _read_cluster(options, api, authority, emit)
+    wait = ClusterWait(options.wait, emit)
+    api, authority = wait.until(lambda: discovery.discover(_discovery(options, wait)))
+    cluster = wait.until(lambda: kube_cluster.read_facts(api, authority))
+    machine = _read_machine(options, api, cluster, emit)
     moved_machine.require_original(machine.host, machine.node.name, machine.former_addresses, authority)
     if options.role == "control_plane":
-        machine = _fetch_shared_files(machine)
+        machine = wait.until(functools.partial(_fetch_shared_files, machine))
     source = artifact_source.select(
         machine.spec, machine.facts.arch, emit, role=options.role, dry=options.dry_run
     )
@@ -124,17 +128,20 @@ class _Machine:
         return cluster_access.connect_with_ca_key(self.shared_files, f"https://{server}", known=True)
 
 
-def _discovery(options: JoinOptions) -> discovery.Discovery:
+def _discovery(options: JoinOptions, wait: ClusterWait) -> discovery.Discovery:
     address, token = addresses.join(options.host, options.port), tokens.parse(options.token.reveal())
-    return discovery.Discovery(address, token, options.ca_pins, timeout_scale=options.timeout_scale)
+    return discovery.Discovery(
+        address, token, options.ca_pins, timeout_scale=options.timeout_scale, tell=wait.report
+    )
 
 
-def _read_cluster(options: JoinOptions, api: client.Client, authority: bytes, emit: Emit) -> _Machine:
-    """Read the cluster's configuration and derive this machine's; raise if it cannot join in this role."""
+def _read_machine(
+    options: JoinOptions, api: client.Client, cluster: kube_cluster.ClusterFacts, emit: Emit
+) -> _Machine:
+    """Derive this machine's configuration from the cluster's; raise if it cannot join in this role."""
     host = LocalView(timeout_scale=options.timeout_scale)
     facts = host.facts()
     member = membership.find(host) if facts.uid == 0 else None
-    cluster = kube_cluster.read_facts(api, authority)
     if member is not None:
         affiliation.require_connectable(host, "this machine", affiliation.from_facts(cluster))
     membership.require_joinable(member, options.role)

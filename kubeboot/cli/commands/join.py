@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
     from kubeboot.actions.options import JoinOptions
     from kubeboot.config.node import Role
 
+_DEFAULT_WAIT = datetime.timedelta(minutes=5)
 _HINT = "on a control plane, `kubeboot token create --print-join-command` prints the complete command"
 
 
@@ -44,6 +46,12 @@ _HINT = "on a control plane, `kubeboot token create --print-join-command` prints
     "--role",
     type=click.Choice(("worker", "control-plane", "lb")),
     help="the role of this machine; `lb` is a load balancer only, not a node; default worker",
+)
+@click.option(
+    "--wait",
+    type=options.Duration(),
+    metavar="DURATION",
+    help="how long to wait for a cluster or token that does not exist yet; 0 does not wait; default 5m",
 )
 @options.certificate_key_options
 @options.node_name_option
@@ -102,6 +110,7 @@ def _join_options(ctx: click.Context, params: dict[str, Any]) -> JoinOptions:
             "--discovery-token-ca-cert-hash is required to verify the identity of the cluster", hint=_HINT
         )
     host, port = address
+    wait = run.discovery_timeout if params["wait"] is None else params["wait"]
     return JoinOptions(
         host=host,
         port=port,
@@ -110,6 +119,7 @@ def _join_options(ctx: click.Context, params: dict[str, Any]) -> JoinOptions:
         spec=loaded.spec,
         role=role,
         certificate_key=key,
+        wait=_DEFAULT_WAIT * params["timeout_scale"] if wait is None else wait,
         **config_flags.run_fields(params, run),
     )
 

@@ -25,6 +25,7 @@ RESTORED = f"{journal.STATE_DIR}/restore-started"
 """A file on each control plane that a restore has set up."""
 RECORD, PUBLISH = "identity/record", "identity/publish"
 _SETTINGS = "cluster/kubeboot-config"
+_TOKEN_STEP = "token/bootstrap"  # noqa: S105
 _AUTHORITIES = frozenset({"pki/ca", "pki/ca-certificate", "pki/etcd-ca"})
 _AFTER_RECORD = frozenset(
     {
@@ -116,5 +117,10 @@ def add_to(plan: Plan, host: str, cluster_id: str) -> Plan:
     ]
     steps.append(record_step(host, cluster_id, ids & _AUTHORITIES))
     if _SETTINGS in ids:
+        # Waiting machines join as soon as the token exists, and must find the ID by then.
+        steps = [
+            dataclasses.replace(step, after=step.after | {PUBLISH}) if step.id == _TOKEN_STEP else step
+            for step in steps
+        ]
         steps.append(publish_step(cluster_id, {_SETTINGS}))
     return dataclasses.replace(plan, steps=tuple(steps))

@@ -8,6 +8,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 
+from kubeboot.components.node import first_boot
 from kubeboot.components.other_software import networks, packages, runtime
 from kubeboot.components.other_software.claims import UndoList, narrow
 from kubeboot.engine import journal
@@ -27,13 +28,14 @@ class ResetScope:
     shares_cni_plugins: bool = False
     declined_files: Mapping[str, str] = dataclasses.field(default_factory=dict)
     """The packages' versions of files that kubeboot created first, by their destination path."""
+    user_data_undos: UndoList = ()
 
 
 def read(host: HostView) -> ResetScope:
     """Read the journal, and narrow it to what no other software owns or uses."""
     undo_list = packages.without_removed(host, networks.with_flannel_config(journal.read_undos(host)))
     if not undo_list:
-        return ResetScope()
+        return ResetScope(user_data_undos=first_boot.read_undos(host))
     undos = [undo for _, undo in undo_list]
     cri_socket = host.cri_socket()
     shared = runtime.external(cri_socket) if cri_socket else runtime.find(host, undo_list)
@@ -60,4 +62,5 @@ def read(host: HostView) -> ResetScope:
         keeps_slice=bool(slice_claims),
         shares_cni_plugins=bool(cni_networks),
         declined_files=declined,
+        user_data_undos=first_boot.read_undos(host),
     )

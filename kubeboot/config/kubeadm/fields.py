@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import datetime
 from collections.abc import Mapping
 
 from kubeboot.config import syntax
@@ -84,6 +85,14 @@ def _timeout(default_minutes: int) -> Action:
     return ConvertField(warn_unless_default)
 
 
+def _discovery_timeout(work: Conversion, path: FieldPath, value: object) -> None:
+    seconds = syntax.parse_go_duration(str(value))
+    if seconds is None or not 0 <= seconds <= syntax.LONGEST.total_seconds():
+        work.add_problem(path, "is not a duration", "write it like 10m, or 0s to not wait")
+    elif seconds != 5 * 60:  # kubeadm writes its default into every file that it prints
+        work.set_run(discovery_timeout=datetime.timedelta(seconds=seconds))
+
+
 _TIMEOUTS = {
     "timeouts.controlPlaneComponentHealthCheck": _timeout(4),
     "timeouts.discovery": _timeout(5),
@@ -158,7 +167,7 @@ JOIN: Table = {
     ),
     "discovery.file": Refuse("discovery by file is not supported; use bootstrapToken"),
     "discovery.tlsBootstrapToken": ConvertField(convert.join_token),
-    "discovery.timeout": _timeout(5),
+    "discovery.timeout": ConvertField(_discovery_timeout),
     "controlPlane": ConvertSection(convert.control_plane),
     "controlPlane.localAPIEndpoint.advertiseAddress": ConvertField(convert.address),
     "controlPlane.localAPIEndpoint.bindPort": Ignore(
@@ -169,6 +178,7 @@ JOIN: Table = {
     "patches.directory": ConvertField(convert.patch_directory),
     **_node(),
     **_TIMEOUTS,
+    "timeouts.discovery": ConvertField(_discovery_timeout),
 }
 
 KUBELET: Table = {

@@ -48,7 +48,7 @@ _PEM = re.compile(rb"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----\s*"
 
 @dataclasses.dataclass(frozen=True)
 class Discovery:
-    """The parameters of a discovery."""
+    """The parameters of a discovery. `tell` receives the cause of each retry."""
 
     address: str
     token: BootstrapToken
@@ -57,6 +57,7 @@ class Discovery:
     pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
     clock: Callable[[], float] = dataclasses.field(default=time.monotonic, repr=False)
     timeout_scale: float = 1.0
+    tell: Callable[[str], None] = dataclasses.field(default=lambda cause: None, repr=False)
 
     def session(self, authority: bytes = b"", token: str = "") -> Session:
         """Return a session for the address. Without a CA, the server's certificate is not verified."""
@@ -103,6 +104,7 @@ def _read_signed(search: Discovery) -> _ClusterInfo:
         if signature is None and not token_accepted:
             _authenticate(search, cluster_info.pinned)
             token_accepted = True
+            search.tell(f"cluster-info at {search.address} is not signed with the token yet")
         waited = search.clock() - started
         if signature is None and waited > SIGNED_WITHIN * search.timeout_scale:
             raise unsigned_token(search.address, SIGNED_WITHIN * search.timeout_scale)
@@ -158,6 +160,7 @@ def _request(search: Discovery, session: Session) -> Response:
             why = error.message.partition(" does not answer: ")[2] or error.message
         if search.clock() - started >= RETRY_SECONDS * search.timeout_scale:
             raise unreachable(search.address, why)
+        search.tell(unreachable(search.address, why).message)
         search.pause(1.0)
 
 

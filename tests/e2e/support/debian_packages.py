@@ -41,10 +41,15 @@ class Apt:
 
 def install(machine: Machine, *names: str) -> None:
     """Install packages with their dependencies."""
-    directory = machine.run("mktemp", "--directory").out.strip()
     with tempfile.TemporaryDirectory() as home:
-        for package in Apt.of(machine, Path(home)).download(*names):
-            machine.put(f"{directory}/{package.name}", package.read_bytes())
+        install_files(machine, Apt.of(machine, Path(home)).download(*names))
+
+
+def install_files(machine: Machine, packages: list[Path]) -> None:
+    """Install packages that the test host has downloaded."""
+    directory = machine.run("mktemp", "--directory").out.strip()
+    for package in packages:
+        machine.put(f"{directory}/{package.name}", package.read_bytes())
     script = 'DEBIAN_FRONTEND=noninteractive dpkg --install "$0"/*.deb; rm -r "$0"'
     machine.run("sh", "-euc", script, directory)
 

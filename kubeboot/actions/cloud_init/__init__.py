@@ -1,0 +1,1 @@
+"""`kubeboot cloud-init`: the credentials and user data for machines that boot unattended."""
