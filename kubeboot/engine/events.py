@@ -70,6 +70,10 @@ class Notice:
     host: str = ""
 
 
+STOPPING = Notice("warning", "stopping after the current steps; press Ctrl-C again to stop at once")
+"""The response to the first Ctrl-C."""
+
+
 @dataclasses.dataclass(frozen=True)
 class RunFinished:
     ok: int

@@ -39,7 +39,7 @@ def _check(context: PreflightContext, needed: MachinePath, kind: str | None) -> 
         volume = f"{{name: NAME, hostPath: {needed.path}, mountPath: {needed.path}, pathType: File}}"
         hint = f"add `{volume}` to the component's extraVolumes, and copy the file to each of its machines"
         return Finding(name, f"{subject} is not mounted into its container", hint)
-    hint = f"copy it to {context.node.name}:{needed.path}, or correct the configuration"
+    hint = f"copy it to {needed.path} on the machine, or correct the configuration"
     if kind is None:
         is_credentials = needed.path == context.spec.registry_credentials_file
         if is_credentials and context.host.stat(containerd.KUBELET_CREDENTIALS):

@@ -46,6 +46,8 @@ def test_up_creates_the_cluster_without_leaking_a_key(lab: Lab, hosts: Path, tmp
     with canaries.watching() as shown:
         made = kubeboot(lab, "up", "-vv", inventory=hosts, TMPDIR=str(tmp_path))
     assert "machines: 3 changed" in made.err
+    warnings = [line.split(": ", 2)[-1] for line in made.err.splitlines() if line.startswith("warning: ")]
+    assert len(warnings) == len(set(warnings)), warnings
     assert set(nodes(lab)) == set(FIRST)
     keys = canaries.keys(lab)
     assert len(keys) > 40 and any(b"/kubelet" in words for words in shown)

@@ -14,7 +14,7 @@ from datetime import datetime
 
 from kubeboot.engine import dry_run as engine_dry_run
 from kubeboot.engine import failpoints, journal
-from kubeboot.engine.events import Emit, Event, Notice, RunFinished, RunStarted, StepStarted
+from kubeboot.engine.events import STOPPING, Emit, Event, RunFinished, RunStarted, StepStarted
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.scheduler import HostContext, Outcome, run
 from kubeboot.engine.step import CLUSTER, Target, View
@@ -119,7 +119,7 @@ def interruptible(emit: Emit) -> Iterator[threading.Event]:
         if stop.is_set():
             os._exit(130)
         stop.set()
-        emit(Notice("warning", "stopping after the current steps; press Ctrl-C again to stop at once"))
+        emit(STOPPING)
 
     previous = signal.signal(signal.SIGINT, interrupt)
     try:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Protocol
 
 from kubeboot.cli.output import text
+from kubeboot.cli.output.shared_warnings import WarningGrouper
 from kubeboot.cli.runtime import Runtime
 from kubeboot.engine.events import Event
 from kubeboot.log import escape_control_characters
@@ -61,6 +62,8 @@ class EventFeed:
 def open_feed(runtime: Runtime, *, dry_run: bool = False) -> Iterator[EventFeed]:
     """Open the event feed of a run. Its display is always removed afterwards."""
     reporter = choose_reporter(runtime, dry_run=dry_run)
+    if not runtime.settings.json:
+        reporter = WarningGrouper(reporter, is_plan=dry_run)
     opened = EventFeed(reporter, _cleaner(runtime))
     runtime.pause_output = opened.pause
     try:
@@ -110,4 +113,5 @@ def open_preview(runtime: Runtime) -> Iterator[EventFeed]:
     from kubeboot.cli.output import plain
 
     plan = plain.PlanReporter(runtime.console.say, runtime.stderr, diffs=runtime.settings.verbose > 0)
-    yield EventFeed(plan, _cleaner(runtime))
+    with contextlib.closing(WarningGrouper(plan, is_plan=True)) as reporter:
+        yield EventFeed(reporter, _cleaner(runtime))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import datetime
 import math
 from collections.abc import Iterable, Sequence
@@ -199,16 +200,24 @@ def finding_data(finding: Finding) -> dict[str, str]:
 
 
 def format_findings(findings: Sequence[Finding], checks: int) -> str:
-    """Format the findings of preflight or doctor with their fixes and a count."""
-    lines: list[str] = []
+    """Format the findings of preflight or doctor with their fixes and a count.
+
+    A finding that several machines share is printed and counted once.
+    """
+    from kubeboot.cli.output import text
+
+    machines: dict[Finding, list[str]] = {}
     for finding in findings:
-        place = f"{finding.host}: " if finding.host else ""
+        machines.setdefault(dataclasses.replace(finding, host=""), []).append(finding.host)
+    lines: list[str] = []
+    for finding, hosts in machines.items():
+        place = f"{text.format_hosts(filter(None, hosts))}: " if any(hosts) else ""
         lines += [
             f"[{finding.level.upper()} {finding.name}] {place}{finding.message}",
             f"    fix: {finding.hint}",
         ]
-    errors = sum(finding.level == "error" for finding in findings)
-    counts = f"{_count(errors, 'error')}, {_count(len(findings) - errors, 'warning')}"
+    errors = sum(finding.level == "error" for finding in machines)
+    counts = f"{_count(errors, 'error')}, {_count(len(machines) - errors, 'warning')}"
     return "\n".join([*lines, f"{checks} checks: {counts}"])
 
 

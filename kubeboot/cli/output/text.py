@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Sequence
+import re
+from collections.abc import Callable, Iterable, Sequence
 
 from kubeboot.cli.console import Style, Terminal
 from kubeboot.engine.events import (
@@ -48,6 +49,12 @@ def _time_limit(value: float) -> str:
 def host_label(name: str) -> str:
     """Return the name of a step's machine, or `cluster`."""
     return "cluster" if name == _CLUSTER else name
+
+
+def format_hosts(names: Iterable[str]) -> str:
+    """List machines in natural order, in which worker-2 precedes worker-10."""
+    ordered = sorted(set(names), key=lambda name: (re.sub(r"\d+", lambda n: n[0].zfill(20), name), name))
+    return ", ".join(map(host_label, ordered))
 
 
 def host_prefix(name: str, hosts: Sequence[str]) -> str:
