@@ -64,6 +64,7 @@ nav:
       - commands.md
       - flags.md
       - configuration.md
+      - kubeadm-commands.md
       - kubeadm-files.md
       - preflight.md
       - node.md

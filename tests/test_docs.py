@@ -152,8 +152,8 @@ def anchors(page: pathlib.Path) -> set[str]:
 
 
 def test_the_manual_stays_short() -> None:
-    """Words are counted as `wc -w` counts them, without the generated reference."""
-    pages = [page for page in ALL if page.name != "configuration.md"]
+    """Words are counted as `wc -w` counts them, without the generated references."""
+    pages = [page for page in ALL if page.name not in ("configuration.md", "kubeadm-commands.md")]
     assert sum(len(page.read_text().split()) for page in pages) <= MAX_WORDS
 
 

@@ -13,8 +13,9 @@ from click.core import ParameterSource
 
 import kubeboot
 from kubeboot import errors
-from kubeboot.cli.command import ENVIRONMENT_PREFIX, Group
+from kubeboot.cli.command import ENVIRONMENT_PREFIX, Group, guess
 from kubeboot.cli.console import Terminal
+from kubeboot.cli.habits import table, translate
 from kubeboot.cli.runtime import Runtime
 
 _COMMANDS = "kubeboot.cli.commands"
@@ -114,7 +115,7 @@ def main(arguments: Sequence[str], runtime: Runtime) -> int:
 
 def _invoke(arguments: Sequence[str], runtime: Runtime) -> int:
     try:
-        exit_code = cli.main(list(arguments), "kubeboot", standalone_mode=False, obj=runtime)
+        exit_code = cli.main(_translate(arguments, runtime), "kubeboot", standalone_mode=False, obj=runtime)
     except click.exceptions.NoArgsIsHelpError as error:
         runtime.console.say(error.message)
         return error.exit_code
@@ -131,6 +132,15 @@ def _invoke(arguments: Sequence[str], runtime: Runtime) -> int:
         logged = runtime.log is not None and runtime.log.path is not None
         raise unexpected_error(error, logged=logged) from error
     return exit_code if isinstance(exit_code, int) else 0
+
+
+def _translate(arguments: Sequence[str], runtime: Runtime) -> list[str]:
+    """Return the arguments in kubeboot's spelling, and warn about flags that have no effect."""
+    translation = translate.translate(cli, arguments)
+    if {"-q", "--quiet"}.isdisjoint(arguments):
+        for warning in translation.warnings:
+            runtime.say(f"warning: {warning}")
+    return list(translation.arguments)
 
 
 def _log_traceback(error: BaseException, runtime: Runtime) -> None:
@@ -159,6 +169,7 @@ def _require_output(runtime: Runtime) -> None:
 # How every error is printed: message, host and step, last lines of output, hint, log, exit code.
 
 _LAST_LINES = 20
+_RISKY_OPTIONS = ("force", "yes", "undo", "replace", "delete-volumes", "no-drain")
 _LIMITS = {errno.EMFILE: "open files", errno.ENFILE: "open files", errno.ENOMEM: "memory"}
 _INTERRUPTED_HINT = "run the same command again; finished steps are kept"
 
@@ -167,6 +178,8 @@ def _report_error(error: errors.KubebootError, runtime: Runtime) -> int:
     """Print an error on stderr, and with `-o json` also on stdout. Return its exit code."""
     log = str(runtime.log.path) if runtime.log is not None and runtime.log.path else None
     clean = runtime.redactor.redact
+    if equivalents := table.explain_host_flags(runtime.command, f"{error.hint} {error.output}"):
+        error.hint = "; ".join(filter(None, (error.hint, *equivalents)))
     runtime.console.say(format_error(error, log, runtime.stderr, clean))
     if runtime.settings.json:
         from kubeboot.cli.output import json_lines
@@ -240,10 +253,8 @@ def _closest(error: click.ClickException) -> str | None:
     suggested: Sequence[str] = getattr(error, "possibilities", None) or ()
     if not isinstance(error, click.NoSuchOption):
         return suggested[0] if suggested else None
-    import difflib
-
     names = {option.lstrip("-"): option for option in suggested}
-    closest = difflib.get_close_matches(error.option_name.lstrip("-"), names, n=1)
+    closest = guess(error.option_name.lstrip("-"), names, risky=_RISKY_OPTIONS)
     return names[closest[0]] if closest else None
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import importlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any
 
 import click
@@ -238,7 +238,19 @@ class UnknownCommand(click.UsageError):
     """A command that does not exist, with the closest one that does."""
 
     def __init__(self, name: str, known: Sequence[str], ctx: click.Context) -> None:
-        import difflib
-
         super().__init__(f"no such command `{name}`", ctx)
-        self.possibilities = difflib.get_close_matches(name, known, n=1, cutoff=0.5)
+        group = ctx.command_path.split()[1:]
+        risky = [each for each in known if EFFECTS.get(" ".join((*group, each))) is Effect.CLUSTER]
+        self.possibilities = guess(name, known, risky=risky)
+
+
+def guess(word: str, known: Iterable[str], *, risky: Collection[str]) -> list[str]:
+    """Return the most similar name, if any. A risky one is suggested only for a typing mistake."""
+    import difflib
+
+    def is_mistyped(name: str) -> bool:
+        return abs(len(name) - len(word)) <= 1 and difflib.SequenceMatcher(None, name, word).ratio() >= 0.75
+
+    return [
+        name for name in difflib.get_close_matches(word, known, n=1) if name not in risky or is_mistyped(name)
+    ]

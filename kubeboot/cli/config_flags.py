@@ -60,12 +60,16 @@ def load_config(
 
 def _settings(ctx: click.Context) -> tuple[list[Setting], list[Setting]]:
     """Return the settings from flags and from KUBEBOOT_* variables. --config files override the variables."""
+    from kubeboot.config.kubeadm.flags import convert_value
+
     flags: list[Setting] = []
     environment: list[Setting] = []
     for option in ctx.command.params:
         if not isinstance(option, SpecOption) or option.name is None:
             continue
         value, source = ctx.params[option.name], ctx.get_parameter_source(option.name)
+        if value is None or (value := convert_value(option.field, value)) is None:
+            continue
         if option.local_path and value:
             value = _absolute(value)
         if source is ParameterSource.COMMANDLINE:

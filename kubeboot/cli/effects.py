@@ -31,7 +31,7 @@ _COMMANDS = {
     Effect.NOTHING: (
         "plan", "upgrade plan", "status", "doctor", "preflight", "completion", "version",
         "backup show", "backup verify", "token list", "token generate", "certs status",
-        "etcd status", "etcd snapshot list", "etcd snapshot status",
+        "certs certificate-key", "etcd status", "etcd snapshot list", "etcd snapshot status",
         "config print", "config migrate", "config validate", "config schema",
         "addon list", "addon show", "artifacts list", "bundle verify", "bundle show",
     ),

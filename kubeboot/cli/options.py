@@ -176,6 +176,12 @@ cri_socket_option = spec_option(
     metavar="PATH",
     help="use your own container runtime at this socket; default: install containerd",
 )
+patches_option = spec_option(
+    "--patches",
+    field="patches.directory",
+    metavar="DIR",
+    help="a directory of patches for the components, named as for kubeadm",
+)
 certificate_key_option = click.option(
     "--certificate-key",
     metavar="KEY",

@@ -16,7 +16,7 @@ from kubeboot.cli.console import ColorChoice, Console, Terminal
 if TYPE_CHECKING:
     from kubeboot.log import Log, Redactor
 
-Output = Literal["text", "json"]
+Output = Literal["text", "json", "short"]
 
 
 @dataclasses.dataclass(frozen=True)

@@ -89,6 +89,7 @@ class Purpose:
     `joins_cluster`: the cluster exists, and its settings apply instead of the defaults.
     `cluster_may_exist`: the cluster may exist; conflicts with defaults are errors only if it does not.
     `include_files`: include the contents of files that the configuration refers to.
+    `omits_unsupported_version`: such a Kubernetes version is left out with a warning.
     `local_artifacts`: the paths of bundles and lock files are on this machine.
     """
 
@@ -96,6 +97,7 @@ class Purpose:
     joins_cluster: bool = False
     cluster_may_exist: bool = False
     include_files: bool = True
+    omits_unsupported_version: bool = False
     local_artifacts: bool = True
 
 
@@ -103,6 +105,8 @@ INSPECT = Purpose()
 """For commands that only read: doctor, preflight, config validate."""
 PRINT = Purpose(include_files=False)
 """For printing the configuration as it was written."""
+MIGRATE = Purpose(include_files=False, omits_unsupported_version=True)
+"""For `config migrate`, whose input is often older than the supported versions."""
 CREATE = Purpose(ignored_kinds=frozenset({"JoinConfiguration"}), cluster_may_exist=True)
 """For `init` and `up`."""
 USER_DATA = Purpose(ignored_kinds=frozenset({"JoinConfiguration"}), local_artifacts=False)

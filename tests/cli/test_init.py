@@ -143,12 +143,12 @@ def test_the_virtual_ip_flag_sets_the_virtual_ip_address(acts: Actions) -> None:
 
 BAD_INITS: list[tuple[tuple[str, ...], int, str]] = [
     (("--pod-network-cidr", "10.244.0.0"), 2, "--pod-network-cidr"),
-    (("--apiserver-bind-port", "0"), 2, "--apiserver-bind-port"),
+    (("--apiserver-bind-port", "65536"), 2, "--apiserver-bind-port"),
     (("--apiserver-bind-port", "x"), 2, "--apiserver-bind-port"),
     (("--token-ttl", "1 day"), 2, "is not a duration"),
     (("--token-ttl", "-1h"), 2, "is not a duration"),
     (("--token-ttl", "99999999h"), 2, "is not a duration"),
-    (("--kubernetes-version", "latest"), 2, "is not a version"),
+    (("--kubernetes-version", "newest"), 2, "is not a version"),
     (("--kubernetes-version", "v1.30.0"), 2, "is not supported"),
     (("--control-plane-endpoint", "k8s:"), 2, "--control-plane-endpoint"),
     (("--control-plane-endpoint", "0.0.0.0:8443"), 2, "cannot be reached"),

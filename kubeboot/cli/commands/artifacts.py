@@ -35,6 +35,7 @@ def artifacts() -> None:
         "kubeboot artifacts list -o json | jq -r '.images[].name'",
     ),
 )
+@click.option("--images", is_flag=True, help="print only the names of the images, one on each line")
 @options.kubernetes_version_option
 @options.architecture_option
 @options.image_repository_option
@@ -48,6 +49,12 @@ def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 
     spec = config_flags.load_config(ctx, params["config"]).spec
     listing = commands.list_artifacts(spec, options.resolve_architecture(params["arch"]))
+    if params["images"]:
+        names = [image.name for image in listing.catalog.images]
+        command_output.print_output(
+            current_runtime(ctx), "ImageList", {"images": names}, lambda: "\n".join(names)
+        )
+        return 0
     data = options.catalog_data(listing.catalog, listing.origins)
     command_output.print_output(
         current_runtime(ctx),

@@ -70,6 +70,20 @@ def upload(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
 
 
 @certs.command(
+    "certificate-key",
+    help="print a random certificate key without using it in a cluster",
+    examples=("kubeboot certs certificate-key > key",),
+)
+@click.pass_context
+def certificate_key(ctx: click.Context) -> int:
+    """Print a key; no cluster is contacted."""
+    from kubeboot.pki import sealed
+
+    current_runtime(ctx).console.print_data(sealed.new_key())
+    return 0
+
+
+@certs.command(
     help="show this machine's certificates, when they expire and how they are renewed; exit code 1 if any is "
     "damaged or about to expire",
     outputs=("text", "json"),

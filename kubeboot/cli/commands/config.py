@@ -83,7 +83,7 @@ def migrate(ctx: click.Context, files: tuple[str, ...], config: tuple[str, ...])
     files = (*config, *files)
     if not files:
         raise click.MissingParameter(ctx=ctx, param_type="argument", param_hint="'FILE...'")
-    loaded = config_flags.load_config(ctx, files, layers.PRINT, default_file=False)
+    loaded = config_flags.load_config(ctx, files, layers.MIGRATE, default_file=False)
     run = combine.without_disabled_parts(loaded.run)
     ttl = None if run.token_ttl == convert.DEFAULT_TOKEN_TTL else run.token_ttl
     for line in config_schema.suggest_flags(dataclasses.replace(run, token=None, token_ttl=ttl)):

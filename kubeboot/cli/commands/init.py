@@ -54,8 +54,9 @@ if TYPE_CHECKING:
 @options.spec_option(
     "--control-plane-endpoint",
     field="controlPlaneEndpoint",
-    metavar="HOST:PORT",
-    help="a stable address that is shared by all control planes",
+    metavar="HOST[:PORT]",
+    help="a stable address that is shared by all control planes; the default port is haproxy's, 8443, "
+    "or the API server's, 6443, with an external load balancer",
 )
 @options.spec_option(
     "--load-balancer",
@@ -92,6 +93,7 @@ if TYPE_CHECKING:
 @options.image_repository_option
 @options.node_name_option
 @options.cri_socket_option
+@options.patches_option
 @options.spec_option(
     "--single", field="single", is_flag=True, help="use this machine as both control plane and worker"
 )

@@ -57,6 +57,7 @@ _HINT = "on a control plane, `kubeboot token create --print-join-command` prints
 @options.node_name_option
 @options.advertise_address_option
 @options.cri_socket_option
+@options.patches_option
 @options.bundle_option
 @options.open_firewall_option
 @options.run_options

@@ -15,7 +15,7 @@ from kubeboot.cli.runtime import current_runtime
 @click.command(
     cls=Command,
     help="print the version",
-    outputs=("text", "json"),
+    outputs=("text", "json", "short"),
     examples=("kubeboot version", "kubeboot version -o json | jq -r .kubeboot"),
 )
 @click.pass_context
@@ -30,5 +30,7 @@ def version(ctx: click.Context) -> int:
         "python": python,
     }
     text = f"kubeboot {kubeboot.__version__} (Kubernetes {versions.list_supported()}; Python {python})"
+    if current_runtime(ctx).settings.output == "short":
+        text = f"v{kubeboot.__version__}"
     command_output.print_output(current_runtime(ctx), "Version", data, lambda: text)
     return 0

@@ -1,0 +1,1 @@
+"""Command lines that users bring from kubeadm, k0sctl and Ansible."""
