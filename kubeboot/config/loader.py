@@ -9,7 +9,16 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, BinaryIO
 
 from kubeboot import user_files
-from kubeboot.config import derived, included_files, layers, removals, syntax, versions, yaml_document
+from kubeboot.config import (
+    derived,
+    file_kinds,
+    included_files,
+    layers,
+    removals,
+    syntax,
+    versions,
+    yaml_document,
+)
 from kubeboot.config.kubeadm import combine, kubeadm_documents
 from kubeboot.config.kubeadm.kubeadm_documents import Translation
 from kubeboot.config.layers import INSPECT, Layer, Purpose, RunSettings, Setting
@@ -210,6 +219,8 @@ def _read_source(source: str, stdin: BinaryIO | None) -> list[tuple[str, bytes, 
         path = pathlib.Path(source)
         if path.is_dir():
             paths = sorted(p for p in path.iterdir() if p.suffix in _SUFFIXES and not p.name.startswith("."))
+            if not paths and (any(path.glob("*.ini")) or (path / "group_vars").is_dir()):
+                return [(source, b"", _inventory_problem(source))]
             if not paths:
                 return [_unreadable(source, f"no {', '.join(_SUFFIXES)} file in this directory")]
             return [text for p in paths for text in _read_source(str(p), None)]
@@ -232,7 +243,15 @@ def _parse(source: str, text: bytes, unwanted: frozenset[str]) -> _Content:
     translations = combine.reconcile([part for part in parts if isinstance(part, Translation)])
     reconciled = (next(translations) if isinstance(part, Translation) else part for part in parts)
     contents = (_Content(part.layer, part.run, part.warnings, part.problems) for part in reconciled)
-    return _merge([_Content(problems=tuple(problems)), *contents])
+    content = _merge([_Content(problems=tuple(problems)), *contents])
+    if content.problems and file_kinds.is_inventory(text):
+        return _Content(problems=(_inventory_problem(source),))
+    return content
+
+
+def _inventory_problem(source: str) -> Problem:
+    fix = "pass it with -i (--inventory) instead of --config, to a command such as `up` or `plan`"
+    return Problem((), "is an Ansible inventory, not a cluster configuration", fix, Origin(source))
 
 
 def _interpret(doc: Document, unwanted: frozenset[str]) -> _Content | Translation:

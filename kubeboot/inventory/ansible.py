@@ -9,7 +9,8 @@ import os
 import re
 import shlex
 import subprocess
-from collections.abc import Callable, Iterable, Iterator, Mapping
+import tempfile
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor, Future
 from pathlib import Path
 from typing import Any
@@ -18,12 +19,15 @@ from kubeboot import errors
 from kubeboot.config import syntax
 from kubeboot.config.node import Role
 from kubeboot.inventory import (
+    ansible_limits,
     ansible_messages,
     ansible_programs,
     ansible_values,
     kubespray,
+    kubespray_groups,
     kubespray_report,
     model,
+    variable_types,
 )
 from kubeboot.inventory.ansible_programs import require_ansible as require_ansible
 from kubeboot.inventory.ansible_programs import search_path as search_path
@@ -51,6 +55,8 @@ BASTION = "bastion"
 """kubespray's name for the SSH jump host and for its group."""
 CLUSTER_VARIABLE = "kubeboot_cluster"
 """The variable with the content of a Cluster file."""
+_SKIPPED = "kubeboot_skipped"
+"""Added to a host's variables: the names of those that `_evaluate` has left out."""
 
 Variables = Mapping[str, Any]
 HostVariables = Mapping[str, Variables]
@@ -62,7 +68,19 @@ def read(path: Path) -> Inventory:
         raise inventory_error(
             str(path), "does not exist", "specify a file, a directory or a script with --inventory"
         )
-    return require_usable(parse(_run_ansible_inventory(path), path))
+    if ansible_messages.is_configuration(path):
+        hint = f"pass it with `--config {shlex.quote(str(path))}` instead of --inventory"
+        raise inventory_error(str(path), "is a cluster configuration, not an Ansible inventory", hint)
+    if oversized := "\n".join(ansible_limits.find_oversized(path)):
+        raise inventory_error(str(path), "is too large", "fix the problems listed above", oversized)
+    try:
+        return require_usable(parse(_run_ansible_inventory(path), path))
+    except ansible_limits.Stopped as error:
+        hint = (
+            "look for very large host ranges or variables, or a script that hangs; to save a slow inventory"
+            f" as a file, run `ansible-inventory -i {path} --list --yaml --output FILE`"
+        )
+        raise inventory_error(str(path), f"cannot be read: {error}", hint) from None
 
 
 def read_in_background(path: Path, executor: Executor) -> Future[Inventory]:
@@ -96,7 +114,14 @@ def parse(listed: Mapping[str, Any], path: Path) -> Inventory:
         raise inventory_error(
             str(path), "cannot be used", "fix the problems listed above", "\n".join(problems)
         )
-    inventory = Inventory(str(path), tuple(machines), groups, cluster, str(path.absolute()))
+    inventory = Inventory(
+        str(path),
+        tuple(machines),
+        kubespray_groups.complete(groups),
+        cluster,
+        str(path.absolute()),
+        added_to_groups=kubespray_groups.additions(groups),
+    )
     return _with_kubespray(inventory, variables) if machines else inventory
 
 
@@ -115,8 +140,11 @@ def _groups_as_hosts(groups: Mapping[str, tuple[str, ...]], variables: HostVaria
 def _with_kubespray(inventory: Inventory, variables: HostVariables) -> Inventory:
     hosts = {machine.name: variables.get(machine.name, {}) for machine in inventory.machines}
     first = inventory.machines[0].name
-    machines, ignored = [], dict.fromkeys(kubespray_report.describe(hosts, first, USED))
+    lines, defaults = kubespray_report.describe(hosts, first, USED)
+    machines, ignored = [], dict.fromkeys(lines)
     for machine in inventory.machines:
+        for name in hosts[machine.name].get(_SKIPPED, ()):
+            ignored[f"{name} of k8s_cluster or another derived group: Ansible cannot evaluate it"] = None
         socket = ""
         try:
             socket = kubespray.cri_socket(hosts[machine.name])
@@ -127,7 +155,11 @@ def _with_kubespray(inventory: Inventory, variables: HostVariables) -> Inventory
         ignored["the group calico_rr: configure route reflectors in Calico"] = None
     translated = kubespray.translate(hosts[first])
     return dataclasses.replace(
-        inventory, machines=tuple(machines), kubespray=translated, ignored=tuple(ignored)
+        inventory,
+        machines=tuple(machines),
+        kubespray=translated,
+        ignored=tuple(ignored),
+        ignored_defaults=defaults,
     )
 
 
@@ -206,7 +238,7 @@ def _cluster_settings(variables: HostVariables) -> Mapping[str, Any]:
     )
     try:
         _require_evaluated(CLUSTER_VARIABLE, value)
-        settings = _from_yaml(value)
+        settings = variable_types.structure(value)
     except ValueError as error:
         raise ValueError(f"{CLUSTER_VARIABLE}: {error}") from None
     if settings is not None and not isinstance(settings, Mapping):
@@ -217,36 +249,75 @@ def _cluster_settings(variables: HostVariables) -> Mapping[str, Any]:
 def _run_ansible_inventory(path: Path) -> Mapping[str, Any]:
     """Return the output of `ansible-inventory --list`, with evaluated variables."""
     tool = require_ansible("an Ansible inventory", "list the machines as `hosts` in the Cluster file")
+    listed = _list(tool, path)
+    if any(_format_problems(listed)):
+        return listed
+    added, variables = kubespray_groups.additions(_groups(listed)), _host_variables(listed)
+    with tempfile.TemporaryDirectory(prefix="kubeboot-groups-") as folder:
+        sources = kubespray_groups.write_sources(added, Path(folder))
+        if any(_may_have_variables(group, listed, path) for group in added):
+            regrouped = _list(tool, path, sources)
+            if not all(set(hosts) <= set(_members(regrouped, group)) for group, hosts in added.items()):
+                hint = "add `yaml` to enable_plugins in ansible.cfg, or define these groups in the inventory"
+                raise inventory_error(str(path), f"cannot be given the groups {', '.join(added)}", hint)
+            variables = _host_variables(regrouped)
+        return _evaluate(listed, variables, path, tool, sources)
+
+
+def _may_have_variables(group: str, listed: Mapping[str, Any], path: Path) -> bool:
+    """Return whether new members of the group may gain variables. If not, one run of Ansible is enough."""
+    homes = (path if path.is_dir() else path.parent, Path())
+    return (
+        any(group in each.get("children", ()) for each in listed.values())
+        or any(any(home.glob(f"group_vars/{group}*")) for home in homes)
+        or ansible_values.is_configured()  # ansible.cfg may enable other sources of variables
+        or any(name.startswith(("ANSIBLE_VARS_", "ANSIBLE_PLAYBOOK_DIR")) for name in os.environ)
+    )
+
+
+def _list(tool: str, path: Path, more_sources: Sequence[str] = ()) -> Mapping[str, Any]:
+    """Return the output of `ansible-inventory --list`."""
     try:
-        result = subprocess.run(
-            (tool, "--inventory", str(path.absolute()), "--list"),
+        process = subprocess.Popen(
+            (tool, *(f"--inventory={source}" for source in (path.absolute(), *more_sources)), "--list"),
             env={**os.environ, **ansible_values.QUIET_ENVIRONMENT, "PATH": search_path()},
             stdin=subprocess.DEVNULL,
-            capture_output=True,
-            check=False,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
         )
     except OSError:
         ansible_programs.require_working(tool)
         raise
-    if result.returncode != 0:
+    with ansible_limits.enforced(process):
+        stdout, stderr = process.communicate()
+    messages = stderr.decode(errors="replace")
+    if process.returncode != 0:
+        if "MemoryError" in messages:
+            raise ansible_limits.Stopped("Ansible ran out of memory")
         ansible_programs.require_working(tool)
-    messages = result.stderr.decode(errors="replace")
+        if not ansible_messages.without_source(messages):
+            messages = f"Ansible exited with status {process.returncode}"
     try:
-        listed = json.loads(result.stdout) if result.returncode == 0 else None
+        listed = json.loads(stdout) if process.returncode == 0 else None
     except ValueError:
         listed = None
     if not isinstance(listed, dict) or ansible_messages.is_incomplete(messages, path, GROUPS):
         raise _unreadable(path, messages)
-    if any(_format_problems(listed)):
-        return listed
-    if messages and not _cluster_hosts(_groups(listed)):
+    if messages and not any(_format_problems(listed)) and not _cluster_hosts(_groups(listed)):
         raise _unreadable(path, messages)
-    return _evaluate(listed, path, tool)
+    return listed
 
 
-def _evaluate(listed: Mapping[str, Any], path: Path, tool: str) -> Mapping[str, Any]:
-    """Return the listing with the evaluated values of all variables that kubeboot uses."""
-    groups, variables = _groups(listed), _host_variables(listed)
+def _evaluate(
+    listed: Mapping[str, Any], variables: HostVariables, path: Path, tool: str, more_sources: Sequence[str]
+) -> Mapping[str, Any]:
+    """Return the listing with these variables, of which those that kubeboot uses are evaluated.
+
+    Earlier versions created clusters without the variables of derived groups. So that those clusters stay
+    usable, a variable that only such a group sets is left out and reported if it cannot be evaluated.
+    """
+    groups = _groups(listed)
+    of_derived_groups = USED.difference(*_host_variables(listed).values())
     hosts = dict.fromkeys((*_cluster_hosts(groups), *filter(None, (_bastion(groups),))))
     optional = kubespray.OF_CLUSTER | kubespray.OF_MACHINE
     names = USED | optional
@@ -255,7 +326,7 @@ def _evaluate(listed: Mapping[str, Any], path: Path, tool: str) -> Mapping[str, 
     if first is not None:
         used.setdefault(first, {})[CLUSTER_VARIABLE] = variables[first][CLUSTER_VARIABLE]
     try:
-        values = ansible_values.evaluate(tool, path, used, optional)
+        values = ansible_values.evaluate(tool, path, used, optional | of_derived_groups, more_sources)
     except ValueError as error:
         hint = f"test a variable with `ansible HOST -i {path} -c local -m debug -a var=NAME`"
         hint += "; in YAML, tag text that contains literal braces with `!unsafe`"
@@ -263,6 +334,9 @@ def _evaluate(listed: Mapping[str, Any], path: Path, tool: str) -> Mapping[str, 
             hint += "; you can also omit the sudo password and enter it with -K"
         raise inventory_error(str(path), "has variables that cannot be evaluated", hint, str(error)) from None
     evaluated = {host: {**variables.get(host, {}), **values.get(host, {})} for host in (*variables, *values)}
+    for host in hosts:
+        if skipped := sorted(name for name in of_derived_groups if is_template(evaluated[host].get(name))):
+            evaluated[host] |= {**dict.fromkeys(skipped), _SKIPPED: skipped}
     return {**listed, "_meta": {"hostvars": evaluated}}
 
 
@@ -322,12 +396,14 @@ def parse_machine(name: str, roles: Iterable[Role], variables: Variables, folder
     """Convert a host to a Machine, or raise ValueError. Relative paths are looked up in `folder`."""
     roles = frozenset(roles)
     is_node = not roles.isdisjoint(("control_plane", "worker"))
+    login, labels = access(name, variables, folder), _labels(variables.get(_LABELS))
     return Machine(
         name=name,
         roles=roles,
-        access=access(name, variables, folder),
+        access=login,
         address=_text(variables, _ADDRESS),
-        labels=tuple(sorted(_label(*pair) for pair in _labels(variables.get(_LABELS)).items())),
+        labels=tuple(sorted((key, value) for key, value in labels.items() if value is not None)),
+        removed_labels=tuple(sorted(key for key, value in labels.items() if value is None)),
         taints=_taints(variables.get(_TAINTS), roles),
         bundle=_text(variables, (_BUNDLE,)),
         node_name=_text(variables, (NODE_NAME_VARIABLE,)) if is_node else None,
@@ -393,28 +469,20 @@ def _port(text: str) -> int:
     return int(text)
 
 
-def _from_yaml(value: object) -> object:
-    """Parse a mapping or list, which may be YAML text in an INI file. Raise ValueError for invalid YAML."""
-    if not isinstance(value, str):
-        return value
-    from kubeboot import render  # imported late, so that it does not delay the start of Ansible
-
-    return render.load_untrusted(value)
-
-
-def _labels(value: object) -> Mapping[str, Any]:
-    labels = _from_yaml(value)
-    if labels and not isinstance(labels, Mapping):
+def _labels(value: object) -> dict[str, str | None]:
+    """Parse `node_labels`. The value None removes a label."""
+    labels = variable_types.structure(value) or {}
+    if not isinstance(labels, Mapping):
         raise ValueError("node_labels is not a mapping")
-    return labels or {}  # type: ignore[return-value]
+    return dict(_label(*pair) for pair in labels.items())
 
 
-def _label(key: object, value: object) -> tuple[str, str]:
-    text = str(value).lower() if isinstance(value, bool) else str(value)
-    problem = syntax.check_label_key(str(key)) or syntax.check_label_value(text)
-    if problem:
-        raise ValueError(f"the label `{key}: {value}`: {problem}")
-    return str(key), text
+def _label(key: object, value: object) -> tuple[str, str | None]:
+    name = variable_types.text(key, "the name of a label", allow_boolean=True)
+    text = "null" if value is None else variable_types.text(value, f"the label `{name}`", allow_boolean=True)
+    if problem := syntax.check_label_key(name) or syntax.check_label_value(text):
+        raise ValueError(f"the label `{name}: {text}`: {problem}")
+    return name, None if value is None else text
 
 
 def _host_keys(value: object) -> tuple[str, ...]:
@@ -452,11 +520,11 @@ def _option(variable: str, text: str) -> tuple[str, str]:
 def _text(variables: Variables, names: Iterable[str]) -> str | None:
     """Return the value of the last of these variables that is set."""
     name = next((name for name in reversed(tuple(names)) if variables.get(name) not in (None, "")), None)
-    if name is not None and isinstance(variables[name], Mapping | list):
-        raise ValueError(
-            f"{name} is a {'list' if isinstance(variables[name], list) else 'mapping'}, but must be a string"
-        )
-    return None if name is None else str(variables[name])
+    if name is None:
+        return None
+    if name.startswith("ansible_") and isinstance(variables[name], bool):
+        return str(variables[name])  # Ansible logs in with this spelling, as for the password `True`
+    return variable_types.text(variables[name], name)
 
 
 def _file(text: str, folder: Path) -> str:
@@ -468,10 +536,10 @@ def _file(text: str, folder: Path) -> str:
 
 def _taints(value: object, roles: frozenset[Role]) -> tuple[tuple[str, str, str], ...] | None:
     """Parse kubespray's `node_taints`. As in kubespray, a control plane in kube_node runs pods."""
-    taints = _from_yaml(value)
+    taints = variable_types.structure(value)
     if taints or isinstance(taints, list | tuple):
         texts = taints if isinstance(taints, list | tuple) else (taints,)
-        return tuple(_taint(str(text)) for text in texts)
+        return tuple(_taint(variable_types.text(text, "a taint")) for text in texts)
     return () if {"control_plane", "worker"} <= roles else None
 
 
@@ -479,6 +547,8 @@ def _taint(text: str) -> tuple[str, str, str]:
     taint = _TAINT.match(text)
     if taint is None:
         raise ValueError(f"the taint `{text}` does not have the form KEY=VALUE:EFFECT")
+    if problem := syntax.check_label_key(taint[1]) or syntax.check_label_value(taint[2] or ""):
+        raise ValueError(f"the taint `{text}`: {problem}")
     return taint[1], taint[2] or "", taint[3]
 
 
@@ -503,7 +573,7 @@ def write_inventory(
         groups[name] = {machine.name: None for machine in machines if role in machine.roles}
     children = {name: {"hosts": members} for name, members in groups.items() if members}
     path = folder / "hosts.json"
-    path.write_text(json.dumps({"all": {"hosts": hosts, "children": children}}))
+    path.write_text(json.dumps({"all": {"hosts": hosts, "children": children}}), encoding="utf-8")
     return path
 
 
@@ -511,6 +581,6 @@ def _login_variables(machine: Machine, folder: Path, ssh_config: Callable[[Machi
     if machine.access.local:
         return {"ansible_connection": "local"}
     file = folder / f"{machine.name}.ssh"
-    file.write_text(ssh_config(machine))
+    file.write_text(ssh_config(machine), encoding="utf-8")
     variables = {"ansible_host": machine.name, "ansible_ssh_common_args": shlex.join(("-F", str(file)))}
     return {**variables, "ip": machine.address} if machine.address else variables

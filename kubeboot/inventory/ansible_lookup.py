@@ -53,7 +53,7 @@ def _setting(option: str, plugin: Mapping[str, str]) -> Any:  # noqa: ANN401 - o
 def _plain(value: Any) -> Any:  # noqa: ANN401 - of any type
     """Convert a value to JSON types. Ansible evaluates an item when it is read, and decrypts it in `str`."""
     if isinstance(value, Mapping):
-        return {str(key): _plain(item) for key, item in value.items()}
-    if isinstance(value, (list, tuple)):
+        return {_plain(key): _plain(item) for key, item in value.items()}
+    if isinstance(value, (list, tuple, set)):
         return [_plain(item) for item in value]
     return value if value is None or isinstance(value, (bool, int, float)) else str(value)

@@ -8,6 +8,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
+from kubeboot.config import file_kinds
+
 _SKIPPED = re.compile(
     r"Skipping (?:unexpected )?(?:key )?[('\"](?P<key>[^)'\"]*)[)'\"](?: in group \((?P<group>[^)]*)\))?"
 )
@@ -37,6 +39,17 @@ def is_incomplete(messages: str, path: Path, groups: Iterable[str]) -> bool:
     packed = text.replace(" ", "")  # ansible-core 2.18 breaks lines within a path
     unread = (file for file in files if f"Unabletoparse{file.absolute()}as".replace(" ", "") in packed)
     return any(_is_inventory(file, groups) for file in unread)
+
+
+def is_configuration(path: Path) -> bool:
+    """Return whether the path is a file for --config, or a directory with nothing but such files."""
+    files = list(path.glob("[!.]*")) if path.is_dir() else [path]
+    try:
+        return bool(files) and all(
+            file.is_file() and file_kinds.is_configuration(_read_start(file)) for file in files
+        )
+    except OSError:
+        return False
 
 
 def without_source(messages: str) -> str:
@@ -110,8 +123,12 @@ def _is_inventory(file: Path, groups: Iterable[str]) -> bool:
     return not os.access(file, os.R_OK) or inventory.search(_read(file)) is not None
 
 
+def _read_start(file: Path) -> bytes:
+    with file.open("rb") as opened:
+        return opened.read(_MAX_SIZE)
+
+
 def _read(file: Path) -> bytes:
     """Return the content of a text file, or no bytes for a binary file."""
-    with file.open("rb") as opened:
-        data = opened.read(_MAX_SIZE)
+    data = _read_start(file)
     return b"" if b"\0" in data else data

@@ -13,12 +13,12 @@ import re
 import stat
 import subprocess
 import tempfile
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from importlib import resources
 from pathlib import Path
 from typing import Any
 
-from kubeboot.inventory import ansible_programs
+from kubeboot.inventory import ansible_limits, ansible_programs
 
 _TEMPLATE = re.compile(r"\{\{|\{%|\{#")
 _MARKS = frozenset({"__ansible_vault", "__ansible_unsafe"})
@@ -104,7 +104,11 @@ def config_variables(directory: Path) -> dict[str, str]:
 
 
 def evaluate(
-    tool: str, path: Path, variables_by_host: Mapping[str, Mapping[str, Any]], optional: Collection[str] = ()
+    tool: str,
+    path: Path,
+    variables_by_host: Mapping[str, Mapping[str, Any]],
+    optional: Collection[str] = (),
+    more_sources: Sequence[str] = (),
 ) -> dict[str, dict[str, Any]]:
     """Return the variables with evaluated values. Raise ValueError for those that cannot be evaluated.
 
@@ -117,7 +121,7 @@ def evaluate(
     raw = {host: names for host, names in raw.items() if names}
     if not raw and not is_configured():
         return {host: dict(variables) for host, variables in variables_by_host.items()}
-    reply = _ask(ansible_programs.beside(tool, "ansible"), path, raw)
+    reply = _ask(ansible_programs.beside(tool, "ansible"), path, raw, more_sources)
     failures = {host: dict(reply["failures"].get(host, {})) for host in raw}
     for host, name in ((host, name) for host, names in raw.items() for name in names):
         value = reply["values"].get(host, {}).get(name)
@@ -151,19 +155,25 @@ def _evaluated(value: Any) -> Any:  # noqa: ANN401 - of any type
     return Evaluated(value) if isinstance(value, str) else value
 
 
-def _ask(tool: str, path: Path, variables: Mapping[str, list[str]]) -> Mapping[str, Any]:
+def _ask(
+    tool: str, path: Path, variables: Mapping[str, list[str]], more_sources: Sequence[str]
+) -> Mapping[str, Any]:
     """Run `ansible_lookup` and return its reply. No value is put in an argument, a file or the output."""
     with tempfile.TemporaryDirectory(prefix="kubeboot-inventory-") as folder:
         plugin = Path(folder, "ansible_collections/kubeboot/inventory/plugins/lookup/values.py")
         plugin.parent.mkdir(parents=True)
-        plugin.write_text(resources.files(__package__).joinpath("ansible_lookup.py").read_text())
+        plugin.write_text(
+            resources.files(__package__).joinpath("ansible_lookup.py").read_text(encoding="utf-8"),
+            encoding="utf-8",
+        )
         request, hosts = Path(folder, "request.json"), Path(folder, "hosts.json")
-        request.write_text(json.dumps({"variables": variables, "settings": _SETTINGS}))
-        hosts.write_text(json.dumps({"all": {"hosts": {_EVALUATOR: _EVALUATOR_VARIABLES}}}))
+        request.write_text(json.dumps({"variables": variables, "settings": _SETTINGS}), encoding="utf-8")
+        hosts.write_text(json.dumps({"all": {"hosts": {_EVALUATOR: _EVALUATOR_VARIABLES}}}), encoding="utf-8")
         read_end, write_end = os.pipe()
-        with os.fdopen(read_end) as pipe:
+        with os.fdopen(read_end, "rb") as pipe:
             lookup = f"lookup('kubeboot.inventory.values', '{request}', {write_end})"
-            argv = (tool, _EVALUATOR, "-i", str(path.absolute()), "-i", str(hosts), "-m", "debug")
+            sources = (f"--inventory={source}" for source in (path.absolute(), *more_sources, hosts))
+            argv = (tool, _EVALUATOR, *sources, "-m", "debug")
             try:
                 process = subprocess.Popen(
                     (*argv, "-a", f"msg={{{{ {lookup} }}}}"),
@@ -175,7 +185,7 @@ def _ask(tool: str, path: Path, variables: Mapping[str, list[str]]) -> Mapping[s
                 )
             finally:
                 os.close(write_end)
-            with process:
+            with ansible_limits.enforced(process):
                 data = pipe.read()
     if not data:
         raise ValueError(f"variables cannot be evaluated: `ansible all -i {path} -c local -m debug` fails")
@@ -220,7 +230,7 @@ def _find(variable: str, path: Path) -> Iterable[str]:
     places = (
         f"{file.relative_to(home)}:{number}"
         for file in sorted(files)
-        for number, line in enumerate(file.read_text(errors="replace").splitlines(), 1)
+        for number, line in enumerate(file.read_text(encoding="utf-8", errors="replace").splitlines(), 1)
         if assignment.search(line)
     )
     return tuple(itertools.islice(places, 3))

@@ -6,11 +6,13 @@ have different values, and an unusable variable is not an error for such a clust
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 from collections.abc import Iterator, Mapping
 from typing import Any
 
 from kubeboot.config import cri, node_cidrs, syntax, versions
+from kubeboot.inventory import variable_types
 from kubeboot.inventory.ansible_values import is_template
 
 Variables = Mapping[str, Any]
@@ -38,18 +40,41 @@ class Translated:
     problem: str = ""
     remark: str = ""
     """A note for the operator who creates the cluster."""
+    inputs: tuple[str, ...] = ()
+    """All variables that the value is made of, if there can be several."""
 
 
 def translate(variables: Variables) -> tuple[Translated, ...]:
     """Translate a control plane's variables to fields. kubespray's own defaults do not apply."""
     given = {name: value for name, value in variables.items() if value not in (None, "", [])}
-    return tuple(
-        Translated(each.variable, each.field, problem="Ansible cannot evaluate it")
-        if is_template(given.get(each.variable))
-        else each
-        for translator in (_names, _network, _ranges)
-        for each in translator(given)
-    )
+    translated = (each for translator in (_names, _network, _ranges) for each in translator(given))
+    return tuple(_checked(each, given) for each in translated)
+
+
+def _checked(translated: Translated, given: Variables) -> Translated:
+    """Replace the translation with a problem if a variable that it uses has no usable value."""
+    for name in translated.inputs or (translated.variable,):
+        if is_template(given.get(name)):
+            return Translated(name, translated.field, problem="Ansible cannot evaluate it")
+        try:
+            if name == _SANS:
+                for item in _items(given[name]):
+                    variable_types.text(item, "an item")
+            elif name in given:
+                variable_types.text(given[name], "the value", allow_boolean=name in _WITHOUT_PROXY)
+        except ValueError as error:
+            return Translated(name, translated.field, problem=str(error))
+    return translated
+
+
+def _items(value: object) -> list[object]:
+    """Return the items of a list that are not empty. INI files and templates may give a list as text."""
+    with contextlib.suppress(ValueError):
+        if isinstance(parsed := variable_types.structure(value), list | Mapping):
+            value = parsed
+    if isinstance(value, str):
+        value = [word.strip(" '\"") for word in value.strip("[]").split(",")]
+    return [item for item in (value if isinstance(value, list) else [value]) if item not in (None, "")]
 
 
 def _names(given: Variables) -> Iterator[Translated]:
@@ -58,10 +83,7 @@ def _names(given: Variables) -> Iterator[Translated]:
     if name := next((name for name in ("dns_domain", "cluster_name") if name in given), None):
         yield Translated(name, "networking.dnsDomain", str(given[name]))
     if _SANS in given:
-        names = given[_SANS]
-        if not isinstance(names, list):  # INI has no lists
-            names = [part.strip(" '\"") for part in str(names).strip("[]").split(",")]
-        yield Translated(_SANS, "apiServer.certSANs", tuple(str(name) for name in names if name))
+        yield Translated(_SANS, "apiServer.certSANs", tuple(map(str, _items(given[_SANS]))))
 
 
 def _network(given: Variables) -> Iterator[Translated]:
@@ -97,7 +119,9 @@ def _ranges(given: Variables) -> Iterator[Translated]:
         names = [base if family == 4 else f"{base}_ipv6" for family in families]
         if not (missing := [name for name in names if name not in given]):
             text = ",".join(str(given[name]) for name in names)
-            yield Translated(names[0], field, syntax.normalize_ranges(text, lenient=True))
+            yield Translated(
+                names[0], field, syntax.normalize_ranges(text, lenient=True), inputs=tuple(names)
+            )
         elif has_ipv6:
             yield Translated(missing[0], field, problem="must be set for a cluster with IPv6")
     lengths = {family: str(given[_PREFIXES[family]]) for family in families if _PREFIXES[family] in given}
@@ -105,7 +129,8 @@ def _ranges(given: Variables) -> Iterator[Translated]:
         del lengths[4]
     if lengths:
         flags = tuple({"name": node_cidrs.FLAGS[family], "value": text} for family, text in lengths.items())
-        yield Translated(_PREFIXES[min(lengths)], "controllerManager.extraArgs", flags)
+        inputs = tuple(_PREFIXES[family] for family in lengths)
+        yield Translated(inputs[0], "controllerManager.extraArgs", flags, inputs=inputs)
 
 
 def _is_true(value: object) -> bool:

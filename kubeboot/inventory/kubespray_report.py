@@ -6,7 +6,7 @@ import collections
 import re
 from collections.abc import Collection, Iterator, Mapping
 
-from kubeboot.inventory import kubespray
+from kubeboot.inventory import kubespray, kubespray_defaults
 from kubeboot.inventory.kubespray import Variables
 
 FIELDS: Mapping[str, str] = {
@@ -58,21 +58,27 @@ _OTHERS = re.compile(
 _NO_FIELD = "kubeboot has no such setting"
 
 
-def describe(hosts: Mapping[str, Variables], first: str, used: Collection[str]) -> Iterator[str]:
-    """Yield a line for each replacement, without values, which may be secret.
+def describe(
+    hosts: Mapping[str, Variables], first: str, used: Collection[str]
+) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return a line for each replacement, and the names of the ignored variables that need none.
 
-    `first` is the first control plane.
+    Values are left out, because they may be secret. `first` is the first control plane.
     """
     names = {name for variables in hosts.values() for name in variables}
     translated = names & (kubespray.OF_CLUSTER | kubespray.OF_MACHINE)
+    ignored = {n for n in names.difference(used, translated) if not n.startswith(("ansible_", "kubeboot_"))}
+    if not translated and all(_advice(name) == _NO_FIELD and not _OTHERS.fullmatch(name) for name in ignored):
+        return (), ()  # the variables are for the user's own playbooks
+    customized = {name for variables in hosts.values() for name in kubespray_defaults.customized(variables)}
     groups = collections.defaultdict[str, list[str]](list)
-    for name in sorted(names.difference(used, translated)):
-        if not name.startswith(("ansible_", "kubeboot_")):
-            groups[_advice(name)].append(name)
-    rest = groups.pop(_NO_FIELD, [])
-    if rest and (groups or translated or any(map(_OTHERS.fullmatch, rest))):  # else they are for playbooks
-        groups[_NO_FIELD] = rest
-    yield from (f"{', '.join(variables)}: {advice}" for advice, variables in groups.items())
+    for name in sorted(ignored & customized, key=lambda name: (_advice(name) == _NO_FIELD, name)):
+        groups[_advice(name)].append(name)
+    lines = (f"{', '.join(variables)}: {advice}" for advice, variables in groups.items())
+    return (*lines, *_conflicts(hosts, first, names)), tuple(sorted(ignored - customized))
+
+
+def _conflicts(hosts: Mapping[str, Variables], first: str, names: set[str]) -> Iterator[str]:
     for name in sorted(names & kubespray.OF_CLUSTER):
         own = hosts[first].get(name)
         if other := next((host for host, each in hosts.items() if each.get(name, own) != own), None):

@@ -69,6 +69,8 @@ class Machine:
     """The socket of its external container runtime."""
     kubespray_cri_socket: str = ""
     """The socket according to kubespray's variables. An existing Node may use a different one."""
+    removed_labels: tuple[str, ...] = ()
+    """The labels that the inventory sets to `null`."""
 
     @property
     def role(self) -> Role:
@@ -93,6 +95,10 @@ class Inventory:
     """The settings for a new cluster that come from kubespray's variables."""
     ignored: tuple[str, ...] = ()
     """Messages about the kubespray variables that kubeboot ignores."""
+    ignored_defaults: tuple[str, ...] = ()
+    """The names of the ignored variables that have kubespray's default or belong to a disabled feature."""
+    added_to_groups: Mapping[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
+    """The members of `groups` that kubespray adds at run time, and that are not in the inventory's files."""
 
     def with_role(self, role: Role) -> tuple[Machine, ...]:
         """Return the machines with this main role."""

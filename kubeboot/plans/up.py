@@ -32,11 +32,13 @@ def machine_spec(spec: ClusterSpec, machine: Machine) -> ClusterSpec:
     settings = {"name": machine.node_name or machine.name, "advertise_address": machine.address or None}
     settings |= {"cri_socket": machine.cri_socket} if machine.cri_socket else {}
     labels = {**spec.node.labels, **dict(machine.labels)}
+    labels = {name: value for name, value in labels.items() if name not in machine.removed_labels}
     taints = spec.node.taints
     if machine.taints is not None:
         taints = tuple(Taint(key=key, value=value, effect=effect) for key, value, effect in machine.taints)  # type: ignore[arg-type]
     node = spec.node.model_copy(update={**settings, "labels": labels, "taints": taints})
-    return spec.model_copy(update={"node": node})
+    removed = (("node", "labels", name) for name in machine.removed_labels)
+    return spec.model_copy(update={"node": node}).removing((*spec.removed, *removed))
 
 
 def with_requested_spec(

@@ -72,7 +72,7 @@ def test_the_container_runtime_is_set_per_machine() -> None:
 
 def test_other_variables_are_listed_once_without_their_values() -> None:
     found = inventory_with(
-        {"kube_version": "1.35.1"}, kubelet_max_pods=50, vsphere_password="hunter2", ndots=2
+        {"kube_version": "1.35.1"}, kubelet_max_pods=50, vsphere_password="hunter2", ndots=3
     )
     assert found.ignored == (
         "kubelet_max_pods: use kubelet.maxPods",
@@ -80,6 +80,31 @@ def test_other_variables_are_listed_once_without_their_values() -> None:
         "kube_version of w-1: only the value of the first control plane, cp-1, is used",
     )
     assert inventory_with(ansible_python_interpreter="python3", motd="hello").ignored == ()
+
+
+@every(
+    ("variables", "reported"),
+    [
+        ({"metallb_enabled": False, "metallb_namespace": "a", "kube_vip_enabled": "false"}, []),
+        ({"metallb_enabled": True, "metallb_namespace": "a"}, ["metallb_enabled", "metallb_namespace"]),
+        ({"ndots": "2", "kube_cert_dir": "{{ kube_config_dir }}/ssl", "kubeadm_patches": []}, []),
+        ({"kube_api_anonymous_auth": False, "kubernetes_audit": False}, ["kube_api_anonymous_auth"]),
+        ({"kube_oidc_auth": False, "kube_oidc_url": "a", "kube_apiserver_port": 1}, ["kube_apiserver_port"]),
+        ({"calico_mtu": 1, "cilium_mtu": 1}, ["cilium_mtu"]),
+        ({"docker_options": "a", "docker_image_repo": "a"}, ["docker_image_repo"]),
+    ],
+)
+def test_defaults_and_disabled_features_are_listed_apart(
+    variables: dict[str, Any], reported: list[str]
+) -> None:
+    found = inventory_with(kube_network_plugin="cilium", container_manager="containerd", **variables)
+    assert [name for line in found.ignored for name in line.partition(":")[0].split(", ")] == reported
+    assert set(found.ignored_defaults) == variables.keys() - reported
+
+
+def test_a_feature_that_only_one_host_enables_is_reported() -> None:
+    found = inventory_with({"kube_vip_enabled": True}, kube_vip_enabled=False)
+    assert found.ignored == ("kube_vip_enabled: use loadBalancer.virtualIP",)
 
 
 @every("field", kubespray_report.FIELDS.values())

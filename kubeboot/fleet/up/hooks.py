@@ -26,7 +26,7 @@ from kubeboot.engine.step import CLUSTER, Step, StepRef
 from kubeboot.fleet.access import login
 from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.host.ssh.host import SshHost
-from kubeboot.inventory import ansible, ansible_programs, ansible_values
+from kubeboot.inventory import ansible, ansible_programs, ansible_values, kubespray_groups
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.steps.playbooks import ClusterHook, MachineHook, hook_mark
 
@@ -203,7 +203,10 @@ def run_playbook(playbook_run: PlaybookRun, emit: Emit) -> None:
             private_data_dir=name,
             project_dir=str(playbook_run.playbook.parent),
             playbook=str(playbook_run.playbook),
-            inventory=source,
+            inventory=[
+                source,
+                *kubespray_groups.write_sources(playbook_run.inventory.added_to_groups, folder),
+            ],
             limit=playbook_run.machine.name,
             cmdline=shlex.join((*ansible_login.arguments, *variables)),
             passwords=ansible_login.passwords,
