@@ -77,6 +77,16 @@ modules:
     upstream:
       url: https://github.com/opencontainers/runc/releases/download/v1.5.4/runc.{arch}
       sums: https://github.com/opencontainers/runc/releases/download/v1.5.4/runc.sha256sum
+  cri-tools: # one build serves all minor versions
+    version: v1.37.0
+    packages:
+      crictl: sigs.k8s.io/cri-tools/cmd/crictl
+    variables:
+      sigs.k8s.io/cri-tools/pkg/version.Version: v1.37.0
+    upstream:
+      url: https://github.com/kubernetes-sigs/cri-tools/releases/download/v1.37.0/crictl-v1.37.0-linux-{arch}.tar.gz
+      sums: "{url}.sha256"
+      member: crictl
   cni-plugins:
     directory: cluster
     version: v1.10.0
@@ -142,6 +152,7 @@ binaries:
   containerd-shim-runc-v2: /usr/local/bin/containerd-shim-runc-v2
   ctr: /usr/local/bin/ctr
   runc: /usr/local/bin/runc
+  crictl: /usr/local/bin/crictl
   kubelet: /usr/local/bin/kubelet
   kubectl: /usr/local/bin/kubectl
   cni-bridge: /opt/cni/bin/bridge

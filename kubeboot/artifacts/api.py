@@ -10,6 +10,8 @@ CHUNK = 1 << 20
 """The number of bytes to read at a time."""
 LATER_IMAGES = frozenset({"kube-network-policies"})
 """Components whose images older bundles lack; a cluster works without them."""
+LATER_BINARIES = frozenset({"crictl"})
+"""Binaries that older bundles, locks and mirrors lack; a cluster works without them."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -59,6 +61,10 @@ class Catalog:
     def has_image(self, component: str) -> bool:
         """Return whether the source has an image for this component."""
         return any(image.component == component for image in self.images)
+
+    def has_binary(self, name: str) -> bool:
+        """Return whether the source has a binary with this name."""
+        return any(binary.name == name for binary in self.binaries)
 
     def binary(self, name: str) -> Binary:
         """Return the binary with this name. Raise KeyError if the source does not have it."""

@@ -37,6 +37,10 @@ class Directory:
     def label(self) -> str:
         return f"directory {self.root.absolute()}"
 
+    def obtainable(self, release: Release) -> Release:
+        """Return the release unchanged, because nothing is downloaded."""
+        return release
+
     def lock_data(self, release: Release) -> LockData:
         """Return the merged lock data, completed with the checksums of files inside archives."""
         lock_data = self._others.merge(UserLock(self.root / LOCK).read())

@@ -13,6 +13,9 @@ projects:
   runc:
     url: https://github.com/opencontainers/runc/releases/download/{version}/runc.{arch}
     sums: https://github.com/opencontainers/runc/releases/download/{version}/runc.sha256sum
+  cri-tools:
+    url: https://github.com/kubernetes-sigs/cri-tools/releases/download/{version}/crictl-{version}-linux-{arch}.tar.gz
+    sums: "{url}.sha256"
   cni-plugins:
     url: https://github.com/containernetworking/plugins/releases/download/{version}/cni-plugins-linux-{arch}-{version}.tgz
     sums: "{url}.sha256"
@@ -28,6 +31,7 @@ binaries:
     {project: containerd, member: bin/containerd-shim-runc-v2, path: /usr/local/bin/containerd-shim-runc-v2}
   ctr: {project: containerd, member: bin/ctr, path: /usr/local/bin/ctr}
   runc: {project: runc, path: /usr/local/bin/runc}
+  crictl: {project: cri-tools, member: crictl, path: /usr/local/bin/crictl}
   cni-bridge: {project: cni-plugins, member: bridge, path: /opt/cni/bin/bridge}
   cni-loopback: {project: cni-plugins, member: loopback, path: /opt/cni/bin/loopback}
   cni-portmap: {project: cni-plugins, member: portmap, path: /opt/cni/bin/portmap}
@@ -69,6 +73,7 @@ releases:
     pause: "3.10.2" # manifest: kubeadm's constants
     containerd: v2.3.8 # release
     runc: v1.5.4 # release
+    cri-tools: v1.37.0 # release; its compatibility matrix covers Kubernetes 1.27 and later
     cni-plugins: v1.10.0 # release
     flannel-cni-plugin: v1.10.0-flannel1 # manifest: kube-flannel.yml of flannel v0.28.11
     flannel: v0.28.11 # manifest: kube-flannel.yml

@@ -33,7 +33,7 @@ def from_catalog(release: Release, catalog: Catalog) -> Release:
         images=tuple(
             ImageRef(each.component, names.get(each.component, each.name)) for each in release.images
         ),
-    )
+    ).without_optional(lambda each: each.name not in versions)
 
 
 def image_digests(catalog: Catalog, unless_in: LockData) -> LockData:
@@ -50,7 +50,8 @@ def image_digests(catalog: Catalog, unless_in: LockData) -> LockData:
 def from_lock(release: Release, lock_data: LockData, exact: frozenset[str] = frozenset()) -> Release:
     """Return the release with the newest locked version of everything whose pinned version is not locked.
 
-    Kubernetes' own binaries and images keep their version, and so do the components in `exact`.
+    Kubernetes' own binaries and images keep their version, and so do the components in `exact`. An optional
+    binary without any locked version is left out.
     """
 
     def executable(pinned: Executable) -> Executable:
@@ -70,7 +71,7 @@ def from_lock(release: Release, lock_data: LockData, exact: frozenset[str] = fro
         release,
         executables=tuple(map(executable, release.executables)),
         images=tuple(map(image, release.images)),
-    )
+    ).without_optional(lambda each: not _is_locked(each, release.arch, lock_data))
 
 
 def kubernetes_versions(lock_data: LockData) -> frozenset[str]:

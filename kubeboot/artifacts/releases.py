@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from importlib import resources
 from types import MappingProxyType
 from typing import Any
 
 from kubeboot import render
 from kubeboot.artifacts import lock
+from kubeboot.artifacts.api import LATER_BINARIES
 from kubeboot.artifacts.http import invalid_artifact
 from kubeboot.config import versions
 
@@ -47,6 +48,11 @@ class Release:
     arch: str
     executables: tuple[Executable, ...]
     images: tuple[ImageRef, ...]
+
+    def without_optional(self, is_missing: Callable[[Executable], bool]) -> Release:
+        """Return the release without the missing binaries that a cluster does not need."""
+        kept = (each for each in self.executables if not (each.name in LATER_BINARIES and is_missing(each)))
+        return dataclasses.replace(self, executables=tuple(kept))
 
     def urls(self) -> tuple[str, ...]:
         """Return the URLs of all files, without duplicates."""

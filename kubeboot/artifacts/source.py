@@ -32,6 +32,10 @@ class Storage(Protocol):
         """Return a description for identities."""
         ...
 
+    def obtainable(self, release: Release) -> Release:
+        """Return the release without the optional binaries that cannot be downloaded."""
+        ...
+
     def lock_data(self, release: Release) -> LockData:
         """Return the checksums and digests of the release; a dry run leaves unknown ones out."""
         ...
@@ -74,7 +78,7 @@ class ReleaseSource:
     """One release in a storage. Unknown checksums are empty, and match nothing."""
 
     def __init__(self, release: Release, depot: Storage) -> None:
-        self.release = release
+        self._wanted = release
         self.storage = depot
 
     def __enter__(self) -> ReleaseSource:
@@ -84,19 +88,24 @@ class ReleaseSource:
         self.storage.close()
 
     @functools.cached_property
+    def release(self) -> Release:
+        """The artifacts that this source provides."""
+        return self.storage.obtainable(self._wanted)
+
+    @functools.cached_property
     def lock_data(self) -> LockData:
         """The checksums and digests of the release."""
         return self.storage.lock_data(self.release)
 
     def only(self, components: frozenset[str]) -> ReleaseSource:
         """Return a source with only the images of these components."""
-        images = tuple(image for image in self.release.images if image.component in components)
-        return ReleaseSource(dataclasses.replace(self.release, executables=(), images=images), self.storage)
+        images = tuple(image for image in self._wanted.images if image.component in components)
+        return ReleaseSource(dataclasses.replace(self._wanted, executables=(), images=images), self.storage)
 
     def with_images(self, is_wanted: Callable[[str], bool]) -> ReleaseSource:
         """Return all binaries, and the images of the components that are wanted."""
-        images = tuple(image for image in self.release.images if is_wanted(image.component))
-        return ReleaseSource(dataclasses.replace(self.release, images=images), self.storage)
+        images = tuple(image for image in self._wanted.images if is_wanted(image.component))
+        return ReleaseSource(dataclasses.replace(self._wanted, images=images), self.storage)
 
     def catalog(self) -> api.Catalog:
         """Return the catalog, from the lock data."""
@@ -118,9 +127,7 @@ class ReleaseSource:
 
     def binary(self, binary: api.Binary) -> Iterator[bytes]:
         """Return the content of one binary."""
-        executable = next(
-            candidate for candidate in self.release.executables if candidate.name == binary.name
-        )
+        executable = self._executable(binary)
         if executable.image:
             data = extract(self._layers(executable.image), executable.member)
             return cache.verified(data, binary.sha256, f"{executable.member} in {executable.image}")
@@ -129,6 +136,15 @@ class ReleaseSource:
             data = extract((path,), executable.member)
             return cache.verified(data, binary.sha256, f"{executable.member} in {path}")
         return cache.read_verified(path, binary.sha256)
+
+    def _executable(self, binary: api.Binary) -> Executable:
+        for executable in self.release.executables:
+            if executable.name == binary.name:
+                return executable
+        raise invalid_artifact(
+            f"the cluster uses {binary.name} {binary.version}, but the source of binaries does not have it",
+            "add it to your mirror, directory or lock file; `kubeboot artifacts pull` downloads it",
+        )
 
     def _layers(self, name: str) -> tuple[Path, ...]:
         """Return the paths of an image's layers, the last one first."""
@@ -169,9 +185,7 @@ class ReleaseSource:
         return parts if all(isinstance(part, bytes) or part.urls for part in parts) else ()
 
     def _binary_places(self, artifact: api.Binary) -> tuple[bytes | RemoteFile, ...]:
-        executable = next(
-            candidate for candidate in self.release.executables if candidate.name == artifact.name
-        )
+        executable = self._executable(artifact)
         if executable.image:
             return ()
         entry = self.lock_data.files[executable.url]

@@ -56,6 +56,23 @@ class Upstream:
     def label(self) -> str:
         return f"upstream, kept in {self._settings.cache.root}"
 
+    def obtainable(self, release: Release) -> Release:
+        """Lock the release, and leave out an optional binary if it is the only download that fails.
+
+        A dry run cannot ask the mirrors. It assumes that they lack a binary if all other files are locked.
+        """
+        try:
+            locked = self.lock_data(release).files
+        except errors.Unreachable as error:
+            message = error.message
+            rest = release.without_optional(lambda executable: executable.url in message)
+            if rest == release:
+                raise
+            self._settings.progress.on_message(f"skipping an optional tool: {message}")
+            return rest
+        rest = release.without_optional(lambda executable: executable.url not in locked)
+        return rest if self._settings.mirrors.table and locked.keys() >= set(rest.urls()) else release
+
     def lock_data(self, release: Release) -> LockData:
         """Return the lock data; missing entries are read from upstream and added to the user's lock file."""
         lock_data = self._settings.shipped.merge(self._settings.lock.read())

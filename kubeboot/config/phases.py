@@ -10,6 +10,7 @@ GROUPS: Mapping[str, str] = {
     "preflight": "the checks before anything is changed",
     "kernel": "kernel modules and sysctls",
     "runtime": "containerd, runc and the CNI plugins",
+    "crictl": "crictl and its configuration",
     "images": "container images",
     "pki": "keys and certificates",
     "kubeconfig": "kubeconfig files",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from kubeboot.artifacts.api import Source
 from kubeboot.components.network import cni_config, firewall, network_policies, packet_rules
 from kubeboot.components.node import kernel
-from kubeboot.components.runtime import containerd
+from kubeboot.components.runtime import containerd, crictl
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step
@@ -28,6 +28,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, source: Source) -> tuple[Step, 
         *firewall.steps(spec, node),
         *containerd.steps(spec, node, catalog, source),
         *containerd.registry_steps(spec, node),
+        *crictl.steps(node, catalog, source),
         *images,
         *(() if node.cri_socket else (artifacts.unpack_step(node.name),)),
         *network_policies.machine_steps(spec, node),

@@ -18,6 +18,7 @@ GROUPS: Mapping[str, Part] = {
     **dict.fromkeys(
         (
             "cleanup",
+            "crictl",
             "firewall",
             "hook",
             "kernel",

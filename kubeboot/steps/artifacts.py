@@ -241,10 +241,11 @@ def binary_step(
     reader: units.UnitReader | None = None,
     *,
     is_shared: bool = False,
+    kind: type[EnsureBinary] = EnsureBinary,
 ) -> Step:
     """Return the step that installs one binary of the catalog; `reader` is the unit that runs it."""
     entry = catalog.binary(name)
-    return EnsureBinary(
+    return kind(
         id=step_id,
         title=f"Install {name} {entry.version}",
         on=node.name,

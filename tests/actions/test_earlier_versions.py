@@ -43,6 +43,8 @@ CHANGED = {
     "control-plane/kube-apiserver": "change /etc/kubernetes/manifests/kube-apiserver.yaml",
     "control-plane/kube-controller-manager": "change /etc/kubernetes/manifests/kube-controller-manager.yaml",
     "control-plane/kube-scheduler": "change /etc/kubernetes/manifests/kube-scheduler.yaml",
+    "crictl/binary": "install crictl 1.0 as /usr/local/bin/crictl",
+    "crictl/config": "create /etc/crictl.yaml",
     "etcd/data-marker": "let etcd start only with the data in /var/lib/etcd-ssd",
     "dns/deployment-coredns": "change Deployment kube-system/coredns: spec.template",
     "etcd/data-path": "create /etc/systemd/system/kubeboot-etcd-data.path",
@@ -124,6 +126,7 @@ def test_init_changes_what_is_new_and_nothing_else() -> None:
     changed = differing(before, essence(world))
     assert {path for path in changed["files"] if not path.startswith(journal.STATE_DIR)} == {
         *NEW_KEYS,
+        "/usr/local/bin/crictl",
         "/run/flannel/10-flannel.conflist",
         "/var/lib/etcd-ssd/kubeboot-marker",
         *(
@@ -153,8 +156,8 @@ def test_init_keeps_the_existing_settings_and_keys() -> None:
 def test_a_worker_joins_again_and_keeps_its_taint() -> None:
     world = revive("worker-1")
     before = essence(world)
-    # haproxy's manifest, ten files, three services, an image, the MTU; a timer, unless already reloaded
-    assert type_join(world).changed in (16, 17)
+    # haproxy's manifest, twelve files, three services, an image, the MTU; a timer, unless already reloaded
+    assert type_join(world).changed in (18, 19)
     changed = {
         path for path in differing(before, essence(world))["files"] if not path.startswith(journal.STATE_DIR)
     }
@@ -163,6 +166,8 @@ def test_a_worker_joins_again_and_keeps_its_taint() -> None:
         "/run/flannel/10-flannel.conflist",
         "/etc/systemd/system/kubeboot-cni-config.service",
         "/etc/containerd/config.toml",
+        "/etc/crictl.yaml",
+        "/usr/local/bin/crictl",
         "/etc/kubernetes/haproxy/haproxy.base.cfg",
         "/etc/kubernetes/haproxy/haproxy.cfg",
         "/etc/kubernetes/manifests/haproxy.yaml",

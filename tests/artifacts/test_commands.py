@@ -86,8 +86,8 @@ def test_unavailable_artifacts_are_listed_and_the_exit_code_is_5(desk: Desk) -> 
     desk.internet.files.clear()
     ran = desk("artifacts", "lock", "--arch", "amd64")
     assert ran.code == 5
-    assert "error: 5 artifacts cannot be obtained" in ran.err
-    assert ran.err.count("returned 404 Not Found") == 5
+    assert "error: 6 artifacts cannot be obtained" in ran.err
+    assert ran.err.count("returned 404 Not Found") == 6
 
 
 def test_a_bundle_can_be_created_offline_from_a_pulled_directory(desk: Desk) -> None:
@@ -99,7 +99,7 @@ def test_a_bundle_can_be_created_offline_from_a_pulled_directory(desk: Desk) -> 
     assert made.out.endswith(f"  {file}\n") and len(made.out.split()[0]) == 64
     assert desk.internet.asked == []
     checked = run("bundle", "verify", str(file))
-    assert "valid; Kubernetes v1.37.3 for amd64, 11 binaries and 10 images" in checked.out
+    assert "valid; Kubernetes v1.37.3 for amd64, 12 binaries and 10 images" in checked.out
     shown = data(run("bundle", "show", str(file), "-o", "json"))
     listed = data(desk("artifacts", "list", "--arch", "amd64", "-o", "json"))
     assert [i["digest"] for i in shown["images"]] == sorted_digests(shown, listed)  # type: ignore[attr-defined]

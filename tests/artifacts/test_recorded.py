@@ -59,7 +59,7 @@ def lock_of(*held: Release) -> LockData:
     return LockData(files, {name: {each.arch: entry} for each in held for name in each.image_names()})
 
 
-EARLIER = with_versions(a_release("v1.37.1"), EARLIER_PINS)
+EARLIER = with_versions(a_release("v1.37.1"), EARLIER_PINS).without_optional(lambda _: True)
 
 
 @pytest.fixture
@@ -96,6 +96,7 @@ def test_an_earlier_directory_bundle_or_lock_file_provides_its_recorded_versions
             catalog = source.catalog()
             assert catalog.kubernetes_version == "v1.37.1", (place, version)
             assert {image.name for image in catalog.images} == {image.name for image in EARLIER.images}
+            assert not catalog.has_binary("crictl")
             assert b"v1.5.2" in b"".join(source.binary(catalog.binary("runc")))
 
 
@@ -136,6 +137,26 @@ def test_a_new_workstation_gets_the_versions_that_the_cluster_stores(tmp_path: P
         assert b"v2.3.7" in b"".join(source.binary(stored.binary("containerd")))
         assert haproxy.digest.encode() in b"".join(source.image(haproxy))
         source.open_source().storage.close()  # type: ignore[attr-defined]
+
+
+def test_a_mirror_without_crictl_provides_everything_else(tmp_path: Path) -> None:
+    (tmp_path / "ca.pem").write_bytes(downloads.authority().certificate)
+    mirrored, messages = a_release().without_optional(lambda _: True), []
+    with internet.using(tmp_path, str(tmp_path / "ca.pem"), mirrored) as user:
+        settings = Artifacts(
+            mirrors=dict(user.internet.mirrors().table),
+            ca_file=user.authority,
+            lock_file=str(tmp_path / "new.yaml"),
+            cache_dir=str(tmp_path / "new"),
+        )
+        progress = ProgressCallbacks(on_message=messages.append)
+        with sources.release_source(ClusterSpec(artifacts=settings), "amd64", progress=progress) as source:
+            source.verify()
+            assert source.release.executables == mirrored.executables
+    previewed = sources.release_source(ClusterSpec(artifacts=settings), "amd64", offline=True)
+    assert not previewed.catalog().has_binary("crictl")
+    (skipped,) = (message for message in messages if message.startswith("skipping"))
+    assert "crictl" in skipped
 
 
 @given(st.sets(st.sampled_from(sorted(EARLIER_PINS))), st.booleans())

@@ -87,7 +87,7 @@ def _config(stock: ReleaseSource, component: str) -> bytes:
 
 
 def test_locked_refuses_artifacts_that_are_not_in_a_lock_file(user: User) -> None:
-    with pytest.raises(errors.ConfigInvalid, match="16 artifacts are not in a lock file") as caught:
+    with pytest.raises(errors.ConfigInvalid, match="17 artifacts are not in a lock file") as caught:
         user.stock(locked=True).catalog()
     assert "kubeboot artifacts lock" in str(caught.value.hint)
     assert user.internet.asked == []
@@ -143,15 +143,15 @@ def test_all_unavailable_artifacts_are_reported_in_one_error(user: User) -> None
     user.internet.files.clear()
     with pytest.raises(errors.Unreachable) as caught:
         user.stock().catalog()
-    assert caught.value.message == "5 artifacts cannot be obtained"
-    assert len(str(caught.value.output).splitlines()) == 5
+    assert caught.value.message == "6 artifacts cannot be obtained"
+    assert len(str(caught.value.output).splitlines()) == 6
 
 
 def test_checksums_resolved_before_a_failure_are_kept_in_the_lock_file(user: User) -> None:
     user.internet.registry.manifests.clear()
     with pytest.raises(errors.Unreachable):
         user.stock().catalog()
-    assert len(user.lock.read().files) == 5
+    assert len(user.lock.read().files) == 6
 
 
 def test_a_user_lock_that_contradicts_the_shipped_lock_is_refused(user: User) -> None:

@@ -92,6 +92,12 @@ def test_workers_join_through_either_port_and_become_ready(cp: Machine, workers:
     assert ready(cp) == {"cp-1": "True", "worker-1": "True", "worker-2": "True"}
 
 
+def test_crictl_lists_the_containers_of_every_node_without_options(lab: Lab) -> None:
+    for machine in lab.machines:
+        listed = machine.run("crictl", "ps")
+        assert "kube-proxy" in listed.out and listed.err == "", listed.err
+
+
 def test_a_new_kubelet_is_never_refused_a_connection_and_one_haproxy_remains(
     workers: tuple[Machine, ...],
 ) -> None:

@@ -9,7 +9,7 @@ from kubeboot import errors
 from kubeboot.artifacts.api import Binary, Catalog, Image
 from kubeboot.components.runtime import containerd
 
-IN_PATH = ("containerd", "containerd-shim-runc-v2", "ctr", "runc", "kubelet", "kubectl")
+IN_PATH = ("containerd", "containerd-shim-runc-v2", "ctr", "runc", "crictl", "kubelet", "kubectl")
 
 
 class FakeSource:

@@ -226,7 +226,13 @@ def test_executables_that_share_a_go_mod_are_rebuilt_together(checkout: Path, pa
     before = keys(checkout)
     with (checkout / "components/cluster" / path).open("a") as file:
         file.write("// changed\n")
-    assert changed(before, keys(checkout)) == set(before) - {*CONTAINERD, "runc", "cni-flannel", "pause"}
+    assert changed(before, keys(checkout)) == set(before) - {
+        *CONTAINERD,
+        "runc",
+        "crictl",
+        "cni-flannel",
+        "pause",
+    }
 
 
 @pytest.mark.parametrize("minor", lock.earlier_minors())
@@ -387,7 +393,7 @@ def test_an_interrupted_build_resumes(
         build.executables(locked)
     assert "built from source" in capsys.readouterr().err
     found = build.executables(locked)
-    assert made == ["kubelet", "interrupted", "containerd", "runc", "cni-flannel", "pause"]
+    assert made == ["kubelet", "interrupted", "containerd", "runc", "crictl", "cni-flannel", "pause"]
     assert all(path.read_text() == name and path.stat().st_mode & 0o111 for name, path in found.items())
     assert set(found) == locked.in_bundle
 

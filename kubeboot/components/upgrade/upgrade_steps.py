@@ -8,9 +8,10 @@ import json
 import re
 from collections.abc import Iterator, Mapping
 
-from kubeboot.artifacts.api import Binary, Catalog, Image, Source
+from kubeboot.artifacts.api import LATER_BINARIES, Binary, Catalog, Image, Source
 from kubeboot.components.cluster import addons
 from kubeboot.components.node import drain
+from kubeboot.components.runtime import crictl
 from kubeboot.config import containerd
 from kubeboot.engine import last_working
 from kubeboot.engine.last_working import STAGED_DIR
@@ -74,6 +75,7 @@ def read_installed(host: HostView, version: str, wanted: Catalog) -> Catalog:
         if (sha256 := host.sha256(binary.path)) and (stat := host.stat(binary.path))
         else binary
         for binary in wanted.binaries
+        if binary.name not in LATER_BINARIES  # these may differ between machines, so a rollback keeps them
     )
     found, running = host.images(), {each.image for each in host.containers() if each.pid}
     images = []
@@ -121,6 +123,8 @@ class StageBinaries(Step):
     def _missing(self, host: HostView) -> Iterator[tuple[Binary, str]]:
         """Yield the binaries to replace that lack a copy, each with the checksum of the current file."""
         for binary in self.binaries:
+            if binary.name == crictl.NAME and crictl.is_user_managed(host, binary.path):
+                continue
             current = host.sha256(binary.path) or ""
             sums = (current, binary.sha256) if current else (binary.sha256,)
             if current != binary.sha256 and any(

@@ -102,10 +102,12 @@ def _publish_files(locked: lock.Lock, binaries: Iterable[bundle_writer.Binary], 
 
 
 def _checksums_file(sums: Mapping[str, str]) -> str:
-    """Kubernetes publishes the checksum alone, the others what sha256sum prints, and runc signs its list."""
+    """Kubernetes and cri-tools publish the checksum alone, the others sha256sum's output. runc signs it."""
     first = next(iter(sums))
     if first.startswith("https://dl.k8s.io/"):
         return sums[first]
+    if "/cri-tools/" in first:
+        return f"{sums[first]}\n"
     lines = "".join(f"{sha256}  {url.rpartition('/')[2]}\n" for url, sha256 in sums.items())
     if "/runc/" not in first:
         return lines

@@ -97,12 +97,10 @@ def with_new_pins(old_bundle: Path, directory: Path) -> Path:
         return bundle_writer.Image(own.component, theirs.name, config, tuple(layers))
 
     def binary(own: bundle_writer.Binary) -> bundle_writer.Binary:
+        if own.version != new.kubernetes_version:
+            return own
         content = f"sha256:{old.catalog().binary(own.name).sha256}"
-        return (
-            dataclasses.replace(own, version=OLD_PATCH, content=blob(content))
-            if own.version == new.kubernetes_version
-            else own
-        )
+        return dataclasses.replace(own, version=OLD_PATCH, content=blob(content))
 
     contents = bundle_writer.Contents(
         OLD_PATCH, new.arch, tuple(map(image, new.images)), tuple(map(binary, new.binaries))
