@@ -69,8 +69,6 @@ def fleet_options(command: F) -> F:
 def build_options(ctx: click.Context, params: Mapping[str, Any]) -> tuple[FleetOptions, LoginPrompter]:
     """Build the options and the login prompter of a fleet run, and validate them before connecting."""
     with _reading_inventory(params) as read_inventory:
-        from kubeboot.fleet.options import FleetOptions
-
         prompter = _login_prompter(ctx, params)
         catalogs: Mapping[str, Catalog] = {}
         if params["from"] is None:
@@ -90,11 +88,19 @@ def build_options(ctx: click.Context, params: Mapping[str, Any]) -> tuple[FleetO
     _use_inventory(ctx, prompter, inventory, loaded.spec.cluster_name)
     if ctx.command.name in ("up", "plan", "adopt"):
         _report_kubespray(current_runtime(ctx), inventory, loaded)
-    run_options = FleetOptions(
+    return dataclasses.replace(options_for(ctx, params, inventory, loaded), catalogs=catalogs), prompter
+
+
+def options_for(
+    ctx: click.Context, params: Mapping[str, Any], inventory: Inventory, loaded: LoadedConfig
+) -> FleetOptions:
+    """Combine the machines, their configuration and the flags of a run."""
+    from kubeboot.fleet.options import FleetOptions
+
+    return FleetOptions(
         spec=loaded.spec,
         default_conflicts=loaded.default_conflicts,
         inventory=inventory,
-        catalogs=catalogs,
         limit=params["limit"],
         requests_dry_run=loaded.run.dry_run,
         confirm_reset=_removal_prompt(current_runtime(ctx), yes=params.get("yes", False)),
@@ -104,7 +110,6 @@ def build_options(ctx: click.Context, params: Mapping[str, Any]) -> tuple[FleetO
         ignore_preflight=frozenset(params.get("ignore_preflight_errors", ())),
         timeout_scale=params.get("timeout_scale", 1.0),
     )
-    return run_options, prompter
 
 
 def _report_kubespray(runtime: Runtime, inventory: Inventory, loaded: LoadedConfig) -> None:
@@ -194,7 +199,8 @@ def _load(
     if not loaded.spec.hosts:
         raise errors.UsageProblem(
             "no machines were specified: there is no --inventory, and the configuration lists no `hosts`",
-            hint="pass -i PATH; the inventories/ directory of the project has examples",
+            hint="pass a Cluster file with --config FILE, or an Ansible inventory with -i PATH; "
+            "`kubeboot up --control-plane USER@HOST --worker USER@HOST` creates a cluster and its file",
         )
     return model.from_cluster_file(loaded.spec, ", ".join(loaded.sources)), loaded
 
@@ -239,11 +245,11 @@ def _ipv6_prompt(runtime: Runtime, *, yes: bool) -> Callable[[str], bool]:
     )
 
 
-def print_result(runtime: Runtime, kind: str, result: FleetResult) -> int:
-    """Print which machines did not finish, and return the exit code."""
+def print_result(runtime: Runtime, kind: str, result: FleetResult, **fields: str) -> int:
+    """Print which machines did not finish, and return the exit code. `fields` are added to the JSON."""
     if runtime.settings.json:
         hosts = [dataclasses.asdict(host) for host in result.hosts]
-        data = {"seconds": round(result.seconds, 3), "hosts": hosts}
+        data = {"seconds": round(result.seconds, 3), "hosts": hosts, **fields}
         command_output.print_output(
             runtime, kind, {**data, "kept": result.kept} if result.kept else data, str
         )
@@ -299,6 +305,13 @@ def _login_prompter(ctx: click.Context, params: Mapping[str, Any]) -> LoginPromp
         on_connected=lambda facts: runtime.console.sudo_paths.note_distribution(facts.os_ids),
         timeout_scale=params.get("timeout_scale", 1.0),
     )
+
+
+def cluster_prompter(ctx: click.Context, params: Mapping[str, Any], cluster: str) -> LoginPrompter:
+    """Return the login prompter for the named cluster, which has no inventory yet."""
+    prompter = _login_prompter(ctx, params)
+    prompter.save_host_keys_in(_known_hosts(current_runtime(ctx), cluster))
+    return prompter
 
 
 def _use_inventory(ctx: click.Context, prompter: LoginPrompter, inventory: Inventory, cluster: str) -> None:

@@ -38,6 +38,10 @@ class FleetOptions:
     """Problems of `spec` that only matter for a new cluster."""
     requests_dry_run: bool = False
     """Whether a kubeadm file in the configuration has `dryRun: true`."""
+    from_addresses: bool = False
+    """Whether the machines were given on the command line. Such a run never removes one."""
+    before_changes: Callable[[], None] = lambda: None
+    """Called once, when `up` has accepted the request and is about to change machines."""
 
 
 @dataclasses.dataclass(frozen=True)

@@ -10,7 +10,7 @@ from typing import Any
 
 import click
 
-from kubeboot.cli import fleet_options, options
+from kubeboot.cli import config_flags, fleet_options, options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
@@ -20,7 +20,7 @@ from kubeboot.cli.runtime import current_runtime
     cls=Command,
     help="print the administrator's kubeconfig, or add it to your own",
     examples=(
-        "kubeboot kubeconfig --merge -i hosts.ini         # into ~/.kube/config, over SSH",
+        "kubeboot kubeconfig --merge --config cluster.yaml   # into ~/.kube/config, over SSH",
         "mkdir -p ~/.kube && sudo kubeboot kubeconfig > ~/.kube/config",
         "sudo kubeboot kubeconfig --server https://k8s.example.org:8443",
     ),
@@ -47,6 +47,9 @@ def kubeconfig(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - c
             return command_output.print_preview(runtime, [change])
         runtime.say(f"{file}: the current context is {context}")
         return 0
+    if _names_machines(ctx, params):
+        runtime.console.print_data(_fetch(ctx, params, server))
+        return 0
     from kubeboot.actions.machine import cluster_access
     from kubeboot.actions.options import ADMIN_CONF
     from kubeboot.components.cluster import drill_machine
@@ -54,6 +57,28 @@ def kubeconfig(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - c
     path = drill_machine.local_kubeconfig(ADMIN_CONF)
     runtime.console.print_data(cluster_access.read_kubeconfig(path, server).reveal())
     return 0
+
+
+def _names_machines(ctx: click.Context, params: Mapping[str, Any]) -> bool:
+    files = params["config"]
+    if params["inventory"] is not None or "-" in files:
+        return True
+    return bool(files and config_flags.load_config(ctx, files).spec.hosts)
+
+
+def _fetch(ctx: click.Context, params: Mapping[str, Any], server: str | None) -> str:
+    """Return the kubeconfig of a remote control plane."""
+    from kubeboot.fleet.access import kubeconfig as fleet_kubeconfig
+    from kubeboot.fleet.options import MergeOptions
+    from kubeboot.pki.kubeconfig import encode
+
+    inventory, prompter = fleet_options.load_inventory(ctx, params)
+    access = fleet_kubeconfig.read_access(
+        MergeOptions("-", inventory, server=server),
+        prompter,
+        lambda text: current_runtime(ctx).say(f"warning: {text}"),
+    )
+    return encode(access.config).decode()
 
 
 def _merge(ctx: click.Context, params: Mapping[str, Any], file: str, server: str | None) -> str:

@@ -8,6 +8,7 @@ import click
 
 from kubeboot import errors
 from kubeboot.cli import fleet_options, options, prompt
+from kubeboot.cli.address_options import AddressCommand, address_options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
@@ -18,16 +19,17 @@ if TYPE_CHECKING:
 
 
 @click.command(
-    cls=Command,
+    cls=AddressCommand,
     help="create or update a whole cluster over SSH",
     outputs=("text", "json"),
     examples=(
-        "kubeboot up -i inventories/ha-3                 # any Ansible inventory",
+        "kubeboot up --control-plane ops@10.0.0.11 --worker ops@10.0.0.12 --worker ops@10.0.0.13",
         "kubeboot up --config cluster.yaml               # machines listed under `hosts`",
         "kubeboot up -i hosts.ini --limit worker-7 --bundle kubeboot.bundle",
         "kubeboot plan -i hosts.ini                      # show what `up` would do",
     ),
 )
+@address_options
 @fleet_options.fleet_options
 @options.profile_option
 @options.pod_network_option
@@ -44,27 +46,33 @@ if TYPE_CHECKING:
 @click.pass_context
 def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Create or update the cluster. The exit code is 1 if any machine did not finish."""
-    run_options, prompter = fleet_options.build_options(ctx, params)
+    run_options, prompter = _build_options(ctx, params)
     if params["dry_run"] or run_options.requests_dry_run:
         return _print_plan(ctx, run_options, prompter, if_changes=0)
     from kubeboot.fleet.up import apply as fleet_up
 
     with command_output.open_output(ctx) as emit:
         result = fleet_up.up(run_options, emit, prompter)
+    if run_options.from_addresses:
+        from kubeboot.cli import address_run
+
+        return address_run.finish(ctx, run_options, prompter, result)
     return fleet_options.print_result(current_runtime(ctx), "UpResult", result)
 
 
 @click.command(
-    cls=Command,
+    cls=AddressCommand,
     help="show what `up` would do on each machine, without changing anything",
     outputs=("text", "json"),
     examples=(
-        "kubeboot plan -i inventories/ha-3               # exit code 0: no changes, 10: changes pending",
+        "kubeboot plan --control-plane ops@10.0.0.11 --worker ops@10.0.0.12",
+        "kubeboot plan --config cluster.yaml             # exit code 0: no changes, 10: changes pending",
         "kubeboot plan -i hosts.ini -v                   # also show diffs and unchanged steps",
         "kubeboot plan --from ops@10.0.0.11              # use the inventory stored in the cluster",
         "kubeboot plan -i hosts.ini -o json",
     ),
 )
+@address_options
 @fleet_options.fleet_options
 @options.profile_option
 @options.pod_network_option
@@ -77,8 +85,16 @@ def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's p
 @click.pass_context
 def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print the plan. The exit code is 10 for changes, and 1 if a machine could not be examined."""
-    run_options, prompter = fleet_options.build_options(ctx, params)
+    run_options, prompter = _build_options(ctx, params)
     return _print_plan(ctx, run_options, prompter, if_changes=errors.EXIT_WOULD_CHANGE)
+
+
+def _build_options(ctx: click.Context, params: dict[str, Any]) -> tuple[FleetOptions, LoginPrompter]:
+    if not params["control_plane"]:
+        return fleet_options.build_options(ctx, params)
+    from kubeboot.cli import address_run
+
+    return address_run.build_options(ctx, params)
 
 
 def _print_plan(
@@ -97,7 +113,7 @@ def _print_plan(
     help="remove a whole cluster from its machines",
     outputs=("text", "json"),
     examples=(
-        "kubeboot down -i inventories/ha-3              # asks for confirmation",
+        "kubeboot down --config cluster.yaml            # asks for confirmation",
         "kubeboot down -i hosts.ini --yes",
     ),
 )

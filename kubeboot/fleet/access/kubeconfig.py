@@ -3,29 +3,27 @@
 from __future__ import annotations
 
 import base64
-import contextlib
 import dataclasses
 import os
-import socket
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from kubeboot import errors, render, user_files
 from kubeboot.actions.machine import cluster_access
+from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.components.cluster import drill_machine, identity
 from kubeboot.config.derived import value_at
-from kubeboot.fleet.access import connect, login
+from kubeboot.fleet.access import api_address, connect, login
+from kubeboot.fleet.access.api_address import AdminAccess
 from kubeboot.fleet.options import MergeOptions
 from kubeboot.host.local import LocalView
-from kubeboot.kube.clients import client, http
-from kubeboot.kube.objects import cluster
-from kubeboot.pki import kubeconfig, pem
+from kubeboot.inventory.model import Inventory
+from kubeboot.pki import kubeconfig, pem, profiles
 
 _TABLES = ("clusters", "users", "contexts")
 _EXTENSION = "kubeboot.io/cluster"
 """Holds the cluster ID in a cluster's entry. Unlike the CA, the ID survives a rotation."""
-_DIAL_TIMEOUT = 3.5
 
 
 def merge(
@@ -36,17 +34,18 @@ def merge(
     warn: Callable[[str], None] = lambda text: None,
 ) -> str:
     """Add a context for the cluster and make it the current one; returns its name."""
-    data, cluster_id = _read_admin_conf(options, opener)
-    config = _decode(data, options.path)
+    access = read_access(options, opener, warn)
+    config, cluster_id = access.config, access.cluster_id
     name = options.context or config.cluster
-    config = dataclasses.replace(config, server=options.server or config.server)
     path = Path(options.target).expanduser()
     existing = _read(path)
     merged = with_context(existing, config, name, str(path), cluster_id)
     former = _cluster_entry(existing, name, str(path)) or {}
     server = str(former.get("server") or config.server)
     if server != config.server and not (cluster_id and cluster_id == _recorded_id(former)):
-        former_id = _ask_for_id(dataclasses.replace(config, server=server))
+        former_id = _ask_for_id(
+            dataclasses.replace(config, server=server, tls_server_name=profiles.SERVER_NAME)
+        )
         if former_id not in (None, cluster_id):
             raise _name_taken(
                 f"the context {name} in {path} belongs to another cluster with the same CA, which still runs "
@@ -63,26 +62,27 @@ def merge(
 
 def _ask_for_id(config: kubeconfig.Kubeconfig) -> str | None:
     """Return the ID of the cluster at this server, which may have none. Return None without a response."""
-
-    def dial(host: str, port: int, timeout: float) -> socket.socket:
-        return http.dial_directly(host, port, min(timeout, _DIAL_TIMEOUT))
-
     try:
-        with contextlib.closing(client.from_kubeconfig(kubeconfig.encode(config), dial)) as api:
-            return cluster.read_identity(api)
+        return api_address.read_cluster_id(config)
     except errors.KubebootError:
         return None
 
 
 def with_context(
-    existing: Mapping[str, Any], config: kubeconfig.Kubeconfig, name: str, path: str, cluster_id: str = ""
+    existing: Mapping[str, Any],
+    config: kubeconfig.Kubeconfig,
+    name: str,
+    path: str,
+    cluster_id: str = "",
+    cluster_file: str = "",
 ) -> dict[str, Any]:
     """Return the kubeconfig with an added context. Raise ConfigInvalid if the name is taken."""
     added = render.load(kubeconfig.encode(dataclasses.replace(config, cluster=name, user=f"{name}-admin")))
     added["contexts"][0]["name"] = name
     if cluster_id:
+        source = {"config": cluster_file} if cluster_file else {}
         added["clusters"][0]["cluster"]["extensions"] = [
-            {"name": _EXTENSION, "extension": {"id": cluster_id}}
+            {"name": _EXTENSION, "extension": {"id": cluster_id, **source}}
         ]
     _require_free_names(existing, added, name, path)
     tables = {
@@ -189,19 +189,34 @@ def _write(path: Path, text: str, *, dry_run: bool) -> None:
         ) from None
 
 
-def _read_admin_conf(options: MergeOptions, opener: login.OpenHost) -> tuple[bytes, str]:
-    """Read admin.conf and the cluster ID from this machine, or from the first control plane that has it."""
+def read_access(options: MergeOptions, opener: login.OpenHost, warn: Callable[[str], None]) -> AdminAccess:
+    """Read admin.conf from this machine, or over SSH. In that case, warn unless it works from here."""
     if options.inventory is None:
-        text = cluster_access.read_kubeconfig(drill_machine.local_kubeconfig(options.path), None).reveal()
-        return text.encode(), identity.read(LocalView()) if os.access(identity.PATH, os.R_OK) else ""
-    machines = options.inventory.with_role("control_plane")
-    with connect.connect_all(machines, lambda event: None, opener) as connected:
+        path = drill_machine.local_kubeconfig(options.path)
+        text = cluster_access.read_kubeconfig(path, options.server).reveal()
+        cluster_id = identity.read(LocalView()) if os.access(identity.PATH, os.R_OK) else ""
+        return AdminAccess(_decode(text.encode(), path), cluster_id)
+    access = fetch(options.inventory, opener, server=options.server, warn=warn)
+    if access.problems:
+        headline = (
+            "this computer cannot reach the cluster; open the port in the firewall, or pass --server URL"
+        )
+        warn("\n  ".join((headline, *access.problems)))
+    return access
+
+
+def fetch(
+    inventory: Inventory, opener: login.OpenHost, *, server: str | None = None, warn: Callable[[str], None]
+) -> AdminAccess:
+    """Read admin.conf from the first control plane that has it, and choose a server that works from here."""
+    with connect.connect_all(inventory.with_role("control_plane"), lambda event: None, opener) as connected:
         for reached in connected.machines:
-            for path in (options.path, drill_machine.KUBECONFIG):
+            for path in (ADMIN_CONF, drill_machine.KUBECONFIG):
                 if (data := reached.host.read(path)) is not None:
-                    return data, identity.read(reached.host)
+                    stored, cluster_id = _decode(data, path), identity.read(reached.host)
+                    return api_address.choose(stored, cluster_id, connected.machines, server, warn)
     raise errors.Unreachable(
-        f"no reachable control plane has {options.path}",
+        f"no reachable control plane has {ADMIN_CONF}",
         hint="`kubeboot plan` shows the state of the machines",
         reason="KB_KUBECONFIG",
     )

@@ -22,7 +22,7 @@ from kubeboot.fleet.runs import health, workers
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.results import run_started
 from kubeboot.fleet.runs.run import FleetRun, check_request, discover_cluster
-from kubeboot.fleet.up import server_lists
+from kubeboot.fleet.up import address_checks, server_lists
 from kubeboot.fleet.up.create import NewCluster
 from kubeboot.fleet.up.packages import RequireIp
 from kubeboot.fleet.up.update import ClusterUpdate
@@ -47,6 +47,7 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
             run = discover_cluster(request, connector, runner, corrected=True)
         connector.connect_early(workers.first_to_connect(run.cluster, run.pending))
         run.discover_etcd()
+        address_checks.check(run)
         if ipv6.is_wanted(run):
             if not add_ipv6.add(run):
                 return run.finish(start)
@@ -55,6 +56,7 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
             if run.cluster is None:
                 with NewCluster(run, locks) as new:
                     new.run_preflight()
+                    options.before_changes()
                     new.lock_machines()
                     new.install_packages()
                     with new.preparing_workers():
@@ -66,6 +68,7 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
                     new.save_inventory()
             else:
                 update = ClusterUpdate(run, run.cluster, locks)
+                options.before_changes()
                 with update.connecting_leaving_machines():
                     update.remove_first_machines()
                     update.join_replacing_load_balancers()

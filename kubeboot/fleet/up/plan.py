@@ -23,7 +23,7 @@ from kubeboot.fleet.runs.purpose import PLAN
 from kubeboot.fleet.runs.results import run_finished, run_started
 from kubeboot.fleet.runs.run import FleetRun, check_request, discover_cluster
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.up import departures, plan_departures, remove, update
+from kubeboot.fleet.up import address_checks, departures, plan_departures, remove, update
 from kubeboot.fleet.up.packages import RequireIp
 from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
 from kubeboot.inventory.model import Machine
@@ -46,6 +46,7 @@ def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
         runner = TaskRunner(emit, threading.Event(), options.timeout_scale)
         run = discover_cluster(request, connector, runner, PLAN, dry_run=True)
         run.discover_etcd()
+        address_checks.check(run)
         listed = _ListedSteps()
         if run.cluster is None:
             _report_all(run, _new_cluster_tasks(run), (), listed)

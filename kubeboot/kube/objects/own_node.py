@@ -15,7 +15,7 @@ def find(nodes: Iterable[NodeInfo], machine: Facts) -> NodeInfo | None:
     Without a certificate the address decides, and for a joined machine that has moved, the host name.
     """
     candidates = [node for node in nodes if machine.machine_id and node.machine_id == machine.machine_id]
-    if machine.joined and (name := _certified_name(machine)):
+    if machine.joined and (name := certified_name(machine)):
         return next((node for node in candidates if node.name == name), None)
     addresses = frozenset(machine_addresses(machine))
     matches = [node for node in candidates if addresses.intersection(node.addresses)]
@@ -33,6 +33,7 @@ def others(nodes: Iterable[NodeInfo], machine: Facts) -> list[NodeInfo]:
     return [node for node in known if (node != own if own else node.machine_id != machine.machine_id)]
 
 
-def _certified_name(machine: Facts) -> str | None:
+def certified_name(machine: Facts) -> str | None:
+    """Return the Node name in the certificate of the machine's kubelet."""
     text = f"-----BEGIN CERTIFICATE-----\n{machine.kubelet_certificate}\n-----END CERTIFICATE-----\n"
     return inspect.node_name(text.encode())

@@ -11,7 +11,7 @@ import pytest
 from kubeboot import errors
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.components.cluster import identity
-from kubeboot.fleet.access import kubeconfig
+from kubeboot.fleet.access import api_address, kubeconfig
 from kubeboot.fleet.options import MergeOptions
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.pki import build
@@ -31,7 +31,10 @@ def merge(
     host.write(ADMIN_CONF, encode(Kubeconfig("shop", server, authority, "admin", b"crt", b"key")))
     host.write(identity.PATH, cluster_id.encode())
     inventory = Inventory("hosts.ini", (Machine("cp-1", frozenset({"control_plane"})),))
-    with mock.patch.object(kubeconfig, "_ask_for_id", return_value=reply):
+    with (
+        mock.patch.object(kubeconfig, "_ask_for_id", return_value=reply),
+        mock.patch.object(api_address, "find_problem", return_value=None),
+    ):
         kubeconfig.merge(MergeOptions(str(file), inventory), lambda machine: host, warn=warnings.append)
     merged = decode(file.read_bytes())
     assert (merged.server, merged.authority) == (server, authority)

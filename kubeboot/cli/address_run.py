@@ -1,0 +1,127 @@
+"""A run of `up` or `plan` whose machines are given as addresses."""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import shlex
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Literal
+from urllib.parse import urlsplit
+
+import click
+
+from kubeboot import errors, user_files
+from kubeboot.cli import config_flags, fleet_options
+from kubeboot.cli.runtime import Runtime, current_runtime
+from kubeboot.config import layers
+from kubeboot.config.spec import ClusterSpec, HostEntry
+from kubeboot.fleet.access import kubeconfig
+from kubeboot.fleet.access.login import LoginPrompter
+from kubeboot.fleet.discovery import from_addresses
+from kubeboot.fleet.options import FleetOptions, FleetResult
+from kubeboot.fleet.up import saved_files
+from kubeboot.inventory import addresses, model
+
+_ROLES: tuple[Literal["control-plane", "worker"], ...] = ("control-plane", "worker")
+
+
+def build_options(ctx: click.Context, params: Mapping[str, Any]) -> tuple[FleetOptions, LoginPrompter]:
+    """Examine the machines, and return the options of a run that saves them before its first change."""
+    runtime, given, path = current_runtime(ctx), _given_hosts(params), _cluster_file(params)
+    saved = saved_files.read_cluster_file(path, given)
+    files = (str(path), *params["config"]) if saved else params["config"]
+    loaded = config_flags.load_config(ctx, files, layers.CREATE)
+    if loaded.spec.hosts != (saved.hosts if saved else ()):
+        raise errors.UsageProblem(
+            "--control-plane cannot be used with a configuration that lists `hosts`",
+            hint="list all machines under `hosts`, and omit --control-plane and --worker",
+        )
+    prompter = fleet_options.cluster_prompter(ctx, params, loaded.spec.cluster_name)
+    spec = loaded.spec if saved else from_addresses.with_hosts(loaded.spec, given, prompter)
+    inventory = model.from_cluster_file(spec, str(path))
+    options = fleet_options.options_for(ctx, params, inventory, dataclasses.replace(loaded, spec=spec))
+    if saved:
+        from_addresses.examine(inventory.select(options.limit), prompter)
+        _report_unsaved(runtime, path, saved, spec)
+    else:
+        save = functools.partial(saved_files.save_cluster_file, path, spec)
+        options = dataclasses.replace(options, before_changes=save)
+        for entry in spec.hosts:
+            runtime.say(f"{addresses.describe(entry.ssh)} is the {entry.role.replace('-', ' ')} {entry.name}")
+    return dataclasses.replace(options, from_addresses=True), prompter
+
+
+def _cluster_file(params: Mapping[str, Any]) -> Path:
+    return _path(params["save_to"] or ".") / saved_files.CLUSTER_FILE
+
+
+def _path(text: str) -> Path:
+    """Expand a tilde, which a shell leaves alone in `--option=~/path`."""
+    return Path(text).expanduser() if text.partition("/")[0] == "~" else Path(text)
+
+
+def _given_hosts(params: Mapping[str, Any]) -> list[HostEntry]:
+    """Return an entry for each address, which also serves as its name for now."""
+    for other, hint in (
+        ("inventory", "use only one of them; a private key is given with --ssh-key FILE"),
+        ("from", "use only one of them"),
+    ):
+        if params[other] is not None:
+            raise errors.UsageProblem(f"--control-plane and --{other} cannot be used together", hint=hint)
+    key = {} if params["ssh_key"] is None else {"key_file": _key_file(params["ssh_key"])}
+    hosts = []
+    for role in _ROLES:
+        for text in params[role.replace("-", "_")]:
+            login = addresses.parse(text, f"--{role}").model_copy(update=key)
+            hosts.append(HostEntry(name=addresses.describe(login), role=role, ssh=login))
+    from_addresses.require_distinct(hosts)
+    return hosts
+
+
+def _key_file(text: str) -> str:
+    path = _path(text).absolute()
+    try:
+        user_files.read(path, 1)
+    except OSError as error:
+        raise errors.UsageProblem(
+            f"--ssh-key {text} cannot be read: {str(error.strerror).lower()}",
+            hint="specify the file that you pass to `ssh -i`",
+        ) from None
+    return str(path)
+
+
+def _report_unsaved(runtime: Runtime, path: Path, saved: ClusterSpec, spec: ClusterSpec) -> None:
+    before, after = saved_files.document(saved), saved_files.document(spec)
+    if fields := ", ".join(name for name, value in after.items() if before.get(name) != value):
+        warning = runtime.stderr.paint("warn", "warning:")
+        runtime.say(f"{warning} {path} is not overwritten; to keep this run's settings, edit {fields} there")
+
+
+def finish(ctx: click.Context, options: FleetOptions, prompter: LoginPrompter, result: FleetResult) -> int:
+    """Save a tested kubeconfig, print the result and the next commands, and return the exit code."""
+    runtime, path = current_runtime(ctx), _cluster_file(ctx.params)
+    if result.failed:
+        return fleet_options.print_result(runtime, "UpResult", result)
+    access = kubeconfig.fetch(options.inventory, prompter, warn=lambda text: runtime.say(f"note: {text}"))
+    config = f"--config {shlex.quote(str(path))}"
+    if access.problems:
+        raise errors.Unreachable(
+            f"the cluster is running and {path} is saved, but this computer cannot reach its API",
+            output="\n".join(access.problems),
+            hint=f"allow TCP port {urlsplit(access.endpoint).port} from this computer to a control plane, "
+            f"and run the same command again; or forward that port, and run `kubeboot kubeconfig --merge "
+            f"{config} --server https://HOST:PORT`",
+            reason="KB_NO_API_ACCESS",
+        )
+    saved = saved_files.save_kubeconfig(path, access)
+    if not runtime.settings.json:
+        runtime.say(
+            f"\nThe machines and settings are in {path}; pass {config} to later commands.\n"
+            "The kubeconfig was tested from this computer. To use the cluster, run:\n\n"
+            f"  export KUBECONFIG={shlex.quote(str(saved))}\n"
+            "  kubectl get nodes\n  kubeboot status\n  kubeboot doctor"
+        )
+    files = {"clusterFile": str(path.absolute()), "kubeconfig": str(saved)}
+    return fleet_options.print_result(runtime, "UpResult", result, **files)

@@ -1,0 +1,98 @@
+"""Finds the address at which the workstation reaches a cluster's API. Behind NAT, it is not the endpoint."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import socket
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import urlsplit
+
+from kubeboot import errors
+from kubeboot.actions.setup import existing_settings
+from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.host.ssh.host import SshHost
+from kubeboot.kube.clients import client, http
+from kubeboot.kube.objects import cluster
+from kubeboot.pki import addresses, kubeconfig, profiles
+from kubeboot.pki.kubeconfig import Kubeconfig
+
+_DIAL_TIMEOUT = 3.5
+
+
+@dataclasses.dataclass(frozen=True)
+class AdminAccess:
+    """The administrator's kubeconfig for this computer."""
+
+    config: Kubeconfig
+    cluster_id: str
+    endpoint: str = ""
+    """The server in the control plane's own kubeconfig."""
+    problems: tuple[str, ...] = ()
+    """The failure of each address, if none of them works."""
+
+
+def choose(
+    stored: Kubeconfig,
+    cluster_id: str,
+    planes: Sequence[ConnectedMachine],
+    server: str | None,
+    warn: Callable[[str], None],
+) -> AdminAccess:
+    """Use `server`, or else the first address that works: the stored one, or a control plane's SSH host."""
+    preferred = dataclasses.replace(stored, server=server or stored.server)
+    if (problem := find_problem(preferred, cluster_id)) is None:
+        return AdminAccess(preferred, cluster_id, stored.server)
+    urls = [server] if server else [url for url in _ssh_urls(stored, planes) if url != stored.server]
+    # Every API server's certificate has this name, but not necessarily a public address.
+    others = [
+        dataclasses.replace(stored, server=url, tls_server_name=profiles.SERVER_NAME)
+        for url in dict.fromkeys(urls)
+    ]
+    with ThreadPoolExecutor(len(others) or 1) as pool:
+        problems = list(pool.map(lambda config: find_problem(config, cluster_id), others))
+    if None not in problems:
+        failures = tuple(dict.fromkeys(filter(None, (problem, *problems))))
+        return AdminAccess(others[0] if server else stored, cluster_id, stored.server, failures)
+    chosen = others[problems.index(None)]
+    if not server:
+        warn(f"{stored.server} does not work from this computer, so the kubeconfig uses {chosen.server}")
+    return AdminAccess(chosen, cluster_id, stored.server)
+
+
+def _ssh_urls(stored: Kubeconfig, planes: Sequence[ConnectedMachine]) -> Iterator[str]:
+    """Yield each SSH host with the endpoint's port and the API server's, since a firewall may allow one."""
+    for machine in planes:
+        for url in filter(None, (stored.server, existing_settings.local_api_server(machine.host))):
+            yield addresses.url(ssh_host(machine), urlsplit(url).port or 443)
+
+
+def ssh_host(machine: ConnectedMachine) -> str:
+    """Return the name or address that SSH connects to, with an alias from ssh_config resolved."""
+    if isinstance(machine.host, SshHost):
+        return machine.host.connection.login.settings().host
+    return machine.entry.access.host or machine.name
+
+
+def find_problem(config: Kubeconfig, cluster_id: str) -> str | None:
+    """Return why this computer cannot read from the cluster with this kubeconfig, or None if it can."""
+    try:
+        found = read_cluster_id(config)
+    except errors.KubebootError as error:
+        return error.message
+    return (
+        f"{config.server} belongs to another cluster"
+        if cluster_id and found not in ("", cluster_id)
+        else None
+    )
+
+
+def read_cluster_id(config: Kubeconfig) -> str:
+    """Return the ID of the cluster at this server, which may have none. The request needs credentials."""
+
+    def dial(host: str, port: int, timeout: float) -> socket.socket:
+        return http.dial_directly(host, port, min(timeout, _DIAL_TIMEOUT))
+
+    with contextlib.closing(client.from_kubeconfig(kubeconfig.encode(config), dial)) as api:
+        return cluster.read_identity(api)

@@ -1,0 +1,122 @@
+"""The Cluster file and the kubeconfig that `up` saves when it is given addresses. No file is replaced."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import os
+import shlex
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+from kubeboot import errors, render, user_files
+from kubeboot.actions.machine.cluster_access import MAX_KUBECONFIG
+from kubeboot.config import layers, loader
+from kubeboot.config.schema import KIND
+from kubeboot.config.spec import API_VERSION, ClusterSpec, HostEntry
+from kubeboot.fleet.access import api_address
+from kubeboot.fleet.access import kubeconfig as fleet_kubeconfig
+from kubeboot.inventory import addresses
+from kubeboot.pki import kubeconfig
+
+CLUSTER_FILE = "cluster.yaml"
+_ELSEWHERE = "choose another directory with --save-to DIR"
+
+
+def read_cluster_file(path: Path, given: Sequence[HostEntry]) -> ClusterSpec | None:
+    """Return what an earlier run saved for these machines. Raise ConfigInvalid for any other file."""
+    if not os.path.lexists(path):
+        with _writing(path):
+            user_files.check_writable(path, parents=True)
+        return None
+    quoted = shlex.quote(str(path))
+    try:
+        spec = loader.load(loader.Sources(files=(str(path),)), layers.CREATE).spec
+    except errors.ConfigInvalid:
+        hint = f"check it with `kubeboot config validate {quoted}`, or {_ELSEWHERE}"
+        raise _exists(path, "is not a valid Cluster file", hint) from None
+    if not spec.hosts:
+        raise _exists(path, "lists no machines", _ELSEWHERE)
+    with_key = any(entry.ssh.key_file for entry in given)
+    saved, wanted = ({_describe(entry, with_key) for entry in hosts} for hosts in (spec.hosts, given))
+    if saved != wanted:
+        sides = (("lists", saved - wanted), ("lacks", wanted - saved))
+        raise _exists(
+            path,
+            " but ".join(f"{verb} {', '.join(sorted(names))}" for verb, names in sides if names),
+            f"to add or remove machines, edit `hosts` in that file, and run `kubeboot up --config {quoted}`; "
+            f"for another cluster, {_ELSEWHERE}",
+        )
+    return spec
+
+
+def _describe(entry: HostEntry, with_key: bool) -> str:
+    login = entry.ssh.model_copy(update={"host": entry.ssh.host or entry.address or entry.name})
+    key = f" with the key {login.key_file}" if with_key and login.key_file else ""
+    return f"the {entry.role.replace('-', ' ')} {addresses.describe(login)}{key}"
+
+
+def _exists(path: Path, difference: str, hint: str) -> errors.ConfigInvalid:
+    message = f"{path} already exists, and {difference}; nothing was changed"
+    return errors.ConfigInvalid(message, hint=hint, reason="KB_CLUSTER_FILE_EXISTS")
+
+
+def document(spec: ClusterSpec) -> dict[str, Any]:
+    """Return the specified settings as a Cluster file. Defaults would undo later changes to the cluster."""
+    fields = spec.model_dump(mode="json", by_alias=True, exclude_unset=True, exclude_none=True)
+    if "kubernetesVersion" in fields and spec.leaves_patch_open:
+        fields["kubernetesVersion"] = spec.kubernetes_version.rpartition(".")[0]
+    fields = {name: value for name, value in fields.items() if value != {}}
+    hosts = fields.pop("hosts", [])
+    return {"apiVersion": API_VERSION, "kind": KIND, **fields, "hosts": hosts}
+
+
+def save_cluster_file(path: Path, spec: ClusterSpec) -> None:
+    """Create the Cluster file."""
+    _create(path, f"# Apply changes with `kubeboot up --config {path.name}`.\n{render.dump(document(spec))}")
+
+
+def save_kubeconfig(cluster_file: Path, access: api_address.AdminAccess) -> Path:
+    """Return a working kubeconfig next to the Cluster file: that of an earlier run, or else a new file."""
+    names = itertools.chain(("kubeconfig",), (f"kubeconfig-{number}" for number in itertools.count(2)))
+    paths = map(cluster_file.absolute().with_name, names)
+    while os.path.lexists(path := next(paths)):
+        if _works(path, access):
+            return path
+    config, source = access.config, str(cluster_file.absolute())
+    content = fleet_kubeconfig.with_context({}, config, config.cluster, str(path), access.cluster_id, source)
+    _create(path, render.dump(content))
+    return path
+
+
+def _works(path: Path, access: api_address.AdminAccess) -> bool:
+    try:
+        config = kubeconfig.decode(user_files.read(path, MAX_KUBECONFIG))
+    except (OSError, ValueError):
+        return False
+    return config.authority == access.config.authority and not api_address.find_problem(
+        config, access.cluster_id
+    )
+
+
+def _create(path: Path, text: str) -> None:
+    """Create a file that only its owner can read. Settings can contain passwords too."""
+    with _writing(path):
+        path.parent.mkdir(parents=True, exist_ok=True)
+        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        try:
+            with os.fdopen(descriptor, "wb") as file:
+                file.write(text.encode())
+        except BaseException:
+            path.unlink()
+            raise
+
+
+@contextlib.contextmanager
+def _writing(path: Path) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        message = f"{path} cannot be written: {(error.strerror or str(error)).lower()}"
+        raise errors.KubebootError(message, hint=_ELSEWHERE, reason="KB_OUTPUT") from None

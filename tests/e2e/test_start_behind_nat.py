@@ -1,0 +1,126 @@
+"""A new user turns three public addresses into a cluster with one command, and uses it from the workstation.
+
+The machines are behind 1:1 NAT. The user is not root, and has the wheel but neither Ansible nor the checkout.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from lablib import machine_state
+from packagelib import release
+
+from tests.e2e.support import nat, workstation
+from tests.e2e.support.harness import Done, Lab, Machine
+
+pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2)]
+AS_NOBODY = ("setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups")
+
+
+@dataclasses.dataclass
+class User:
+    home: Path
+    namespace: str
+    exports: str = ""
+
+    def run(self, line: str, code: int | None = 0) -> Done:
+        variables = (f"HOME={self.home}", f"PATH={self.home}/venv/bin:{os.defpath}")
+        shell = ("env", "-i", *variables, "sh", "-c", f"{self.exports}\n{line}")
+        argv = ("ip", "netns", "exec", self.namespace, *AS_NOBODY, *shell)
+        ran = subprocess.run(argv, cwd=self.home, capture_output=True, text=True, stdin=subprocess.DEVNULL)
+        print(f"$ {line}\n{ran.stdout[:3000]}{ran.stderr}")
+        assert code in (None, ran.returncode), ran.stderr
+        return Done(ran.returncode, ran.stdout, ran.stderr)
+
+
+@pytest.fixture(scope="module")
+def user(lab: Lab) -> Iterator[User]:
+    with tempfile.TemporaryDirectory() as home, nat.workstation(lab) as namespace:
+        yield User(Path(home), namespace)
+
+
+def up(lab: Lab) -> str:
+    return (
+        f"kubeboot up --control-plane first --worker vagrant@{nat.public(lab['worker-1'])} "
+        f"--worker vagrant@{nat.public(lab['worker-2'])}:22 --ssh-key key --bundle bundle "
+        "--accept-new-host-keys"
+    )
+
+
+def test_the_user_has_only_the_wheel_and_a_key(lab: Lab, cp: Machine, user: User, place: Path) -> None:
+    home, environment = user.home, {**os.environ, "PYTHONPATH": ""}
+    release.copy_source(place / "tree")
+    subprocess.run((sys.executable, "-m", "venv", home / "venv"), check=True)
+    pip = (home / "venv/bin/pip", "--quiet")
+    subprocess.run((*pip, "wheel", "--no-deps", "./tree"), cwd=place, env=environment, check=True)
+    subprocess.run((*pip, "install", "--no-compile", *place.glob("*.whl")), env=environment, check=True)
+    state = machine_state.load(lab.name)
+    assert state is not None
+    shutil.copy(state.directory / "share" / machine_state.BUNDLE, home / "bundle")
+    shutil.copy(workstation.variables(lab)["cp-1"]["ansible_ssh_private_key_file"], home / "key")
+    (home / ".ssh").mkdir()
+    (home / ".ssh/config").write_text(f"Host first\n  HostName {nat.public(cp)}\n  User vagrant\n")
+    subprocess.run(("chown", "-hR", "nobody:", home), check=True)
+    user.run("python -c 'import ansible'", 1)
+    for address, code in ((nat.public(cp), 0), (cp.address, 1)):
+        user.run(f"python -c \"import socket; socket.create_connection(('{address}', 22), 2)\"", code)
+
+
+def test_mistakes_are_reported_before_any_change(lab: Lab, cp: Machine, user: User) -> None:
+    assert nat.UNUSED in user.run(f"{up(lab)} --worker vagrant@{nat.UNUSED}", 5).err
+    assert "is given twice" in user.run(f"{up(lab)} --worker first", 4).err
+    assert "are the same machine, cp-1" in user.run(f"{up(lab)} --worker vagrant@{nat.public(cp)}", 4).err
+    lab["worker-2"].run("hostname", "worker-1")
+    assert "have the same host name, worker-1" in user.run(up(lab), 4).err
+    lab["worker-2"].run("hostname", "worker-2")
+    assert not (user.home / "cluster.yaml").exists()
+    for machine in lab.machines:
+        machine.run("test", "!", "-e", "/var/lib/kubeboot")
+
+
+def test_one_command_creates_the_cluster(lab: Lab, user: User) -> None:
+    (user.exports,) = re.findall(r"export .*", user.run(up(lab)).err)
+
+
+def test_kubectl_lists_the_nodes_at_their_own_addresses(lab: Lab, cp: Machine, user: User) -> None:
+    kubectl = f"kubeboot-{lab.name}-{cp.name}:/usr/local/bin/kubectl"
+    subprocess.run(("docker", "cp", "--follow-link", kubectl, user.home / "venv/bin/kubectl"), check=True)
+    user.run("kubectl wait --for=condition=Ready nodes --all")
+    nodes = json.loads(user.run("kubectl get nodes -o json").out)["items"]
+    found = {node["metadata"]["name"]: node["status"]["addresses"][0]["address"] for node in nodes}
+    assert found == {machine.name: machine.address for machine in lab.machines}
+    user.run("unset KUBECONFIG; kubeboot kubeconfig --merge --config cluster.yaml && kubectl get nodes")
+
+
+def test_the_same_command_changes_nothing(lab: Lab, user: User) -> None:
+    before = user.run("sha256sum cluster.yaml kubeconfig*").out
+    result = json.loads(user.run(f"{up(lab)} -o json").out.splitlines()[-1])
+    assert [host["state"] for host in result["hosts"]] == ["ok"] * 3
+    assert user.run("sha256sum cluster.yaml kubeconfig*").out == before
+
+
+def test_status_and_doctor_work_from_the_workstation(lab: Lab, user: User) -> None:
+    status, doctor = user.run("cd / && kubeboot status"), user.run("cd / && kubeboot doctor", None)
+    for machine in lab.machines:
+        assert machine.name in status.out and machine.name in doctor.out + doctor.err
+    # Disk errors depend on the test host.
+    problems = [line for line in doctor.out.splitlines() if "[ERROR" in line]
+    assert [line for line in problems if "[ERROR Disk" not in line] == []
+    assert problems or doctor.code == 0
+
+
+def test_down_needs_the_saved_file(lab: Lab, user: User) -> None:
+    user.run("kubeboot down --yes", 2)
+    user.run("kubeboot down --yes --config cluster.yaml")
+    for machine in lab.machines:
+        machine.run("test", "!", "-e", "/etc/kubernetes/kubelet.conf")
