@@ -107,7 +107,8 @@ def address(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "NodeAddress",
             f"no interface of this machine has the address {context.node.address}",
-            "set --apiserver-advertise-address to an address that `ip address` lists",
+            "set --apiserver-advertise-address to an address that `ip address` lists; behind NAT, use the "
+            "private address, and put the public one in ssh.host or `kubeboot kubeconfig --server`",
         )
     ip = ipaddress.ip_address(context.node.address)
     if not syntax.is_reachable(ip):

@@ -21,7 +21,7 @@ from lablib import machine_state
 from packagelib import release
 
 from tests.e2e.support import nat, workstation
-from tests.e2e.support.harness import Done, Lab, Machine
+from tests.e2e.support.harness import Done, Lab, Machine, eventually
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2)]
 AS_NOBODY = ("setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups")
@@ -110,13 +110,27 @@ def test_the_same_command_changes_nothing(lab: Lab, user: User) -> None:
 
 
 def test_status_and_doctor_work_from_the_workstation(lab: Lab, user: User) -> None:
-    status, doctor = user.run("cd / && kubeboot status"), user.run("cd / && kubeboot doctor", None)
+    eventually("a healthy status", 120, lambda: user.run("kubeboot status", None).code == 0, every=3)
+    names, status = sorted(machine.name for machine in lab.machines), user.run("cd / && kubeboot status")
+    assert "using the context" in status.err and all(name in status.out for name in names)
+    user.run("unset KUBECONFIG; kubeboot status --config cluster.yaml")
+    for arguments, examined in (("", names), ("--config ~/cluster.yaml --limit worker-1", ["worker-1"])):
+        report = json.loads(user.run(f"cd / && kubeboot doctor -o json {arguments}", None).out)
+        assert sorted(report["machines"]) == examined
+        for finding in report["findings"]:
+            assert not finding["name"].startswith(("NotExamined", "Drift")), finding
+            # Disk errors depend on the test host.
+            assert finding["level"] != "error" or finding["name"].startswith("Disk"), finding
+
+
+def test_support_tokens_and_addons_work_from_the_workstation(lab: Lab, cp: Machine, user: User) -> None:
+    files = user.run("kubeboot support -o support.tar.gz && tar tf support.tar.gz").out.split()
     for machine in lab.machines:
-        assert machine.name in status.out and machine.name in doctor.out + doctor.err
-    # Disk errors depend on the test host.
-    problems = [line for line in doctor.out.splitlines() if "[ERROR" in line]
-    assert [line for line in problems if "[ERROR Disk" not in line] == []
-    assert problems or doctor.code == 0
+        assert f"kubeboot-support-cluster/{machine.name}/units/kubelet.service.log" in files
+    join = user.run("kubeboot token create --print-join-command").out
+    assert cp.address in join and nat.public(cp) not in join
+    assert join.partition("--token ")[2][:6] in user.run("kubeboot token list --config cluster.yaml").out
+    user.run("kubeboot addon list && kubeboot addon enable local-path --dry-run")
 
 
 def test_down_needs_the_saved_file(lab: Lab, user: User) -> None:

@@ -193,6 +193,17 @@ class Operator(RuleBasedStateMachine):
         elif self.up(cluster, cluster.machines | {new: role}) and self.one_in(2):
             self.up(cluster, cluster.without(old))
 
+    @runs("up")
+    def give_addresses(self, cluster: Cluster) -> None:
+        """Type the addresses of the Nodes, and sometimes forget one. No machine may leave the cluster."""
+        nodes = cluster.having(CONTROL_PLANE, "worker")
+        given = nodes[:-1] if self.one_in(3) else nodes
+        flags = " ".join(f"--{cluster.machines[name]} {self.centre[name].address}" for name in given)
+        members = {name for name, owner in self.estate.owners.items() if owner is cluster}
+        # The cluster then stores this run's inventory, which has no Node addresses.
+        self.type(f"up {flags} --save-to saved-{len(self.log)}", cluster, is_partial=True)
+        self.session.require_none(f"{name} was reset" for name in members - self.estate.owners.keys())
+
     @runs("up", "reset")
     def move_machine(self, cluster: Cluster) -> None:
         """Give a machine to another cluster. After a reset, its first cluster still lists it."""

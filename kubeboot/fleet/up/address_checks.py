@@ -37,8 +37,8 @@ def _require_all_members(run: FleetRun, cluster: Cluster) -> None:
     if problems:
         raise errors.ConfigInvalid(
             f"{'; '.join(problems)}; nothing was changed",
-            hint="give every machine with its current role; to remove a machine or change its role, edit the "
-            "Cluster file, and run `kubeboot up --config FILE`",
+            hint="give every machine with its current role; for removals, role changes and dedicated etcd "
+            "or load balancer machines, use `kubeboot up --config FILE`",
             reason="KB_INVENTORY",
         )
 

@@ -97,6 +97,7 @@ def test_every_kubeconfig_works_behind_nat(centre: BehindNat) -> None:
         centre.run(f"kubeconfig --config cluster.yaml {more}").out.encode()
         for more in ("", f"--server https://{FIRST}:8443")
     ]
+    printed.append(centre.run(f"kubeconfig --server https://{FIRST}:8443", on="cp-1").out.encode())
     for data in (*printed, centre.files()["kubeconfig"], centre.files()[".kube/config"]):
         config = kubeconfig.decode(data)
         assert (config.server, config.tls_server_name) == (f"https://{FIRST}:8443", "kubernetes")
