@@ -21,14 +21,16 @@ from kubeboot.preflight.model import Finding
 
 _IGNORED_STEPS = (
     "token/",
+    "crictl/",
     "artifacts/verify",
     pod_addresses.STEP_ID,
     *(f"images/{name}" for name in containerd.EXTRA_IMAGES),
 )
 """Steps whose drift is not reported: join tokens expire, a source is verified during installation, and
-the kubelet may remove images that are not pinned. Leaked pod addresses have a separate finding."""
-_OPTIONAL_FILES = ("/etc/kubernetes/super-admin.conf", "/etc/kubernetes/etcd-data/*")
-"""An administrator may move super-admin.conf off the machine, and a script moves the other files."""
+the kubelet may remove images that are not pinned. Leaked pod addresses have a separate finding, and
+crictl is optional."""
+_OPTIONAL_FILES = ("/etc/kubernetes/super-admin.conf", "/etc/kubernetes/etcd-data/*", "*/crictl*")
+"""An administrator may move super-admin.conf away and replace crictl. A script moves the other files."""
 
 
 def by_plan(
