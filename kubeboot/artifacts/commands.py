@@ -8,6 +8,7 @@ import platform
 from collections.abc import Sequence
 from pathlib import Path
 
+from kubeboot import system
 from kubeboot.artifacts import api, bundle_writer, directory, push, signatures, sources
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.download import ProgressCallbacks
@@ -24,6 +25,10 @@ _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 def this_arch() -> str:
     """Return this machine's architecture, by the name that Go and registries use."""
+    system.require_linux(
+        "--arch has a default only on Linux",
+        "add the architecture of the cluster's machines: --arch amd64 or --arch arm64",
+    )
     return _ARCHITECTURES.get(platform.machine(), platform.machine())
 
 

@@ -20,7 +20,7 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING
 from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit
 
-from kubeboot import answer_limits, errors, tls
+from kubeboot import answer_limits, errors, system, tls
 from kubeboot.answer_limits import AnswerLimits
 
 if TYPE_CHECKING:
@@ -232,9 +232,20 @@ def _redirected_headers(headers: Mapping[str, str], old_url: str, new_url: str) 
     return {name: value for name, value in headers.items() if name.lower() != "authorization"}
 
 
+MACOS_CA_FILE = "/etc/ssl/cert.pem"
+"""The public CAs that macOS ships. The Python of python.org has none of its own."""
+_KEYCHAIN_HINT = (
+    "kubeboot does not read the keychain; if the server or a proxy uses your organization's CA, export that"
+    " CA to a PEM file and set artifacts.caFile"
+)
+
+
 def _tls_context(authority: str | None) -> ssl.SSLContext:
     context = tls.client_context()
     context.load_default_certs()
+    if system.PLATFORM == "darwin" and not os.environ.keys() & {"SSL_CERT_FILE", "SSL_CERT_DIR"}:
+        with contextlib.suppress(OSError):
+            context.load_verify_locations(cafile=MACOS_CA_FILE)
     try:
         if authority is not None:
             context.load_verify_locations(cafile=authority)
@@ -304,7 +315,8 @@ def _failure(error: Exception) -> DownloadError:
     causes = list(errors.causes(error))
     for cause in causes:
         if isinstance(cause, ssl.SSLCertVerificationError):
-            return DownloadError(f"has a certificate that is not trusted: {cause.verify_message}")
+            hint = _KEYCHAIN_HINT if system.PLATFORM == "darwin" else None
+            return DownloadError(f"has a certificate that is not trusted: {cause.verify_message}", hint=hint)
         if isinstance(cause, ssl.SSLError):
             return DownloadError(f"caused a TLS error: {cause.reason or cause}")
     if isinstance(error, httpcore2.ConnectTimeout):

@@ -11,6 +11,7 @@ import click
 from click.core import ParameterSource
 
 from kubeboot import errors
+from kubeboot.cli import node_commands
 from kubeboot.cli.effects import EFFECTS, Effect
 from kubeboot.cli.runtime import current_runtime
 
@@ -181,6 +182,10 @@ class Command(_WithHelp):
         for param in self.params:
             if param.metavar in ("FILE", "FILE..."):
                 param.type = FileName()
+
+    def invoke(self, ctx: click.Context) -> object:
+        node_commands.require_supported(ctx.command_path.partition(" ")[2])
+        return super().invoke(ctx)
 
 
 class Group(_WithHelp, click.Group):

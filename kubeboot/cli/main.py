@@ -12,8 +12,10 @@ def run() -> None:
     """Run this process's command line."""
     hide_arguments.blank()
     gc.set_threshold(50_000, 20, 20)  # hardly anything becomes garbage: collecting takes 0.2 s
+    from kubeboot import system
     from kubeboot.cli import app, runtime
 
+    system.raise_open_file_limit()
     code = app.main(sys.argv[1:], runtime.Runtime())
     gc.freeze()  # a last collection at exit would take up to 0.2 s
     sys.exit(code)

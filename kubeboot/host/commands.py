@@ -11,6 +11,7 @@ import dataclasses
 import functools
 import os
 import re
+import sys
 import time
 from collections.abc import Mapping
 from importlib import resources
@@ -317,6 +318,8 @@ def _mean_seconds(out: bytes) -> float | None:
 
 def local_sync_seconds(path: str) -> float | None:
     """Measure a synced write on this machine; None if the file system is read-only or lacks O_TMPFILE."""
+    if sys.platform != "linux":
+        return None
     try:
         fd = os.open(files.nearest_existing(path), os.O_TMPFILE | os.O_WRONLY | os.O_CLOEXEC, 0o600)
     except OSError:

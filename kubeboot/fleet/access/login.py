@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Protocol, runtime_checkable
 
-from kubeboot import errors
+from kubeboot import errors, system
 from kubeboot.host.api import HostTarget
 from kubeboot.host.local import LocalHost
 from kubeboot.host.model import Facts
@@ -95,6 +95,10 @@ def _if_exists(file: str | None) -> str | None:
 def open_host(machine: Machine, settings: LoginSettings = DEFAULTS) -> HostTarget:
     """Return a host object for the machine, which is not connected yet."""
     if machine.access.local:
+        system.require_linux(
+            f"{machine.name} is a local host, which needs Linux",
+            "give the machines' SSH addresses with --config FILE or -i INVENTORY, without a local connection",
+        )
         return LocalHost(machine.name)
     return SshHost(Connection(_login(machine, settings)))
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import select
 import socket
 import threading
 from collections.abc import Callable
@@ -122,9 +121,12 @@ def _copy_from_socket(socket_end: socket.socket, channel: paramiko.Channel) -> N
 
 
 def _is_closed(socket_end: socket.socket) -> bool:
-    """Return whether the other end is closed, and not only shut down for writing."""
-    if socket_end.fileno() < 0:
+    """Return whether the other end is closed, and not only shut down for writing.
+
+    Even an empty write fails if nobody can read it. poll(2) cannot tell the two states apart on macOS.
+    """
+    try:
+        socket_end.send(b"")
+    except OSError:
         return True
-    poll = select.poll()
-    poll.register(socket_end, 0)
-    return bool(poll.poll(0))
+    return False
