@@ -50,6 +50,11 @@ def plan(
     `components.bootstrap_token`; `etcd_files` are the client files to install for an external etcd.
     """
     catalog = source.catalog()
+    addon_steps = enabled_addons.steps(spec, catalog, addons.IN_KUBE_SYSTEM)
+    if spec.artifacts.is_offline:
+        # Waiting machines join as soon as the token exists, and import the images of the recorded addons.
+        records = {step.id for step in addon_steps if step.id.endswith("/record")}
+        token_steps = tuple(dataclasses.replace(step, after=step.after | records) for step in token_steps)
     steps = (
         *every_machine.steps(spec, node, source),
         *_certificates(spec, node, etcd_files),
@@ -57,7 +62,7 @@ def plan(
         *_load_balancer(spec, node, catalog),
         *_kubelet(spec, node, catalog, source),
         *addons.steps(spec, node, catalog),
-        *enabled_addons.steps(spec, catalog, addons.IN_KUBE_SYSTEM),
+        *addon_steps,
         *_cluster_info(spec, node),
         *node_registration.steps(spec, node),
         *token_steps,
