@@ -36,6 +36,7 @@ nav:
       - install.md
       - quick-start.md
       - fleet.md
+      - cloud-init.md
       - adopt.md
       - offline.md
   - Plan:

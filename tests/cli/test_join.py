@@ -174,3 +174,22 @@ def test_the_exit_code_reason_and_hint_of_an_error_are_reported(acts: Actions) -
     assert ran.err.endswith("   exit 5, reason KB_UNREACHABLE\n")
     found = json.loads(run(*JOIN, "-o", "json").out)
     assert (found["kind"], found["hint"], found["exitCode"]) == ("Error", "is it up?", 5)
+
+
+@pytest.mark.parametrize(
+    ("version", "fields", "flags", "seconds"),
+    [
+        (4, "", (), 300),
+        (4, "", ("--timeout-scale=2",), 600),
+        (4, "timeouts: {discovery: 0s}", (), 0),
+        (4, "timeouts: {discovery: 10m}", ("--wait=0",), 0),
+        (3, "discovery: {timeout: 1m30s}", (), 90),
+    ],
+)
+def test_the_wait_comes_from_the_flag_or_else_from_kubeadms_file(
+    acts: Actions, tmp_path: pathlib.Path, version: int, fields: str, flags: tuple[str, ...], seconds: int
+) -> None:
+    file = tmp_path / "join.yaml"
+    file.write_text(f"apiVersion: kubeadm.k8s.io/v1beta{version}\nkind: JoinConfiguration\n{fields}")
+    assert "warning" not in run(*JOIN, f"--config={file}", *flags).err
+    assert acts.asked[0].wait.total_seconds() == seconds

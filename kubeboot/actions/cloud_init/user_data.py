@@ -120,7 +120,7 @@ def _cloud_config(request: Request, arguments: Sequence[str], files: Mapping[str
         host=host,
         port=port,
     )
-    unit = render.template("first-boot/first-boot.service.j2", directory=first_boot.DIRECTORY)
+    unit = render.template(f"first-boot/{first_boot.UNIT}.j2", directory=first_boot.DIRECTORY)
     private = [
         {"path": f"{first_boot.DIRECTORY}/{name}", "permissions": "0600", "content": content}
         for name, content in {"run.sh": script, **files}.items()
