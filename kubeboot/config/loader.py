@@ -78,6 +78,8 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
     default = [str(sources.default)] if sources.default is not None and sources.default.exists() else []
     base = _read_all(default, None, purpose.ignored_kinds)
     named = _read_all(sources.files, sources.stdin, purpose.ignored_kinds, sources.texts)
+    if purpose.omits_unsupported_version:
+        named = _without_unsupported_version(named)
     environment, flags = layers.from_settings(sources.environment), layers.from_settings(sources.flags)
     merged, removed = removals.extract(layers.merge(base.layer, environment, named.layer, flags))
     joins = purpose.joins_cluster or named.run.endpoint is not None
@@ -113,6 +115,18 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
         () if joins else tuple(conflicts),
         not joins and _implies_flannel(merged, named),
     )
+
+
+def _without_unsupported_version(files: _Content) -> _Content:
+    data, origins = dict(files.layer.data), dict(files.layer.origins)
+    text = data.pop("kubernetesVersion", None)
+    if not isinstance(text, str) or ((version := versions.parse(text)) and versions.is_supported(version)):
+        return files
+    warning = (
+        f"{origins.pop(('kubernetesVersion',))}: kubernetesVersion {quote_value(text)} is left out, because "
+        f"kubeboot supports only {versions.list_supported()}; a new cluster gets the newest of them"
+    )
+    return dataclasses.replace(files, layer=Layer(data, origins), warnings=(*files.warnings, warning))
 
 
 def _implies_flannel(merged: Layer, files: _Content) -> bool:
