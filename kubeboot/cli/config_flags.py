@@ -71,7 +71,7 @@ def _settings(ctx: click.Context) -> tuple[list[Setting], list[Setting]]:
         if value is None or (value := convert_value(option.field, value)) is None:
             continue
         if option.local_path and value:
-            value = _absolute(value)
+            value = _absolute(str(value))
         if source is ParameterSource.COMMANDLINE:
             flags.append(flag_setting(option.field, value, f"--{option.name.replace('_', '-')}"))
         elif source is ParameterSource.ENVIRONMENT:

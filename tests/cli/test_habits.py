@@ -80,7 +80,10 @@ def test_no_entry_hides_a_command() -> None:
     assert [name for name in table.COMMANDS if find_command(app.cli, name.split())] == []
 
 
-@every("response", [*table.COMMANDS.values(), *(entry.response for entry in table.FLAGS)])
+@every(
+    "response",
+    [*table.COMMANDS.values(), *table.ARGUMENTS.values(), *(entry.response for entry in table.FLAGS)],
+)
 def test_every_equivalent_parses_and_destroys_nothing(response: Any) -> None:
     for line in re.findall(r"`kubeboot ([^`>]+)", explanation(response)):
         parse(line.split())
@@ -119,6 +122,9 @@ def test_the_meaning_of_a_habit(line: str, meaning: str) -> None:
         "ssh -i a b kubelet --v=5 -u x",
         "exec -i a -- kubeadm init --v=5 --rootfs x",
         "node remove -v 5",
+        "up -yi hosts.yaml",
+        "up --confg a.yaml",
+        "plan --kubernetes-version 1.36",
         "token delete -v 123456",
         "token create --description --v=5",
         "init --node-name phase",
@@ -140,8 +146,11 @@ def test_a_file_takes_precedence_over_an_alias(tmp_path: Path, monkeypatch: pyte
     {
         "apply -c a": "`kubeboot up --config FILE`",
         "plan -c a": "use --config FILE",
+        "up -Kb": "becomes root by itself",
+        "up -i a cluster.yml": "needs no playbook",
+        "init ops@a": "--control-plane USER@ADDRESS",
         "up -u ops": "ssh.user",
-        "up --service-cidr a": "networking.serviceSubnet",
+        "up --patches a": "patches.directory",
         "reset -c a --force": "resets only this machine",
         "reset -f --cri-socket --dry-run": "requires an argument",
         "reset -f --skip-phases remove-etcd-member": "cannot be partial",
@@ -266,6 +275,17 @@ def test_a_fleet_command_explains_a_recommended_flag_that_it_lacks(tmp_path: Pat
         "plan", side_effect=errors.PreflightFailed("failed", output="fix: set --apiserver-advertise-address")
     ):
         assert "set hosts[].address" in run("plan", "--config", str(path)).err
+
+
+@every("version", ("v1.30.0", "stable-1.28", "v1.99.0", "v1.37.0-rc.1"))
+def test_migration_leaves_out_an_unsupported_version(version: str) -> None:
+    text = json.dumps(
+        {**HEAD, "kind": "ClusterConfiguration", "kubernetesVersion": version, "clusterName": "old"}
+    )
+    ran = run("config", "migrate", "-", stdin=text)
+    assert f"kubernetesVersion `{version}` is left out" in ran.err
+    assert "clusterName: old" in ran.out
+    assert [run("config", "validate", "-", stdin=each).code for each in (ran.out, text)] == [0, 4]
 
 
 def test_the_manual_has_the_table() -> None:

@@ -261,6 +261,7 @@ OTHER_COMMANDS: Mapping[str, Refuse] = {
     "etcd backup": Refuse("use `kubeboot etcd snapshot save FILE`"),
     "etcd restore": Refuse("preview it with `kubeboot etcd snapshot restore FILE --dry-run`"),
     "certs rotate": Refuse("`kubeboot certs renew` replaces this machine's certificates, and keeps the CA"),
+    "alpha": Refuse("omit `alpha`, as in current versions of kubeadm"),
     "ping": Refuse("use `kubeboot exec -i INVENTORY -- true`"),
 }
 
@@ -290,6 +291,12 @@ OTHER_FLAGS = (
         ("up",),
     ),
     Flags("--no-wait", Refuse("kubeboot always waits, because later steps need the earlier ones"), ("up",)),
+    Flags(
+        "--no-drain",
+        Refuse("upgrades are separate; use `kubeboot upgrade apply VERSION --no-drain`"),
+        ("up",),
+    ),
+    Flags("--short", Refuse("use `kubeboot version -o short`"), ("version",)),
     Flags("--address=", Refuse("use --server URL"), ("kubeconfig",)),
     Flags("-C --check", Refuse("use --dry-run"), ("--dry-run",)),
     Flags("-D --diff", Refuse("use --dry-run -v"), ("--skip-phases",)),
@@ -327,6 +334,19 @@ OTHER_FLAGS = (
     Flags("--list-hosts --list-tasks --syntax-check", Refuse("use `kubeboot plan -i INVENTORY`"), _FLEET),
     Flags("-m= -a=", Refuse("use `kubeboot exec -i INVENTORY -- COMMAND`"), ("exec",)),
 )
+
+ARGUMENTS = {
+    r"init \S+@\S+|init [0-9.]{7,}": Refuse(
+        "use `kubeboot up --control-plane USER@ADDRESS --worker USER@ADDRESS`"
+    ),
+    r"(init|up|plan|down) \S+\.ya?ml": Refuse(
+        "pass a Cluster file with --config; kubeboot needs no playbook"
+    ),
+    r"upgrade v?1\.[0-9.]+": Refuse(
+        "use `kubeboot upgrade plan VERSION`, then `kubeboot upgrade apply VERSION`"
+    ),
+}
+"""Patterns for a command's name followed by an argument that it does not take."""
 
 COMMANDS: Mapping[str, Alias | Refuse] = {**KUBEADM_COMMANDS, **OTHER_COMMANDS}
 FLAGS = (*KUBEADM_FLAGS, *OTHER_FLAGS)

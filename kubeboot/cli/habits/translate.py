@@ -123,6 +123,8 @@ class _FlagReader:
         )
         while self.rest and not (self.rest[0] == "phase" and f"{self._name} phase" in table.COMMANDS):
             word = self.rest.popleft()
+            if not word.startswith("-"):
+                self._check_argument(word)
             if word == "--" or (passes_on and not word.startswith("-")):
                 yield from (word, *self.rest)
                 self.rest.clear()
@@ -130,6 +132,25 @@ class _FlagReader:
                 yield from self._flag(word)
             else:
                 yield word
+
+    def _check_argument(self, word: str) -> None:
+        for pattern, response in table.ARGUMENTS.items():
+            if re.fullmatch(pattern, f"{self._name} {word}"):
+                raise errors.UsageProblem(f"unexpected argument `{word}`", hint=response.hint)
+
+    def _unknown(self, word: str) -> list[str]:
+        """Read combined short flags, such as `-yi FILE`. After an unknown flag, click reports the line."""
+        if word in ("-h", "--help"):
+            return [word]
+        for end, letter in enumerate(word[1:], 2):
+            option = self._options.get(f"-{letter}")
+            if option is None and self._find_entry(f"-{letter}"):
+                return self._foreign(f"-{letter}")
+            if option is None:
+                return [word, *(self.rest.popleft() for _ in range(len(self.rest)))]
+            if not (option.is_flag or option.count):
+                return [word, self.rest.popleft()] if end == len(word) and self.rest else [word]
+        return [word]
 
     def _flag(self, word: str) -> list[str]:
         takes_level = word == "--v" or (word == "-v" and self._is_kubeadm)
@@ -176,7 +197,7 @@ class _FlagReader:
         name, has_value, value = word.partition("=")
         entry = self._find_entry(name)
         if entry is None:
-            return [word]
+            return self._unknown(word)
         if name in entry.names.split():
             value = _BOOLEANS.get(value, value) if has_value else "true"
         elif not has_value and self.rest and (self.rest[0] == "-" or not self.rest[0].startswith("-")):
