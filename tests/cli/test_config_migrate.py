@@ -118,6 +118,7 @@ def _some(name: str) -> object:
         "token": ConfiguredSecret("a"),
         "certificate_key": ConfiguredSecret("b"),
         "token_ttl": datetime.timedelta(0),
+        "discovery_timeout": datetime.timedelta(0),
     }
     plain = {"dry_run": True, "control_plane": True, "endpoint": "a:1"}
     return {**hidden, **plain}.get(name, ("x",))
