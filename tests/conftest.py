@@ -21,6 +21,8 @@ settings.load_profile("same")  # the same code gives the same result; --chaos dr
 # Hypothesis also draws examples from constants of loaded modules, which depend on the earlier tests.
 providers.is_local_module_file = lambda path: False
 
+# No test, and no process that a test starts, may find the developer's own clusters.
+os.environ["KUBECONFIG"] = os.devnull
 
 pytest_plugins = ["pytester", "tests.selection", "tests.needs", "tests.fakes.caches", "tests.fakes.fixtures"]
 

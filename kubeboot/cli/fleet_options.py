@@ -314,6 +314,15 @@ def cluster_prompter(ctx: click.Context, params: Mapping[str, Any], cluster: str
     return prompter
 
 
+def prompter_for(
+    ctx: click.Context, inventory: Inventory, cluster: str, earlier: LoginPrompter | None = None
+) -> LoginPrompter:
+    """Return the login prompter for a cluster's machines. An `earlier` one keeps the user's answers."""
+    prompter = earlier or _login_prompter(ctx, ctx.params)
+    _use_inventory(ctx, prompter, inventory, cluster)
+    return prompter
+
+
 def _use_inventory(ctx: click.Context, prompter: LoginPrompter, inventory: Inventory, cluster: str) -> None:
     """Hide the inventory's passwords in logs, and keep host keys in the cluster's own file."""
     runtime = current_runtime(ctx)

@@ -11,12 +11,14 @@ import dataclasses
 import datetime
 import itertools
 import re
+import time
 from collections.abc import Iterable, Iterator
 
 from kubeboot import errors
 from kubeboot.engine.known_causes import CAUSES, Cause
 from kubeboot.host.api import HostView
 from kubeboot.host.cri.logs import parse_line
+from kubeboot.host.no_machine import NO_MACHINE
 from kubeboot.kube.clients.api import ApiView, NoApi, Object
 
 LOG_DIR = "/var/log/pods"
@@ -108,6 +110,8 @@ def diagnose(host: HostView, wait: FailedWait, api: ApiView | None = None) -> Li
     """Return the most specific known cause of a failed wait, if there is evidence of one."""
     messages = [LogLine("the failed condition", text) for text in wait.messages]
     try:
+        if host is NO_MACHINE:
+            return find_cause([*_read_events(api or NoApi(), wait, time.time()), *messages])
         events = _read_events(api or NoApi(), wait, host.facts().clock)
         return find_cause([*_read_logs(host, wait), *events, *messages], host)
     except errors.KubebootError:  # the machine cannot be reached

@@ -55,6 +55,14 @@ class StepJournal(Protocol):
         ...
 
 
+class NoJournal:
+    """The journal of a run whose steps have nothing to undo."""
+
+    def record_undo(self, step: str, changes: tuple[Undo, ...]) -> None:
+        if changes:
+            raise ValueError(f"the step {step} has an undo, and needs the journal")
+
+
 @dataclasses.dataclass(frozen=True)
 class RunContext:
     """The state that all steps of a run share."""

@@ -5,9 +5,11 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
+from kubeboot.actions.machine import affiliation
 from kubeboot.artifacts.cache import Cache
 from kubeboot.artifacts.http import HttpClient
 from kubeboot.host.ssh.host import SshHost
@@ -73,6 +75,7 @@ def acts() -> Iterator[Actions]:
     found = Actions()
     with contextlib.ExitStack() as stack:
         stack.enter_context(replaced("administrator"))
+        stack.enter_context(mock.patch.object(affiliation, "has_cluster_files", return_value=True))
         for name in found.answers:
             stack.enter_context(replaced(name, found.stand_in(name)))
         yield found

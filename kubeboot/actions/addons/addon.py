@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import dataclasses
+import os
 from collections.abc import Mapping
 from typing import Any
 
 from kubeboot import errors
 from kubeboot.actions.machine import artifact_source, membership
-from kubeboot.actions.machine.run_plan import dry_run, run_plan
+from kubeboot.actions.machine.run_plan import dry_run, interruptible, run_plan
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.removal.remove_node import local_api_or_endpoint
 from kubeboot.components.optional_addons import apply, enabled_addons, removal
@@ -18,11 +19,15 @@ from kubeboot.config.addons import Addon
 from kubeboot.config.problems import ConfigProblems
 from kubeboot.config.rules import all_rules
 from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine import failpoints, scheduler
 from kubeboot.engine.events import Emit, Notice
+from kubeboot.engine.execute import NoJournal
 from kubeboot.engine.plan import Plan
-from kubeboot.engine.step import Blocked, View
+from kubeboot.engine.step import CLUSTER, Blocked, Target, View
 from kubeboot.engine.values import Values
+from kubeboot.host.api import HostView
 from kubeboot.host.local import LocalHost, LocalView
+from kubeboot.host.no_machine import NO_MACHINE
 from kubeboot.kube.clients.api import Api, ApiView
 from kubeboot.kube.objects import cluster
 from kubeboot.kube.objects.service_addresses import outside_addresses
@@ -44,6 +49,8 @@ class AddonOptions:
     delete_volumes: bool = False
     dry_run: bool = False
     timeout_scale: float = 1.0
+    api: Api | None = None
+    """The client of a workstation, which replaces `kubeconfig`. The local machine is then left alone."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -73,17 +80,12 @@ class AddonState:
 
 def enable(options: AddonOptions, emit: Emit) -> AddonResult:
     """Enable an addon, or change the options of an enabled one."""
-    host, api = LocalView(timeout_scale=options.timeout_scale), _connect(options.kubeconfig)
+    host, api = _open(options)
     existing = cluster.cluster_spec(api)
     options = _with_full_name(options, existing)
     spec = _merge(existing, options)
     addon = addons.find(spec, options.name)
-    source = None
-    if spec.artifacts.is_offline:
-        source = artifact_source.select(spec, host.facts().arch, emit, dry=options.dry_run)
-    member = membership.find(host)
-    node = (member.node if member else None) or host.name
-    plan = plans.plan_enable(host.name, node, addon, spec, source, host.cri_socket() if source else "")
+    plan = _plan_enable(addon, spec, View(host, api), emit, dry=options.dry_run)
     for remark in apply.remarks(plan.steps, api):
         emit(Notice("info", remark))
     if _OPTIONS_IN_ANNOTATIONS in addon.template:
@@ -91,6 +93,24 @@ def enable(options: AddonOptions, emit: Emit) -> AddonResult:
         emit(Notice("warning", f"{message}: if an option is secret, import the chart again with --replace"))
     result = _run(plan, options, host, api, emit)
     return result if options.dry_run else dataclasses.replace(result, addresses=_addresses(api, addon))
+
+
+def _plan_enable(addon: Addon, spec: ClusterSpec, view: View, emit: Emit, *, dry: bool) -> Plan:
+    host, source = view.host, None
+    if spec.artifacts.is_offline:
+        arch = _node_architecture(view.api) if host is NO_MACHINE else host.facts().arch
+        source = artifact_source.select(spec, arch, emit, dry=dry)
+    if host is NO_MACHINE:
+        return plans.plan_enable(host.name, None, addon, spec, source)
+    member = membership.find(host)
+    node = (member.node if member else None) or host.name
+    return plans.plan_enable(host.name, node, addon, spec, source, host.cri_socket() if source else "")
+
+
+def _node_architecture(api: ApiView) -> str:
+    nodes = api.list("v1", "Node", None, cluster.CONTROL_PLANE_LABEL)
+    reported = (node.get("status", {}).get("nodeInfo", {}).get("architecture") for node in nodes)
+    return str(next(filter(None, reported), "amd64"))
 
 
 def _with_full_name(options: AddonOptions, existing: ClusterSpec) -> AddonOptions:
@@ -132,7 +152,7 @@ def _merge(existing: ClusterSpec, options: AddonOptions) -> ClusterSpec:
 
 def disable(options: AddonOptions, emit: Emit) -> AddonResult:
     """Remove an addon from the cluster. Volumes and their data are kept unless `delete_volumes` is set."""
-    host, api = LocalView(timeout_scale=options.timeout_scale), _connect(options.kubeconfig)
+    host, api = _open(options)
     existing = cluster.cluster_spec(api)
     options = _with_full_name(options, existing)
     record = addon_records.read(api, options.name)
@@ -158,20 +178,39 @@ def _require_unused(spec: ClusterSpec, name: str) -> None:
         )
 
 
+def _open(options: AddonOptions) -> tuple[HostView, Api]:
+    if options.api is not None:
+        return NO_MACHINE, options.api
+    return LocalView(timeout_scale=options.timeout_scale), _connect(options.kubeconfig)
+
+
 def _connect(kubeconfig: str) -> Api:
     return local_api_or_endpoint(LocalView(), kubeconfig)
 
 
-def _run(plan: Plan, options: AddonOptions, host: LocalView, api: Api, emit: Emit) -> AddonResult:
+def _run(plan: Plan, options: AddonOptions, host: HostView, api: Api, emit: Emit) -> AddonResult:
     if options.dry_run:
         dry_run(plan, host.name, host, api, emit)
         return AddonResult(options.name, 0, 0, 0.0)
     _raise_if_blocked(plan, View(host, api))
     scale = options.timeout_scale
-    outcome = run_plan(plan, LocalHost(host.name, scale), api, emit, timeout_scale=scale)
+    if host is NO_MACHINE:
+        outcome = _run_through_api(plan, api, emit, scale)
+    else:
+        outcome = run_plan(plan, LocalHost(host.name, scale), api, emit, timeout_scale=scale)
     if outcome.changed:
         kubeboot_version.record(api)
     return AddonResult(options.name, outcome.changed, outcome.ok, outcome.seconds)
+
+
+def _run_through_api(plan: Plan, api: Api, emit: Emit, scale: float) -> scheduler.Outcome:
+    """Run steps that change only API objects, and therefore need no machine's lock or journal."""
+    sites = {CLUSTER: scheduler.HostContext(Target(NO_MACHINE, api), NoJournal())}
+    watch = failpoints.create_hook(os.environ, {step.id for step in plan.steps})
+    with interruptible(emit) as stop:
+        outcome = scheduler.run(plan, sites, emit, stop=stop, timeout_scale=scale, failpoints=watch)
+    outcome.raise_for_failure()
+    return outcome
 
 
 def _raise_if_blocked(plan: Plan, view: View) -> None:
@@ -185,17 +224,15 @@ def _raise_if_blocked(plan: Plan, view: View) -> None:
                 )
 
 
-def list_addons(spec: ClusterSpec, kubeconfig: str) -> tuple[AddonState, ...]:
+def list_addons(spec: ClusterSpec, api: ApiView | None) -> tuple[AddonState, ...]:
     """List all addons, with their records if the cluster is reachable."""
-    api = _connect_if_possible(kubeconfig)
     found = {record.name: record for record in addon_records.read_all(api) if record.enabled} if api else {}
     known = addons.available(_with_own(spec, found))
     return tuple(AddonState(addon, found.get(name)) for name, addon in sorted(known.items()))
 
 
-def show(spec: ClusterSpec, name: str, kubeconfig: str) -> AddonState:
+def show(spec: ClusterSpec, name: str, api: ApiView | None) -> AddonState:
     """Return an addon, and its health if it is enabled."""
-    api = _connect_if_possible(kubeconfig)
     existing = addon_records.with_enabled(spec, api) if api else spec
     name = addons.resolve_alias(name, existing, spec)
     record = addon_records.read(api, name) if api else None
@@ -214,7 +251,7 @@ def _with_own(spec: ClusterSpec, found: Mapping[str, Record]) -> ClusterSpec:
     return spec.model_copy(update={"addon_templates": templates.model_copy(update={"inline": own})})
 
 
-def _connect_if_possible(kubeconfig: str) -> ApiView | None:
+def connect_if_possible(kubeconfig: str) -> ApiView | None:
     """Connect, or return None without the default kubeconfig: addons can be listed without a cluster."""
     try:
         return _connect(kubeconfig)

@@ -20,7 +20,6 @@ from typing import Protocol
 from urllib.parse import unquote
 
 from kubeboot import errors
-from kubeboot.actions.machine import cluster_access
 from kubeboot.config import addons
 from kubeboot.config.addons import Addon
 from kubeboot.config.spec import ClusterSpec
@@ -232,10 +231,10 @@ class _Connection(socketserver.BaseRequestHandler):
 
 
 def open_page(
-    name: str, spec: ClusterSpec, kubeconfig: str, show: Callable[[str, str], None], port: int = 0
+    name: str, spec: ClusterSpec, api: Client, show: Callable[[str, str], None], port: int = 0
 ) -> None:
     """Serve an addon's page until interrupted. `show` receives its address and a login token."""
-    api, addon = _find_in_cluster(name, spec, kubeconfig)
+    addon = _find_in_cluster(name, spec, api)
     page, account = Page.of(addon.description.page), addon.description.login
     server = PortServer(page, api, port) if account else PageServer(page, api, port)
     with server:
@@ -244,19 +243,18 @@ def open_page(
             server.serve_forever()
 
 
-def preview(name: str, spec: ClusterSpec, kubeconfig: str, port: int = 0) -> tuple[str, ...]:
+def preview(name: str, spec: ClusterSpec, api: Client, port: int = 0) -> tuple[str, ...]:
     """Describe what `open_page` would do, or raise the error with which it would refuse."""
-    _, addon = _find_in_cluster(name, spec, kubeconfig)
+    addon = _find_in_cluster(name, spec, api)
     serve = f"serve the page of {addon.name} on {f'port {port}' if port else 'a free port'} of 127.0.0.1"
     if account := addon.description.login:
         return (serve, f"issue a token for the ServiceAccount {account}, valid for {LOGIN_HOURS} hours")
     return (serve,)
 
 
-def _find_in_cluster(name: str, spec: ClusterSpec, kubeconfig: str) -> tuple[Client, Addon]:
-    api = cluster_access.connect_with_kubeconfig(kubeconfig)
+def _find_in_cluster(name: str, spec: ClusterSpec, api: Client) -> Addon:
     enabled = {record.name for record in addon_records.read_all(api) if record.enabled}
-    return api, find_page(addons.available(addon_records.with_enabled(spec, api)), enabled, name)
+    return find_page(addons.available(addon_records.with_enabled(spec, api)), enabled, name)
 
 
 def _new_token(api: Api, account: str) -> str:
@@ -279,6 +277,6 @@ def find_page(known: Mapping[str, Addon], enabled: Collection[str], name: str) -
             return addon
     raise errors.UsageProblem(
         f"{found[0].name} is not enabled",
-        hint=f"run `kubeboot addon enable {found[0].name}` on a control plane",
+        hint=f"run `kubeboot addon enable {found[0].name}`",
         reason="KB_ADDON",
     )

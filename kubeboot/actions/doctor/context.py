@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
 
 from kubeboot.actions.health.status import Status
+from kubeboot.artifacts.api import Source
 from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import diagnosis
@@ -23,11 +24,30 @@ RERUN_COMMANDS: Mapping[str, str] = MappingProxyType(
         "join": f"run `{_JOIN}` on a control plane, then run the printed command here",
         "join-control-plane": "on this machine, run the command printed by: sudo kubeboot certs upload | "
         f"{_JOIN} --certificate-key-file -",
+        "join-lb": "run kubeboot join ... --role lb again, with a new token from `kubeboot token create` "
+        "on a control plane",
         "etcd-init": "sudo kubeboot etcd init",
         "etcd-join": "sudo kubeboot etcd export --for members - | sudo kubeboot etcd join -",
     }
 )
 """How to repeat the command that set this machine up, by the run's name in the journal."""
+
+
+@dataclasses.dataclass(frozen=True)
+class MachineAccess:
+    """The machine to examine, which is either the local one or is reached over SSH."""
+
+    host: HostView
+    new_view: Callable[[], HostView] | None = None
+    """Creates a view that reads in batches."""
+    source: Callable[[ClusterSpec], Source] | None = None
+    """Returns the artifacts that the machine should have; by default, those in the configuration."""
+    clock_offset: float = 0.0
+    """The seconds by which the machine's clock is ahead of this computer's."""
+
+    def view(self) -> HostView:
+        """Return the fastest view for a single thread."""
+        return self.new_view() if self.new_view else self.host
 
 
 @dataclasses.dataclass(frozen=True)

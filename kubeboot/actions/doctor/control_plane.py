@@ -151,7 +151,7 @@ def connect_member(context: DoctorContext) -> MemberClient:
     if not key:
         raise errors.KubebootError(f"there is no {identity}.key on this machine")
     server = addresses.url(loopback(context.address), CLIENT_PORT)
-    return MemberClient(ClientCredentials(authority, certificate, key), server)
+    return MemberClient(ClientCredentials(authority, certificate, key), server, context.host.dial)
 
 
 # Encryption of Secrets in etcd
@@ -175,7 +175,7 @@ def encryption(context: DoctorContext) -> Iterable[Finding]:
             yield from unencrypted_secrets(local, f"{external_etcd.prefix(context.spec)}secrets/")
     admin = context.host.read(ADMIN_CONF)
     for address, port in haproxy.read_api_servers(context.host) if admin else ():
-        yield from _unreadable_secrets(admin or b"", addresses.join(address, port))
+        yield from _unreadable_secrets(context, admin or b"", addresses.join(address, port))
 
 
 def unencrypted_secrets(local: MemberClient, directory: str) -> Iterable[Finding]:
@@ -192,9 +192,9 @@ def unencrypted_secrets(local: MemberClient, directory: str) -> Iterable[Finding
         )
 
 
-def _unreadable_secrets(admin: bytes, server: str) -> Iterable[Finding]:
+def _unreadable_secrets(context: DoctorContext, admin: bytes, server: str) -> Iterable[Finding]:
     """Report an API server that cannot decrypt Secrets, which shows as a failure to list them."""
-    api = client.from_kubeconfig(admin, server=f"https://{server}")
+    api = client.from_kubeconfig(admin, context.host.dial, server=f"https://{server}")
     try:
         api.version()
     except errors.KubebootError:
@@ -232,7 +232,7 @@ def signing(context: DoctorContext) -> Iterable[Finding]:
 def _keys(context: DoctorContext, admin: bytes) -> Iterator[tuple[str, frozenset[str]]]:
     for address, port in haproxy.read_api_servers(context.host):
         server = addresses.join(address, port)
-        api = client.from_kubeconfig(admin, server=f"https://{server}")
+        api = client.from_kubeconfig(admin, context.host.dial, server=f"https://{server}")
         with contextlib.suppress(errors.KubebootError):
             if api.readiness_problem() is None:
                 yield server, api.service_account_key_ids()

@@ -7,7 +7,7 @@ import datetime
 from collections.abc import Callable, Iterable
 
 from kubeboot.actions.doctor import cluster_checks, control_plane, drift, stale_inputs
-from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext
+from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext, MachineAccess
 from kubeboot.actions.etcd import member
 from kubeboot.actions.health import status
 from kubeboot.actions.machine import artifact_source
@@ -43,6 +43,7 @@ class _Machine:
     spec: ClusterSpec
     node: NodeSettings
     invited: EtcdInvitation | None
+    access: MachineAccess
 
     @property
     def rerun_command(self) -> str:
@@ -55,13 +56,14 @@ def is_etcd_machine(host: HostView) -> bool:
     return host.stat(etcd_machine.DESCRIPTION) is not None
 
 
-def examine(local_spec: ClusterSpec, host: HostView) -> tuple[Finding, ...]:
+def examine(local_spec: ClusterSpec, access: MachineAccess) -> tuple[Finding, ...]:
     """Run all checks. `local_spec` has this machine's artifact sources."""
-    machine = _read_machine(local_spec, host)
+    machine = _read_machine(local_spec, access)
     return tuple(finding for check in CHECKS for finding in check(machine))
 
 
-def _read_machine(local_spec: ClusterSpec, host: HostView) -> _Machine:
+def _read_machine(local_spec: ClusterSpec, access: MachineAccess) -> _Machine:
+    host = access.host
     facts, signer = host.facts(), member.read_authority(host)
     spec, node = member.resolve_settings(
         local_spec, host, facts, None, peers=etcd_machine.initial_peers(host)
@@ -72,11 +74,11 @@ def _read_machine(local_spec: ClusterSpec, host: HostView) -> _Machine:
     url = addresses.url(node.address, etcd_api.CLIENT_PORT)
     joined = runs[-1:] == ["etcd-join"]
     invited = EtcdInvitation((url,), signer.certificate, signer.key, spec) if joined else None
-    return _Machine(host, facts, spec, node, invited)
+    return _Machine(host, facts, spec, node, invited, access)
 
 
 def _preflight(machine: _Machine) -> Iterable[Finding]:
-    return preflight.check_running_machine(machine.spec, machine.node, machine.facts, machine.host)
+    return preflight.check_running_machine(machine.spec, machine.node, machine.facts, machine.access.view())
 
 
 def _check_member(machine: _Machine) -> Iterable[Finding]:
@@ -110,12 +112,15 @@ def _find_lost_address(machine: _Machine) -> Iterable[Finding]:
 
 
 def _drift(machine: _Machine) -> Iterable[Finding]:
-    host, spec, node = machine.host, machine.spec, machine.node
+    host, spec, node = machine.access.view(), machine.spec, machine.node
 
     def make_plan() -> tuple[Plan, ClusterAccess]:
-        source = artifact_source.select(spec, machine.facts.arch, lambda event: None, dry=True)
+        if machine.access.source:
+            source = machine.access.source(spec)
+        else:
+            source = artifact_source.select(spec, machine.facts.arch, lambda event: None, dry=True)
         plan = etcd_plans.plan(spec, node, source, machine.invited)
-        return plan, ClusterAccess(etcd=member.connect(host, member.read_authority(host)))
+        return plan, ClusterAccess(etcd=member.connect(host, member.read_authority(host), host.dial))
 
     return drift.by_plan(make_plan, node.name, host, NoApi(), machine.rerun_command)
 

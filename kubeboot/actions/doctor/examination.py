@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot import errors
 from kubeboot.actions.doctor import cluster_checks, drift, etcd_machine, load_balancer_machine
-from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext
+from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext, MachineAccess
 from kubeboot.actions.health import status
 from kubeboot.actions.machine import artifact_source, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess
@@ -40,10 +40,11 @@ _DEFAULT_HINT = "see `kubectl get nodes,pods -A -o wide`; `kubeboot support` col
 
 @dataclasses.dataclass(frozen=True)
 class Diagnosis:
-    """All findings, and the number of checks."""
+    """All findings, the number of checks, and the names of the examined machines."""
 
     findings: tuple[Finding, ...]
     checks: int
+    machines: tuple[str, ...] = ()
 
     @property
     def healthy(self) -> bool:
@@ -62,6 +63,7 @@ class _Machine:
     node: NodeSettings
     cluster: ClusterFacts | None
     command: str
+    access: MachineAccess
 
     @property
     def rerun_command(self) -> str:
@@ -75,29 +77,33 @@ class _Machine:
         return preflight.load_join_context(self.api, self.cluster) if self.cluster else None
 
 
-def examine(spec: ClusterSpec, kubeconfig: str) -> Diagnosis:
-    """Run all checks on this machine and its cluster. `spec` has this machine's artifact sources."""
-    host = LocalView()
+def examine(spec: ClusterSpec, kubeconfig: str, access: MachineAccess | None = None) -> Diagnosis:
+    """Run all checks on a machine, by default this one, and its cluster. `spec` has the artifact sources."""
+    access = access or MachineAccess(LocalView())
+    host = access.host
     if load_balancer_machine.is_load_balancer(host):
-        count = len(checks.CHECKS) + len(load_balancer_machine.CHECKS) - 1
-        return Diagnosis(_with_host(load_balancer_machine.examine(host), host.name), count)
+        count = len(checks.CHECKS) + len(load_balancer_machine.CHECKS)
+        return _diagnosis(load_balancer_machine.examine(access.view(), access.clock_offset), host.name, count)
     if etcd_machine.is_etcd_machine(host):
-        return Diagnosis(_with_host(etcd_machine.examine(spec, host), host.name), etcd_machine.CHECK_COUNT)
-    machine = _read_machine(spec, host, kubeconfig)
+        return _diagnosis(etcd_machine.examine(spec, access), host.name, etcd_machine.CHECK_COUNT)
+    machine = _read_machine(spec, host, kubeconfig, access)
     groups = (_preflight, _check_cluster, _drift)
     with ThreadPoolExecutor(len(groups), thread_name_prefix="doctor") as pool:
         results = [
             finding for found in pool.map(lambda check: tuple(check(machine)), groups) for finding in found
         ]
     count = len(checks.CHECKS) + len(cluster_checks.CHECKS) + 1
-    return Diagnosis(_with_host(results, machine.node.name), count)
+    return _diagnosis(results, machine.node.name, count)
 
 
-def _with_host(results: Iterable[Finding], host: str) -> tuple[Finding, ...]:
-    return tuple(dataclasses.replace(finding, host=finding.host or host) for finding in results)
+def _diagnosis(results: Iterable[Finding], host: str, count: int) -> Diagnosis:
+    findings = tuple(dataclasses.replace(finding, host=finding.host or host) for finding in results)
+    return Diagnosis(findings, count, (host,))
 
 
-def _read_machine(local_spec: ClusterSpec, host: HostView, kubeconfig: str) -> _Machine:
+def _read_machine(
+    local_spec: ClusterSpec, host: HostView, kubeconfig: str, access: MachineAccess | None = None
+) -> _Machine:
     """Read the machine, and the cluster's configuration, from its API or from this control plane."""
     facts, api = host.facts(), _api(host, kubeconfig)
     authority = host.read(f"{profiles.PKI_DIRECTORY}/ca.crt") or b""
@@ -118,7 +124,7 @@ def _read_machine(local_spec: ClusterSpec, host: HostView, kubeconfig: str) -> _
     spec, node = settings.resolve_machine(spec, machine)
     runs = {entry.get("run") for entry in journal.read_entries(host)}
     command = next((name for name in ("init", "join") if name in runs), "")
-    return _Machine(host, facts, api, spec, node, cluster, command)
+    return _Machine(host, facts, api, spec, node, cluster, command, access or MachineAccess(host))
 
 
 def _recorded_spec(host: HostView, api: Client) -> ClusterSpec | None:
@@ -134,7 +140,7 @@ def _api(host: HostView, kubeconfig: str) -> Client:
         data = host.read(path)
         if data is not None:
             with kube_kubeconfig.errors_with_path(path):
-                return client.from_kubeconfig(data, read=kube_kubeconfig.relative_to(path, host.read))
+                return client.from_kubeconfig(data, host.dial, kube_kubeconfig.relative_to(path, host.read))
     drill_machine.refuse_early(host)
     raise errors.ConfigInvalid(
         f"there is neither {kubeconfig} nor {status.KUBELET_CONF} on this machine",
@@ -144,8 +150,9 @@ def _api(host: HostView, kubeconfig: str) -> Client:
 
 
 def _preflight(machine: _Machine) -> Iterable[Finding]:
+    access = machine.access
     return preflight.check_running_machine(
-        machine.spec, machine.node, machine.facts, machine.host, machine.surroundings
+        machine.spec, machine.node, machine.facts, access.view(), machine.surroundings, access.clock_offset
     )
 
 
@@ -180,7 +187,7 @@ def _run_check(
 
 def _drift(machine: _Machine) -> Iterable[Finding]:
     """Report what the repair command for this machine would change. On a control plane, that is `init`."""
-    host, is_control_plane = machine.host, machine.node.role == "control_plane"
+    host, is_control_plane = machine.access.view(), machine.node.role == "control_plane"
     if not machine.command:
         return ()
     repair = machine.rerun_command
@@ -200,7 +207,12 @@ def _has_shared_files(machine: _Machine) -> bool:
 
 def _plan(machine: _Machine) -> tuple[Plan, ClusterAccess]:
     spec, node = machine.spec, machine.node
-    source = artifact_source.select(spec, machine.facts.arch, lambda event: None, role=node.role, dry=True)
+    if machine.access.source:
+        source = machine.access.source(spec)
+    else:
+        source = artifact_source.select(
+            spec, machine.facts.arch, lambda event: None, role=node.role, dry=True
+        )
     if machine.command == "init":
         return init.plan(spec, node, source, ()), ClusterAccess()
     if node.role == "worker" and machine.cluster:

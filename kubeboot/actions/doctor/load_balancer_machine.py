@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable
 
 from kubeboot import errors
 from kubeboot.actions.doctor import cluster_checks, drift, network
+from kubeboot.actions.doctor.context import RERUN_COMMANDS
 from kubeboot.actions.setup import preflight
 from kubeboot.components.load_balancer import haproxy, haproxy_machine
 from kubeboot.config.spec import ClusterSpec, LoadBalancer
@@ -19,9 +20,7 @@ from kubeboot.pki import kubeconfig as pki_kubeconfig
 from kubeboot.plans import node_settings
 from kubeboot.preflight.model import ClusterToJoin, Finding
 
-_RERUN = (
-    "run kubeboot join ... --role lb again, with a new token from `kubeboot token create` on a control plane"
-)
+_RERUN = RERUN_COMMANDS["join-lb"]
 
 
 def is_load_balancer(host: HostView) -> bool:
@@ -29,7 +28,7 @@ def is_load_balancer(host: HostView) -> bool:
     return host.stat(haproxy_machine.KUBECONFIG) is not None
 
 
-def examine(host: HostView) -> tuple[Finding, ...]:
+def examine(host: HostView, clock_offset: float = 0.0) -> tuple[Finding, ...]:
     """Run all checks."""
     data = host.read(haproxy_machine.KUBECONFIG) or b""
     with kubeconfig.errors_with_path(haproxy_machine.KUBECONFIG):
@@ -37,15 +36,15 @@ def examine(host: HostView) -> tuple[Finding, ...]:
     _, port = addresses.split(pki_kubeconfig.decode(data).server.removeprefix("https://"), 8443)
     spec = ClusterSpec(load_balancer=LoadBalancer(mode="machines", port=port))
     findings = (finding for check in CHECKS for finding in check(host, spec, api))
-    return tuple(findings)
+    return (*_preflight(host, spec, api, clock_offset), *findings)
 
 
-def _preflight(host: HostView, spec: ClusterSpec, api: Client) -> Iterable[Finding]:
+def _preflight(host: HostView, spec: ClusterSpec, api: Client, clock_offset: float) -> Iterable[Finding]:
     facts, servers = host.facts(), haproxy.read_api_servers(host)
     address = host.route_source(servers[0][0]) if servers else None
     node = node_settings.derive(spec, facts, "load_balancer", address)
     surroundings = ClusterToJoin((), servers, "", _clock_skew(api))
-    return preflight.check_running_machine(spec, node, facts, host, surroundings)
+    return preflight.check_running_machine(spec, node, facts, host, surroundings, clock_offset)
 
 
 def _clock_skew(api: Client) -> float | None:
@@ -94,5 +93,5 @@ def _files(host: HostView, spec: ClusterSpec, api: Client) -> Iterable[Finding]:
 
 
 CHECKS: tuple[Callable[[HostView, ClusterSpec, Client], Iterable[Finding]], ...] = (
-    _preflight, _units, _haproxy, _token, _current, _files,
+    _units, _haproxy, _token, _current, _files,
 )  # fmt: skip

@@ -258,4 +258,6 @@ def haproxy(host: HostView, address: str, port: int) -> Iterable[Finding]:
 def _readiness(host: HostView, server: str) -> str | None:
     """Return why an API server fails haproxy's health check request, or None if it is ready."""
     authority = host.read(f"{profiles.PKI_DIRECTORY}/ca.crt") or b""
-    return client.readiness_problem(Endpoint(server, authority, tls_server_name=profiles.SERVER_NAME))
+    return client.readiness_problem(
+        Endpoint(server, authority, tls_server_name=profiles.SERVER_NAME), host.dial
+    )

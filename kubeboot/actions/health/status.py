@@ -160,11 +160,13 @@ def kubeconfig_paths(host: HostView, path: str) -> tuple[str, ...]:
     return (path,)
 
 
-def read_status(host: HostView, api: ApiView, at: datetime.datetime) -> Status:
+def read_status(host: HostView | None, api: ApiView, at: datetime.datetime) -> Status:
     """Read this machine's certificates, snapshots and etcd data, and the Nodes and pods from the API.
 
-    An unavailable API is reported in `problem`.
+    An unavailable API is reported in `problem`. A workstation has no `host`.
     """
+    if host is None:
+        return _read_cluster(None, api, at)
     return dataclasses.replace(
         _read_cluster(host, api, at), missing_data=_find_missing_data(host), reboot=host.reboot_reasons()
     )
@@ -178,11 +180,13 @@ def _find_missing_data(host: HostView) -> MissingData | None:
         return None
 
 
-def _read_cluster(host: HostView, api: ApiView, at: datetime.datetime) -> Status:
+def _read_cluster(host: HostView | None, api: ApiView, at: datetime.datetime) -> Status:
     """Read the cluster's status. A worker has only kubelet credentials, so it reads only its own Node."""
-    certificates = read_certificates(host, at)
+    certificates = read_certificates(host, at) if host else ()
     problem = api.readiness_problem()
     if problem is not None:
+        if host is None:
+            return Status(problem=problem)
         drill_machine.refuse_early(host)
         snapshot = scheduled.read_status(host, at)
         return Status(certificates=certificates, problem=problem, snapshot=snapshot)
@@ -194,6 +198,8 @@ def _read_cluster(host: HostView, api: ApiView, at: datetime.datetime) -> Status
         found = (pod for namespace in namespaces for pod in api.list("v1", "Pod", namespace, keep=read_pod))
         pods = tuple(pod for pod in found if pod is not None)
     except ApiAccessDenied:
+        if host is None:
+            raise
         own_node = api.get("v1", "Node", inspect.node_name(host.read(_KUBELET) or b"") or host.name)
         own = (_node(own_node),) if own_node else ()
         return Status(_compare_versions(own, settings), (), certificates)
@@ -202,7 +208,7 @@ def _read_cluster(host: HostView, api: ApiView, at: datetime.datetime) -> Status
         _compare_versions(nodes, settings),
         pods,
         certificates,
-        snapshot=scheduled.read_status(host, at, _read_uid(api)),
+        snapshot=scheduled.read_status(host, at, _read_uid(api)) if host else None,
         change=change or _read_maintenance(settings),
         requests=serving_requests.read(api, {node.name for node in nodes}),
         is_by_kubeadm=is_by_kubeadm,

@@ -21,8 +21,9 @@ from kubeboot.components.kubelet import kubeconfig
 from kubeboot.components.load_balancer import haproxy, haproxy_machine
 from kubeboot.config.node import Role
 from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine import journal
 from kubeboot.host import batch_reads
-from kubeboot.host.api import HostView
+from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.kube.clients import timeouts
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects import cluster as kube_cluster
@@ -189,6 +190,18 @@ def require_member(host: HostView, machine: str, cluster: KnownCluster) -> None:
 def read_files(host: HostView) -> MachineFiles:
     """Read the machine's files in one batch."""
     return batch_reads.fetch_and_read(host, lambda: _read_files(host))
+
+
+def has_cluster_files(host: HostView) -> bool:
+    """Return whether a machine is part of a cluster, or has begun to join one. This does not need root."""
+    for path in (ADMIN_CONF, drill_machine.KUBECONFIG, *_ROLE_FILES, journal.PATH):
+        try:
+            if host.stat(path):
+                return True
+        except CommandFailed:  # its directory exists, but only root may enter it
+            if path != journal.PATH:
+                return True
+    return False
 
 
 def _read_files(host: HostView) -> MachineFiles:

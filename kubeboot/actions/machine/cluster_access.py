@@ -36,14 +36,17 @@ _SUPER_ADMIN = next(identity for identity in profiles.IDENTITIES if identity.nam
 
 def connect_with_kubeconfig(path: str, server: str | None = None) -> client.Client:
     """Return an API client with a kubeconfig's credentials, for the kubeconfig's server or for `server`."""
-    data = _read(path)
+    data = read_file(path)
     with kube_kubeconfig.errors_with_path(path):
         return client.from_kubeconfig(
-            data, read=kube_kubeconfig.relative_to(path, _credential), server=server, retry_connection=True
+            data,
+            read=kube_kubeconfig.relative_to(path, read_credential),
+            server=server,
+            retry_connection=True,
         )
 
 
-def _credential(path: str) -> bytes:
+def read_credential(path: str) -> bytes:
     """Read a certificate, key or token file that the kubeconfig refers to."""
     try:
         return user_files.read(path, MAX_KUBECONFIG)
@@ -59,7 +62,7 @@ def _credential(path: str) -> bytes:
 
 def read_kubeconfig(path: str, server: str | None) -> Secret[str]:
     """Return the text of a kubeconfig, with its server replaced if `server` is given."""
-    data = _read(path)
+    data = read_file(path)
     try:
         config = pki_kubeconfig.decode(data)
         if server is None:
@@ -73,7 +76,8 @@ def read_kubeconfig(path: str, server: str | None) -> Secret[str]:
     return Secret(pki_kubeconfig.encode(dataclasses.replace(config, server=server)).decode())
 
 
-def _read(path: str) -> bytes:
+def read_file(path: str) -> bytes:
+    """Read a kubeconfig on this machine. Raise ConfigInvalid if it is missing or unreadable."""
     try:
         return user_files.read(path, MAX_KUBECONFIG)
     except FileNotFoundError:

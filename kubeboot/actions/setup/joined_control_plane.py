@@ -50,7 +50,9 @@ def plan(
         # etcd may have no quorum without this member, so it starts without asking the others
         whole = whole.without({joining_member.TURN, joining_member.LEARNER})
     hosts = dict.fromkeys((*(address for address, _ in facts.control_planes), node.address))
-    return whole, ClusterAccess(api, cluster_access.connect_etcd(shared_files, hosts, api, node.name))
+    return whole, ClusterAccess(
+        api, cluster_access.connect_etcd(shared_files, hosts, api, node.name, host.dial)
+    )
 
 
 def _cluster_facts(

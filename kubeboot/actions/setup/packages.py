@@ -11,10 +11,10 @@ from kubeboot.actions.machine.run_plan import describe_lock_holder, without_fram
 from kubeboot.config import derived
 from kubeboot.engine import failpoints, journal, scheduler
 from kubeboot.engine.events import Emit
+from kubeboot.engine.execute import NoJournal
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.scheduler import HostContext, Outcome
 from kubeboot.engine.step import Step, Target
-from kubeboot.engine.undo import Undo
 from kubeboot.host.api import HostTarget
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.preflight.model import Finding, Missing, PreflightContext
@@ -64,19 +64,14 @@ def with_installation(plan: Plan, step: Step | None) -> Plan:
     return dataclasses.replace(plan, steps=(step, *later))
 
 
-class _NoJournal:
-    """Packages are never rolled back. A journal would mark the machine as managed before preflight passes."""
-
-    def record_undo(self, step: str, changes: tuple[Undo, ...]) -> None:
-        if changes:
-            raise ValueError(f"the step {step} has an undo, and needs the journal")
-
-
 def install(step: Step, host: HostTarget, emit: Emit, stop: threading.Event | None = None) -> Outcome:
-    """Run only this step on a machine that is already locked, and raise its failure."""
+    """Run only this step on a machine that is already locked, and raise its failure.
+
+    Packages are never rolled back. A journal would mark the machine as managed before preflight passes.
+    """
     outcome = scheduler.run(
         Plan(COMMAND, step.title, (step,)),
-        {step.on: HostContext(Target(host, NoApi()), _NoJournal())},
+        {step.on: HostContext(Target(host, NoApi()), NoJournal())},
         without_frame(emit),
         stop=stop,
         failpoints=failpoints.create_hook(os.environ),

@@ -17,6 +17,7 @@ from kubeboot.engine.events import Emit, Notice
 from kubeboot.engine.step import Step
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
+from kubeboot.host.batch_reads import BatchedView
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.host.model import Facts
 from kubeboot.kube.objects import cluster as kube_cluster
@@ -137,9 +138,16 @@ def check_running_machine(
     facts: Facts,
     host: HostView,
     cluster: ClusterToJoin | None = None,
+    clock_offset: float = 0.0,
 ) -> tuple[Finding, ...]:
-    """Run the checks that also apply to a machine in a cluster, such as swap, disks and clock."""
-    context = PreflightContext(spec, node, facts, host, True, os.environ, cluster)
+    """Run the checks that also apply to a machine in a cluster, such as swap, disks and clock.
+
+    A remote machine has neither this computer's environment nor its clock, but is `clock_offset` ahead.
+    """
+    if cluster is not None and cluster.clock_skew is not None:
+        cluster = dataclasses.replace(cluster, clock_skew=cluster.clock_skew + clock_offset)
+    environ = {} if isinstance(host, BatchedView) else os.environ
+    context = PreflightContext(spec, node, facts, host, True, environ, cluster)
     return checks.run_checks(context, checks.CHECKS)
 
 

@@ -33,17 +33,26 @@ class SupportBundle:
 def pack(
     host: HostView, api: ApiView, at: datetime.datetime, path: str, *, dry_run: bool = False
 ) -> SupportBundle:
+    """Write the archive of one machine."""
+    return save(host.name, collect_parts(host, api, at), at, path, dry_run=dry_run)
+
+
+def save(
+    name: str, collected: tuple[dict[str, str], list[str]], at: datetime.datetime, path: str, *, dry_run: bool
+) -> SupportBundle:
     """Write the archive. Only its owner can read it, and an existing file is never replaced."""
-    parts, problems = collect_parts(host, api, at)
+    parts, problems = collected
     if problems:
         parts["problems.txt"] = "\n".join(problems) + "\n"
-    _write(path, f"kubeboot-support-{host.name}", parts, at, dry_run=dry_run)
+    _write(path, f"kubeboot-support-{name}", parts, at, dry_run=dry_run)
     return SupportBundle(path, tuple(sorted(parts)), tuple(problems))
 
 
-def collect_parts(host: HostView, api: ApiView, at: datetime.datetime) -> tuple[dict[str, str], list[str]]:
+def collect_parts(
+    host: HostView, api: ApiView, at: datetime.datetime, log_directory: Path | None = None
+) -> tuple[dict[str, str], list[str]]:
     """Return the redacted text of each part by name, and the sources that failed."""
-    cleaner, context = redact.Cleaner(host), SupportContext(host, api, at)
+    cleaner, context = redact.Cleaner(host), SupportContext(host, api, at, log_directory)
     parts: dict[str, str] = {}
     problems: list[str] = []
     for source in SOURCES:

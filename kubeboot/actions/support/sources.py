@@ -10,6 +10,7 @@ import platform
 import re
 import tomllib
 from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
 from typing import Any
 
 import yaml
@@ -32,6 +33,8 @@ class SupportContext:
     host: HostView
     api: ApiView
     at: datetime.datetime
+    log_directory: Path | None = None
+    """The directory of kubeboot's logs; by default, that of the current user."""
 
 
 Part = tuple[str, str]
@@ -104,7 +107,7 @@ def text_files(context: SupportContext) -> Iterator[Part]:
 
 def own_logs(context: SupportContext) -> Iterator[Part]:
     """kubeboot's newest logs."""
-    directory = str(log.default_directory(os.environ, os.geteuid()))
+    directory = str(context.log_directory or log.default_directory(os.environ, os.geteuid()))
     newest = sorted(name for name in context.host.listdir(directory) if name.endswith(".log"))[-_MAX_LOGS:]
     for part, text in _read_ends(context.host, (f"{directory}/{name}" for name in newest), "files"):
         yield part, _ADDON_DIFF.sub(r"\1None", text)

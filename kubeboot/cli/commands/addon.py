@@ -8,14 +8,18 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from kubeboot import errors
-from kubeboot.cli import config_flags, options
+from kubeboot.cli import options
+from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
 
 if TYPE_CHECKING:
     from kubeboot.actions.addons.addon import AddonOptions, AddonState
+    from kubeboot.config.spec import ClusterSpec
+    from kubeboot.kube.clients.api import ApiView
 
+T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., Any])
 
 _templates_option = options.spec_option(
@@ -47,18 +51,16 @@ def addon() -> None:
     outputs=("text", "json"),
     examples=("kubeboot addon list", "kubeboot addon list --templates ./addons"),
 )
-@options.config_option
 @_templates_option
-@options.kubeconfig_option
+@cluster_options
 @click.pass_context
 def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print a table on stdout."""
     from kubeboot.actions.addons import addon as action
     from kubeboot.cli.output import results
 
-    spec = config_flags.load_config(ctx, params["config"]).spec
     runtime = command_output.open_log(ctx, dry_run=True)
-    states = action.list_addons(spec, params["kubeconfig"])
+    states = _read_catalogue(ctx, action.list_addons)
     rows = [
         (each.addon.name, "enabled" if each.record else "", each.addon.description.title) for each in states
     ]
@@ -75,20 +77,39 @@ def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
     examples=("kubeboot addon show metrics-server",),
 )
 @click.argument("name", metavar="NAME")
-@options.config_option
 @_templates_option
-@options.kubeconfig_option
+@cluster_options
 @click.pass_context
 def show(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print one addon on stdout. The exit code is 1 if it is enabled but fails its health check."""
     from kubeboot.actions.addons import addon as action
 
-    spec = config_flags.load_config(ctx, params["config"]).spec
     runtime = command_output.open_log(ctx, dry_run=True)
-    state = action.show(spec, name, params["kubeconfig"])
+    state = _read_catalogue(ctx, lambda spec, api: action.show(spec, name, api))
     data = {**_data(state), "problem": state.problem, "addresses": list(state.addresses)}
     command_output.print_output(runtime, "Addon", data, lambda: _describe(state))
     return 1 if state.problem else 0
+
+
+def _read_catalogue(ctx: click.Context, read: Callable[[ClusterSpec, ApiView | None], T]) -> T:
+    """Read addons with their state. The catalogue needs no cluster, unless the user has named one."""
+    from kubeboot.actions.addons import addon as action
+    from kubeboot.cli.cluster_selection import NoCluster, Selection
+
+    selection = Selection(ctx)
+    spec = selection.spec
+    try:
+        if remote := selection.remote():
+            return read(spec, remote.api)
+    except NoCluster:
+        return read(spec, None)
+    except (errors.Unreachable, errors.ConfigInvalid) as error:
+        if selection.is_explicit:
+            raise
+        without_state = read(spec, None)
+        current_runtime(ctx).say(f"warning: it is unknown which addons are enabled: {error.message}")
+        return without_state
+    return read(spec, action.connect_if_possible(selection.kubeconfig))
 
 
 def _data(state: AddonState) -> dict[str, Any]:
@@ -130,8 +151,7 @@ def _change_options(command: F) -> F:
     for option in (
         options.timeout_scale_option,
         options.dry_run_option,
-        options.kubeconfig_option,
-        options.config_option,
+        cluster_options,
     ):
         command = option(command)
     return command
@@ -178,11 +198,15 @@ def _read_options(
 ) -> AddonOptions:
     """Combine the options that `enable` and `disable` share with the command-specific ones in `own`."""
     from kubeboot.actions.addons import addon as action
+    from kubeboot.cli.cluster_selection import Selection
 
+    selection = Selection(ctx)
+    spec, remote = selection.spec, selection.remote()
     return action.AddonOptions(
         name=name,
-        spec=config_flags.load_config(ctx, params["config"]).spec,
-        kubeconfig=params["kubeconfig"],
+        spec=spec,
+        kubeconfig=selection.kubeconfig,
+        api=remote.api if remote else None,
         dry_run=params["dry_run"],
         timeout_scale=params["timeout_scale"],
         **own,

@@ -6,7 +6,9 @@ from typing import Any
 
 import click
 
-from kubeboot.cli import config_flags, options
+from kubeboot import errors
+from kubeboot.cli import fleet_options, options
+from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
 
@@ -15,24 +17,44 @@ from kubeboot.cli.output import command_output
     cls=Command,
     help="diagnose problems with this machine and its cluster",
     outputs=("text", "json"),
-    examples=("sudo kubeboot doctor", "sudo kubeboot doctor -o json | jq '.findings[].name'"),
+    examples=(
+        "kubeboot doctor                  # on a workstation: all machines, over SSH",
+        "kubeboot doctor --config cluster.yaml --limit worker-1",
+        "sudo kubeboot doctor             # on a machine of the cluster",
+        "sudo kubeboot doctor -o json | jq '.findings[].name'",
+    ),
 )
-@options.kubeconfig_option
+@cluster_options
+@fleet_options.limit_option
 @options.node_name_option
 @options.make_bundle_option("compare the machine with what this bundle installs")
-@options.config_option
 @click.pass_context
 def doctor(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print all findings. The exit code is 1 if any of them is an error."""
     from kubeboot.actions.doctor import examination
+    from kubeboot.cli.cluster_selection import Selection
     from kubeboot.cli.output import results
 
-    loaded = config_flags.load_config(ctx, params["config"])
+    selection = Selection(ctx)
+    spec = selection.spec
     runtime = command_output.open_log(ctx, dry_run=True)
-    diagnosis = examination.examine(loaded.spec, params["kubeconfig"])
+    if machines := selection.machines():
+        from kubeboot.fleet import examine
+
+        if params["node_name"]:
+            raise errors.UsageProblem(
+                "--node-name applies only to the local machine", hint="select machines with --limit"
+            )
+        diagnosis = examine.diagnose(*machines, spec, params["limit"])
+        runtime.say(f"examined over SSH: {', '.join(diagnosis.machines) or 'no machine'}")
+    else:
+        selection.require_member()
+        diagnosis = examination.examine(spec, selection.kubeconfig)
     data = {
         "healthy": diagnosis.healthy,
         "checks": diagnosis.checks,
+        "context": selection.context,
+        "machines": diagnosis.machines,
         "findings": [results.finding_data(finding) for finding in diagnosis.findings],
     }
     command_output.print_output(

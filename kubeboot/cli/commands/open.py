@@ -6,7 +6,8 @@ from typing import Any
 
 import click
 
-from kubeboot.cli import config_flags, options
+from kubeboot.cli import options
+from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
@@ -17,26 +18,27 @@ from kubeboot.cli.runtime import current_runtime
     name="open",
     help="open an addon's web page in the browser, until you press Ctrl-C",
     examples=(
-        "kubeboot open monitoring --kubeconfig ~/.kube/config",
-        "kubeboot open logs --kubeconfig ~/.kube/config --no-browser   # only print the address",
+        "kubeboot open monitoring",
+        "kubeboot open logs --no-browser   # only print the address",
     ),
 )
 @click.argument("name", metavar="ADDON")
 @click.option("--port", type=click.IntRange(0, 65535), default=0, help="the local port; default: a free one")
 @click.option("--no-browser", is_flag=True, help="print the address without starting a browser")
-@options.config_option
-@options.kubeconfig_option
+@cluster_options
 @options.dry_run_option
 @click.pass_context
 def open_(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Serve the page on the loopback address; the address goes to stdout."""
     from kubeboot.actions.addons import open_page
+    from kubeboot.cli.cluster_selection import Selection
 
-    spec = config_flags.load_config(ctx, params["config"]).spec
+    selection = Selection(ctx)
+    spec = selection.spec
     command_output.open_log(ctx, dry_run=True)
     runtime = current_runtime(ctx)
     if params["dry_run"]:
-        changes = open_page.preview(name, spec, params["kubeconfig"], params["port"])
+        changes = open_page.preview(name, spec, selection.connect(), params["port"])
         return command_output.print_preview(runtime, changes)
 
     def show(url: str, token: str) -> None:
@@ -52,5 +54,5 @@ def open_(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN4
 
             webbrowser.open(url)
 
-    open_page.open_page(name, spec, params["kubeconfig"], show, params["port"])
+    open_page.open_page(name, spec, selection.connect(), show, params["port"])
     return 0

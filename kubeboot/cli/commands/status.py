@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot.cli import options
+from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output, results
 
@@ -22,21 +22,32 @@ if TYPE_CHECKING:
     cls=Command,
     help="show nodes, components, versions and certificates",
     outputs=("text", "json"),
-    examples=("sudo kubeboot status", "sudo kubeboot status -o json | jq .nodes"),
+    examples=(
+        "kubeboot status",
+        "kubeboot status --config cluster.yaml",
+        "sudo kubeboot status -o json | jq .nodes",
+    ),
 )
-@options.kubeconfig_option
+@cluster_options
 @click.pass_context
-def status(ctx: click.Context, kubeconfig: str) -> int:
+def status(ctx: click.Context, /, **_: object) -> int:
     """Print the status. The exit code is 1 if anything is unhealthy."""
     from kubeboot.actions.health import status as status_action
     from kubeboot.actions.machine import cluster_access
-    from kubeboot.host.local import LocalView
+    from kubeboot.cli.cluster_selection import Selection
 
     runtime = command_output.open_log(ctx)
-    host = LocalView()
-    api = cluster_access.lazy_api(host, status_action.kubeconfig_paths(host, kubeconfig))
-    cluster = status_action.read_status(host, api, datetime.datetime.now(datetime.UTC))
-    command_output.print_output(runtime, "Status", _data(cluster), lambda: _text(cluster))
+    selection, now = Selection(ctx), datetime.datetime.now(datetime.UTC)
+    machine = "this machine"
+    if remote := selection.remote():
+        cluster = status_action.read_status(remote.host, remote.api, now)
+        machine = remote.host.name if remote.host else machine
+    else:
+        host = selection.host
+        api = cluster_access.lazy_api(host, status_action.kubeconfig_paths(host, selection.kubeconfig))
+        cluster = status_action.read_status(host, api, now)
+    data = {**_data(cluster), "context": selection.context}
+    command_output.print_output(runtime, "Status", data, lambda: _text(cluster, machine))
     return 0 if cluster.healthy else 1
 
 
@@ -75,7 +86,7 @@ def _snapshot_data(snapshot: SnapshotStatus) -> dict[str, Any]:
     }
 
 
-def _text(cluster: Status) -> str:
+def _text(cluster: Status, machine: str = "this machine") -> str:
     nodes = [(n.name, n.role, _ready(n), n.version, n.address, n.runtime) for n in cluster.nodes]
     pods = [
         (f"{p.namespace}/{p.name}", p.node, _yes_or_no(p.ready), str(p.restarts), p.detail)
@@ -103,12 +114,12 @@ def _text(cluster: Status) -> str:
         if node.behind
     ]
     blocks += filter(None, [results.format_requests(cluster.requests), _missing_parts(cluster)])
-    blocks += filter(None, [_reboots(cluster)] if blocks else [])
+    blocks += filter(None, [_reboots(cluster, machine)] if blocks else [])
     return "\n\n".join(blocks) or "there is no cluster on this machine"
 
 
-def _reboots(cluster: Status) -> str:
-    machines = (("this machine", cluster.reboot), *((node.name, node.reboot) for node in cluster.nodes))
+def _reboots(cluster: Status, machine: str) -> str:
+    machines = ((machine, cluster.reboot), *((node.name, node.reboot) for node in cluster.nodes))
     lines = [f"{name} needs a reboot: {'; '.join(reasons)}" for name, reasons in machines if reasons]
     return "\n".join((*lines, "hint: run `kubeboot os reboot --if-needed -i HOSTS`")) if lines else ""
 

@@ -6,7 +6,8 @@ import datetime
 
 import click
 
-from kubeboot.cli import options
+from kubeboot.cli import fleet_options, options
+from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
 
@@ -17,25 +18,38 @@ from kubeboot.cli.output import command_output
     examples=(
         "sudo kubeboot support                        # kubeboot-support-<machine>-<time>.tar.gz",
         "sudo kubeboot support -o /tmp/cp-1.tar.gz",
+        "kubeboot support --config cluster.yaml       # all machines, over SSH",
     ),
 )
 @click.option("-o", "--output", "file", metavar="FILE", help="write this file, which must not exist yet")
+@cluster_options
+@fleet_options.limit_option
 @options.dry_run_option
 @click.pass_context
-def support(ctx: click.Context, file: str | None, dry_run: bool) -> int:
+def support(
+    ctx: click.Context, /, file: str | None, limit: tuple[str, ...], dry_run: bool, **_: object
+) -> int:
     """Write the archive, and print only its name on stdout."""
     from kubeboot.actions.health import status
     from kubeboot.actions.machine import cluster_access
-    from kubeboot.actions.options import ADMIN_CONF
     from kubeboot.actions.support import archive
-    from kubeboot.host.local import LocalView
+    from kubeboot.cli.cluster_selection import Selection
 
     runtime = command_output.open_log(ctx, dry_run=dry_run)
-    host, time = LocalView(), datetime.datetime.now(datetime.UTC)
-    api = cluster_access.lazy_api(host, (ADMIN_CONF, status.KUBELET_CONF))
-    packed = archive.pack(
-        host, api, time, file or archive.default_file_name(host.name, time), dry_run=dry_run
-    )
+    selection, time = Selection(ctx), datetime.datetime.now(datetime.UTC)
+    if machines := selection.machines():
+        from kubeboot.fleet import examine
+
+        path = file or archive.default_file_name("cluster", time)
+        archive.save("cluster", ({}, []), time, path, dry_run=True)  # refuse the path before the slow part
+        packed = archive.save(
+            "cluster", examine.collect_parts(*machines, time, limit), time, path, dry_run=dry_run
+        )
+    else:  # this may also be a new machine that failed preflight
+        host = selection.host
+        api = cluster_access.lazy_api(host, status.kubeconfig_paths(host, selection.kubeconfig))
+        path = file or archive.default_file_name(host.name, time)
+        packed = archive.pack(host, api, time, path, dry_run=dry_run)
     for problem in packed.problems:
         runtime.say(f"{runtime.stderr.paint('warn', 'left out:')} {problem}")
     if dry_run:

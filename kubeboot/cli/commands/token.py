@@ -9,6 +9,7 @@ import click
 
 from kubeboot import errors
 from kubeboot.cli import options, secret_options
+from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output, results
 from kubeboot.cli.runtime import current_runtime
@@ -54,7 +55,7 @@ def token() -> None:
 @options.list_option("--groups", help="groups that the token authenticates as", metavar="GROUP")
 @click.option("--print-join-command", is_flag=True, help="print the complete join command, not the token")
 @options.certificate_key_options
-@options.kubeconfig_option
+@cluster_options
 @options.dry_run_option
 @click.pass_context
 def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
@@ -63,7 +64,9 @@ def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
     from kubeboot.config import syntax
 
     _check(params)
-    secret_options.require_one_stdin_reader(params["token_file"], (), params["certificate_key_file"])
+    secret_options.require_one_stdin_reader(
+        params["token_file"], params["config"], params["certificate_key_file"]
+    )
     key = secret_options.read_certificate_key(ctx, params["certificate_key"], params["certificate_key_file"])
     if key is not None and not params["print_join_command"]:
         raise errors.UsageProblem("a certificate key can only be used with --print-join-command")
@@ -75,12 +78,12 @@ def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
         groups=params["groups"],
         join_command=params["print_join_command"],
         certificate_key=key,
-        kubeconfig=params["kubeconfig"],
     )
     from kubeboot.actions.machine import cluster_access
+    from kubeboot.cli.cluster_selection import Selection
 
     runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
-    api = cluster_access.connect_with_kubeconfig(token_options.kubeconfig)
+    api = Selection(ctx).connect()
     if params["dry_run"]:
         return command_output.print_preview(runtime, [_preview_creation(api, token_options)])
     result = cluster_access.create_token(api, token_options)
@@ -140,15 +143,15 @@ def _check(params: dict[str, Any]) -> None:
     outputs=("text", "json"),
     examples=("sudo kubeboot token list", "sudo kubeboot token list -o json | jq -r .tokens[].id"),
 )
-@options.kubeconfig_option
+@cluster_options
 @click.pass_context
-def list_(ctx: click.Context, kubeconfig: str) -> int:
+def list_(ctx: click.Context, /, **_: object) -> int:
     """Print a row for each token, without its secret."""
-    from kubeboot.actions.machine import cluster_access
+    from kubeboot.cli.cluster_selection import Selection
     from kubeboot.kube.bootstrap import bootstrap_tokens
 
     runtime = command_output.open_log(ctx)
-    tokens = bootstrap_tokens.list_all(cluster_access.connect_with_kubeconfig(kubeconfig))
+    tokens = bootstrap_tokens.list_all(Selection(ctx).connect())
     data = {
         "tokens": [
             {
@@ -186,18 +189,18 @@ def _time_left(token: StoredToken, now: datetime.datetime) -> str:
     outputs=("text", "json"),
 )
 @click.argument("ids", metavar="ID...", nargs=-1, required=True)
-@options.kubeconfig_option
+@cluster_options
 @options.dry_run_option
 @click.pass_context
-def delete(ctx: click.Context, ids: tuple[str, ...], kubeconfig: str, dry_run: bool) -> int:
+def delete(ctx: click.Context, /, ids: tuple[str, ...], dry_run: bool, **_: object) -> int:
     """Delete the tokens. The exit code is 1 if any of them does not exist."""
     token_ids = [_id(ctx, text) for text in ids]
-    from kubeboot.actions.machine import cluster_access
+    from kubeboot.cli.cluster_selection import Selection
     from kubeboot.kube.bootstrap import bootstrap_tokens
     from kubeboot.kube.objects import cluster
 
     runtime = command_output.open_log(ctx, dry_run=dry_run)
-    api = cluster_access.connect_with_kubeconfig(kubeconfig)
+    api = Selection(ctx).connect()
     cluster.require_own(api)
     action = bootstrap_tokens.exists if dry_run else bootstrap_tokens.delete
     existed = {token_id: action(api, token_id) for token_id in dict.fromkeys(token_ids)}

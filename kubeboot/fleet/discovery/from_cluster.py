@@ -45,7 +45,7 @@ class StoredFleet:
 
 def fetch(where: str, opener: login.OpenHost = login.open_host) -> StoredFleet:
     """Read the stored fleet as root from [USER@]HOST[:PORT]. Raise Unreachable if not a control plane."""
-    machine = _machine(where)
+    machine = machine_at(where)
     with connect.connect_all((machine,), lambda event: None, opener) as connected:
         if connected.failures:
             raise connected.failures[machine.name]
@@ -67,6 +67,17 @@ def fetch(where: str, opener: login.OpenHost = login.open_host) -> StoredFleet:
     return StoredFleet(inventory, stored.catalogs, host_keys.keys_by_host(stored.host_keys), origin.facts)
 
 
+def read_inventory(api: ApiView) -> tuple[Inventory, Mapping[str, tuple[str, ...]], str]:
+    """Read the machines, their host keys and the cluster's name through the API alone.
+
+    If `up` has never run, the machines are the Nodes, with the logins in the user's ssh_config.
+    """
+    name, stored = cluster.cluster_spec(api).cluster_name, record.read_record(api)
+    machines = stored.machines or tuple(_machine_of(node, Access()) for node in cluster.list_nodes(api))
+    inventory = Inventory(f"the cluster {name}", machines, _groups(machines))
+    return inventory, host_keys.keys_by_host(stored.host_keys), name
+
+
 def _connect(host: HostView) -> ApiView:
     """Prefer the machine's own API server: the endpoint of a restored copy may lead to the original."""
     server = existing_settings.local_api_server(host)
@@ -82,7 +93,7 @@ def require_listed(stored: StoredFleet, opener: login.OpenHost = login.open_host
     Otherwise it may describe the original of a restored copy, in which even the names can be the same.
     """
     where, planes = stored.inventory.source, stored.inventory.with_role("control_plane")
-    if _ssh_target(_machine(where)) in map(_ssh_target, planes):
+    if _ssh_target(machine_at(where)) in map(_ssh_target, planes):
         return
     with connect.connect_all(planes, lambda event: None, opener) as connected:
         if _fingerprint(stored.origin) in (_fingerprint(machine.facts) for machine in connected.machines):
@@ -128,7 +139,8 @@ def _settings(spec: ClusterSpec, *, has_etcd_machines: bool) -> dict[str, Any]:
     return {name: value for name, value in document.items() if name not in ("apiVersion", "kind")}
 
 
-def _machine(where: str) -> Machine:
+def machine_at(where: str) -> Machine:
+    """Return the control plane at [USER@]HOST[:PORT]."""
     address = _ADDRESS.match(where)
     if address is None:
         raise errors.UsageProblem(
@@ -146,16 +158,21 @@ def _machines_of_nodes(api: ApiView, origin: connect.ConnectedMachine) -> tuple[
     """
     is_restored, now = origin.host.stat(identity.RESTORED) is not None, time.time() + origin.clock_offset
     return tuple(
-        record.validated(
-            Machine(
-                node.name,
-                frozenset({"control_plane" if node.control_plane else "worker"}),
-                dataclasses.replace(origin.entry.access, host=next(iter(node.addresses), node.name)),
-                address=next(iter(node.addresses), None),
-            )
-        )
+        _machine_of(node, origin.entry.access)
         for node in cluster.list_nodes(api)
         if node.control_plane or not is_restored or remove.is_reporting(api, node.name, now)
+    )
+
+
+def _machine_of(node: cluster.NodeInfo, access: Access) -> Machine:
+    address = next(iter(node.addresses), None)
+    return record.validated(
+        Machine(
+            node.name,
+            frozenset({"control_plane" if node.control_plane else "worker"}),
+            dataclasses.replace(access, host=address or node.name),
+            address=address,
+        )
     )
 
 

@@ -267,8 +267,10 @@ class Client:
 class MemberClient(Client):
     """A client for the one member at `server`. It never falls back to another, which would hide a failure."""
 
-    def __init__(self, credentials: ClientCredentials, server: str) -> None:
-        super().__init__(credentials, (server,))
+    def __init__(
+        self, credentials: ClientCredentials, server: str, dialler: http.Dialler = http.dial_directly
+    ) -> None:
+        super().__init__(credentials, (server,), dialler=dialler)
         self._server = server
 
     def own_status(self) -> Mapping[str, Any]:

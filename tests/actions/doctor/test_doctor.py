@@ -16,6 +16,7 @@ from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext
 from kubeboot.actions.doctor.examination import Diagnosis
 from kubeboot.actions.etcd.space import RoomAdvice
 from kubeboot.actions.health.status import CertificateStatus, NodeStatus, PodStatus
+from kubeboot.actions.machine import affiliation
 from kubeboot.components.credentials import certificate_timer
 from kubeboot.components.etcd.data import MissingData
 from kubeboot.components.kubelet import kubelet_service
@@ -384,6 +385,7 @@ def test_the_command_prints_a_summary_and_exits_with_1_only_for_errors(
         Finding(f"N{n}", "something is wrong", "mend it", level, "cp-1") for n, level in enumerate(levels)
     )
     monkeypatch.setattr(examination, "examine", lambda spec, kubeconfig: Diagnosis(findings, 86))
+    monkeypatch.setattr(affiliation, "has_cluster_files", lambda host: True)
     ran = run("doctor")
     assert (ran.code, ran.out.splitlines()[-1]) == (code, f"86 checks: {verdict}")
     assert ran.out.count("fix: mend it") == len(levels)

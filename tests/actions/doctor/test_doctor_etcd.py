@@ -8,6 +8,7 @@ import pytest
 
 from kubeboot.actions.doctor import control_plane
 from kubeboot.actions.etcd import space
+from kubeboot.kube.clients import http
 from kubeboot.kube.etcd import etcd_client
 from tests.fakes import tls
 from tests.fakes.healthy_cluster import found, host_of, well
@@ -38,5 +39,6 @@ def test_a_healthy_member_does_not_hide_a_failure_of_the_local_one(
         tls.serving(respond, "localhost", signer=CA, clients=CA.certificate) as local,
     ):
         monkeypatch.setattr(control_plane, "CLIENT_PORT", urlsplit(local.url).port)
+        monkeypatch.setattr(context.host, "dial", http.dial_directly)
         assert found(context, (control_plane.etcd,)) == findings
         assert local.requests and not other.requests

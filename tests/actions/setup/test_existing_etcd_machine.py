@@ -8,6 +8,7 @@ import functools
 import pytest
 
 from kubeboot.actions.doctor import etcd_machine
+from kubeboot.actions.doctor.context import MachineAccess
 from kubeboot.components.etcd.etcd_machine import read_description
 from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.spec import ClusterSpec
@@ -79,7 +80,11 @@ def test_a_member_that_moved_listens_at_its_new_address(machine: World) -> None:
     old, new = model.machine_addresses(facts)[0], "192.0.2.99"
     nics = (dataclasses.replace(facts.nics[0], addresses=(f"{new}/24",)), *facts.nics[1:])
     machine.host.known_facts = dataclasses.replace(facts, nics=nics, default_source=new)
-    found = [each for each in etcd_machine.examine(ClusterSpec(), machine.host) if each.name == "Address"]
+    found = [
+        each
+        for each in etcd_machine.examine(ClusterSpec(), MachineAccess(machine.host))
+        if each.name == "Address"
+    ]
     assert [old in each.message for each in found] == [True]
     type_etcd(machine)
     assert f"--advertise-client-urls=https://{new}:2379" in flags(machine, "etcd")

@@ -1,0 +1,105 @@
+"""The user's own kubeconfig: the files in KUBECONFIG, merged as kubectl merges them, or ~/.kube/config."""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from kubeboot import errors, render
+from kubeboot.actions.machine import cluster_access
+from kubeboot.kube.clients import client, kubeconfig
+from kubeboot.pki import pem
+
+_FILE_FIELDS = {
+    "cluster": ("certificate-authority",),
+    "user": ("client-certificate", "client-key", "tokenFile"),
+    "context": (),
+}
+"""The kinds of entries, each with the fields that are paths relative to the entry's own file."""
+
+
+@dataclasses.dataclass(frozen=True)
+class UserKubeconfig:
+    """The merged content of the files in `source`."""
+
+    source: str
+    document: Mapping[str, Any] = dataclasses.field(repr=False)
+
+    @property
+    def context(self) -> str:
+        return str(self.document["current-context"])
+
+    def connect(self) -> client.Client:
+        """Return a client for the current context."""
+        with kubeconfig.errors_with_path(self.source):
+            return client.from_kubeconfig(
+                self._encode(), read=cluster_access.read_credential, retry_connection=True
+            )
+
+    def trusts(self, authority: bytes) -> bool:
+        """Return whether the current context verifies its server with this CA."""
+        trusted = kubeconfig.to_endpoint(self._encode(), cluster_access.read_credential).authority
+        try:
+            return not set(pem.certificates(trusted)).isdisjoint(pem.certificates(authority))
+        except ValueError:
+            return False
+
+    def cluster_file(self) -> str | None:
+        """Return the Cluster file that `up` saved together with the current context, if it still exists."""
+        try:
+            context = _entry(self.document, "context", self.context)
+            cluster = _entry(self.document, "cluster", context["cluster"])
+            path = str(_entry(cluster, "extension", "kubeboot.io/cluster")["config"])
+            return path if Path(path).is_file() else None
+        except (KeyError, TypeError, OSError):
+            return None
+
+    def _encode(self) -> bytes:
+        return render.dump(dict(self.document)).encode()
+
+
+def _entry(parent: Mapping[str, Any], kind: str, name: str) -> Mapping[str, Any]:
+    return next((row[kind] for row in parent[f"{kind}s"] if row["name"] == name), {})
+
+
+def search_paths(environ: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the files that kubectl would read. If KUBECONFIG is set, ~/.kube/config is not one of them."""
+    if listed := environ.get("KUBECONFIG"):
+        return tuple(dict.fromkeys(filter(None, listed.split(os.pathsep))))
+    return (f"{environ.get('HOME', '~')}/.kube/config",)
+
+
+def find(environ: Mapping[str, str], context: str | None = None) -> UserKubeconfig | None:
+    """Return the user's kubeconfig, or None if its files are missing or list no cluster."""
+    paths = (path for path in search_paths(environ) if path != os.devnull)
+    found = load(*filter(os.path.exists, paths), context=context)
+    return found if found.document["clusters"] else None
+
+
+def load(*paths: str, context: str | None = None) -> UserKubeconfig:
+    """Merge the files. The first one that sets the current context, or has an entry of some name, wins."""
+    entries: dict[str, dict[str, Any]] = {kind: {} for kind in _FILE_FIELDS}
+    for path in paths:
+        try:
+            document = render.load_untrusted(cluster_access.read_file(path)) or {}
+            context = context or document.get("current-context")
+            for kind, rows in entries.items():
+                for row in document.get(f"{kind}s") or ():
+                    rows.setdefault(row.get("name", ""), _with_absolute_paths(row, kind, path))
+        except (ValueError, TypeError, AttributeError):
+            raise errors.ConfigInvalid(
+                f"{path}: not a kubeconfig",
+                hint="inspect it with `kubectl config view --kubeconfig FILE`, or select another file",
+                reason="KB_KUBECONFIG",
+            ) from None
+    tables = {f"{kind}s": list(rows.values()) for kind, rows in entries.items()}
+    return UserKubeconfig(os.pathsep.join(paths), {"current-context": context or "", **tables})
+
+
+def _with_absolute_paths(row: Mapping[str, Any], kind: str, path: str) -> Mapping[str, Any]:
+    fields, directory = row.get(kind) or {}, Path(path).absolute().parent
+    files = {name: str(directory / fields[name]) for name in _FILE_FIELDS[kind] if fields.get(name)}
+    return {**row, kind: {**fields, **files}} if files else row

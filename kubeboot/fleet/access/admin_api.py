@@ -1,0 +1,61 @@
+"""The administrator's API client through SSH to a control plane. The workstation needs no kubeconfig."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Sequence
+
+from kubeboot import errors
+from kubeboot.actions.machine import affiliation
+from kubeboot.actions.options import ADMIN_CONF
+from kubeboot.actions.setup import existing_settings
+from kubeboot.components.cluster import drill_machine, identity
+from kubeboot.fleet.access import connect, login
+from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.inventory.model import Inventory
+from kubeboot.kube.clients import client, kubeconfig
+from kubeboot.kube.clients.client import Client
+
+
+@contextlib.contextmanager
+def connected(inventory: Inventory, opener: login.OpenHost) -> Iterator[tuple[ConnectedMachine, Client]]:
+    """Yield a control plane of the inventory, and a client for its own API server."""
+    with connect.connect_all(inventory.with_role("control_plane"), lambda event: None, opener) as reached:
+        if reached.failures and not reached.machines:
+            raise next(iter(reached.failures.values()))
+        machine, api = choose(reached.machines)
+        with machine.keep_connected(), contextlib.closing(api):
+            yield machine, api
+
+
+def choose(machines: Sequence[ConnectedMachine]) -> tuple[ConnectedMachine, Client]:
+    """Return the first control plane whose API server is ready, or else the first one."""
+    for machine in machines:
+        drill_machine.require_none(machine.host, machine.name)
+    members = [machine for machine in machines if machine.host.stat(ADMIN_CONF)]
+    if not members:
+        raise errors.Unreachable(
+            f"there is no {ADMIN_CONF} on {', '.join(machine.name for machine in machines)}",
+            hint="specify a control plane of an existing cluster; `kubeboot up` creates one",
+            reason="KB_NO_CONTROL_PLANE",
+        )
+    by_cluster = {found: machine.name for machine in members if (found := identity.read(machine.host))}
+    if len(by_cluster) > 1:
+        raise errors.Occupied(
+            f"{' and '.join(by_cluster.values())} belong to different clusters; nothing was changed",
+            hint="correct the inventory, or select one control plane with --from",
+            reason=affiliation.OTHER_CLUSTER,
+        )
+    for machine in members:
+        api = _own_api(machine)
+        if api.readiness_problem() is None:
+            return machine, api
+        api.close()
+    return members[0], _own_api(members[0])
+
+
+def _own_api(machine: ConnectedMachine) -> Client:
+    host = machine.host
+    server = existing_settings.local_api_server(host)
+    with kubeconfig.errors_with_path(f"{machine.name}: {ADMIN_CONF}"):
+        return client.from_kubeconfig(host.read(ADMIN_CONF) or b"", host.dial, host.read, server)

@@ -1,0 +1,130 @@
+"""`kubeboot doctor` and `kubeboot support` for all machines over SSH. The machines need no kubeboot."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import datetime
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import TypeVar
+
+from kubeboot import errors, log
+from kubeboot.actions.doctor import examination
+from kubeboot.actions.doctor.context import RERUN_COMMANDS, MachineAccess
+from kubeboot.actions.doctor.examination import Diagnosis
+from kubeboot.actions.health.status import KUBELET_CONF
+from kubeboot.actions.machine import affiliation, cluster_access
+from kubeboot.actions.options import ADMIN_CONF
+from kubeboot.actions.support import archive
+from kubeboot.artifacts.api import Catalog, Source
+from kubeboot.config.spec import ClusterSpec, NodeOptions
+from kubeboot.fleet.access import admin_api, connect, login
+from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.discovery import record
+from kubeboot.fleet.runs.delivery import ArtifactSources
+from kubeboot.fleet.up import remove
+from kubeboot.inventory.model import Inventory, Machine
+from kubeboot.kube.objects import cluster
+from kubeboot.kube.objects.cluster import NodeInfo
+from kubeboot.preflight.model import Finding
+
+T = TypeVar("T")
+
+_PARALLEL = 16
+"""The number of machines that are read at once. Each examination has about twenty threads."""
+_UP = "kubeboot up --config FILE (or -i INVENTORY)"
+_LOCAL_RERUN = re.compile(f"(?:{'|'.join(map(re.escape, RERUN_COMMANDS.values()))})(?! -)")
+"""The commands that repair a machine on which kubeboot is installed. From a workstation, `up` does that."""
+
+
+def diagnose(
+    inventory: Inventory, opener: login.OpenHost, spec: ClusterSpec, limit: Sequence[str]
+) -> Diagnosis:
+    """Run all checks on each selected machine. A machine that cannot be examined is a finding."""
+    machines = inventory.select(limit)
+    # Each machine has recorded its own `node` section.
+    spec = spec.model_copy(update={"node": NodeOptions()})
+    with connect.Connector(lambda event: None, opener) as connector:
+        catalogs, nodes = _read_cluster(connector, inventory)
+        done, failed = _read_all(connector, machines, lambda machine: _diagnose(machine, spec, catalogs))
+    findings = [
+        dataclasses.replace(finding, hint=_LOCAL_RERUN.sub(_UP, finding.hint))
+        for diagnosis in done.values()
+        for finding in diagnosis.findings
+    ]
+    for name, error in failed.items():
+        message = f"the machine cannot be examined: {error.message.removeprefix(f'{name}: ')}"
+        hint = error.hint or "check that it is running and accepts your SSH login"
+        findings.append(Finding("NotExamined", message, hint, host=name))
+    examined = tuple(name for diagnosis in done.values() for name in diagnosis.machines)
+    if not limit:
+        findings += _unlisted(nodes, {*examined, *map(remove.node_name, machines)})
+    return Diagnosis(tuple(findings), sum(diagnosis.checks for diagnosis in done.values()), examined)
+
+
+def _read_cluster(
+    connector: connect.Connector, inventory: Inventory
+) -> tuple[Mapping[str, Catalog], Sequence[NodeInfo]]:
+    """Return the installed artifacts and the Nodes. The checks report an API that is unavailable."""
+    control_planes = inventory.with_role("control_plane")
+    connector.connect_early(control_planes)  # a failed login is then not repeated
+    try:
+        _, api = admin_api.choose(connector.connect_all(control_planes).machines)
+        with contextlib.closing(api):
+            return record.read_record(api).catalogs, cluster.list_nodes(api)
+    except errors.Occupied:
+        raise
+    except errors.KubebootError:
+        return {}, ()
+
+
+def _diagnose(
+    machine: ConnectedMachine, requested: ClusterSpec, catalogs: Mapping[str, Catalog]
+) -> Diagnosis:
+    if not affiliation.has_cluster_files(machine.host):
+        raise errors.KubebootError("it has not joined a cluster", hint=_UP)
+
+    def source(spec: ClusterSpec) -> Source:
+        sources = ArtifactSources(spec, lambda event: None, dry_run=True, stored_catalogs=catalogs)
+        return sources.source(machine.facts.arch)
+
+    access = MachineAccess(machine.host, machine.view, source, machine.clock_offset)
+    return examination.examine(requested, ADMIN_CONF, access)
+
+
+def _unlisted(nodes: Iterable[NodeInfo], listed: set[str]) -> Iterator[Finding]:
+    for node in nodes:
+        if node.name not in listed:
+            hint = "add it to the inventory and run kubeboot up, or run `sudo kubeboot doctor` on it"
+            yield Finding("NotExamined", "the Node is not in the inventory", hint, "warning", node.name)
+
+
+def collect_parts(
+    inventory: Inventory, opener: login.OpenHost, at: datetime.datetime, limit: Sequence[str]
+) -> tuple[dict[str, str], list[str]]:
+    """Return the parts of a support archive, in a directory for each machine, and the sources that failed."""
+
+    def collect(machine: ConnectedMachine) -> tuple[dict[str, str], list[str]]:
+        api = cluster_access.lazy_api(machine.host, (ADMIN_CONF, KUBELET_CONF), dialler=machine.host.dial)
+        return archive.collect_parts(machine.host, api, at, log.SYSTEM_DIRECTORY)
+
+    with connect.Connector(lambda event: None, opener) as connector:
+        done, failed = _read_all(connector, inventory.select(limit), collect)
+    if failed and not done:
+        raise next(iter(failed.values()))
+    parts = {f"{name}/{part}": text for name, (own, _) in done.items() for part, text in own.items()}
+    problems = [f"{name}: {problem}" for name, (_, missed) in done.items() for problem in missed]
+    problems += (f"{name}: {error.message.removeprefix(f'{name}: ')}" for name, error in failed.items())
+    return parts, problems
+
+
+def _read_all(
+    connector: connect.Connector, machines: Iterable[Machine], read: Callable[[ConnectedMachine], T]
+) -> tuple[dict[str, T], dict[str, errors.KubebootError]]:
+    def read_one(entry: Machine) -> T:
+        machine = connector.reuse(entry)
+        with machine.keep_connected():
+            return read(machine)
+
+    return connect.map_parallel({machine.name: machine for machine in machines}, read_one, _PARALLEL)
