@@ -126,6 +126,11 @@ def _report_kubespray(runtime: Runtime, inventory: Inventory, loaded: LoadedConf
     ):
         for line in (headline, *(f"  {each}" for each in lines)) if lines else ():
             runtime.say(line)
+    if inventory.ignored_defaults:
+        names = (
+            f": {', '.join(inventory.ignored_defaults)}" if runtime.settings.verbose else "; -v lists them"
+        )
+        runtime.say(f"note: kubespray's defaults and the variables of disabled features are ignored{names}")
 
 
 def build_cluster_options(

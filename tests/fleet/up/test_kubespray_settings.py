@@ -100,6 +100,14 @@ def test_translated_and_ignored_variables_are_printed_before_the_first_connectio
     assert said.count("warning:") == said.count("kubelet_max_pods: use kubelet.maxPods") == 1
 
 
+def test_a_disabled_feature_is_named_only_in_verbose_output(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(ansible, "read", lambda _: inventory_with(metallb_enabled=False))
+    command = ("plan", "-i", "hosts.ini", "--skip-phases", "unknown")
+    said = run(*command).err
+    assert "-v lists them" in said and "metallb" not in said and "warning:" not in said
+    assert "metallb_enabled" in run(*command, "-v").err
+
+
 def test_the_hint_for_a_worker_with_etcd_suggests_making_it_a_control_plane() -> None:
     machines = (
         Machine("a", frozenset({"control_plane", "etcd"})),
