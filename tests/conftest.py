@@ -12,6 +12,8 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
+from kubeboot import system
+
 # Test machines are busy with other work, so the duration of an example says nothing about the code.
 TIMELESS = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("drawn", TIMELESS)
@@ -23,6 +25,8 @@ providers.is_local_module_file = lambda path: False
 
 # No test, and no process that a test starts, may find the developer's own clusters.
 os.environ["KUBECONFIG"] = os.devnull
+# Commands of simulated Linux machines run in this process, even on macOS.
+system.PLATFORM = "linux"
 
 pytest_plugins = ["pytester", "tests.selection", "tests.needs", "tests.fakes.caches", "tests.fakes.fixtures"]
 

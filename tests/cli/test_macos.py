@@ -63,6 +63,11 @@ def test_a_local_host_is_refused(tmp_path: Path) -> None:
     assert ran.code == 2 and "cp-1 is a local host, which needs Linux" in ran.err, ran.err
 
 
+def test_support_needs_a_cluster() -> None:
+    ran = prepared(()).fork().run("support")
+    assert ran.code == 2 and "--config FILE" in ran.err
+
+
 @pytest.mark.parametrize("name", ["artifacts list", "artifacts lock", "artifacts pull", "bundle create"])
 def test_the_architecture_has_no_default(name: str) -> None:
     ran = support.run(*name.split(), "--dry-run")
@@ -75,11 +80,18 @@ def test_a_cluster_is_managed_from_creation_to_removal() -> None:
     for line in (
         *UP,
         "kubeconfig --merge --config small",
+        "status",
+        "token create --print-join-command",
+        "addon enable headlamp",
+        "open headlamp --dry-run",
+        "addon disable headlamp",
+        "support -o support.tar.gz",
         f"backup create backup --config small {PASSPHRASE}",
         "upgrade apply 1.37 --config small --yes",
-        "down --config small --yes",
     ):
         centre.run(line).require_success()
+    assert centre.run("doctor -o json").events[0]["machines"] == ["cp-1", "w-1"]
+    centre.run("down --config small --yes").require_success()
 
 
 @pytest.mark.ssh

@@ -6,6 +6,7 @@ import datetime
 
 import click
 
+from kubeboot import system
 from kubeboot.cli import fleet_options, options
 from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Command
@@ -46,6 +47,10 @@ def support(
             "cluster", examine.collect_parts(*machines, time, limit), time, path, dry_run=dry_run
         )
     else:  # this may also be a new machine that failed preflight
+        system.require_linux(
+            "no cluster was found, and a local support archive needs Linux",
+            "set KUBECONFIG, or pass --kubeconfig FILE, --config FILE or -i INVENTORY",
+        )
         host = selection.host
         api = cluster_access.lazy_api(host, status.kubeconfig_paths(host, selection.kubeconfig))
         path = file or archive.default_file_name(host.name, time)
