@@ -128,6 +128,7 @@ def test_an_error_is_printed_as_json_on_stdout_and_as_text_on_stderr() -> None:
     assert ran.err.startswith("error: etcd member")
 
 
+@pytest.mark.usefixtures("acts")
 def test_a_bug_is_reported_in_one_sentence_and_its_traceback_is_logged() -> None:
     with replaced("status", side_effect=ZeroDivisionError("division by zero")):
         ran = run("status")
@@ -143,6 +144,7 @@ def test_a_bug_is_reported_in_one_sentence_and_its_traceback_is_logged() -> None
     "error",
     [OSError(errno.EMFILE, "Too many open files"), MemoryError(), RuntimeError("can't start new thread")],
 )
+@pytest.mark.usefixtures("acts")
 def test_a_system_resource_limit_is_not_reported_as_a_bug(error: BaseException) -> None:
     with replaced("status", side_effect=error):
         ran = run("status")

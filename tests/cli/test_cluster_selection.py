@@ -10,6 +10,8 @@ import pytest
 
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.engine import journal
+from kubeboot.inventory import ansible
+from kubeboot.inventory.model import Inventory, Machine
 from tests.fakes.datacentre.centre import DataCentre
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -123,3 +125,13 @@ def test_contradicting_selections_are_refused(centre: DataCentre) -> None:
     assert centre.run("token create --kubeconfig other.conf --from cp-1").code == 2
     mixed = centre.run(f"token create --config {centre.config('cp-1 b-cp-1')}")
     assert "different clusters" in mixed.err and not mixed.changes
+
+
+def test_an_ansible_inventory_selects_the_cluster(
+    centre: DataCentre, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    inventory = Inventory("hosts.ini", (Machine("cp-2", frozenset({"control_plane"})),))
+    monkeypatch.setattr(ansible, "read_in_background", lambda path, pool: pool.submit(lambda: inventory))
+    assert "cp-2" in centre.run("addon enable local-path -i hosts.ini", env=OTHER).require_success().err
+    findings = centre.run("doctor -i hosts.ini -o json").events[0]["findings"]
+    assert [each["host"] for each in findings if each["name"] == "NotExamined"] == ["cp-1", "w-1"]

@@ -376,7 +376,8 @@ class Operator(RuleBasedStateMachine):
         if self.one_in(2):
             self.local("certs renew", cluster)
         elif self.local("addon enable local-path", cluster, is_partial=True) and self.one_in(2):
-            self.local("addon disable local-path", cluster, is_partial=True)
+            inventory = self.estate.config(cluster, cluster.machines)
+            self.type(f"addon disable local-path {inventory}", cluster, is_partial=True)
 
     # --- accidents and backups ---
 

@@ -19,6 +19,7 @@ from kubeboot.engine.plan import Plan
 from kubeboot.engine.scheduler import HostContext, Outcome, run
 from kubeboot.engine.step import CLUSTER, Target, View
 from kubeboot.host.api import HostTarget, HostView
+from kubeboot.host.batch_reads import BatchedView
 from kubeboot.kube.clients.api import Api, ApiView
 from kubeboot.kube.etcd.etcd_api import Etcd, NoEtcd
 
@@ -40,7 +41,8 @@ def dry_run(
         name: View(host, api, access.etcd),
         CLUSTER: View(host, access.api or api, access.etcd),
     }
-    return engine_dry_run.preview(plan, views, emit)
+    fetch = host.fetch if isinstance(host, BatchedView) else lambda: None
+    return engine_dry_run.preview(plan, views, emit, fetch)
 
 
 def without_frame(emit: Emit) -> Emit:
