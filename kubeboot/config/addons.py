@@ -13,6 +13,7 @@ import pydantic
 from pydantic import Field
 
 from kubeboot import errors, render
+from kubeboot.config.option_limits import Rejects
 from kubeboot.config.problems import did_you_mean
 from kubeboot.config.spec import AddonTemplate, ClusterSpec, Model
 
@@ -27,6 +28,10 @@ NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,38}[a-z0-9])?")
 _REFERENCE = re.compile(
     r"(localhost|[^/\s]+[.:][^/\s]+)/[^\s:@]+"
     r"(:(?!latest\Z)[\w.-]+(@sha256:[0-9a-f]{64})?|@sha256:[0-9a-f]{64})"
+)
+_UNLIKE_HELM = (
+    "because the result could differ from Helm's; to use this value, run `kubeboot addon import --replace`"
+    " with the value in --values, and without its --option"
 )
 
 _KINDS: Mapping[str, type | tuple[type, ...]] = {
@@ -49,6 +54,15 @@ class Option(Model):
     default: Any = None
     replaces: str = ""
     secret: bool = False
+    rejects: Rejects | None = None
+    rejects_keys: Rejects | None = None
+
+    def broken_limits(self, value: object) -> Iterator[str]:
+        """Yield the limits that a value breaks. The default was compared with Helm at import time."""
+        if self.rejects and value != self.default:
+            yield from self.rejects.problems(value)
+        if self.rejects_keys and isinstance(value, dict) and value != self.default:
+            yield from (f"its keys {problem}" for problem in self.rejects_keys.problems(list(value)))
 
 
 class Question(Model):
@@ -135,6 +149,8 @@ class Addon:
                 yield name, f"is not an option of {self.name}; known: {known}"
             elif not _is_of_type(value, kind):
                 yield name, f"must be a {kind}"
+            elif name in options and (limit := next(options[name].broken_limits(value), None)):
+                yield name, f"{limit}, {_UNLIKE_HELM}"
         for name, option in options.items():
             if option.default is None and name not in given:
                 yield name, f"is missing: {option.title}"
@@ -144,6 +160,11 @@ def _is_of_type(value: object, kind: str) -> bool:
     if isinstance(value, bool):
         return kind == "boolean"
     return isinstance(value, _KINDS[kind])
+
+
+def is_pinned_image(reference: str) -> bool:
+    """Return whether an image has a registry, and a digest or a tag other than `latest`."""
+    return _REFERENCE.fullmatch(reference) is not None
 
 
 def image_component(addon: str, key: str) -> str:
@@ -171,7 +192,7 @@ def parse(name: str, files: AddonTemplate, *, is_own: bool = True) -> Addon:
     except (pydantic.ValidationError, TypeError) as error:
         raise ValueError(f"{DESCRIPTION}: {_first_problem(error)}") from None
     for reference in description.images.values():
-        if not _REFERENCE.fullmatch(reference):
+        if not is_pinned_image(reference):
             raise ValueError(
                 f"{DESCRIPTION}: `{reference}` must have a registry and a version, as in"
                 " docker.io/library/nginx:1.29.1"

@@ -96,6 +96,11 @@ def _is_string_in_yaml_1_1(text: str) -> bool:
     return not any(form.match(text) for _, form in yaml.SafeLoader.yaml_implicit_resolvers.get(text[:1], ()))
 
 
+def is_string(text: str) -> bool:
+    """Return whether an unquoted scalar is a string to both Kubernetes and PyYAML."""
+    return resolve(text) is text and _is_string_in_yaml_1_1(text)
+
+
 def load_all(text: str | bytes, *, compatible: bool = False) -> Iterator[Any]:
     """Yield the non-empty documents. A ValueError gives the line number, and never quotes a value.
 
@@ -237,5 +242,4 @@ def _scalar_event(value: Scalar) -> yaml.ScalarEvent:
     if not isinstance(value, str):
         text = yaml.representer.SafeRepresenter().represent_data(value).value
         return yaml.ScalarEvent(None, None, (True, False), text)
-    is_plain = resolve(value) is value and _is_string_in_yaml_1_1(value)
-    return yaml.ScalarEvent(None, None, (is_plain, True), value, style="|" if "\n" in value else None)
+    return yaml.ScalarEvent(None, None, (is_string(value), True), value, style="|" if "\n" in value else None)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+import string
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
@@ -84,3 +86,23 @@ def a_definition(kind: str, group: str = "example.org") -> Object:
         "versions": versions,
     }
     return an_object("apiextensions.k8s.io/v1", "CustomResourceDefinition", f"{plural}.{group}", spec=spec)
+
+
+def option_values(seed: int, count: int) -> list[str]:
+    """Return strings that template functions or YAML may change."""
+    draw = random.Random(seed)  # noqa: S311
+    words = (
+        "true",
+        "1",
+        "0x1f",
+        "1e3",
+        "null",
+        "2024-01-31",
+        "https://",
+        ".git",
+        "special",
+        "x" * 29,
+        "a b " * 12,
+    )
+    pieces = (*string.punctuation, *"   \t\n\n\réßΣ😀", ": ", " #", "{{", "---", *words, *("a", "Bc") * 12)
+    return ["", "a/b#c", *words, *("".join(draw.choices(pieces, k=draw.randint(1, 5))) for _ in range(count))]

@@ -16,6 +16,8 @@ from kubeboot.kube.clients.api import Object
 _JINJA = re.compile(r"\{+[{%#]|\{(?=kubeboot-)")
 _MAX_ESCAPES = 20
 """An object with more escapes, such as a dashboard, is more readable and compiles faster in a raw block."""
+_TO_JSON = "tojson(ensure_ascii=false)"
+"""YAML cannot read the surrogate pairs with which JSON escapes some characters."""
 _TOKEN = re.compile(r"kubeboot-expression-(\d+)-x")
 _ITEM = re.compile(r"(?P<indent> *)(?:- (?P<item>\S+)|(?P<pair>\S+): (?P=pair))\n")
 """A line that has an option's marker as an item of a list or a mapping."""
@@ -68,7 +70,7 @@ class Expressions:
     def _tokenized(self, value: Any) -> Any:  # noqa: ANN401 - YAML's
         for option in self._options:
             if type(value) is type(option.mark) and value == option.mark:
-                as_yaml = {str: " | quoted", int: ""}.get(type(value), " | tojson")
+                as_yaml = {str: " | quoted", int: ""}.get(type(value), f" | {_TO_JSON}")
                 return self.token(f"options.{option.name}{as_yaml}")
         if isinstance(value, dict):
             return {self._tokenized(key): self._tokenized(inner) for key, inner in value.items()}
@@ -105,9 +107,10 @@ class Expressions:
 
 def _loop(option: str, indent: str, *, is_pair: bool) -> str:
     """Return a loop that adds the items of an option to the chart's own items."""
-    items, line = f"item in {option}", "- {{ item | tojson }}"
+    items, line = f"item in {option}", f"- {{{{ item | {_TO_JSON} }}}}"
     if is_pair:
-        items, line = f"key, value in {option}.items()", "{{ key | tojson }}: {{ value | tojson }}"
+        items = f"key, value in {option}.items()"
+        line = f"{{{{ key | {_TO_JSON} }}}}: {{{{ value | {_TO_JSON} }}}}"
     return f"{{% for {items} %}}\n{indent}{line}\n{{% endfor %}}\n"
 
 

@@ -7,8 +7,11 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
+from kubeboot.actions.charts.chart_options import MARK, NotAnOption
 from kubeboot.components.optional_addons.dependencies import CRD
+from kubeboot.config.addons import is_pinned_image
 from kubeboot.kube.clients.api import Object
+from kubeboot.kube.records.addon_records import ObjectKey
 
 _REGISTRY = r"(?:(?:[a-z0-9-]+\.)+[a-z0-9-]+|localhost)(?::\d+)?"
 _PATH = r"[a-z0-9][a-z0-9._-]*(?:/[a-z0-9][a-z0-9._-]*)*"
@@ -29,10 +32,13 @@ class Images:
     """Replaces images by tokens, which become expressions of the template.
 
     `possible` collects strings that look like images but have no version or may be something else.
+    `unpinned` collects the container images that bundles cannot include, each with an object that uses it.
     """
 
     def __init__(self) -> None:
         self.possible: dict[str, None] = {}
+        self.unpinned: dict[str, ObjectKey] = {}
+        self._new_unpinned: list[str] = []
         self._names: dict[str, str] = {}
         self._references: dict[str, str] = {}
         self._counts = collections.Counter[str]()
@@ -40,7 +46,11 @@ class Images:
 
     def replace(self, obj: Object) -> Object:
         """Return the object with a token for each image. Nothing from a Secret may be listed or printed."""
-        return obj if obj["kind"] in (CRD, "Secret") else self._mapping(obj, "")
+        replaced = obj if obj["kind"] in (CRD, "Secret") else self._mapping(obj, "")
+        for image in filter(None, self._new_unpinned):
+            self.unpinned.setdefault(image, ObjectKey.of(obj))
+        self._new_unpinned.clear()
+        return replaced
 
     def insert(self, text: str) -> tuple[str, Mapping[str, str]]:
         """Return the template with expressions for the tokens, and its image references by name."""
@@ -71,7 +81,7 @@ class Images:
         changed = {}
         for key, value in mapping.items():
             if key == "image" and isinstance(value, str) and name in ("containers", "initContainers"):
-                new = self._token(value, in_container=True)
+                new = self._container_image(value)
             elif key in ("repository", "image") and (tag := mapping.get("tag")) and _is_untagged(value):
                 self.possible[f"{mapping.get('registry') or ''}/{value}:{tag}".lstrip("/")] = None
                 continue
@@ -84,6 +94,14 @@ class Images:
             if new is not value:
                 changed[key] = new
         return {**mapping, **changed} if changed else mapping
+
+    def _container_image(self, image: str) -> str:
+        if MARK in image:
+            raise NotAnOption("it is part of a container's image, and bundles need fixed images")
+        if is_pinned_image(with_registry(image)):
+            return self._token(image, in_container=True)
+        self._new_unpinned.append(image)
+        return image
 
     def _text(self, text: str, name: str) -> str:
         if len(text) < _MAX_LENGTH:

@@ -71,6 +71,12 @@ class GeneratedValues:
         self.renewed: dict[ObjectKey, None] = {}
         """The Secrets in which a generated value of the replaced import could not be kept."""
 
+    def copy(self) -> GeneratedValues:
+        """Return an instance that starts with the same values, and records new ones separately."""
+        other = GeneratedValues(lambda: self._replaced.values(), self._marks)
+        other.values, other.derived = dict(self.values), set(self.derived)
+        return other
+
     @property
     def has_secrets(self) -> bool:
         """Whether the chart generates more than names and annotations."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import gzip
 import itertools
 import os
@@ -22,6 +23,46 @@ _RANDOM = re.compile(rb"rand[A-Z]|gen[A-Z]|uuidv4|htpasswd|bcrypt|shuffle|encryp
 _UNREADABLE = (OSError, EOFError, tarfile.TarError, zlib.error)
 _MAX_NESTING = 4
 _MAX_BYTES = 32 << 20
+_ACTION = re.compile(r"\{\{(.{1,1000}?)\}\}", re.DOTALL)
+_STRING = r"""["`]([^"`\n]{1,100})["`]"""
+_CALL = re.compile(
+    rf"\b(replace|contains|split\w*|trimAll|(?:trim|has)(?:Pre|Suf)fix|\w*[rR]egex\w+)\s+{_STRING}"
+)
+_COMPARISON = re.compile(r"\b(eq|ne|has|hasKey|omit)\s")
+
+
+@dataclasses.dataclass(frozen=True)
+class Literals:
+    """The strings that a chart looks for inside any value, at its start or end, or as one whole value."""
+
+    parts: tuple[str, ...]
+    starts: tuple[str, ...]
+    ends: tuple[str, ...]
+    values: tuple[str, ...]
+
+
+def literals(path: str, value: str) -> Literals:
+    """Return the strings with which the value at this dotted path is worth testing."""
+    parts, starts, ends, values = found = [set[str]() for _ in range(4)]
+    name = re.compile(rf"\.{re.escape(value.rpartition('.')[2])}\b")
+    with contextlib.suppress(*_UNREADABLE):
+        for action in (
+            a for text in _files(Path(path)) for a in _ACTION.findall(text.decode(errors="replace"))
+        ):
+            if name.search(action) and _COMPARISON.search(action):
+                values.update(re.findall(_STRING, action))
+            for function, argument in _CALL.findall(action):
+                text = re.sub(r"[\\^$+*?()]", "", argument) if "regex" in function.lower() else argument
+                if function == "trimAll":
+                    starts.update(text)
+                    ends.update(text)
+                elif function.endswith("Prefix") or argument.startswith("^"):
+                    starts.add(text)
+                elif function.endswith("Suffix") or argument.endswith("$"):
+                    ends.add(text)
+                else:
+                    parts.add(text)
+    return Literals(*(tuple(sorted(each - {""})) for each in found))
 
 
 def may_generate(path: str, values: Iterable[bytes]) -> bool:

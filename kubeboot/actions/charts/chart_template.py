@@ -9,40 +9,50 @@ from __future__ import annotations
 
 import collections
 import dataclasses
-from collections.abc import Callable, Iterator, Mapping, Sequence
+import functools
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from kubeboot import render
-from kubeboot.actions.charts import chart_checksums, chart_conditions, chart_expressions, chart_thresholds
+from kubeboot import errors, render
+from kubeboot.actions.charts import (
+    chart_checksums,
+    chart_conditions,
+    chart_expressions,
+    chart_limits,
+    chart_sources,
+    chart_thresholds,
+)
 from kubeboot.actions.charts.chart_conditions import Edit
+from kubeboot.actions.charts.chart_limits import Limits
 from kubeboot.actions.charts.chart_options import ChartOption, NotAnOption
 from kubeboot.actions.charts.chart_secrets import Place
 from kubeboot.actions.charts.chart_thresholds import Objects
+from kubeboot.actions.charts.renderings import Renderings
 from kubeboot.config import kubernetes_yaml
 from kubeboot.kube.records.addon_records import ObjectKey
-
-Render = Callable[[Mapping[str, Any]], Objects]
-"""The chart's objects with these values at their paths."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Template:
-    """The text of a template, and the names of the options whose values reach a Secret."""
+    """The text of a template, the options whose values reach a Secret, and the limits of the options."""
 
     text: str
     secret_options: frozenset[str] = frozenset()
+    limits: Mapping[str, Limits] = dataclasses.field(default_factory=dict)
 
 
-def write(rendered: Render, options: Sequence[ChartOption]) -> Template:
+def write(renderings: Renderings) -> Template:
     """Return the template. Raise NotAnOption if it would not produce the objects that Helm renders."""
-    if options:
-        return _Writer(rendered, options).write()
-    return Template("".join(map(chart_expressions.constant, rendered({}).values())).removeprefix("---\n"))
+    if renderings.options:
+        return _Writer(renderings).write()
+    documents = map(chart_expressions.constant, renderings.objects({}).values())
+    return Template("".join(documents).removeprefix("---\n"))
 
 
 class _Writer:
-    def __init__(self, rendered: Render, options: Sequence[ChartOption]) -> None:
-        self._rendered, self._options = rendered, options
+    def __init__(self, renderings: Renderings) -> None:
+        self._renderings, self._rendered = renderings, renderings.objects
+        self._options = options = renderings.options
         self._expressions = chart_expressions.Expressions(options)
         self._marks = {option.path: option.mark for option in options}
         self._checksums = dict(self._checksum_tokens())
@@ -63,7 +73,7 @@ class _Writer:
         }
         self._verify(variable)
         text = "".join(variable.get(key) or chart_expressions.constant(self._marked[key]) for key in keys)
-        return Template(text.removeprefix("---\n"), frozenset(self._secret_options()))
+        return Template(text.removeprefix("---\n"), frozenset(self._secret_options()), self._limits(variable))
 
     def _unmarked(self, option: ChartOption) -> Mapping[str, Any]:
         """Return the markers of all other options, with this option set to its default or to false."""
@@ -118,19 +128,46 @@ class _Writer:
 
     def _verify(self, variable: Mapping[ObjectKey, str]) -> None:
         """Compare with Helm: the defaults, and other values for each option alone and for all of them."""
-        constant = {key: obj for key, obj in self._marked.items() if key not in variable}
         others = {option.path: option.another for option in self._options}
         alone = ({path: value} for path, value in others.items())
         for values in ({}, *alone, others, *map(self._unmarked, self._options)):
-            options = {option.name: values.get(option.path, option.default) for option in self._options}
-            try:
-                text = render.untrusted_template("".join(variable.values()), options=options)
-                made = {ObjectKey.of(obj): obj for obj in kubernetes_yaml.load_all(text, compatible=True)}
-            except (ValueError, KeyError, TypeError):
-                raise NotAnOption("the lines that depend on this value do not form valid objects") from None
-            chart_thresholds.require_same(
-                self._objects(values), constant | {**self._with_checksum_tokens(made)}
-            )
+            chart_thresholds.require_same(self._objects(values), self._made(variable, values))
+
+    def _made(self, variable: Mapping[ObjectKey, str], values: Mapping[str, Any]) -> Objects:
+        """Return the objects that the template produces."""
+        constant = {key: obj for key, obj in self._marked.items() if key not in variable}
+        options = {option.name: values.get(option.path, option.default) for option in self._options}
+        try:
+            text = render.untrusted_template("".join(variable.values()), options=options)
+            made = {ObjectKey.of(obj): obj for obj in kubernetes_yaml.load_all(text, compatible=True)}
+        except (ValueError, KeyError, TypeError):
+            raise NotAnOption("the lines that depend on this value do not form valid objects") from None
+        return {**constant, **self._with_checksum_tokens(made)}
+
+    def _agrees(self, variable: Mapping[ObjectKey, str], values: Mapping[str, Any]) -> bool:
+        try:
+            return self._made(variable, values) == self._with_checksum_tokens(self._renderings.trial(values))
+        except (NotAnOption, errors.ConfigInvalid):
+            return False
+
+    def _limits(self, variable: Mapping[ObjectKey, str]) -> Mapping[str, Limits]:
+        """Find the limits of each option, and check that they also hold when the other options change."""
+
+        def agrees(option: ChartOption, value: object) -> bool:
+            return self._agrees(variable, {**self._marks, option.path: value})
+
+        limits, hardest = {}, {}
+        for option in self._options:
+            if isinstance(option.mark, str | list | dict):
+                literals = chart_sources.literals(self._renderings.chart.path, option.path)
+                limits[option.name] = chart_limits.find(option, functools.partial(agrees, option), literals)
+                hardest[option.path] = limits[option.name].hardest
+        if limits and self._options[1:]:
+            together = self._marks | hardest
+            without_one = (together | {o.path: self._unmarked(o)[o.path]} for o in self._options)
+            if not all(self._agrees(variable, values) for values in (hardest, together, *without_one)):
+                raise NotAnOption("how the chart encodes or shortens one value depends on another")
+        return limits
 
     def _secret_options(self) -> Iterator[str]:
         def content(objects: Objects) -> list[object]:

@@ -27,6 +27,7 @@ from kubeboot.config.addons import DESCRIPTION, OBJECTS, Addon
 from kubeboot.config.spec import AddonTemplate
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.records import addon_records
+from kubeboot.kube.records.addon_records import ObjectKey
 
 _AVAILABLE = {
     "Deployment": "availableReplicas",
@@ -109,6 +110,7 @@ def import_chart(options: ImportOptions, progress: Callable[[str], None] = lambd
         foreign_kinds=tuple(map(str, foreign)),
         possible_images=tuple(image for image in possible if "kubeboot-" not in image),
         notes=(
+            *_describe_unpinned(renderings.images.unpinned),
             *_describe_kinds(foreign, others),
             *chart_sources.unanswered_questions(chart.path, chart.api_versions),
             *_describe_generated(renderings.generated),
@@ -154,7 +156,7 @@ def _make_template(
     """Build the template. Raise ConfigInvalid for a value that cannot be an option."""
     renderings = start(options)
     try:
-        return renderings, chart_template.write(renderings.objects, options)
+        return renderings, chart_template.write(renderings)
     except NotAnOption as error:
         why = str(error)
     except helm.HelmFailed as error:
@@ -179,7 +181,8 @@ def _to_addon(name: str, title: str, template: Template, renderings: Renderings)
     description: dict[str, Any] = {"title": title, "images": images}
     for option in renderings.options:
         secret = {"secret": True} if option.is_credential or option.name in template.secret_options else {}
-        description.setdefault("options", {})[option.name] = {**option.description, **secret}
+        limits = template.limits[option.name].description if option.name in template.limits else {}
+        description.setdefault("options", {})[option.name] = {**option.description, **secret, **limits}
     description["question"] = _question(made)
     try:
         addon = addons.parse(name, AddonTemplate(description=description, objects=text))
@@ -211,6 +214,14 @@ def _save(addon: Addon, directory: Path, *, is_secret: bool, dry_run: bool) -> N
         ) from None
 
 
+def _describe_unpinned(images: Mapping[str, ObjectKey]) -> Iterator[str]:
+    for image, key in images.items():
+        yield (
+            f"the image `{image}` of {key} has no fixed version, so it is left as written"
+            " and bundles omit it: to include it, set its version with --values or --set"
+        )
+
+
 def _describe_kinds(kinds: Iterable[Kind], others: OtherAddons) -> Iterator[str]:
     for kind in kinds:
         addon = others.definition(kind).addon
@@ -236,7 +247,7 @@ def _question(found: Iterable[Object]) -> Mapping[str, str]:
     found = tuple(found)
     for obj in filter(objects.is_workload, found):
         kind, name = obj["kind"], obj["metadata"]["name"]
-        if obj["spec"].get("replicas") != 0:
+        if obj["spec"].get("replicas") != 0 and not obj["spec"].get("paused"):
             path = f"/apis/apps/v1/namespaces/{obj['metadata']['namespace']}/{kind.lower()}s/{name}"
             return {"ask": f"Does {name} run?", "path": path, "expect": f"status.{_AVAILABLE[kind]}"}
     namespace = next(obj["metadata"]["name"] for obj in found if obj["kind"] == "Namespace")

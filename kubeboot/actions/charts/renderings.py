@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import dataclasses
 import functools
 import json
@@ -40,6 +41,13 @@ class Renderings:
         if key not in self._known:
             self._known[key] = {ObjectKey.of(obj): self.images.replace(obj) for obj in self._stable(changes)}
         return self._known[key]
+
+    def trial(self, values: Mapping[str, Any]) -> Objects:
+        """Return the objects for test values, which must leave no trace in the addon or its report."""
+        scratch = copy.copy(self)
+        scratch.generated, scratch.images = self.generated.copy(), copy.deepcopy(self.images)
+        scratch._known = dict(self._known)
+        return scratch.objects(values)
 
     def all_objects(self) -> Objects:
         """Return the objects for the default values, and those that only other values have produced."""

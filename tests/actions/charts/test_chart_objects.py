@@ -126,3 +126,13 @@ def test_images_are_listed_or_reported(
     done = import_shop()
     assert (list(done.addon.images.values()), list(done.possible_images)) == (listed, possible)
     assert objects_of(done)["Shop/a"]["spec"] == spec
+
+
+@pytest.mark.parametrize("image", ["example:latest", "busybox", "auto", "localhost:5000/web", "$(IMAGE)"])
+def test_an_image_without_a_version_is_left_as_written(monkeypatch: pytest.MonkeyPatch, image: str) -> None:
+    use_chart(monkeypatch, lambda _: [a_deployment(image=image)])
+    done = import_shop()
+    assert objects_of(done)["Deployment/web"]["spec"]["template"]["spec"]["containers"][0]["image"] == image
+    (note,) = done.notes
+    assert f"`{image}` of Deployment shop/web" in note and "bundles omit it" in note
+    assert not done.addon.images

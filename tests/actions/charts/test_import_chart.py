@@ -210,15 +210,6 @@ def test_the_name_of_a_built_in_addon_is_refused(helm: Path) -> None:
         import_chart.import_chart(ImportOptions("shop.tgz", name="metallb"))
 
 
-def test_an_image_without_a_version_is_refused_and_nothing_is_written(helm: Path) -> None:
-    (helm / "template").write_text(RENDERED.replace("nginx:1.29.1", "nginx"))
-    with pytest.raises(
-        errors.ConfigInvalid, match=r"`docker.io/library/nginx` must have a registry and a version"
-    ):
-        import_chart.import_chart(ImportOptions("shop.tgz"))
-    assert not (helm / "addons").exists()
-
-
 def test_the_error_message_of_helm_is_reported(helm: Path) -> None:
     (helm / "bin/helm").write_text("#!/bin/sh\necho 'Error: shop.tgz is no chart' >&2; exit 1\n")
     with pytest.raises(errors.ConfigInvalid, match=r"^helm show: shop.tgz is no chart"):

@@ -15,10 +15,11 @@ import bcrypt
 import pytest
 from lablib import build, lock
 
+from kubeboot.config import kubernetes_yaml
 from kubeboot.kube.records.addon_records import LABEL
 from tests.e2e.support import charts
 from tests.e2e.support.charts import head, imported, write_chart
-from tests.fakes.charts import objects_of
+from tests.fakes.charts import objects_of, option_values
 from tests.fakes.yaml_scalars import plain_scalars
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long]
@@ -132,6 +133,41 @@ def test_values_capabilities_and_options() -> None:
     assert_as_with_helm(
         objects_of(done, level="info", password="a", replicas=3), *flags, "--set=password=a,replicas=3"
     )
+
+
+USES = {
+    "plain": "{{ .word }}",
+    "flag": "--a={{ .word }}",
+    "quote": "{{ .word | quote }}",
+    "squote": "{{ .word | squote }}",
+    "urlquery": '"db://u:{{ .word | urlquery }}@db"',
+    "name": '{{ .word | lower | replace "." "-" | trunc 40 | trimSuffix "-" | quote }}',
+    "trim": '{{ .word | trim | trimPrefix "https://" | trimSuffix ".git" | b64enc | quote }}',
+    "compared": '{{ if eq .word "special" }}1{{ else }}{{ .word | default "b" | upper | toJson }}{{ end }}',
+    "block": "|\n    a = {{ .word }}\n    b = 1",
+    "json": '{{ dict "a" .word | toJson | quote }}',
+    "yaml": '|{{ dict "a" .word "b" 1 | toYaml | nindent 4 }}',
+    "list": "{{ range .word }}\n  - {{ . | squote }}{{ end }}",
+    "mapping": "{{ toYaml .word | nindent 4 }}",
+}
+
+
+@pytest.mark.parametrize("use", USES)
+def test_every_accepted_value_gives_the_result_of_helm(use: str) -> None:
+    def value(text: str) -> object:
+        return {"list": [text], "mapping": {text: text}}.get(use, text)
+
+    body = f"spec:\n  text: {USES[use]}\n  last: 1\n{{{{ end }}}}"
+    write_chart(f"{head('a')}{{{{ with .Values }}}}\n{body}", json.dumps({"word": value("a")}))
+    done = imported(options=("word",))
+    cases = ({"word": value(text)} for text in dict.fromkeys(option_values(SEED, 500)))
+    accepted = [case for case in cases if not any(done.addon.option_problems(case))]
+    assert len(accepted) > 30
+    start = head("a").replace(".Release", "$.Release")
+    write_chart(f"{{{{ range .Values.cases }}}}\n{start}{body}", kubernetes_yaml.dump({"cases": accepted}))
+    wanted = kubernetes_yaml.load_all(subprocess.check_output(("helm", "template", "shop")))
+    for case, obj in zip(accepted, wanted, strict=True):
+        assert objects_of(done, **case)["Thing/a"]["spec"] == obj["spec"], case
 
 
 def test_values_generated_by_helm_functions_are_kept_across_imports() -> None:
