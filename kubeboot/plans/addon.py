@@ -20,9 +20,16 @@ _PRESENT = frozenset({containerd.SERVICE, artifacts.VERIFY_STEP})
 
 
 def plan_enable(
-    host: str, node: str, addon: Addon, spec: ClusterSpec, source: Source | None, cri_socket: str = ""
+    host: str,
+    node: str,
+    addon: Addon,
+    spec: ClusterSpec,
+    source: Source | None,
+    cri_socket: str = "",
+    *,
+    wait: bool = True,
 ) -> Plan:
-    """Apply the addon's objects, and run its health check.
+    """Apply the addon's objects, and with `wait`, run its health check.
 
     `source`: the bundle or directory from which this machine, the Node `node`, imports the images; if None,
     machines pull them. `cri_socket`: the endpoint of this machine's external runtime.
@@ -40,7 +47,7 @@ def plan_enable(
             images = containerd.import_steps(own.values(), host, source)
     applied = enabled_addons.steps(only, catalog, receivers=frozenset({node}))
     keys = map(ObjectKey.of, objects.load(addon, only, names))
-    works = enabled_addons.works_step(addon, keys)
+    works = (enabled_addons.works_step(addon, keys),) if wait else ()
     ready = frozenset(step.id for step in images)
     steps = tuple(
         dataclasses.replace(step, requires=step.requires | {f"{host}:{ref}" for ref in ready})
@@ -49,7 +56,7 @@ def plan_enable(
         for step in applied
     )
     title = f"{addon.name}: {addon.description.title}"
-    return Plan("addon-enable", title, (*images, *steps, works), {host: "control_plane"}, _PRESENT)
+    return Plan("addon-enable", title, (*images, *steps, *works), {host: "control_plane"}, _PRESENT)
 
 
 def plan_disable(host: str, name: str, *, delete_volumes: bool = False) -> Plan:

@@ -8,8 +8,9 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from kubeboot import errors
-from kubeboot.components.optional_addons import gateway_kinds
+from kubeboot.components.optional_addons import gateway_kinds, manual_rollouts
 from kubeboot.components.optional_addons.dependencies import Kind
+from kubeboot.components.optional_addons.objects import WORKLOADS
 from kubeboot.components.optional_addons.ownership import has_label
 from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
@@ -243,7 +244,21 @@ class EnsureJob(EnsureObject):
             super().apply(target, values)
 
 
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureWorkload(EnsureObject):
+    """Applies a workload, and warns if its controller will not update all pods to the changed template."""
+
+    def _compare(self, view: View, obj: Object) -> Check:
+        check = super()._compare(view, obj)
+        if isinstance(check, Drift) and check.objects:
+            live, applied = check.objects[0], view.api.dry_run(obj)
+            if live.get("spec", {}).get("template") != applied["spec"]["template"]:
+                return dataclasses.replace(check, warning=manual_rollouts.advice(view.api, applied))
+        return check
+
+
 STEPS: dict[str, type[EnsureObject]] = {
+    **dict.fromkeys(WORKLOADS, EnsureWorkload),
     "CustomResourceDefinition": EnsureDefinition,
     "Job": EnsureJob,
     "Namespace": EnsureNamespace,

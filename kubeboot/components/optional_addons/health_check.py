@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from kubeboot import errors
+from kubeboot.components.optional_addons import manual_rollouts
 from kubeboot.components.optional_addons.objects import WORKLOADS
 from kubeboot.config.addons import Addon, Question
 from kubeboot.engine.step import View
@@ -55,7 +56,10 @@ class AddonWorks:
         return f'the health check "{self.question.ask}" has no {self.question.expect} in its response yet'
 
     def explain(self, view: View) -> str:
-        return f"see `kubectl get pods -A -o wide -l {LABEL}={self.name}`, and the logs of these pods"
+        return (
+            f"see `kubectl get pods -A -o wide -l {LABEL}={self.name}`, and the logs of these pods;"
+            " if they need a manual step to become Ready, enable the addon with --no-wait"
+        )
 
 
 def _rollout_problem(api: ApiView, key: ObjectKey) -> str | None:
@@ -68,12 +72,16 @@ def _rollout_problem(api: ApiView, key: ObjectKey) -> str | None:
         return f"{key}: its controller has not observed the latest change yet"
     if key.kind == "DaemonSet":
         wanted, old = status.get("desiredNumberScheduled", 0), 0
-        current = min(status.get("updatedNumberScheduled", 0), status.get("numberAvailable", 0))
+        updated, available = status.get("updatedNumberScheduled", 0), status.get("numberAvailable", 0)
     else:
-        wanted, updated = spec.get("replicas", 1), status.get("updatedReplicas", 0)
-        kept = ((spec.get("updateStrategy") or {}).get("rollingUpdate") or {}).get("partition", 0)
-        old = max(status.get("replicas", 0) - updated - kept, 0)
-        current = min(updated + kept, status.get("availableReplicas", 0))
+        wanted, available = spec.get("replicas", 1), status.get("availableReplicas", 0)
+        updated = status.get("updatedReplicas", 0) + manual_rollouts.partition(live)
+        old = max(status.get("replicas", 0) - updated, 0)
+    if manual_rollouts.is_paused(live):  # a Deployment that is created paused gets no pods
+        wanted = min(wanted, status.get("replicas", 0))
+    if manual_rollouts.is_paused(live) or manual_rollouts.is_on_delete(live):  # no rollout will start
+        updated, old = available, 0
+    current = min(updated, available)
     if key.kind == "DaemonSet" and current < wanted:
         wanted -= waits.count_silent_nodes(api)
     if current < wanted:
