@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import hashlib
+import unicodedata
 from collections.abc import Callable, Iterable, Iterator
 from typing import IO, Any
 
@@ -82,13 +83,27 @@ def _ssh_identity(data: bytes, ask_passphrase: Callable[[], str]) -> Identity:
     try:
         key = serialization.load_ssh_private_key(data, None)
     except TypeError:
-        passphrase = ask_passphrase()
-        try:
-            key = serialization.load_ssh_private_key(data, _encode(passphrase))
-        except (ValueError, TypeError):
-            raise WrongKey("the passphrase is wrong") from None
+        key = _unlock(data, ask_passphrase())
     plain = key.private_bytes(*_OPENSSH, serialization.NoEncryption())
     return Identity(pyrage.ssh.Identity.from_buffer(plain))
+
+
+def _unlock(data: bytes, passphrase: str) -> serialization.SSHPrivateKeyTypes:
+    """Try the passphrase as given, then as other keyboards and editors would have written it."""
+    text = _encode(passphrase).decode(errors="surrogateescape")  # an ASCII locale leaves UTF-8 undecoded
+    forms = (text, unicodedata.normalize("NFC", text), unicodedata.normalize("NFD", text))
+    for form in dict.fromkeys((*forms, *map(str.strip, forms))):
+        with contextlib.suppress(ValueError, TypeError):
+            return serialization.load_ssh_private_key(data, _encode(form))
+    raise WrongKey("the passphrase is wrong")
+
+
+def passphrase_warnings(passphrase: str) -> Iterator[str]:
+    """Yield the invisible properties of a new passphrase that must be repeated to decrypt."""
+    if passphrase != passphrase.strip():
+        yield "the passphrase starts or ends with whitespace, which you must also enter to open the backup"
+    if not (unicodedata.is_normalized("NFC", passphrase) or unicodedata.is_normalized("NFD", passphrase)):
+        yield "the passphrase mixes Unicode forms, so typing it may not open the backup: keep an exact copy"
 
 
 def _encode(passphrase: str) -> bytes:

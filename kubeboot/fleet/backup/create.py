@@ -65,6 +65,8 @@ def create(options: CreateOptions, emit: Emit, opener: login.OpenHost = login.op
         spec, machine = source.spec, source.machine
         recipients = options.recipients or (() if options.passphrase else spec.etcd.snapshots.recipients)
         passphrase = options.passphrase or ("" if recipients or options.dry_run else options.ask_passphrase())
+        for warning in age.passphrase_warnings(passphrase):
+            emit(Notice("warning", warning))
         with (
             backup_file.scratch_errors(),
             contextlib.closing(source.etcd),
