@@ -7,6 +7,7 @@ import errno
 import os
 import select
 import stat
+import sys
 import tempfile
 from collections.abc import Iterator
 from typing import IO
@@ -16,7 +17,25 @@ PIPE_TIMEOUT = 5.0
 _CHUNK = 1 << 16
 
 
-def read(path: str | os.PathLike[str], max_bytes: int, *, end: bool = False) -> bytes:
+def read(path: str | os.PathLike[str], max_bytes: int) -> bytes:
+    """Read a whole file or pipe. Raise OSError if that fails, or if it has more than `max_bytes`."""
+    return _within_limit(read_part(path, max_bytes + 1), max_bytes)
+
+
+def read_argument(name: str, max_bytes: int) -> bytes:
+    """Like `read`, but the name `-` means standard input."""
+    if name != "-":
+        return read(name, max_bytes)
+    return _within_limit(sys.stdin.buffer.read(max_bytes + 1) if sys.stdin else b"", max_bytes)
+
+
+def _within_limit(data: bytes, max_bytes: int) -> bytes:
+    if len(data) > max_bytes:
+        raise OSError(errno.EFBIG, f"File too large (the limit is {max_bytes:,} bytes)")
+    return data
+
+
+def read_part(path: str | os.PathLike[str], max_bytes: int, *, end: bool = False) -> bytes:
     """Read the first `max_bytes` of a file or pipe, or the last ones with `end`. Failures raise OSError."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC | os.O_NOCTTY)

@@ -23,7 +23,15 @@ def test_a_small_file_needs_little_memory_regardless_of_the_size_limit(tmp_path:
 
 
 def test_reading_stops_at_the_size_limit() -> None:
-    assert user_files.read("/dev/zero", 200_000) == bytes(200_000)
+    assert user_files.read_part("/dev/zero", 200_000) == bytes(200_000)
+
+
+@pytest.mark.parametrize("size", [1, 4096, 65536, 65537])
+def test_a_file_is_read_completely_or_refused(tmp_path: Path, size: int) -> None:
+    (tmp_path / "a").write_bytes(bytes(size))
+    assert user_files.read(tmp_path / "a", size) == bytes(size)
+    with pytest.raises(OSError, match="too large"):
+        user_files.read(tmp_path / "a", size - 1)
 
 
 def test_a_pipe_is_read_to_its_end_even_if_its_writer_starts_late(tmp_path: Path) -> None:

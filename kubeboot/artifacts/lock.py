@@ -133,7 +133,7 @@ class UserLock:
     def read(self) -> LockData:
         """Its content, empty when the file does not exist; ConfigInvalid when it is not valid."""
         try:
-            data = render.load_untrusted(user_files.read(self.path, render.MAX_BYTES + 1))
+            data = render.load_untrusted(user_files.read_part(self.path, render.MAX_BYTES + 1))
         except FileNotFoundError:
             return LockData()
         except OSError as error:

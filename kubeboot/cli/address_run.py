@@ -83,7 +83,7 @@ def _given_hosts(params: Mapping[str, Any]) -> list[HostEntry]:
 def _key_file(text: str) -> str:
     path = _path(text).absolute()
     try:
-        user_files.read(path, 1)
+        user_files.read_part(path, 1)
     except OSError as error:
         raise errors.UsageProblem(
             f"--ssh-key {text} cannot be read: {str(error.strerror).lower()}",

@@ -91,7 +91,12 @@ def read_recipients(params: Mapping[str, Any]) -> tuple[str, ...]:
 
     keys = [("a value of --recipient", key.strip()) for key in params["recipient"]]
     for path in params["recipients_file"]:
-        lines = age.key_lines(_read_text(path, "--recipients-file")) or ("",)
+        lines = age.key_lines(_read_text(path, "--recipients-file"))
+        if not lines:
+            raise errors.UsageProblem(
+                f"--recipients-file {path} is empty, or contains only comments",
+                hint="put one age or SSH public key on each line",
+            )
         keys += [(f"key {number} in {path}", line) for number, line in enumerate(lines, 1)]
     for origin, key in keys:
         if problem := age.check_recipient(key):

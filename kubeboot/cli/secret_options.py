@@ -5,7 +5,7 @@ They are kept out of the log and out of the environment of child processes.
 
 from __future__ import annotations
 
-import sys
+import errno
 from typing import TYPE_CHECKING
 
 import click
@@ -83,10 +83,10 @@ def read_file(path: str, option: str, max_bytes: int = _MAX_FILE_BYTES) -> bytes
     from kubeboot import user_files
 
     try:
-        if path == "-":
-            return sys.stdin.buffer.read(max_bytes) if sys.stdin is not None else b""
-        return user_files.read(path, max_bytes)
+        return user_files.read_argument(path, max_bytes)
     except OSError as error:
         reason = (error.strerror or str(error)).lower()
         hint = "specify a file that the current user can read, or `-` for standard input"
+        if error.errno == errno.EFBIG:
+            hint = "check that this is the right file"
         raise errors.UsageProblem(f"{option} {path} cannot be read: {reason}", hint=hint) from None

@@ -84,10 +84,6 @@ def _read_addons(directory: str, report: _Report) -> dict[str, AddonTemplate]:
     for path in paths:
         description = _read_mapping(at, str(path / addons.DESCRIPTION), report)
         text = _read_text(at, path / addons.OBJECTS, report, addons.MAX_TEMPLATE_BYTES)
-        if text and len(text) > addons.MAX_TEMPLATE_BYTES:
-            message = f"{path / addons.OBJECTS} is larger than {addons.MAX_TEMPLATE_BYTES >> 20} MiB"
-            report.problems.append(Problem(at, message))
-            continue
         try:
             found[path.name] = AddonTemplate(description=description, objects=(text or b"").decode())
         except UnicodeDecodeError:
@@ -112,7 +108,7 @@ def _read_text(
     at: FieldPath, path: pathlib.Path, report: _Report, limit: int = yaml_document.MAX_BYTES
 ) -> bytes | None:
     try:
-        return user_files.read(path, limit + 1)
+        return user_files.read(path, limit)
     except OSError as error:
         report.problems.append(
             Problem(at, f"{path} cannot be read: {(error.strerror or str(error)).lower()}")

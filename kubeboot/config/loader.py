@@ -238,7 +238,7 @@ def _read_source(source: str, stdin: BinaryIO | None) -> list[tuple[str, bytes, 
             if not paths:
                 return [_unreadable(source, f"no {', '.join(_SUFFIXES)} file in this directory")]
             return [text for p in paths for text in _read_source(str(p), None)]
-        return [(source, user_files.read(source, yaml_document.MAX_BYTES + 1), None)]
+        return [(source, user_files.read_part(source, yaml_document.MAX_BYTES + 1), None)]
     except OSError as error:
         return [_unreadable(source, f"cannot be read: {(error.strerror or str(error)).lower()}")]
     except ValueError:

@@ -37,7 +37,7 @@ def wrap_os_errors(path: str) -> Iterator[None]:
 
 
 def read(path: str) -> bytes | None:
-    """Return all bytes, up to MAX_BYTES; None if the file does not exist."""
+    """Return all bytes, or None if the file does not exist. More than MAX_BYTES raise OSError."""
     try:
         return user_files.read(path, MAX_BYTES)
     except (*_MISSING, IsADirectoryError):
@@ -47,7 +47,7 @@ def read(path: str) -> bytes | None:
 def read_end(path: str, max_bytes: int) -> bytes | None:
     """Return the last bytes; None if the file does not exist."""
     try:
-        return user_files.read(path, max_bytes, end=True)
+        return user_files.read_part(path, max_bytes, end=True)
     except (*_MISSING, IsADirectoryError):
         return None
 

@@ -181,3 +181,26 @@ def test_memory_does_not_grow_with_the_snapshot(site: Site) -> None:
         assert tracemalloc.get_traced_memory()[1] < 8 << 20
     finally:
         tracemalloc.stop()
+
+
+@pytest.mark.parametrize(
+    ("created", "typed", "warning"),
+    [
+        ("caf\xe9", "cafe\u0301", ""),
+        ("cafe\u0301", "caf\xe9 ", ""),
+        ("\xe9e\u0301", "\xe9e\u0301", "mixes Unicode forms"),
+        ("horse ", "horse ", "ends with whitespace"),
+    ],
+)
+def test_a_passphrase_works_as_it_looks_or_gets_a_warning(created: str, typed: str, warning: str) -> None:
+    ran = run("backup", "create", FILE, env={"KUBEBOOT_PASSPHRASE": created})
+    assert warning in ran.err and ("the passphrase" in ran.err) == bool(warning)
+    assert run("backup", "verify", FILE, env={"KUBEBOOT_PASSPHRASE": typed}).code == 0
+
+
+@pytest.mark.parametrize("option", ["--passphrase-file", "--recipients-file"])
+@pytest.mark.parametrize(("lines", "words"), [(0, "is empty"), (20_000, "too large")])
+def test_an_empty_or_oversized_file_is_refused(option: str, lines: int, words: str) -> None:
+    Path("given").write_text(f"{RECIPIENT}\n" * lines)
+    ran = run("backup", "create", FILE, option, "given")
+    assert ran.code == 2 and words in ran.err and not Path(FILE).exists()

@@ -38,7 +38,7 @@ def _split(text: str) -> Iterable[str]:
 def _read(name: str) -> bytes:
     limit = MAX_TEMPLATE_BYTES
     try:
-        content = sys.stdin.buffer.read(limit + 1) if name == "-" else user_files.read(name, limit + 1)
+        content = sys.stdin.buffer.read(limit + 1) if name == "-" else user_files.read_part(name, limit + 1)
     except OSError as error:
         reason = (error.strerror or str(error)).lower()
     else:

@@ -76,7 +76,7 @@ def status(path: str, server: str = "") -> EtcdSnapshot:
 
 
 def _refuse_backup(path: str) -> None:
-    if Path(path).is_file() and age.is_encrypted(user_files.read(path, 100)):
+    if Path(path).is_file() and age.is_encrypted(user_files.read_part(path, 100)):
         raise errors.KubebootError(
             f"{path} is an encrypted backup, not a plain snapshot",
             hint="`kubeboot restore FILE` restores it on empty machines, and `kubeboot backup extract FILE "

@@ -106,7 +106,7 @@ def _kubelet_problem(host: Machine, address: str, authority: bytes) -> str | Non
 
 def connected(centre: DataCentre, here: Machine) -> contextlib.AbstractContextManager[None]:
     """Return a context in which kubeboot runs on the machine `here`."""
-    read = user_files.read
+    read = user_files.read_part
 
     def request(
         session: Any, method: str, path: str, body: Any = None, headers: Any = None, *_: object, **__: object
@@ -155,7 +155,7 @@ def connected(centre: DataCentre, here: Machine) -> contextlib.AbstractContextMa
         (http.Session, "stream", stream),
         (serving, "problem", _kubelet_problem),
         (sources, "select_source", releases.select),
-        (user_files, "read", lambda path, *more, **options: read(real_path(path), *more, **options)),
+        (user_files, "read_part", lambda path, *more, **options: read(real_path(path), *more, **options)),
         (etcd_snapshot, "Path", real_path),
         # The name of a repair's directory has the time in seconds.
         (
