@@ -1,4 +1,4 @@
-"""The plans of `kubeboot addon enable` and `disable`, which run on a control plane."""
+"""The plans of `kubeboot addon enable` and `disable`."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _PRESENT = frozenset({containerd.SERVICE, artifacts.VERIFY_STEP})
 
 def plan_enable(
     host: str,
-    node: str,
+    node: str | None,
     addon: Addon,
     spec: ClusterSpec,
     source: Source | None,
@@ -33,19 +33,20 @@ def plan_enable(
 
     `source`: the bundle or directory from which this machine, the Node `node`, imports the images; if None,
     machines pull them. `cri_socket`: the endpoint of this machine's external runtime.
+    On a workstation, `node` is None.
     """
     only = spec.model_copy(update={"addons": {addon.name: spec.addons[addon.name]}})
     catalog = source.catalog() if source else _NO_CATALOG
     names = {image.component: image.name for image in catalog.images}
     images: tuple[Step, ...] = ()
-    if source is not None:
+    if source is not None and node:
         wanted = {names.get(component, name) for component, name in addon.images.items()}
         own = {image.name: image for image in catalog.images if image.name in wanted}
         if cri_socket:
             images = containerd.external_image_steps(own.values(), host, source, spec, cri_socket)
         else:
             images = containerd.import_steps(own.values(), host, source)
-    applied = enabled_addons.steps(only, catalog, receivers=frozenset({node}))
+    applied = enabled_addons.steps(only, catalog, receivers=frozenset({node} if node else ()))
     keys = map(ObjectKey.of, objects.load(addon, only, names))
     works = (enabled_addons.works_step(addon, keys),) if wait else ()
     ready = frozenset(step.id for step in images)

@@ -47,6 +47,7 @@ class AddonOptions:
     values: Mapping[str, Any] = dataclasses.field(default_factory=dict)
     kubeconfig: str = ADMIN_CONF
     delete_volumes: bool = False
+    wait: bool = True
     dry_run: bool = False
     timeout_scale: float = 1.0
     api: Api | None = None
@@ -85,7 +86,7 @@ def enable(options: AddonOptions, emit: Emit) -> AddonResult:
     options = _with_full_name(options, existing)
     spec = _merge(existing, options)
     addon = addons.find(spec, options.name)
-    plan = _plan_enable(addon, spec, View(host, api), emit, dry=options.dry_run)
+    plan = _plan_enable(addon, spec, View(host, api), emit, dry=options.dry_run, wait=options.wait)
     for remark in apply.remarks(plan.steps, api):
         emit(Notice("info", remark))
     if _OPTIONS_IN_ANNOTATIONS in addon.template:
@@ -95,16 +96,18 @@ def enable(options: AddonOptions, emit: Emit) -> AddonResult:
     return result if options.dry_run else dataclasses.replace(result, addresses=_addresses(api, addon))
 
 
-def _plan_enable(addon: Addon, spec: ClusterSpec, view: View, emit: Emit, *, dry: bool) -> Plan:
+def _plan_enable(addon: Addon, spec: ClusterSpec, view: View, emit: Emit, *, dry: bool, wait: bool) -> Plan:
     host, source = view.host, None
     if spec.artifacts.is_offline:
         arch = _node_architecture(view.api) if host is NO_MACHINE else host.facts().arch
         source = artifact_source.select(spec, arch, emit, dry=dry)
     if host is NO_MACHINE:
-        return plans.plan_enable(host.name, None, addon, spec, source)
+        return plans.plan_enable(host.name, None, addon, spec, source, wait=wait)
     member = membership.find(host)
     node = (member.node if member else None) or host.name
-    return plans.plan_enable(host.name, node, addon, spec, source, host.cri_socket() if source else "")
+    return plans.plan_enable(
+        host.name, node, addon, spec, source, host.cri_socket() if source else "", wait=wait
+    )
 
 
 def _node_architecture(api: ApiView) -> str:

@@ -169,6 +169,7 @@ def _change_options(command: F) -> F:
 )
 @click.argument("name", metavar="NAME")
 @click.option("--set", multiple=True, metavar="OPTION=VALUE", help="set an addon option; repeatable")
+@click.option("--no-wait", is_flag=True, help="apply the objects without waiting for the health check")
 @_templates_option
 @options.make_bundle_option("load the addon's images from this bundle")
 @_change_options
@@ -178,7 +179,9 @@ def enable(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN
     from kubeboot.actions.addons import addon as action
     from kubeboot.kube.objects.names import shortened
 
-    change = _read_options(ctx, name, params, values=dict(map(_parse_value, params["set"])))
+    change = _read_options(
+        ctx, name, params, values=dict(map(_parse_value, params["set"])), wait=not params["no_wait"]
+    )
     with command_output.open_output(ctx, dry_run=change.dry_run) as emit:
         result = action.enable(change, emit)
     if not change.dry_run:
@@ -186,6 +189,8 @@ def enable(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN
         data |= {"addresses": list(result.addresses)}
         place = f" at {shortened(result.addresses)}" if result.addresses else ""
         text = f"{result.name} is enabled and working{place}"
+        if not change.wait:
+            text = f"{result.name} is enabled{place}; `kubeboot addon show {result.name}` checks its health"
         command_output.print_result(current_runtime(ctx), "AddonChange", data, text)
     return 0
 
@@ -220,12 +225,15 @@ def _parse_value(text: str) -> tuple[str, Any]:
     try:
         if not (name and equals):
             raise ValueError("expected the form OPTION=VALUE")
-        return name, render.load_untrusted(value)
+        parsed = render.load_untrusted(value)
     except ValueError as error:
         raise errors.UsageProblem(
             f"--set {name or text}: {error}",
             hint="for example, use --set replicas=2 or --set 'names=[one, two]'",
         ) from None
+    # YAML would silently drop parts of an unquoted string, such as the comment in `a #b`.
+    is_text = isinstance(parsed, str) or (parsed is None and value.strip().lower() not in ("", "~", "null"))
+    return name, value if is_text and not value.startswith(("'", '"', "!!str ")) else parsed
 
 
 _SET_FLAGS = {

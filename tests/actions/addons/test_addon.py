@@ -10,6 +10,7 @@ import pytest
 from kubeboot import errors
 from kubeboot.actions.addons import addon
 from kubeboot.actions.addons.addon import AddonOptions
+from kubeboot.cli.commands.addon import _parse_value
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Event, Notice
 from kubeboot.kube.objects import configmaps
@@ -78,3 +79,16 @@ def test_a_list_option_accepts_a_single_value_without_brackets(
     options = AddonOptions(name="metallb", spec=ClusterSpec(), values={"addresses": typed})
     merged = addon._merge(ClusterSpec(), options)
     assert merged.addons["metallb"]["addresses"] == (addresses or typed)
+
+
+@pytest.mark.parametrize("wait", [True, False])
+def test_the_health_check_can_be_skipped(api: FakeApi, wait: bool) -> None:
+    with mock.patch.object(addon, "dry_run") as dry_run:
+        run(api, addon.enable, "headlamp", wait=wait)
+    assert any(step.id.endswith("/works") for step in dry_run.call_args.args[0].steps) == wait
+
+
+def test_an_unquoted_string_keeps_all_its_characters() -> None:
+    for text in ("a #b", "#a", "&a b", " a ", "a\nb", "|"):
+        assert _parse_value(f"word={text}") == ("word", text)
+    assert [_parse_value(f"a={text}")[1] for text in ("'1'", "1", "[a]", "null")] == ["1", 1, ["a"], None]
