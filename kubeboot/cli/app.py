@@ -48,7 +48,7 @@ COMMANDS = {
     "ssh": (f"{_COMMANDS}.ssh:ssh", "open a shell on a machine of an inventory, or run a command there"),
     "cp": (f"{_COMMANDS}.ssh:cp", "copy files to or from a machine of an inventory"),
     "status": (f"{_COMMANDS}.status:status", "show nodes, components, versions and certificates"),
-    "doctor": (f"{_COMMANDS}.doctor:doctor", "diagnose problems with this machine and its cluster"),
+    "doctor": (f"{_COMMANDS}.doctor:doctor", "diagnose problems with a cluster and its machines"),
     "preflight": (f"{_COMMANDS}.preflight:preflight", "check whether this machine can become a node"),
     "token": (
         f"{_COMMANDS}.token:token",

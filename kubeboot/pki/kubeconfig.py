@@ -84,10 +84,10 @@ def encode(config: Kubeconfig) -> bytes:
     return render.dump(data).encode()
 
 
-def decode(data: bytes | str) -> Kubeconfig:
+def decode(data: bytes | str | Mapping[str, Any]) -> Kubeconfig:
     """Parse the current context, or the only cluster if there are no contexts. Raise ValueError otherwise."""
     try:
-        document = render.load_untrusted(data)
+        document = data if isinstance(data, Mapping) else render.load_untrusted(data)
         context = _current_context(document)
         cluster = _find_entry(document, "cluster", context.get("cluster"))
         user = _find_entry(document, "user", context["user"]) if context.get("user") else {}

@@ -11,6 +11,7 @@ from typing import Any
 from kubeboot import errors, render
 from kubeboot.actions.machine import cluster_access
 from kubeboot.kube.clients import client, kubeconfig
+from kubeboot.kube.clients.http import Endpoint
 from kubeboot.pki import pem
 
 _FILE_FIELDS = {
@@ -35,13 +36,11 @@ class UserKubeconfig:
     def connect(self) -> client.Client:
         """Return a client for the current context."""
         with kubeconfig.errors_with_path(self.source):
-            return client.from_kubeconfig(
-                self._encode(), read=cluster_access.read_credential, retry_connection=True
-            )
+            return client.connect(self._endpoint(), retry_connection=True)
 
     def trusts(self, authority: bytes) -> bool:
         """Return whether the current context verifies its server with this CA."""
-        trusted = kubeconfig.to_endpoint(self._encode(), cluster_access.read_credential).authority
+        trusted = self._endpoint().authority
         try:
             return not set(pem.certificates(trusted)).isdisjoint(pem.certificates(authority))
         except ValueError:
@@ -57,8 +56,8 @@ class UserKubeconfig:
         except (KeyError, TypeError, OSError):
             return None
 
-    def _encode(self) -> bytes:
-        return render.dump(dict(self.document)).encode()
+    def _endpoint(self) -> Endpoint:
+        return kubeconfig.to_endpoint(self.document, cluster_access.read_credential)
 
 
 def _entry(parent: Mapping[str, Any], kind: str, name: str) -> Mapping[str, Any]:

@@ -15,7 +15,7 @@ from kubeboot.cli.output import command_output
 
 @click.command(
     cls=Command,
-    help="diagnose problems with this machine and its cluster",
+    help="diagnose problems with a cluster and its machines",
     outputs=("text", "json"),
     examples=(
         "kubeboot doctor                  # on a workstation: all machines, over SSH",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import posixpath
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from urllib.parse import quote
 
 from kubeboot import errors
@@ -34,7 +34,7 @@ def errors_with_path(path: str) -> Iterator[None]:
         raise errors.ConfigInvalid(f"{path}: {error.message}", hint=error.hint, reason=error.reason) from None
 
 
-def to_endpoint(data: bytes, read: ReadFile, server: str | None = None) -> Endpoint:
+def to_endpoint(data: bytes | Mapping[str, object], read: ReadFile, server: str | None = None) -> Endpoint:
     """Return the current context's server and credentials, or another `server` with the same credentials.
 
     `read` reads certificates and keys that the kubeconfig names as files, as a kubelet's does.
@@ -108,7 +108,7 @@ def _impersonation_headers(identity: kubeconfig.Impersonation) -> Iterator[tuple
             yield f"Impersonate-Extra-{quote(name, safe=_HEADER_CHARACTERS)}", _header_value(value)
 
 
-def _decode(data: bytes) -> kubeconfig.Kubeconfig:
+def _decode(data: bytes | Mapping[str, object]) -> kubeconfig.Kubeconfig:
     try:
         return kubeconfig.decode(data)
     except kubeconfig.UnusableKubeconfig as error:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from typing import Any
 from unittest import mock
 
@@ -11,12 +12,16 @@ from kubeboot import errors
 from kubeboot.actions.addons import addon
 from kubeboot.actions.addons.addon import AddonOptions
 from kubeboot.cli.commands.addon import _parse_value
+from kubeboot.config import addons
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Event, Notice
+from kubeboot.engine.step import CLUSTER
 from kubeboot.kube.objects import configmaps
+from kubeboot.plans.addon import plan_enable
 from tests.fakes import optional_addons
 from tests.fakes.api import FakeApi
 from tests.fakes.host import FakeHost
+from tests.fakes.source import FakeSource
 
 pytestmark = pytest.mark.sim
 
@@ -92,3 +97,15 @@ def test_an_unquoted_string_keeps_all_its_characters() -> None:
     for text in ("a #b", "#a", "&a b", " a ", "a\nb", "|"):
         assert _parse_value(f"word={text}") == ("word", text)
     assert [_parse_value(f"a={text}")[1] for text in ("'1'", "1", "[a]", "null")] == ["1", 1, ["a"], None]
+
+
+def test_a_workstation_imports_no_images_from_its_bundle() -> None:
+    spec = ClusterSpec(addons={"metrics-server": {}})
+    found, catalog = addons.find(spec, "metrics-server"), FakeSource().catalog()
+    images = tuple(
+        dataclasses.replace(catalog.images[0], component=component, name=name)
+        for component, name in found.images.items()
+    )
+    source = mock.Mock(catalog=lambda: dataclasses.replace(catalog, images=images))
+    for node, places in (("cp-1", {"here", CLUSTER}), (None, {CLUSTER})):
+        assert {step.on for step in plan_enable("here", node, found, spec, source).steps} == places
