@@ -80,7 +80,13 @@ class AddressCommand(Command):
                 f"each machine or file needs its own option: {shlex.join(extra)}",
                 hint=f"run `{ctx.command_path} {shlex.join(self._with_options(ctx, typed))}`",
             )
-        for name in () if ctx.params["control_plane"] else ("worker", "ssh_key", "save_to"):
+        if ctx.params["control_plane"]:
+            return extra
+        for name in (*_SETTINGS_OF_INIT, "single"):
+            # A variable that was exported for `init` or `bundle create` must not override an inventory.
+            if ctx.get_parameter_source(name) is ParameterSource.ENVIRONMENT:
+                ctx.set_parameter_source(name, ParameterSource.DEFAULT)
+        for name in ("worker", "ssh_key", "save_to"):
             if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE:
                 raise errors.UsageProblem(
                     f"--{name.replace('_', '-')} needs --control-plane",

@@ -43,6 +43,7 @@ def build_options(ctx: click.Context, params: Mapping[str, Any]) -> tuple[FleetO
     inventory = model.from_cluster_file(spec, str(path))
     options = fleet_options.options_for(ctx, params, inventory, dataclasses.replace(loaded, spec=spec))
     if saved:
+        runtime.say(f"continuing with the machines and settings in {path}")
         from_addresses.examine(inventory.select(options.limit), prompter)
         _report_unsaved(runtime, path, saved, spec)
     else:

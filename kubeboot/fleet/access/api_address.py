@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 
 from kubeboot import errors
 from kubeboot.actions.setup import existing_settings
+from kubeboot.config.spec import LoadBalancer
 from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.host.ssh.host import SshHost
 from kubeboot.kube.clients import client, http
@@ -57,15 +58,17 @@ def choose(
         return AdminAccess(others[0] if server else stored, cluster_id, stored.server, failures)
     chosen = others[problems.index(None)]
     if not server:
-        warn(f"{stored.server} does not work from this computer, so the kubeconfig uses {chosen.server}")
+        used = f"{chosen.server}, which is a single machine" if len(planes) > 1 else chosen.server
+        warn(f"{stored.server} does not work from this computer, so the kubeconfig uses {used}")
     return AdminAccess(chosen, cluster_id, stored.server)
 
 
 def _ssh_urls(stored: Kubeconfig, planes: Sequence[ConnectedMachine]) -> Iterator[str]:
-    """Yield each SSH host with the endpoint's port and the API server's, since a firewall may allow one."""
+    """Yield each SSH host with every port that may lead to the API, since a firewall may allow only one."""
     for machine in planes:
-        for url in filter(None, (stored.server, existing_settings.local_api_server(machine.host))):
-            yield addresses.url(ssh_host(machine), urlsplit(url).port or 443)
+        urls = filter(None, (stored.server, existing_settings.local_api_server(machine.host)))
+        for port in (*(urlsplit(url).port or 443 for url in urls), LoadBalancer().port):
+            yield addresses.url(ssh_host(machine), port)
 
 
 def ssh_host(machine: ConnectedMachine) -> str:

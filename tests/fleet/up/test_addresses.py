@@ -105,6 +105,12 @@ def test_every_kubeconfig_works_behind_nat(centre: BehindNat) -> None:
     centre.run("token list --kubeconfig kubeconfig").require_success()
 
 
+def test_the_variables_of_init_apply_only_with_addresses(centre: BehindNat) -> None:
+    variables = {"KUBEBOOT_SERVICE_DNS_DOMAIN": "other.example", "KUBEBOOT_CONTROL_PLANE": "1"}
+    centre.run("plan --config cluster.yaml", env=variables).require_success()
+    assert centre.run(f"plan {BOTH}", env=variables).code == 4
+
+
 def test_closed_ports_are_reported_and_no_kubeconfig_is_replaced(centre: BehindNat) -> None:
     centre.open_ports = ()
     assert "allow TCP port 8443" in centre.run_unchanged(UP, 5)
