@@ -1,9 +1,9 @@
 """Decides which cluster a command means, and connects to it. The first of these rules that applies wins:
 
 1. --kubeconfig or --context; or --inventory or --from, which lead to a control plane over SSH.
-2. On a machine of a cluster, that cluster. Without a readable admin.conf, the user's kubeconfig provides
+2. The `hosts` of --config, over SSH, unless this machine is in a cluster and is one of them.
+3. On a machine of a cluster, that cluster. Without a readable admin.conf, the user's kubeconfig provides
    the credentials, but only if it trusts this machine's CA.
-3. The `hosts` of --config, over SSH.
 4. KUBECONFIG, or else ~/.kube/config.
 
 Commands that change the local machine or use its keys never come here, and ignore the user's kubeconfig.
@@ -29,8 +29,10 @@ from kubeboot.components.cluster import drill_machine
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.local import LocalView
+from kubeboot.host.model import machine_addresses
 from kubeboot.inventory import model
 from kubeboot.inventory.model import Inventory
+from kubeboot.kube.clients.api import ApiError
 from kubeboot.kube.clients.client import Client
 from kubeboot.log import escape_control_characters
 from kubeboot.pki import profiles
@@ -111,7 +113,7 @@ class Selection:
 
     def machines(self) -> tuple[Inventory, LoginPrompter] | None:
         """Return the machines to examine over SSH, or None if the command is about this machine."""
-        if self._is_member and self._given.keys() <= {"kubeconfig"}:
+        if self._is_member and self._given.keys() <= {"kubeconfig"} and self._configured_hosts is None:
             if self._ctx.get_parameter_source("limit") is ParameterSource.COMMANDLINE:
                 hint = "to examine other machines from this one, add -i INVENTORY or --from HOST"
                 raise errors.UsageProblem("--limit needs an inventory", hint=hint)
@@ -156,10 +158,27 @@ class Selection:
             from kubeboot.fleet.discovery import from_cluster
 
             return self._with_login(Inventory(where, (from_cluster.machine_at(where),)), "")
+        hosts = self._configured_hosts
+        return self._with_login(hosts, self.spec.cluster_name) if hosts else None
+
+    @functools.cached_property
+    def _configured_hosts(self) -> Inventory | None:
+        """The machines in --config, unless they are the local machine's own cluster."""
         files = self._ctx.params["config"]
-        if self._is_member or not (files and self.spec.hosts):
+        if not (files and self.spec.hosts):
             return None
-        return self._with_login(model.from_cluster_file(self.spec, ", ".join(files)), self.spec.cluster_name)
+        inventory = model.from_cluster_file(self.spec, ", ".join(files))
+        return None if self._is_member and self._is_listed(inventory) else inventory
+
+    def _is_listed(self, inventory: Inventory) -> bool:
+        """A name counts only without an address, because clusters often use the same names."""
+        name, own = self.host.name.lower(), machine_addresses(self.host.facts())
+        return any(
+            machine.access.local
+            or (machine.address or machine.access.host) in own
+            or (not machine.address and machine.name in (name, name.partition(".")[0]))
+            for machine in inventory.machines
+        )
 
     def _with_login(self, inventory: Inventory, cluster: str) -> tuple[Inventory, LoginPrompter]:
         return inventory, fleet_options.prompter_for(self._ctx, inventory, cluster)
@@ -177,7 +196,7 @@ class Selection:
 
         try:
             inventory, host_keys, name = from_cluster.read_inventory(self._connect(found))
-        except errors.Unreachable as error:
+        except (errors.Unreachable, ApiError) as error:
             if (file := found.cluster_file()) is None:
                 hint = "to examine the machines without the API, pass --config FILE or -i INVENTORY"
                 message = f"the cluster's list of machines cannot be read: {error.message}"

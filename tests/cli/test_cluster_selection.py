@@ -135,3 +135,8 @@ def test_an_ansible_inventory_selects_the_cluster(
     assert "cp-2" in centre.run("addon enable local-path -i hosts.ini", env=OTHER).require_success().err
     findings = centre.run("doctor -i hosts.ini -o json").events[0]["findings"]
     assert [each["host"] for each in findings if each["name"] == "NotExamined"] == ["cp-1", "w-1"]
+
+
+def test_on_a_machine_a_cluster_file_means_the_cluster_that_it_lists(centre: DataCentre) -> None:
+    assert centre.run("token create --config other.yaml", on="cp-2").contacted == {"b-cp-1"}
+    assert centre.run("doctor --config shop.yaml -o json", on="cp-2").events[0]["machines"] == ["cp-2"]
