@@ -88,6 +88,7 @@ def test_invalid_input_is_refused_before_anything_is_written() -> None:
         (COMMAND[:1], 2, "must know the cluster's address"),
         ((*COMMAND, large), 4, "limited to 16 KB"),
         ((*COMMAND, "--bundle=k.bundle"), 2, "absolute"),
+        ((*COMMAND, "--ca-key-command="), 2, "is empty"),
         ((*COMMAND, "--to=in.yaml"), 1, "cannot write to in.yaml"),
         ((*COMMAND, "--download-url=https://a.example/k"), 2, "used together"),
         ((*COMMAND, "--download-url=https://a.example/k", "--download-sha256=1"), 2, "64 hexadecimal"),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
+import math
 import shlex
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -11,7 +12,7 @@ from typing import Any
 from kubeboot import errors, render
 from kubeboot.actions.cloud_init.credentials import Credentials
 from kubeboot.components.node import first_boot
-from kubeboot.config import endpoint, removals, schema, syntax
+from kubeboot.config import endpoint, removals, schema
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.pki import addresses, profiles
 
@@ -63,7 +64,7 @@ def documents(request: Request, credentials: Credentials) -> dict[str, str]:
     first = {**control_plane, "cluster.yaml": render.dump(settings), **_ca_files(request, credentials)}
     pin = ("--discovery-token-ca-cert-hash", credentials.ca_hash)
     key = ("--certificate-key-file", "certificate-key")
-    ttl = ("--token-ttl", syntax.format_duration(request.token_ttl) if request.token_ttl else "0")
+    ttl = ("--token-ttl", f"{math.ceil(request.token_ttl.total_seconds())}s")
     roles = {
         "first-control-plane.yaml": (["init", "--upload-certs", *key, *ttl, *request.init_flags], first),
         "control-plane.yaml": (["join", server, *pin, "--control-plane", *key], control_plane),

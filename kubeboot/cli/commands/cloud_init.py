@@ -128,6 +128,8 @@ def _download(url: str | None, checksum: str | None) -> Download | None:
 def _request(params: dict[str, Any], loaded: LoadedConfig, download: Download | None) -> Request:
     from kubeboot.actions.cloud_init.user_data import Request
 
+    if params["ca_key_command"] is not None and not params["ca_key_command"].strip():
+        raise errors.UsageProblem("--ca-key-command is empty", hint="omit it to put the key in the user data")
     run, scale = loaded.run, params["timeout_scale"]
     ttl = run.token_ttl if params["token_ttl"] is None else params["token_ttl"]
     ignored = (*params["ignore_preflight_errors"], *run.ignore_preflight_errors)
@@ -148,14 +150,28 @@ def _request(params: dict[str, Any], loaded: LoadedConfig, download: Download | 
 def _warnings(loaded: LoadedConfig) -> Iterator[str]:
     if loaded.spec.hosts or loaded.spec.hooks.model_fields_set:
         yield "`hosts` and `hooks` have no effect on user data; only commands that use SSH read them"
+    if loaded.spec.node.labels or loaded.spec.node.taints:
+        yield "node.labels and node.taints apply only to the first control plane"
     if loaded.run.token or loaded.run.certificate_key:
         yield "the token and certificate key in the configuration are not used; new ones are created"
 
 
 def _notes(request: Request) -> Iterator[str]:
+    from kubeboot.config import syntax
+
+    spec, artifacts = request.spec, request.spec.artifacts
+    lifetime = f"for {syntax.format_duration(request.token_ttl)}" if request.token_ttl else "at any time"
+    yield f"after `init`, machines can join {lifetime} (--token-ttl), and control planes for at most 2h"
+    if spec.load_balancer.virtual_ip is None:
+        yield "if the endpoint is a single machine, kubectl and new machines fail while it is down"
     if request.download is None:
         yield "the machines' image must contain kubeboot, because --download-url was not given"
-    if artifacts := request.spec.artifacts.bundle or request.spec.artifacts.directory:
-        yield f"the machines' image must contain {artifacts}"
+    paths = (
+        *(artifacts.bundle, artifacts.bundle_key_file, artifacts.directory, artifacts.lock_file),
+        *(artifacts.ca_file, artifacts.credentials_file, spec.registry_credentials_file),
+        *(registry.ca_file for registry in spec.registries),
+    )
+    if any(paths):
+        yield f"the machines' image must contain {', '.join(filter(None, paths))}"
     if request.ca_key_command:
         yield "store ca.key where --ca-key-command reads it"
