@@ -186,6 +186,11 @@ def test_output_that_scripts_read() -> None:
     )
 
 
+def test_image_names_need_no_architecture_on_macos(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("kubeboot.system.PLATFORM", "darwin")
+    assert run("config", "images", "list") == run("config", "images", "list", "--arch", "arm64")
+
+
 def test_an_ignored_flag_gives_a_warning(acts: Actions) -> None:
     assert "warning: --cri-socket has no effect" in run("reset", "-f", "--cri-socket=/a").err
     assert len(acts.asked) == 1

@@ -48,7 +48,9 @@ def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
     from kubeboot.artifacts import commands
 
     spec = config_flags.load_config(ctx, params["config"]).spec
-    listing = commands.list_artifacts(spec, options.resolve_architecture(params["arch"]))
+    is_any_arch = params["images"] and not spec.artifacts.is_offline and not spec.artifacts.locked
+    arch = options.resolve_architecture(params["arch"] or ("amd64" if is_any_arch else None))
+    listing = commands.list_artifacts(spec, arch)
     if params["images"]:
         names = [image.name for image in listing.catalog.images]
         command_output.print_output(
