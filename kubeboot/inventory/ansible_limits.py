@@ -26,8 +26,10 @@ MAX_VALUES = 1_000_000
 _INTERVAL = 0.5
 _PROC = Path("/proc")
 _YAML_SUFFIXES = ("", ".yml", ".yaml", ".json")
-_HOST_PATTERN = re.compile(rb"[ \t]*[\"']?([\w.:\[\]-]*)")
-_RANGE = re.compile(rb"\[(\d{0,30}):(\d{1,30})(?::([1-9]\d{0,30}))?\]")
+_HOST_PATTERN = re.compile(rb"(?:^|(?<!\{)\{|,)[ \t]*[\"']?([\w.:\[\]-]+)")
+"""The first word of a line, or a key in JSON."""
+_NOT_HOSTS = re.compile(rb"[#;=].*|\{[{%].*")
+_RANGE = re.compile(rb"\[(?:(\d{0,30}):(\d{1,30})|([a-zA-Z]):([a-zA-Z]))(?::([1-9]\d{0,30}))?\]")
 
 
 class Stopped(Exception):
@@ -40,7 +42,8 @@ def find_oversized(path: Path) -> Iterator[str]:
     sources = sorted(path.glob("*")) if path.is_dir() else [path]
     variables = [file for name in ("group_vars", "host_vars") for file in sorted((home / name).rglob("*"))]
     for file in (*sources, *variables):
-        is_read = file == path or (file.suffix in (*_YAML_SUFFIXES, ".ini") and not file.name.startswith("."))
+        is_hidden = any(part.startswith(".") for part in file.relative_to(home).parts)
+        is_read = file == path or (file.suffix in (*_YAML_SUFFIXES, ".ini") and not is_hidden)
         with contextlib.suppress(OSError):  # Ansible reports unreadable files
             if is_read and file.is_file():
                 yield from _check_file(file, has_hosts=file.parent == home)
@@ -54,14 +57,27 @@ def _check_file(file: Path, *, has_hosts: bool) -> Iterator[str]:
     if len(data) > MAX_FILE_SIZE:
         yield f"{file}: the file is larger than {MAX_FILE_SIZE >> 20} MiB"
         return
-    for number, line in enumerate(data.splitlines() if has_hosts and _RANGE.search(data) else (), 1):
-        pattern = _HOST_PATTERN.match(line)
-        ranges = _RANGE.findall(pattern[1] if pattern else b"")
-        sizes = ((int(last) - int(first or 0)) // int(step or 1) + 1 for first, last, step in ranges)
-        if math.prod(sizes) > MAX_RANGE:
-            yield f"{file}:{number}: the range has more than {MAX_RANGE:,} hosts"
+    if has_hosts and (line := _line_with_too_many_hosts(data)):
+        yield f"{file}:{line}: the host ranges expand to more than {MAX_RANGE:,} hosts"
     if file.suffix in _YAML_SUFFIXES and b"&" in data and b"*" in data and _expands_too_far(data):
         yield f"{file}: the file has more than {MAX_VALUES:,} values once its YAML aliases are expanded"
+
+
+def _line_with_too_many_hosts(data: bytes) -> int | None:
+    total, seen = 0, set[bytes]()
+    for number, line in enumerate(data.splitlines() if _RANGE.search(data) else (), 1):
+        for pattern in _HOST_PATTERN.findall(_NOT_HOSTS.sub(b"", line)):
+            if pattern not in seen and (ranges := _RANGE.findall(pattern)):
+                seen.add(pattern)
+                total += math.prod(_range_size(*each) for each in ranges)
+        if total > MAX_RANGE:
+            return number
+    return None
+
+
+def _range_size(first: bytes, last: bytes, first_letter: bytes, last_letter: bytes, step: bytes) -> int:
+    distance = int(last) - int(first or 0) if last else ord(last_letter) - ord(first_letter)
+    return max(distance // int(step or 1) + 1, 0)
 
 
 def _expands_too_far(data: bytes) -> bool:

@@ -62,7 +62,8 @@ _OFF_BY_DEFAULT = frozenset((
     "ntp_manage_config", "remove_anonymous_access", "unsafe_show_logs", "volume_cross_zone_attachment",
 ))  # fmt: skip
 """Switches that `_SWITCH` does not match. Any other `false` may turn off a default, and is reported."""
-_SWITCH = re.compile(r"(\w+)_enabled|enable_(\w+)")
+_SWITCH = re.compile(r"(?!rbac_)(\w+)_enabled|enable_(\w+)")
+"""`rbac_enabled: false` is reported, because kubeboot enables RBAC."""
 _PREFIXES = {"kube_oidc_auth": "kube_oidc_", "kubernetes_audit": "audit_"}
 """The prefixes of the settings that are not named after their switch."""
 _ALTERNATIVES: Mapping[str, Mapping[str, tuple[str, ...]]] = {

@@ -28,12 +28,19 @@ def refusal(home: Path) -> str:
 @pytest.mark.parametrize(
     ("name", "text", "times", "cause"),
     [
-        ("hosts", "[kube_node]\nn[1:9999999]\n", 1, "hosts:2: the range has more than 20,000 hosts"),
-        ("hosts", "all:\r\n hosts:\r\n  r[001:999]n[1:999]:\r\n", 1, "hosts:3: the range"),
+        (
+            "hosts",
+            "[kube_node]\nn[1:9999999]\n",
+            1,
+            "hosts:2: the host ranges expand to more than 20,000 hosts",
+        ),
+        ("hosts", "all:\r\n hosts:\r\n  r[001:999]n[1:999]:\r\n", 1, "hosts:3: the host ranges"),
+        ("hosts", '{"all": {"hosts": {"n[a:z][a:z][a:z][a:z]": null}}}', 1, "hosts:1: the host ranges"),
+        ("hosts", "a[1:15000]\na[1:15000]\nb[1:15000]\n", 1, "hosts:3: the host ranges"),
         ("group_vars/all.yml", "#", 17 << 20, "all.yml: the file is larger than 16 MiB"),
         ("host_vars/a/b.yml", ALIASES, 1, "b.yml: the file has more than 1,000,000 values"),
     ],
-    ids=["range", "ranges", "size", "aliases"],
+    ids=["range", "ranges", "letters", "sum", "size", "aliases"],
 )
 def test_an_oversized_file_is_named_without_ansible(
     home: Path, name: str, text: str, times: int, cause: str

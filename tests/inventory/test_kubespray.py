@@ -90,6 +90,7 @@ def test_other_variables_are_listed_once_without_their_values() -> None:
         ({"ndots": "2", "kube_cert_dir": "{{ kube_config_dir }}/ssl", "kubeadm_patches": []}, []),
         ({"kube_api_anonymous_auth": False, "kubernetes_audit": False}, ["kube_api_anonymous_auth"]),
         ({"kube_oidc_auth": False, "kube_oidc_url": "a", "kube_apiserver_port": 1}, ["kube_apiserver_port"]),
+        ({"rbac_enabled": False}, ["rbac_enabled"]),
         ({"calico_mtu": 1, "cilium_mtu": 1}, ["cilium_mtu"]),
         ({"docker_options": "a", "docker_image_repo": "a"}, ["docker_image_repo"]),
     ],

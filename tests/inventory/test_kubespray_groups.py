@@ -93,6 +93,12 @@ def test_templates_see_the_derived_groups_and_one_that_needs_facts_is_reported(t
     assert found.ignored == ("ip of k8s_cluster or another derived group: Ansible cannot evaluate it",)
 
 
+def test_a_group_without_hosts_may_have_its_variables_in_the_inventory_file(tmp_path: Path) -> None:
+    text = "kube_control_plane: {hosts: {a: }}\nk8s_cluster: {vars: {dns_domain: b}}\n"
+    (tmp_path / "hosts.yml").write_text(text)
+    assert fields(ansible.read(tmp_path / "hosts.yml")) == {"dnsDomain": "b"}
+
+
 def test_only_missing_hosts_are_added() -> None:
     groups = {"kube-master": ("a",), "kube_node": ("b",), "calico-rr": ("c",), "k8s_cluster": ("b",)}
     added = {"kube_control_plane": ("a",), "calico_rr": ("c",), "k8s_cluster": ("a", "c")}
