@@ -10,8 +10,7 @@ NODE_COMMANDS = frozenset({
     "etcd snapshot save", "etcd snapshot list", "etcd snapshot restore", "node remove",
 })  # fmt: skip
 _OVER_SSH = {
-    **dict.fromkeys(("init", "join", "etcd init", "etcd join", "node remove"), "up"),
-    "reset": "down",
+    **dict.fromkeys(("init", "join", "etcd init", "etcd join"), "up"),
     "preflight": "plan",
     "upgrade node": "upgrade apply",
     "etcd snapshot save": "backup create",
