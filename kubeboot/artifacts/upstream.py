@@ -59,6 +59,7 @@ class Upstream:
     def obtainable(self, release: Release) -> Release:
         """Lock the release, and leave out an optional binary if it is the only download that fails.
 
+        This applies only with mirrors or an otherwise complete lock, which may be older than the binary.
         A dry run cannot ask the mirrors. It assumes that they lack a binary if all other files are locked.
         """
         try:
@@ -66,7 +67,8 @@ class Upstream:
         except errors.Unreachable as error:
             message = error.message
             rest = release.without_optional(lambda executable: executable.url in message)
-            if rest == release:
+            known = self._settings.shipped.merge(self._settings.lock.read())
+            if rest == release or (not self._settings.mirrors.table and missing_entries(rest, known)):
                 raise
             self._settings.progress.on_message(f"skipping an optional tool: {message}")
             return rest

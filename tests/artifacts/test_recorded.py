@@ -5,13 +5,14 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from kubeboot import errors
-from kubeboot.artifacts import bundle_writer, commands, directory, recorded, releases, sources
+from kubeboot.artifacts import bundle_writer, commands, directory, recorded, releases, sources, upstream
 from kubeboot.artifacts.download import ProgressCallbacks
 from kubeboot.artifacts.lock import Entry, LockData
 from kubeboot.artifacts.releases import ImageRef, Release
@@ -157,6 +158,20 @@ def test_a_mirror_without_crictl_provides_everything_else(tmp_path: Path) -> Non
     assert not previewed.catalog().has_binary("crictl")
     (skipped,) = (message for message in messages if message.startswith("skipping"))
     assert "crictl" in skipped
+
+
+def test_without_mirrors_only_an_earlier_lock_excuses_a_failed_download_of_crictl(earlier_user: User) -> None:
+    crictl = releases.find_executable("crictl", "v1.37.0", "amd64")
+    wanted = dataclasses.replace(EARLIER, executables=(*EARLIER.executables, crictl))
+
+    def obtainable(lock_file: Path) -> Release:
+        settings = sources.upstream_settings(Artifacts(lock_file=str(lock_file)), ProgressCallbacks())
+        return upstream.Upstream(settings).obtainable(wanted)
+
+    with mock.patch.object(upstream.LockUpdater, "over", side_effect=errors.Unreachable(crictl.url)):
+        assert obtainable(earlier_user.lock.path) == EARLIER
+        with pytest.raises(errors.Unreachable):
+            obtainable(earlier_user.root / "new.yaml")
 
 
 @given(st.sets(st.sampled_from(sorted(EARLIER_PINS))), st.booleans())
