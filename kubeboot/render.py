@@ -93,6 +93,11 @@ def dump(data: Mapping[str, Any]) -> str:
     return yaml.dump(data, Dumper=_Dumper, sort_keys=False, default_flow_style=False, width=4096)
 
 
+def dump_without_blocks(data: Mapping[str, Any]) -> str:
+    """Like `dump`, but escape line ends, so that an editor that strips whitespace changes no string."""
+    return yaml.dump(data, Dumper=_EscapingDumper, sort_keys=False, default_flow_style=False, width=4096)
+
+
 def dump_all(documents: list[Mapping[str, Any]]) -> str:
     """Write several YAML documents as one text."""
     return yaml.dump_all(documents, Dumper=_Dumper, sort_keys=False, default_flow_style=False, width=4096)
@@ -161,12 +166,19 @@ def load_all(text: str | bytes) -> list[Any]:
 class _Dumper(yaml.CSafeDumper):
     """Block style for multi-line strings, and no anchors: people read these files."""
 
+    multi_line_style = "|"
+
     def ignore_aliases(self, data: object) -> bool:
         return True
 
 
-def _represent_text(dumper: yaml.CSafeDumper, value: str) -> yaml.ScalarNode:
-    return dumper.represent_scalar("tag:yaml.org,2002:str", value, style="|" if "\n" in value else None)
+class _EscapingDumper(_Dumper):
+    multi_line_style = '"'
+
+
+def _represent_text(dumper: _Dumper, value: str) -> yaml.ScalarNode:
+    style = dumper.multi_line_style if "\n" in value else None
+    return dumper.represent_scalar("tag:yaml.org,2002:str", value, style=style)
 
 
 _Dumper.add_representer(str, _represent_text)

@@ -159,6 +159,7 @@ class _Writer:
         limits, hardest = {}, {}
         for option in self._options:
             if isinstance(option.mark, str | list | dict):
+                self._renderings.progress(f"testing which characters the chart preserves in {option.path}")
                 literals = chart_sources.literals(self._renderings.chart.path, option.path)
                 limits[option.name] = chart_limits.find(option, functools.partial(agrees, option), literals)
                 hardest[option.path] = limits[option.name].hardest

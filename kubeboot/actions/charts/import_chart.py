@@ -91,7 +91,8 @@ def import_chart(options: ImportOptions, progress: Callable[[str], None] = lambd
         if tried:
             progress(f"rendering the chart with several values of {', '.join(each.path for each in tried)}")
         marks = [option.mark for option in tried if isinstance(option.mark, str)]
-        return Renderings(chart, release, values, tried, GeneratedValues(others.replaced_objects, marks))
+        generated = GeneratedValues(others.replaced_objects, marks)
+        return Renderings(chart, release, values, tried, generated, progress)
 
     renderings, template = _make_template(start, chosen)
     addon = _to_addon(name, str(about.get("description") or name), template, renderings)
@@ -195,7 +196,7 @@ def _to_addon(name: str, title: str, template: Template, renderings: Renderings)
 
 def _save(addon: Addon, directory: Path, *, is_secret: bool, dry_run: bool) -> None:
     """Write the files. A file with secret values is never readable by others, even while it is written."""
-    description = render.dump(addon.own.description if addon.own else {})
+    description = render.dump_without_blocks(addon.own.description if addon.own else {})
     has_secret_default = any(each.secret and each.default for each in addon.description.options.values())
     files = ((OBJECTS, addon.template, is_secret), (DESCRIPTION, description, has_secret_default))
     try:

@@ -6,7 +6,7 @@ import copy
 import dataclasses
 import functools
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from kubeboot.actions.charts import chart_checksums, chart_options, chart_sources
@@ -29,6 +29,7 @@ class Renderings:
     values: Mapping[str, Any]
     options: Sequence[ChartOption]
     generated: GeneratedValues
+    progress: Callable[[str], None]
     images: Images = dataclasses.field(default_factory=Images)
     hooks: tuple[str, ...] = ()
     """The hooks that are left out when the chart is rendered with the default values."""

@@ -33,6 +33,7 @@ def test_a_value_is_refused_if_and_only_if_the_chart_changes_it(
     for word in option_values(1, 300):
         assert any(done.addon.option_problems({"word": word})) == (function(word) != word), word
     assert objects_of(done, word="Plain-1")["ConfigMap/a"]["data"] == {"text": "Plain-1"}
+    assert all(map(str.strip, (done.directory / "addon.yaml").read_text().splitlines()))
 
 
 def test_a_refusal_states_the_rule_and_not_the_value(monkeypatch: pytest.MonkeyPatch) -> None:
