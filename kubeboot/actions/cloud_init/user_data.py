@@ -64,7 +64,8 @@ def documents(request: Request, credentials: Credentials) -> dict[str, str]:
     first = {**control_plane, "cluster.yaml": render.dump(settings), **_ca_files(request, credentials)}
     pin = ("--discovery-token-ca-cert-hash", credentials.ca_hash)
     key = ("--certificate-key-file", "certificate-key")
-    ttl = ("--token-ttl", f"{math.ceil(request.token_ttl.total_seconds())}s")
+    hours, seconds = divmod(math.ceil(request.token_ttl.total_seconds()), 3600)
+    ttl = ("--token-ttl", f"{hours}h{seconds}s")
     roles = {
         "first-control-plane.yaml": (["init", "--upload-certs", *key, *ttl, *request.init_flags], first),
         "control-plane.yaml": (["join", server, *pin, "--control-plane", *key], control_plane),
