@@ -88,6 +88,13 @@ def test_warnings_precede_a_prompt(capsys: Any) -> None:
             assert LINE in capsys.readouterr().err
 
 
+def test_a_warning_without_a_machine_is_printed_at_once_and_not_again(capsys: Any) -> None:
+    with reporters.open_feed(Runtime()) as emit:
+        for expected in ("warning: the key has no effect\n", ""):
+            emit(Notice("warning", "the key has no effect"))
+            assert capsys.readouterr().err == expected
+
+
 def test_nothing_is_held_after_ctrl_c() -> None:
     seen = Recorder()
     check(seen.grouper.show, "cp-1")

@@ -49,6 +49,7 @@ class WarningGrouper:
         self._is_plan = is_plan
         self._clock = clock
         self._warnings: dict[str, _Warning] = {}
+        self._general: set[Notice] = set()  # printed warnings that name no machine
         self._hosts: frozenset[str] = frozenset()
         self._unchecked: dict[str, str] = {}  # the stages of machines that may still reach preflight
         self._is_stopping = False
@@ -58,11 +59,15 @@ class WarningGrouper:
     def show(self, event: Event) -> None:
         """Hold a machine's warning, or pass the event on."""
         with self._lock:
-            if isinstance(event, Notice) and event.level == "warning" and event.host:
-                self._hold(event)
-            else:
-                self._follow(event)
-                self._reporter.show(event)
+            if isinstance(event, Notice) and event.level == "warning":
+                if event.host:
+                    self._hold(event)
+                    return
+                if event in self._general:
+                    return
+                self._general.add(event)
+            self._follow(event)
+            self._reporter.show(event)
 
     def close(self) -> None:
         """Print all held warnings, and close the reporter."""
