@@ -20,11 +20,18 @@ import pytest
 from lablib import machine_state
 from packagelib import release
 
-from tests.e2e.support import nat, workstation
+from tests.e2e.support import nat, own_addon, workstation
 from tests.e2e.support.harness import Done, Lab, Machine, eventually
+from tests.fakes.example_addon import write_files
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2)]
 AS_NOBODY = ("setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups")
+OPEN_PAGE = """
+rm -f address && mkfifo address
+kubeboot open hello --no-browser >address &
+trap "kill $!" EXIT
+exec <address && read -r url && curl -fsSL --max-time 30 --cookie-jar cookies "$url"
+"""
 
 
 @dataclasses.dataclass
@@ -131,6 +138,17 @@ def test_support_tokens_and_addons_work_from_the_workstation(lab: Lab, cp: Machi
     assert cp.address in join and nat.public(cp) not in join
     assert join.partition("--token ")[2][:6] in user.run("kubeboot token list --config cluster.yaml").out
     user.run("kubeboot addon list && kubeboot addon enable local-path --dry-run")
+
+
+def test_an_addon_is_enabled_opened_and_disabled(lab: Lab, user: User, place: Path) -> None:
+    own_addon.give_image(lab, place)
+    templates = write_files(user.home / "own")
+    with (templates / "hello/addon.yaml").open("a", encoding="utf-8") as description:
+        description.write(f"page: {own_addon.PAGE}\n")
+    user.run(f"kubeboot addon enable hello --templates {templates} --set greeting=welcome")
+    assert "welcome" in user.run(OPEN_PAGE).out
+    user.run("kubeboot addon disable hello --yes")
+    assert not user.run("kubectl get deployments -n hello -o name").out
 
 
 def test_down_needs_the_saved_file(lab: Lab, user: User) -> None:

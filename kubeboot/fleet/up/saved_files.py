@@ -74,7 +74,10 @@ def document(spec: ClusterSpec) -> dict[str, Any]:
 
 def save_cluster_file(path: Path, spec: ClusterSpec) -> None:
     """Create the Cluster file."""
-    _create(path, f"# Apply changes with `kubeboot up --config {path.name}`.\n{render.dump(document(spec))}")
+    content, comment = document(spec), f"# Apply changes with `kubeboot up --config {path.name}`.\n"
+    if "kubernetesVersion" in content:
+        comment += "# When you upgrade the cluster, update or remove kubernetesVersion.\n"
+    _create(path, comment + render.dump(content))
 
 
 def save_kubeconfig(cluster_file: Path, access: api_address.AdminAccess) -> Path:

@@ -148,6 +148,13 @@ def test_mistakes_are_reported_before_any_change(monkeypatch: pytest.MonkeyPatch
     assert "already exists" in centre.run_unchanged(UP, 4)
 
 
+def test_a_failed_preflight_saves_no_file_that_would_block_the_corrected_command() -> None:
+    centre = BehindNat()
+    before, result = centre.files(), centre.run(f"up {BOTH} --pod-network-cidr 192.0.0.0/16")
+    assert (result.code, centre.files()) == (1, before), result.text
+    centre.run(f"up --control-plane {FIRST} --worker {THIRD}").require_success()
+
+
 def test_previews_save_nothing_and_report_an_endpoint_without_failover() -> None:
     centre, planes = BehindNat(), f"--control-plane {FIRST},{SECOND}"
     assert "the endpoint is a single machine, cp-1" in centre.run_unchanged(f"plan {planes}", 10)
