@@ -37,10 +37,12 @@ def decryption_options(command: F) -> F:
     return passphrase_option(_identity_option(command))
 
 
-def _read_text(path: str, option: str) -> str:
+def _read_text(
+    path: str, option: str, invalid: Callable[..., errors.KubebootError] = errors.UsageProblem
+) -> str:
     from kubeboot.config import characters
 
-    data = secret_options.read_file(path, option)
+    data = secret_options.read_file(path, option, invalid=invalid)
     try:
         return data.decode(characters.detect_encoding(data)).removeprefix("\ufeff")
     except UnicodeError:
@@ -116,16 +118,16 @@ def read_credentials(runtime: Runtime, params: Mapping[str, Any]) -> Credentials
     def passphrase_of(path: str) -> str:
         return given or _ask(runtime, f"the passphrase of {path}")
 
+    invalid = functools.partial(errors.KubebootError, reason="KB_BACKUP_KEY")
     identities: list[age.Identity] = []
     for path in params["identity"]:
         try:
             identities += age.parse_identities(
-                _read_text(path, "--identity"), functools.partial(passphrase_of, path)
+                _read_text(path, "--identity", invalid), functools.partial(passphrase_of, path)
             )
         except age.WrongKey as error:
-            raise errors.KubebootError(
+            raise invalid(
                 f"--identity {path} cannot be used: {error}",
                 hint="specify a private key file that was created by age-keygen or ssh-keygen",
-                reason="KB_BACKUP_KEY",
             ) from None
     return Credentials(tuple(identities), functools.partial(passphrase_of, params["file"]))

@@ -6,6 +6,8 @@ They are kept out of the log and out of the environment of child processes.
 from __future__ import annotations
 
 import errno
+import functools
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 import click
@@ -20,6 +22,7 @@ if TYPE_CHECKING:
 
 _MAX_SECRET_BYTES = 4096
 _MAX_FILE_BYTES = 1 << 20
+_FORMAT_REASONS = {"token": "KB_TOKEN_FORMAT", "certificate_key": "KB_CERTIFICATE_KEY"}
 
 
 def require_one_stdin_reader(token_file: str | None, config: tuple[str, ...], *others: str | None) -> None:
@@ -70,7 +73,8 @@ def _value(
             raise errors.UsageProblem(f"use either {option} or {option}-file, not both")
         text = None
     if path is not None:
-        text = read_file(path, f"{option}-file", _MAX_SECRET_BYTES).decode("ascii", "replace")
+        invalid = functools.partial(errors.UsageProblem, reason=_FORMAT_REASONS[name])
+        text = read_file(path, f"{option}-file", _MAX_SECRET_BYTES, invalid).decode("ascii", "replace")
     if text is None and configured is not None:
         text = configured.value
     if text is not None:
@@ -78,15 +82,28 @@ def _value(
     return text
 
 
-def read_file(path: str, option: str, max_bytes: int = _MAX_FILE_BYTES) -> bytes:
-    """Read a file that contains keys, or standard input. Raise UsageProblem if it cannot be read."""
+def read_etcd_file(path: str, option: str) -> bytes:
+    """Read a file from `kubeboot etcd export`."""
+    return read_file(path, option, invalid=functools.partial(errors.ConfigInvalid, reason="KB_ETCD_FILE"))
+
+
+def read_file(
+    path: str,
+    option: str,
+    max_bytes: int = _MAX_FILE_BYTES,
+    invalid: Callable[..., errors.KubebootError] = errors.UsageProblem,
+) -> bytes:
+    """Read a file that contains keys, or standard input. Raise UsageProblem if it cannot be read.
+
+    A file that is too large raises `invalid`, like any other wrong content.
+    """
     from kubeboot import user_files
 
     try:
         return user_files.read_argument(path, max_bytes)
     except OSError as error:
-        reason = (error.strerror or str(error)).lower()
-        hint = "specify a file that the current user can read, or `-` for standard input"
+        message = f"{option} {path} cannot be read: {(error.strerror or str(error)).lower()}"
         if error.errno == errno.EFBIG:
-            hint = "check that this is the right file"
-        raise errors.UsageProblem(f"{option} {path} cannot be read: {reason}", hint=hint) from None
+            raise invalid(message, hint="check that this is the right file") from None
+        hint = "specify a file that the current user can read, or `-` for standard input"
+        raise errors.UsageProblem(message, hint=hint) from None

@@ -54,7 +54,7 @@ def read_credential(path: str) -> bytes:
         raise errors.ConfigInvalid(
             f"the kubeconfig refers to {path}, which is unreadable: {(error.strerror or str(error)).lower()}",
             hint="check the kubeconfig with `kubectl config view`, or specify another with --kubeconfig"
-            if isinstance(error, FileNotFoundError)
+            if not isinstance(error, PermissionError)
             else "run the same command with sudo",
             reason="KB_CREDENTIALS",
         ) from None
@@ -91,7 +91,9 @@ def read_file(path: str) -> bytes:
     except OSError as error:
         raise errors.ConfigInvalid(
             f"{path} cannot be read: {error.strerror}",
-            hint="run the same command with sudo",
+            hint="run the same command with sudo"
+            if isinstance(error, PermissionError)
+            else "specify another kubeconfig with --kubeconfig",
             reason="KB_KUBECONFIG",
         ) from None
 
