@@ -32,7 +32,7 @@ def test_a_release_has_all_binaries_and_images_that_the_steps_need(version: str,
     found = releases.find_release(version, arch)
     names = {each.name for each in found.executables}
     wanted = {*containerd.BINARIES, *(f"cni-{name}" for name in containerd.PLUGINS), "kubelet", "kubectl"}
-    assert names == wanted
+    assert names == {*wanted, "crictl"}
     assert {each.component for each in found.images} == {*containerd.CONTROL_PLANE_IMAGES} - LATER_IMAGES
     assert all(each.url.startswith("https://") or each.image for each in found.executables)
     assert all(each.checksums_url.startswith("https://") for each in found.executables if each.url)

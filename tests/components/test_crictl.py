@@ -57,11 +57,12 @@ def test_an_existing_file_is_not_replaced_hidden_or_removed(path: str) -> None:
 
 
 @pytest.mark.parametrize("path", [BINARY, crictl.CONFIG])
-def test_a_file_emptied_by_a_power_loss_is_repaired_but_an_edit_is_kept(path: str) -> None:
+def test_a_damaged_file_is_repaired_but_an_edited_configuration_is_kept(path: str) -> None:
     world = a_machine()
     rerun(world, plan(world))
     ours = world.host.files[path]
-    for data, expected in ((b"", ours.data), (b"edited", b"edited")):
+    after_edit = b"edited" if path == crictl.CONFIG else ours.data
+    for data, expected in ((b"", ours.data), (bytes(9), ours.data), (b"edited", after_edit)):
         world.host.write(path, data, ours.mode)
         rerun(world, plan(world))
         assert world.host.read(path) == expected

@@ -9,7 +9,7 @@ from kubeboot import errors
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run
 from kubeboot.components.etcd import data
 from kubeboot.components.network import pod_addresses
-from kubeboot.components.runtime import containerd
+from kubeboot.components.runtime import containerd, crictl
 from kubeboot.components.runtime.external_runtime.images import RUNTIME
 from kubeboot.engine import journal
 from kubeboot.engine.edits import detect, fingerprints
@@ -21,16 +21,14 @@ from kubeboot.preflight.model import Finding
 
 _IGNORED_STEPS = (
     "token/",
-    "crictl/",
     "artifacts/verify",
     pod_addresses.STEP_ID,
     *(f"images/{name}" for name in containerd.EXTRA_IMAGES),
 )
 """Steps whose drift is not reported: join tokens expire, a source is verified during installation, and
-the kubelet may remove images that are not pinned. Leaked pod addresses have a separate finding, and
-crictl is optional."""
-_OPTIONAL_FILES = ("/etc/kubernetes/super-admin.conf", "/etc/kubernetes/etcd-data/*", "*/crictl*")
-"""An administrator may move super-admin.conf away and replace crictl. A script moves the other files."""
+the kubelet may remove images that are not pinned. Leaked pod addresses have a separate finding."""
+_OPTIONAL_FILES = ("/etc/kubernetes/super-admin.conf", "/etc/kubernetes/etcd-data/*")
+"""An administrator may move super-admin.conf off the machine, and a script moves the other files."""
 
 
 def by_plan(
@@ -76,5 +74,5 @@ def by_journal(host: HostView, rerun: str) -> Iterator[Finding]:
         had_content = versions[-1].fingerprint != fingerprints.of_content(path, b"")
         if stat is None or (stat.kind == "file" and had_content and not stat.size):
             yield Finding(name, f"{path} is {'empty' if stat else 'missing'}", rerun)
-        elif edit := detect.in_file(host, path, versions):
+        elif path != crictl.CONFIG and (edit := detect.in_file(host, path, versions)):
             yield Finding(name, edit.description, f"to restore it, {rerun}; {edit.advice}", "warning")

@@ -27,14 +27,15 @@ def is_user_managed(host: HostView, path: str) -> bool:
     """Return whether someone else provides the executable or configuration that belongs at `path`.
 
     A new file would hide one in the search path. That includes crictl.yaml, which crictl reads from its own
-    directory if /etc has none.
+    directory if /etc has none. An executable that kubeboot installed is repaired like any other, but edits
+    of the configuration are kept, because `crictl config` makes them.
     """
     if host.stat(path) is None:
         name = posixpath.basename(path)
         return any(host.stats(tuple(f"{directory}/{name}" for directory in SEARCH_PATH.split(":"))).values())
-    if written := journal.read_written(host).get(path):
-        return detect.in_file(host, path, written) is not None
-    # A run that was interrupted just after it created the file has recorded only the undo.
+    if path == CONFIG and (written := journal.read_written(host).get(path)):
+        is_damaged = b"\0" in (host.read(path) or b"")
+        return not is_damaged and detect.in_file(host, path, written) is not None
     return all(undo != RemovePath(path) for _, undo in journal.read_undos(host))
 
 
