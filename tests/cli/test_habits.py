@@ -128,7 +128,6 @@ def test_the_meaning_of_a_habit(line: str, meaning: str) -> None:
         "token delete -v 123456",
         "token create --description --v=5",
         "init --node-name phase",
-        "reset --force --force=false",
     ),
 )
 def test_arguments_and_values_are_not_translated(line: str) -> None:
@@ -149,6 +148,8 @@ def test_a_file_takes_precedence_over_an_alias(tmp_path: Path, monkeypatch: pyte
         "up -Kb": "becomes root by itself",
         "up -i a cluster.yml": "needs no playbook",
         "init ops@a": "--control-plane USER@ADDRESS",
+        "reset --force --force=false": "cannot override",
+        "init --feature-gates A": "NAME=true",
         "up -u ops": "ssh.user",
         "up --patches a": "patches.directory",
         "reset -c a --force": "resets only this machine",
@@ -189,6 +190,12 @@ def test_output_that_scripts_read() -> None:
 def test_image_names_need_no_architecture_on_macos(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("kubeboot.system.PLATFORM", "darwin")
     assert run("config", "images", "list") == run("config", "images", "list", "--arch", "arm64")
+
+
+def test_feature_gates_mean_the_same_as_in_a_file(acts: Actions) -> None:
+    ran = run("init", "--feature-gates", "PublicKeysECDSA=false, RootlessControlPlane=true")
+    assert "RootlessControlPlane has no effect" in ran.err
+    assert acts.asked[0].spec.certificates.algorithm == "RSA-2048"
 
 
 def test_an_ignored_flag_gives_a_warning(acts: Actions) -> None:

@@ -21,6 +21,24 @@ if TYPE_CHECKING:
     from kubeboot.engine.values import Secret
 
 
+def _key_algorithm(ctx: click.Context, _param: click.Parameter, text: str | None) -> object:
+    """Return the key algorithm that --feature-gates selects, if any (a click callback)."""
+    if not text:
+        return None
+    from kubeboot.config.kubeadm import flags
+
+    algorithm = None
+    for gate in options.split_commas(ctx, _param, (text,)):
+        name, _, value = (part.strip() for part in gate.partition("="))
+        if value.lower() not in ("true", "false"):
+            raise click.BadParameter(f"`{gate}` is neither NAME=true nor NAME=false")
+        selected, is_ignored = flags.convert_gate(name, is_on=value.lower() == "true")
+        algorithm = selected or algorithm
+        if is_ignored:
+            current_runtime(ctx).say(f"warning: kubeadm's feature gate {name} has no effect")
+    return algorithm
+
+
 @click.command(
     cls=Command,
     help="make this machine the first control plane of a new cluster",
@@ -94,6 +112,13 @@ if TYPE_CHECKING:
 @options.node_name_option
 @options.cri_socket_option
 @options.patches_option
+@options.spec_option(
+    "--feature-gates",
+    field="certificates.algorithm",
+    callback=_key_algorithm,
+    metavar="NAME=BOOL,...",
+    help="kubeadm's own feature gates, of which only PublicKeysECDSA has an effect",
+)
 @options.spec_option(
     "--single", field="single", is_flag=True, help="use this machine as both control plane and worker"
 )

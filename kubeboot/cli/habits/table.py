@@ -111,14 +111,7 @@ KUBEADM_FLAGS = (
         ),
         ("init", "reset", "certs"),
     ),
-    Flags(
-        "--feature-gates=",
-        Refuse(
-            "kubeadm's own gates do not apply; for PublicKeysECDSA, set certificates.algorithm in a file",
-            ("",),
-        ),
-        ("init", "artifacts"),
-    ),
+    Flags("--feature-gates=", Ignore("the images do not depend on it", ("",)), ("artifacts",)),
     Flags(
         "--skip-token-print --skip-certificate-key-print",
         Refuse("secrets are printed only on standard output, so append `> /dev/null`", _OFF),
@@ -296,16 +289,26 @@ OTHER_FLAGS = (
         Refuse("upgrades are separate; use `kubeboot upgrade apply VERSION --no-drain`"),
         ("up",),
     ),
+    Flags(
+        "--feature-gates=",
+        Refuse("set feature-gates in a component's extraArgs in the Cluster file"),
+        ("--config",),
+    ),
     Flags("--short", Refuse("use `kubeboot version -o short`"), ("version",)),
     Flags("--address=", Refuse("use --server URL"), ("kubeconfig",)),
     Flags("-C --check", Refuse("use --dry-run"), ("--dry-run",)),
     Flags("-D --diff", Refuse("use --dry-run -v"), ("--skip-phases",)),
     Flags("-l=", Refuse("use --limit"), ("--limit",)),
+    Flags(
+        "-u= --user=",
+        Refuse(f"write USER@ADDRESS, or {_LOGIN.format('user', 'ansible_user')}"),
+        ("up", "plan"),
+    ),
     Flags("--inventory-file=", Refuse("use --inventory"), _FLEET),
     Flags("-u= --user=", Refuse(_LOGIN.format("user", "ansible_user")), _FLEET),
     Flags(
         "--private-key= --key-file= --ssh-key=",
-        Refuse(_LOGIN.format("keyFile", "ansible_ssh_private_key_file")),
+        Refuse(f"load the key with ssh-add, or {_LOGIN.format('keyFile', 'ansible_ssh_private_key_file')}"),
         _FLEET,
     ),
     Flags(

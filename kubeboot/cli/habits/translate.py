@@ -182,9 +182,14 @@ class _FlagReader:
         """Translate `--flag=true`. `--flag=false` is dropped only if nothing else can turn the flag on."""
         name, _, value = word.partition("=")
         state = _BOOLEANS.get(value) if self._is_kubeadm and not hasattr(option, "field") else None
-        is_set = option in self._seen or f"{ENVIRONMENT_PREFIX}_{option.name}".upper() in os.environ
+        variable = f"{ENVIRONMENT_PREFIX}_{option.name}".upper()
+        is_set = option in self._seen or variable in os.environ
         self._seen[option] = name, value
-        return [name] if state == "true" else [] if state == "false" and not is_set else [word]
+        if state == "false" and is_set:
+            raise errors.UsageProblem(
+                f"{word} cannot override {variable} or an earlier {name}", hint="remove one of them"
+            )
+        return [word] if state is None else [name] if state == "true" else []
 
     def _record(self, option: click.Option, name: str, value: str) -> None:
         """Raise UsageProblem if an alias and its option, which are separate in kubeadm, disagree."""

@@ -38,3 +38,10 @@ def convert_value(path: FieldPath, value: object) -> object:
     if converted is None and field == "kubernetesVersion":  # `stable` must override a file's version
         return f"1.{versions.NEWEST}"
     return converted
+
+
+def convert_gate(name: str, *, is_on: bool) -> tuple[object, bool]:
+    """Return the key algorithm that one of kubeadm's feature gates selects, and whether it is ignored."""
+    work = convert.Conversion(Document(source=name, line=0, data={}, origins={}))
+    convert.feature_gates(work, ("featureGates",), {name: is_on})
+    return derived.value_at(work.layer.data, "certificates.algorithm"), bool(work.warnings)
