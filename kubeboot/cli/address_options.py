@@ -105,7 +105,7 @@ class AddressCommand(Command):
                 role = word
             elif word in ctx.args and previous not in with_value:
                 suffix = Path(word).suffix
-                if suffix in (".yaml", ".yml", ".json"):
+                if suffix == ".json":  # A YAML file may be a playbook, so cli.habits answers it.
                     yield "--config"
                 elif suffix == ".ini" or "/" in word.removeprefix("ssh://"):
                     yield "-i"

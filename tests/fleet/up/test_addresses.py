@@ -186,7 +186,7 @@ def test_one_machine_runs_workloads_at_the_given_address_with_the_given_configur
             "up --control-plane a b --worker c d",
             "up --control-plane a --control-plane b --worker c --worker d",
         ),
-        ("up cluster.yaml", "up --config cluster.yaml"),
+        ("up cluster.json", "up --config cluster.json"),
         ("up hosts.ini --limit a", "up -i hosts.ini --limit a"),
     ],
 )
