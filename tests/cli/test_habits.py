@@ -146,7 +146,7 @@ def test_a_file_takes_precedence_over_an_alias(tmp_path: Path, monkeypatch: pyte
         "apply -c a": "`kubeboot up --config FILE`",
         "plan -c a": "use --config FILE",
         "up -Kb": "becomes root by itself",
-        "up -i a cluster.yml": "needs no playbook",
+        "down -i a reset.yml": "needs no playbook",
         "init ops@a": "--control-plane USER@ADDRESS",
         "reset --force --force=false": "cannot override",
         "init --feature-gates A": "NAME=true",

@@ -72,7 +72,7 @@ def _key_algorithm(ctx: click.Context, _param: click.Parameter, text: str | None
 @options.spec_option(
     "--control-plane-endpoint",
     field="controlPlaneEndpoint",
-    metavar="HOST[:PORT]",
+    metavar="HOST:PORT",
     help="a stable address that is shared by all control planes; the default port is haproxy's, 8443, "
     "or the API server's, 6443, with an external load balancer",
 )

@@ -342,9 +342,7 @@ ARGUMENTS = {
     r"init \S+@\S+|init [0-9.]{7,}": Refuse(
         "use `kubeboot up --control-plane USER@ADDRESS --worker USER@ADDRESS`"
     ),
-    r"(init|up|plan|down) \S+\.ya?ml": Refuse(
-        "pass a Cluster file with --config; kubeboot needs no playbook"
-    ),
+    r"(init|down) \S+\.ya?ml": Refuse("pass a Cluster file with --config; kubeboot needs no playbook"),
     r"upgrade v?1\.[0-9.]+": Refuse(
         "use `kubeboot upgrade plan VERSION`, then `kubeboot upgrade apply VERSION`"
     ),
