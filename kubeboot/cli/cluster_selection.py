@@ -78,7 +78,10 @@ class Selection:
             names = " and ".join(f"--{name}" for name in given)
             raise errors.UsageProblem(f"{names} cannot be used together", hint="use only one of them")
         if empty := [name for name in given if not ctx.params[name]]:
-            raise errors.UsageProblem(f"--{empty[0]} is empty", hint="give it a value, or omit it")
+            message, hint = f"--{empty[0]} is empty", "give it a value, or omit it"
+            if empty[0] in _BY_KUBECONFIG:
+                raise errors.ConfigInvalid(message, hint=hint, reason="KB_KUBECONFIG")
+            raise errors.UsageProblem(message, hint=hint)
         return {name: ctx.params[name] for name in given}
 
     @functools.cached_property

@@ -14,6 +14,7 @@ from kubeboot.actions.doctor import drift
 from kubeboot.actions.etcd import local
 from kubeboot.actions.etcd import status as etcd_status
 from kubeboot.actions.health import status
+from kubeboot.cli import cluster_selection
 from kubeboot.components.etcd import data
 from kubeboot.kube.etcd.etcd_api import EtcdUnavailable
 from tests.actions.etcd.test_etcd_status import SAID, THREE, Told
@@ -59,7 +60,10 @@ def test_status_reports_the_missing_data_first() -> None:
     world = without_its_disk(a_cluster())
     found = status.read_status(world.host, world.api, NOW)
     assert found.missing_data is not None and not found.healthy
-    with mock.patch.object(status, "read_status", lambda *given: found):
+    with (
+        mock.patch.object(status, "read_status", lambda *given: found),
+        mock.patch.object(cluster_selection, "LocalView", lambda: world.host),
+    ):
         shown, said = run("status"), run("status", "-o", "json")
     assert shown.code == 1 and shown.out.startswith(f"{MISSING}\nhint: mount it there again")
     about = json.loads(said.out)["missingEtcdData"]

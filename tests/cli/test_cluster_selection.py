@@ -42,8 +42,8 @@ def centre() -> DataCentre:
 @pytest.mark.parametrize("line", ["status", "doctor", "token list", "addon enable local-path", "open logs"])
 def test_without_a_cluster_the_error_names_both_files(centre: DataCentre, line: str) -> None:
     result = centre.run(line)
-    assert result.code != 0
-    assert all(text in result.err for text in (ADMIN_CONF, ".kube/config", "--kubeconfig"))
+    assert result.code == (1 if line == "status" else 4)
+    assert all(text in result.text for text in (ADMIN_CONF, ".kube/config", "--kubeconfig"))
 
 
 @pytest.mark.parametrize("way", WAYS)

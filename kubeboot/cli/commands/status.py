@@ -15,6 +15,7 @@ from kubeboot.cli.output import command_output, results
 if TYPE_CHECKING:
     from kubeboot.actions.etcd.scheduled import SnapshotStatus
     from kubeboot.actions.health.status import NodeStatus, Status
+    from kubeboot.cli.cluster_selection import Selection
     from kubeboot.components.etcd.data import MissingData
 
 
@@ -32,23 +33,34 @@ if TYPE_CHECKING:
 @click.pass_context
 def status(ctx: click.Context, /, **_: object) -> int:
     """Print the status. The exit code is 1 if anything is unhealthy."""
-    from kubeboot.actions.health import status as status_action
-    from kubeboot.actions.machine import cluster_access
     from kubeboot.cli.cluster_selection import Selection
 
     runtime = command_output.open_log(ctx)
-    selection, now = Selection(ctx), datetime.datetime.now(datetime.UTC)
-    machine = "this machine"
-    if remote := selection.remote():
-        cluster = status_action.read_status(remote.host, remote.api, now)
-        machine = remote.host.name if remote.host else machine
-    else:
-        host = selection.host
-        api = cluster_access.lazy_api(host, status_action.kubeconfig_paths(host, selection.kubeconfig))
-        cluster = status_action.read_status(host, api, now)
+    selection = Selection(ctx)
+    cluster, machine = _read(selection)
     data = {**_data(cluster), "context": selection.context}
     command_output.print_output(runtime, "Status", data, lambda: _text(cluster, machine))
     return 0 if cluster.healthy else 1
+
+
+def _read(selection: Selection) -> tuple[Status, str]:
+    """Return the status, and the machine whose files it includes. A missing cluster counts as unhealthy."""
+    from kubeboot.actions.health import status as status_action
+    from kubeboot.actions.machine import cluster_access
+    from kubeboot.cli.cluster_selection import NoCluster
+
+    now = datetime.datetime.now(datetime.UTC)
+    try:
+        remote = selection.remote()
+    except NoCluster as error:
+        return status_action.Status(problem=f"{error.message}; {error.hint}"), ""
+    if remote:
+        return status_action.read_status(
+            remote.host, remote.api, now
+        ), remote.host.name if remote.host else ""
+    host = selection.host
+    api = cluster_access.lazy_api(host, status_action.kubeconfig_paths(host, selection.kubeconfig))
+    return status_action.read_status(host, api, now), "this machine"
 
 
 def _data(cluster: Status) -> dict[str, Any]:
