@@ -35,6 +35,7 @@ from kubeboot.plans import init, join, settings
 from kubeboot.preflight import checks
 from kubeboot.preflight.model import ClusterToJoin, Finding
 
+_API_SERVER_FILES = (f"{profiles.PKI_DIRECTORY}/apiserver.crt", f"{profiles.PKI_DIRECTORY}/apiserver.key")
 _DEFAULT_HINT = "see `kubectl get nodes,pods -A -o wide`; `kubeboot support` collects the logs"
 
 
@@ -112,8 +113,8 @@ def _read_machine(
     except errors.KubebootError:
         cluster = None
     member = membership.find(host) if facts.uid == 0 else None
-    has_certificate = host.stat(f"{profiles.PKI_DIRECTORY}/apiserver.crt") is not None
-    role: Role = "control_plane" if has_certificate else member.role if member else "worker"
+    has_api_server = any(map(host.stat, _API_SERVER_FILES))
+    role: Role = "control_plane" if has_api_server else member.role if member else "worker"
     can_read = facts.uid == 0 and role == "control_plane"
     existing = cluster.spec if cluster else _recorded_spec(host, api) if can_read else None
     spec = existing_cluster.joining_spec(existing, local_spec) if existing else local_spec
