@@ -60,6 +60,12 @@ _SHA256 = re.compile(r"(?:sha256:)?([0-9a-f]{64})")
 @options.spec_option(
     "--bundle", field="artifacts.bundle", metavar="PATH", help="a bundle in the machines' image"
 )
+@options.spec_option(
+    "--bundle-key",
+    field="artifacts.bundleKeyFile",
+    metavar="PATH",
+    help="a file in the image with SSH public keys, one of which must have signed the bundle",
+)
 @options.open_firewall_option
 @click.option("--download-url", metavar="URL", help="the URL of kubeboot.pyz, if the image lacks kubeboot")
 @click.option("--download-sha256", metavar="SUM", help="the checksum of that file, from SHA256SUMS")
