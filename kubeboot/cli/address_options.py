@@ -75,6 +75,11 @@ class AddressCommand(Command):
         extra = super().parse_args(ctx, args)
         if ctx.resilient_parsing:
             return extra
+        if extra and ctx.params["inventory"]:
+            raise errors.UsageProblem(
+                f"unexpected argument `{extra[0]}`",
+                hint="select machines with --limit, or settings with --config; kubeboot needs no playbook",
+            )
         if extra:
             raise errors.UsageProblem(
                 f"each machine or file needs its own option: {shlex.join(extra)}",
@@ -105,7 +110,7 @@ class AddressCommand(Command):
                 role = word
             elif word in ctx.args and previous not in with_value:
                 suffix = Path(word).suffix
-                if suffix == ".json":  # A YAML file may be a playbook, so cli.habits answers it.
+                if suffix in (".yaml", ".yml", ".json"):
                     yield "--config"
                 elif suffix == ".ini" or "/" in word.removeprefix("ssh://"):
                     yield "-i"

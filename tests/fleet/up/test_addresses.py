@@ -139,6 +139,7 @@ def test_mistakes_are_reported_before_any_change(monkeypatch: pytest.MonkeyPatch
     assert "cannot be read" in centre.run_unchanged(f"{UP} --ssh-key missing", 2)
     assert "lists `hosts`" in centre.run_unchanged(f"{UP} --config {centre.config('cp-1')}", 2)
     assert "needs --control-plane" in centre.run_unchanged(f"up --worker {FIRST}", 2)
+    assert "needs no playbook" in centre.run_unchanged("up -i hosts.ini cluster.yml", 2)
     centre["w-2"].power_off()
     assert THIRD in centre.run_unchanged(f"{UP} --worker {THIRD}", 5)
     facts = dataclasses.replace(centre["w-1"].facts(), hostname="CP-1")
@@ -186,7 +187,7 @@ def test_one_machine_runs_workloads_at_the_given_address_with_the_given_configur
             "up --control-plane a b --worker c d",
             "up --control-plane a --control-plane b --worker c --worker d",
         ),
-        ("up cluster.json", "up --config cluster.json"),
+        ("up cluster.yaml", "up --config cluster.yaml"),
         ("up hosts.ini --limit a", "up -i hosts.ini --limit a"),
     ],
 )
