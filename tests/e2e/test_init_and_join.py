@@ -78,9 +78,11 @@ def test_an_invalid_join_reports_the_reason_and_leaves_nothing_behind(
         ("join", f"{workers[1].address}:8443", 5, "KB_DISCOVERY"),
         ("--node-name", "cp-1", 7, "KB_NODE_NAME"),
     ):
-        command = valid.copy()
+        is_awaited = word in ("--token", "join")  # a cluster that is still starting looks the same
+        command = [*valid, *(("--wait", "3s") if is_awaited else ())]
         command[command.index(word) + 1] = wrong
-        done = workers[0].run("timeout", "60", *command, check=False)  # kubeadm retries for five minutes
+        done = workers[0].run("timeout", "60", *command, check=False)
+        assert ("waiting up to 3s" in done.err) == is_awaited, done.err
         assert done.code == code and reason in done.err and "Traceback" not in done.err, done.err
         assert difference(before["worker-1"], snapshot(workers[0])) == []
 
