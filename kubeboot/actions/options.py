@@ -82,6 +82,7 @@ class JoinOptions(RunOptions):
     role: Role = "worker"
     certificate_key: Secret[str] | None = None
     wait: datetime.timedelta = datetime.timedelta(0)
+    awaits_token: bool = False
 
 
 @dataclasses.dataclass(frozen=True)

@@ -95,3 +95,9 @@ def test_the_commands_in_the_user_data_form_a_cluster_and_reset_removes_the_unit
         boot(name, role).require_success()
     wrong = centre.run(f"join {AT} --token {TOKEN} --discovery-token-ca-cert-hash {PIN}", on="w-2")
     assert "KB_CA_PIN_MISMATCH" in wrong.err and "waiting" not in wrong.err
+    pin = Path(centre.directory, "seed/ca-hash").read_text().strip()
+    for flag in ("", "--wait 10s"):
+        unknown = centre.run(
+            f"join {AT} --token {TOKEN} --discovery-token-ca-cert-hash {pin} {flag}", on="w-2"
+        )
+        assert "KB_TOKEN_UNKNOWN" in unknown.err and ("waiting" in unknown.err) == bool(flag)

@@ -10,6 +10,7 @@ from typing import TypeVar
 from kubeboot import errors
 from kubeboot.config import syntax
 from kubeboot.engine.events import Emit, Notice
+from kubeboot.kube.bootstrap import discovery
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiUnavailable
 from kubeboot.kube.objects import cluster
 
@@ -32,16 +33,21 @@ _TRANSIENT = frozenset(
 """The states that a cluster passes through during `init`. A wrong CA, secret or key is never among them."""
 
 
-def _is_transient(error: errors.KubebootError) -> bool:
+def _is_transient(error: errors.KubebootError, awaits_token: bool) -> bool:
+    if isinstance(error, discovery.TokenRejected):
+        return awaits_token
     is_missing = isinstance(error, errors.Unreachable | errors.TimedOut)
     return is_missing and error.reason in _TRANSIENT and not isinstance(error, cluster.MadeByKubeadm)
 
 
 class ClusterWait:
-    """One time limit for all that a joining machine reads from the cluster."""
+    """One time limit for all that a joining machine reads from the cluster.
 
-    def __init__(self, limit: datetime.timedelta, emit: Emit) -> None:
-        self._limit, self._emit = limit, emit
+    `awaits_token`: wait even for a token that an established cluster rejects, which has usually expired.
+    """
+
+    def __init__(self, limit: datetime.timedelta, emit: Emit, *, awaits_token: bool = False) -> None:
+        self._limit, self._emit, self._awaits_token = limit, emit, awaits_token
         self._deadline = time.monotonic() + limit.total_seconds()
         self._reported: set[str] = set()
 
@@ -52,7 +58,7 @@ class ClusterWait:
                 return read()
             except errors.KubebootError as error:
                 remaining = self._deadline - time.monotonic()
-                if remaining <= 0 or not _is_transient(error):
+                if remaining <= 0 or not _is_transient(error, self._awaits_token):
                     raise
                 self.report(error.message)
             time.sleep(min(POLL_SECONDS, remaining))

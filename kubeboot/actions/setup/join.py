@@ -52,7 +52,7 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
         open_firewalls_if_blocked(
             options.host, options.port, options.spec, options.role, emit, "join", options.timeout_scale
         )
-    wait = ClusterWait(options.wait, emit)
+    wait = ClusterWait(options.wait, emit, awaits_token=options.awaits_token)
     api, authority = wait.until(lambda: discovery.discover(_discovery(options, wait)))
     cluster = wait.until(lambda: kube_cluster.read_facts(api, authority))
     machine = _read_machine(options, api, cluster, emit)

@@ -51,7 +51,7 @@ _HINT = "on a control plane, `kubeboot token create --print-join-command` prints
     "--wait",
     type=options.Duration(),
     metavar="DURATION",
-    help="how long to wait for a cluster or token that does not exist yet; 0 does not wait; default 5m",
+    help="how long to wait for a cluster that does not exist yet; 0 does not wait; default 5m",
 )
 @options.certificate_key_options
 @options.node_name_option
@@ -121,6 +121,7 @@ def _join_options(ctx: click.Context, params: dict[str, Any]) -> JoinOptions:
         role=role,
         certificate_key=key,
         wait=_DEFAULT_WAIT * params["timeout_scale"] if wait is None else wait,
+        awaits_token=wait is not None,
         **config_flags.run_fields(params, run),
     )
 

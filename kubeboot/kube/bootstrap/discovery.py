@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import datetime
 import re
 import time
 from collections.abc import Callable, Iterable, Sequence
@@ -16,7 +17,7 @@ from collections.abc import Callable, Iterable, Sequence
 from kubeboot import errors
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients import client, http
-from kubeboot.kube.clients.api import AnswerTooLarge, ApiAccessDenied, ApiUnavailable
+from kubeboot.kube.clients.api import AnswerTooLarge, ApiAccessDenied, ApiUnavailable, Object
 from kubeboot.kube.clients.http import (
     CERTIFICATE_DATES,
     REQUIRES_CLIENT_CERTIFICATE,
@@ -42,6 +43,7 @@ SIGNED_WITHIN = 60.0
 STALE_SIGNATURE_SECONDS = 2.0
 """Seconds for which a signature may be outdated after a change of cluster-info."""
 
+_LONGEST_INIT = datetime.timedelta(hours=1)
 _SERVER_ERRORS = range(500, 600)
 _PEM = re.compile(rb"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----\s*", re.DOTALL)
 
@@ -74,7 +76,7 @@ class Discovery:
 def discover(search: Discovery) -> tuple[client.Client, bytes]:
     """Return a client that authenticates with the token, and the cluster's CA certificates (PEM)."""
     cluster_info = _read_signed(search)
-    verified = _read_data(search, cluster_info.pinned)
+    verified = _data(_read_config_map(search, cluster_info.pinned))
     if verified.get(configmaps.CLUSTER_INFO_KEY) != cluster_info.text:
         raise cluster_info_changed(search.address)
     _authenticate(search, cluster_info.pinned)
@@ -96,13 +98,14 @@ def _read_signed(search: Discovery) -> _ClusterInfo:
     """Read cluster-info until it is signed with the token; fail at once when the token is rejected."""
     started, token_accepted = search.clock(), False
     while True:
-        data = _read_data(search)
+        config_map = _read_config_map(search)
+        data = _data(config_map)
         cluster_info = _parse_cluster_info(search, data)
         signature = data.get(tokens.SIGNATURE_PREFIX + search.token.id)
         if signature is not None and tokens.verify_cluster_info(signature, cluster_info.text, search.token):
             return cluster_info
         if signature is None and not token_accepted:
-            _authenticate(search, cluster_info.pinned)
+            _authenticate(search, cluster_info.pinned, is_established=_is_established(config_map))
             token_accepted = True
             search.tell(f"cluster-info at {search.address} is not signed with the token yet")
         waited = search.clock() - started
@@ -113,19 +116,30 @@ def _read_signed(search: Discovery) -> _ClusterInfo:
         search.pause(0.5)
 
 
+def _is_established(config_map: Object) -> bool:
+    """Return whether `init` is past creating its token: cluster-info has a signature, or is old."""
+    if any(key.startswith(tokens.SIGNATURE_PREFIX) for key in _data(config_map)):
+        return True
+    try:
+        created = datetime.datetime.fromisoformat(config_map["metadata"]["creationTimestamp"])
+        return datetime.datetime.now(datetime.UTC) - created > _LONGEST_INIT
+    except (KeyError, TypeError, ValueError):
+        return False
+
+
 def _parse_cluster_info(search: Discovery, data: dict[str, str]) -> _ClusterInfo:
     text = data.get(configmaps.CLUSTER_INFO_KEY, "")
     authorities = _authorities(search, text)
     return _ClusterInfo(text, authorities, _pinned_authorities(search, authorities))
 
 
-def _read_data(search: Discovery, authority: bytes = b"") -> dict[str, str]:
-    """Return the data of ConfigMap cluster-info."""
+def _read_config_map(search: Discovery, authority: bytes = b"") -> Object:
+    """Return ConfigMap cluster-info."""
     with contextlib.closing(search.session(authority)) as session:
         answer = _request(search, session)
     body = http.json_object(answer.body) or {}
     if answer.status == 200 and body.get("kind") == "ConfigMap":
-        return _string_values(body.get("data"))
+        return body
     if body.get("kind") != "Status":
         why = f"it responds with status {answer.status} to a request for cluster-info"
         raise not_kubernetes(search.address, why)
@@ -134,8 +148,9 @@ def _read_data(search: Discovery, authority: bytes = b"") -> dict[str, str]:
     raise cluster_info_forbidden(search.address, str(body.get("message")))
 
 
-def _string_values(data: object) -> dict[str, str]:
+def _data(config_map: Object) -> dict[str, str]:
     """Return a ConfigMap's string values. The server is not verified yet, so the data may be anything."""
+    data = config_map.get("data")
     items = data.items() if isinstance(data, dict) else ()
     return {str(key): value for key, value in items if isinstance(value, str)}
 
@@ -192,14 +207,14 @@ def _pin_or_unreadable(certificate: bytes) -> str:
         return "an unreadable certificate"
 
 
-def _authenticate(search: Discovery, pinned: bytes) -> None:
+def _authenticate(search: Discovery, pinned: bytes, *, is_established: bool = False) -> None:
     """Check over verified TLS that the cluster accepts the token."""
     try:
         with contextlib.closing(client.Client(search.session(pinned, search.token.text))) as api:
             api.version()
     except ApiAccessDenied as error:
         if error.status == 401:
-            raise unknown_token(search.address, search.token) from None
+            raise unknown_token(search.address, search.token, is_established=is_established) from None
     except ApiUnavailable as error:
         raise (
             unverified_server(search.address, error) if error.reason == UNTRUSTED_CERTIFICATE else error
@@ -242,9 +257,14 @@ def not_kubernetes(address: str, why: str) -> errors.Unreachable:
     )
 
 
-def unknown_token(address: str, token: BootstrapToken) -> errors.Unreachable:
+class TokenRejected(errors.Unreachable):
+    """The token is unknown to an established cluster, so no running `init` is about to create it."""
+
+
+def unknown_token(address: str, token: BootstrapToken, *, is_established: bool = False) -> errors.Unreachable:
     """The cluster rejects the token."""
-    return errors.Unreachable(
+    kind = TokenRejected if is_established else errors.Unreachable
+    return kind(
         f"the cluster at {address} does not accept the token {token.id}: it has expired, or never existed",
         hint=NEW_TOKEN,
         reason="KB_TOKEN_UNKNOWN",

@@ -284,3 +284,16 @@ def test_a_server_certificate_from_the_cluster_ca_with_another_name_is_rejected(
     node: build.KeyPair = tls.authority()
     with tls.serving(Cluster([TOKEN], [TOKEN]), "worker-1", "127.0.0.1", signer=node) as server:
         refused(server.address, "KB_DISCOVERY_UNTRUSTED")
+
+
+@pytest.mark.parametrize("hours", [0, 25])
+def test_an_old_cluster_without_any_token_is_not_mistaken_for_a_new_one(hours: int) -> None:
+    created = build.utc_now() - datetime.timedelta(hours=hours)
+
+    class Dated(Cluster):
+        def info(self) -> dict[str, object]:
+            return {**super().info(), "metadata": {"creationTimestamp": f"{created:%Y-%m-%dT%H:%M:%SZ}"}}
+
+    with serving(Dated([], [])) as server:
+        error = refused(server.address, "KB_TOKEN_UNKNOWN")
+    assert isinstance(error, discovery.TokenRejected) == bool(hours)
