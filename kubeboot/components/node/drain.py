@@ -21,6 +21,9 @@ OUT_OF_SERVICE = {"key": "node.kubernetes.io/out-of-service", "value": "removed"
 """The taint for a machine that is down, so that its volumes can be attached to other machines at once."""
 _MIRROR = "kubernetes.io/config.mirror"
 _INTERVAL = 2.0
+_CORDON_TAINT = "node.kubernetes.io/unschedulable"
+_SCHEDULER_LAG = 60.0
+"""Seconds for which the scheduler may miss a cordon while it reconnects to a restarted API server."""
 _GRACE = 30
 """The default termination grace period of a pod, in seconds."""
 _KILLED_WITHIN = 30.0
@@ -90,7 +93,7 @@ def uncordon(api: Api, node: str, mark: str) -> None:
 class Drain(Step):
     """Evicts the Node's pods, except static and DaemonSet pods, and waits until they have terminated.
 
-    Pods that arrive during the drain stay: they tolerate the cordon, and would return after each eviction.
+    Pods that arrive during the drain stay if they bypass the cordon: they would return after each eviction.
     PodDisruptionBudgets apply. There is no wait if the Node's kubelet is not reporting, because nothing could
     terminate its pods. After a failure the Node is uncordoned, if kubeboot cordoned it.
     """
@@ -150,7 +153,7 @@ class Drain(Step):
             uncordon(api, self.node, self.mark)
 
     def _move_pods(self, target: Target) -> None:
-        start = self.clock()
+        start = now = self.clock()
         leaving = {_uid(pod) for pod in evictable(target.api, self.node)}
         ending_since: dict[str, float] = {}
 
@@ -160,7 +163,11 @@ class Drain(Step):
             return max(own, start + self.within)
 
         while kubelet_reports(target.api, self.node):
-            pods = [pod for pod in evictable(target.api, self.node) if _uid(pod) in leaving]
+            present = evictable(target.api, self.node)
+            arrived = [pod for pod in present if _uid(pod) not in leaving]
+            if now - start < _SCHEDULER_LAG:
+                leaving |= {_uid(pod) for pod in arrived if _obeys_cordon(target.api, pod)}
+            pods = [pod for pod in present if _uid(pod) in leaving]
             if not pods:
                 return
             blocked, now = self._evict(target, pods), self.clock()
@@ -359,6 +366,18 @@ def stays(pod: Object) -> bool:
     of_daemon = any(owner.get("kind") == "DaemonSet" and owner.get("controller") for owner in owners)
     mirror = _MIRROR in (meta.get("annotations") or {})
     return mirror or of_daemon or waits.has_ended(pod)
+
+
+def _obeys_cordon(api: ApiView, pod: Object) -> bool:
+    """Return whether the scheduler placed the pod, and would not have if it had known of the cordon.
+
+    A nodeName from the pod's template has a field manager, but one from the scheduler's binding has none.
+    """
+    if any(each.get("key", "") in ("", _CORDON_TAINT) for each in pod["spec"].get("tolerations") or ()):
+        return False
+    live = api.get("v1", "Pod", pod["metadata"]["name"], pod["metadata"]["namespace"]) or pod
+    fields = [entry.get("fieldsV1") or {} for entry in live["metadata"].get("managedFields") or ()]
+    return bool(fields) and not any("f:nodeName" in each.get("f:spec", {}) for each in fields)
 
 
 def _is_deleted(pod: Object) -> bool:

@@ -61,6 +61,23 @@ def evicted(api: FakeApi) -> list[str]:
     return [change.subject for change in api.changes if change.op == "evict"]
 
 
+def test_a_new_pod_is_evicted_only_if_the_scheduler_missed_the_cordon() -> None:
+    def created(name: str, field: str) -> dict[str, Any]:
+        return pod(name, uid=name, managedFields=[{"fieldsV1": {"f:spec": {field: {}}}}], **OF_SET)
+
+    tolerant = created("tolerant", "f:tolerations")
+    tolerant["spec"]["tolerations"] = [{"operator": "Exists"}]
+    arriving = [created("late", "f:containers"), created("pinned", "f:nodeName"), tolerant]
+    api = FakeApi(clusters.a_node(), pod("web", uid="web", **OF_SET))
+
+    def arrive(_: float) -> None:
+        while arriving:
+            api.put(arriving.pop())
+
+    draining(arrive).apply(clusters.on(api), Values())
+    assert [each["metadata"]["name"] for each in api.list("v1", "Pod")] == ["pinned", "tolerant"]
+
+
 def test_only_pods_that_can_run_elsewhere_are_evicted() -> None:
     api = FakeApi(
         clusters.a_node(),
