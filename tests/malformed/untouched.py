@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import gc
 import os
 import sys
 import threading
@@ -62,14 +63,16 @@ def watched(*allowed: Path) -> Iterator[list[str]]:
 
     Bytecode caching is disabled meanwhile, because Python itself writes those files when it first imports a
     module. Threads that already exist are ignored: they are servers of other tests, which exit on their own
-    schedule.
+    schedule. The garbage collector pauses, because it deletes the temporary directories of earlier tests.
     """
     watch = _the_watch()
     found: list[str] = []
     watch.others = frozenset(each.ident for each in threading.enumerate()) - {threading.get_ident()}
+    gc.disable()
     watch.seen, watch.allowed = found, tuple(str(path) for path in allowed)
     compiles, sys.dont_write_bytecode = sys.dont_write_bytecode, True
     try:
         yield found
     finally:
         watch.seen, sys.dont_write_bytecode = None, compiles
+        gc.enable()
