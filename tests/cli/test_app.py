@@ -164,6 +164,7 @@ def test_a_bug_in_a_dry_run_leaves_no_log_file() -> None:
     assert "in the log" not in ran.err
 
 
+@pytest.mark.usefixtures("acts")
 def test_debug_shows_the_traceback_of_any_error() -> None:
     for error in (ZeroDivisionError("x"), errors.TimedOut("y")):
         with replaced("status", side_effect=error):
