@@ -191,6 +191,12 @@ certificate_key_file_option = click.option(
     "--certificate-key-file", metavar="FILE", help="file to read the certificate key from; - for stdin"
 )
 bundle_option = make_bundle_option("install from this bundle instead of downloading")
+virtual_ip_option = spec_option(
+    "--virtual-ip",
+    field="loadBalancer.virtualIP.address",
+    metavar="IP",
+    help="a virtual IP address that fails over between control planes using VRRP",
+)
 open_firewall_option = spec_option(
     "--open-firewall",
     field="openFirewall",

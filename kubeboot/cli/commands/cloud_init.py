@@ -44,12 +44,7 @@ _SHA256 = re.compile(r"(?:sha256:)?([0-9a-f]{64})")
     metavar="HOST:PORT",
     help="the address that machines join: a DNS name, a load balancer, or the first control plane",
 )
-@options.spec_option(
-    "--virtual-ip",
-    field="loadBalancer.virtualIP.address",
-    metavar="IP",
-    help="a virtual IP address that fails over between control planes using VRRP",
-)
+@options.virtual_ip_option
 @options.spec_option(
     "--apiserver-advertise-address",
     field="node.advertiseAddress",

@@ -83,12 +83,7 @@ def _key_algorithm(ctx: click.Context, _param: click.Parameter, text: str | None
     help="where haproxy runs: on every machine (`local`), on dedicated machines (`machines`), or nowhere "
     "(`external`)",
 )
-@options.spec_option(
-    "--virtual-ip",
-    field="loadBalancer.virtualIP.address",
-    metavar="IP",
-    help="a virtual IP address that fails over between control planes using VRRP",
-)
+@options.virtual_ip_option
 @options.spec_option(
     "--pod-network-cidr",
     field="networking.podSubnet",
