@@ -276,6 +276,13 @@ network_policies_option = spec_option(
     metavar="BOOL",
     help="whether NetworkPolicies are enforced; default true",
 )
+restrict_ports_option = spec_option(
+    "--restrict-ports",
+    field="networking.restrictPorts",
+    type=bool,
+    metavar="BOOL",
+    help="whether internal ports accept only the cluster's Nodes; default true in a new cluster",
+)
 pod_network_option = spec_option(
     "--pod-network",
     field="networking.podNetwork",

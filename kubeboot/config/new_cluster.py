@@ -16,6 +16,7 @@ from kubeboot.config.spec import ClusterSpec
 DEFAULTS: Mapping[str, object] = {
     "ClusterSpec.profile": NEW_CLUSTER_PROFILE,
     "ClusterSpec.saveMemory": True,
+    "Networking.restrictPorts": True,
     "ApiServer.encryptSecrets": True,
     "ApiServer.verifyKubelets": True,
 }
@@ -37,6 +38,8 @@ def with_defaults(spec: ClusterSpec, skipped: Collection[str] = ()) -> ClusterSp
     networking, policies = spec.networking, spec.network_policies
     if "proxy" in skipped and "kube_proxy" not in networking.model_fields_set:
         networking = networking.model_copy(update={"kube_proxy": False})
+    if networking.restrict_ports is None:
+        networking = networking.model_copy(update={"restrict_ports": True})
     if not networking.has_flannel and "enforced" not in policies.model_fields_set:
         policies = policies.model_copy(update={"enforced": False})
     updates = {

@@ -141,6 +141,9 @@ DESCRIPTIONS: Mapping[str, str] = {
     "Networking.dnsDomain": "the suffix of all DNS names in the cluster",
     "Networking.flannelMode": "how flannel writes its packet rules; an adopted cluster keeps its mode",
     "Networking.mtu": "the MTU of pods; by default that of each machine's interface, less 50 bytes for VXLAN",
+    "Networking.restrictPorts": "accept traffic to unauthenticated internal ports only from the cluster's "
+    "Nodes and pods; an existing or adopted cluster needs it set explicitly",
+    "Networking.trustedRanges": "further ranges that may reach the restricted ports, in CIDR notation",
     "ClusterSpec.hosts": "the machines of the fleet, if there is no Ansible inventory",
     "ClusterSpec.hooks": "Ansible playbooks that `kubeboot up` runs, once on each machine",
     "Hooks.before_host": "runs before kubeboot changes anything on the machine",

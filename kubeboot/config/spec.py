@@ -267,6 +267,8 @@ class Networking(Model):
     dns_domain: str = "cluster.local"
     mtu: Annotated[int, Field(ge=576, le=65485)] | None = None
     flannel_mode: Literal["nftables", "iptables"] = "nftables"
+    restrict_ports: bool | None = None
+    trusted_ranges: tuple[str, ...] = ()
 
     @property
     def has_flannel(self) -> bool:

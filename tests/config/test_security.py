@@ -35,7 +35,9 @@ def test_a_new_cluster_gets_the_security_defaults_unless_they_are_overridden() -
     made = new_cluster.with_defaults(ClusterSpec())
     assert (made.profile, made.api_server.encrypt_secrets) == ("default", True)
     assert made.api_server.verify_kubelets
-    said = spec("kubeadm", apiServer={"encryptSecrets": False, "verifyKubelets": False})
+    assert made.networking.restrict_ports
+    api_server = {"encryptSecrets": False, "verifyKubelets": False}
+    said = spec("kubeadm", apiServer=api_server, networking={"restrictPorts": False})
     assert new_cluster.with_defaults(said) == said
 
 

@@ -121,6 +121,7 @@ def _key_algorithm(ctx: click.Context, _param: click.Parameter, text: str | None
 @options.pod_network_option
 @options.kube_proxy_option
 @options.network_policies_option
+@options.restrict_ports_option
 @options.bundle_option
 @options.open_firewall_option
 @options.token_options

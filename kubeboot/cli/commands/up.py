@@ -35,6 +35,7 @@ if TYPE_CHECKING:
 @options.pod_network_option
 @options.kube_proxy_option
 @options.network_policies_option
+@options.restrict_ports_option
 @options.open_firewall_option
 @options.install_packages_option
 @options.ignore_preflight_errors_option
@@ -78,6 +79,7 @@ def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's p
 @options.pod_network_option
 @options.kube_proxy_option
 @options.network_policies_option
+@options.restrict_ports_option
 @options.open_firewall_option
 @options.install_packages_option
 @options.ignore_preflight_errors_option

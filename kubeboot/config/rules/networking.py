@@ -159,6 +159,13 @@ def _mtu(spec: ClusterSpec) -> Iterator[Problem]:
         yield Problem(path, f"{networking.mtu} is too small for IPv6", f"use at least {MIN_IPV6_MTU}")
 
 
+def _trusted_ranges(spec: ClusterSpec) -> Iterator[Problem]:
+    for index, text in enumerate(spec.networking.trusted_ranges):
+        _, wrong, fix = syntax.parse_cidr(text)
+        if wrong:
+            yield Problem(("networking", "trustedRanges", index), f"{quote_value(text)} {wrong}", fix)
+
+
 NETWORK_RULES: tuple[Callable[[ClusterSpec], Iterable[Problem]], ...] = (
     _ranges,
     _families,
@@ -167,4 +174,5 @@ NETWORK_RULES: tuple[Callable[[ClusterSpec], Iterable[Problem]], ...] = (
     _range_overlap,
     _reserved_ranges,
     _mtu,
+    _trusted_ranges,
 )

@@ -120,6 +120,8 @@ def cluster_document(spec: ClusterSpec, control_plane: str) -> dict[str, Any]:
     for name, default in (("podNetwork", "flannel"), ("kubeProxy", True), ("flannelMode", "nftables")):
         if fields["networking"][name] == default:
             del fields["networking"][name]
+    if not spec.networking.trusted_ranges:
+        del fields["networking"]["trustedRanges"]
     if spec.dns.managed:
         del fields["dns"]["managed"]
     return {"apiVersion": API_VERSION, "kind": "Cluster", **fields}
