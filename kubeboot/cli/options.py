@@ -289,6 +289,12 @@ pod_network_option = spec_option(
     metavar="NAME",
     help="the pod network: flannel, or none if you install another one yourself",
 )
+network_encryption_option = spec_option(
+    "--network-encryption",
+    field="networking.encryption",
+    metavar="NAME",
+    help="the encryption of pod traffic between Nodes: wireguard, or none (the default)",
+)
 kube_proxy_option = spec_option(
     "--kube-proxy",
     field="networking.kubeProxy",

@@ -140,7 +140,9 @@ DESCRIPTIONS: Mapping[str, str] = {
     "`10.96.0.0/12,fd00:96::/112`; the cluster DNS gets the tenth address of the first range",
     "Networking.dnsDomain": "the suffix of all DNS names in the cluster",
     "Networking.flannelMode": "how flannel writes its packet rules; an adopted cluster keeps its mode",
-    "Networking.mtu": "the MTU of pods; by default that of each machine's interface, less 50 bytes for VXLAN",
+    "Networking.mtu": "the MTU of pods; by default that of each machine's interface, less 50 bytes for VXLAN "
+    "or 80 for WireGuard",
+    "Networking.encryption": "how flannel encrypts pod traffic between Nodes; change it with `kubeboot up`",
     "Networking.restrictPorts": "accept traffic to unauthenticated internal ports only from the cluster's "
     "Nodes and pods; an existing or adopted cluster needs it set explicitly",
     "Networking.trustedRanges": "further ranges that may reach the restricted ports, in CIDR notation",

@@ -266,6 +266,7 @@ class Networking(Model):
     service_subnet: str = "10.96.0.0/12"
     dns_domain: str = "cluster.local"
     mtu: Annotated[int, Field(ge=576, le=65485)] | None = None
+    encryption: Literal["none", "wireguard"] = "none"
     flannel_mode: Literal["nftables", "iptables"] = "nftables"
     restrict_ports: bool | None = None
     trusted_ranges: tuple[str, ...] = ()

@@ -119,6 +119,7 @@ def _key_algorithm(ctx: click.Context, _param: click.Parameter, text: str | None
 )
 @options.profile_option
 @options.pod_network_option
+@options.network_encryption_option
 @options.kube_proxy_option
 @options.network_policies_option
 @options.restrict_ports_option

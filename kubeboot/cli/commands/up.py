@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 @fleet_options.fleet_options
 @options.profile_option
 @options.pod_network_option
+@options.network_encryption_option
 @options.kube_proxy_option
 @options.network_policies_option
 @options.restrict_ports_option
@@ -77,6 +78,7 @@ def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's p
 @fleet_options.fleet_options
 @options.profile_option
 @options.pod_network_option
+@options.network_encryption_option
 @options.kube_proxy_option
 @options.network_policies_option
 @options.restrict_ports_option

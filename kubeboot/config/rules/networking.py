@@ -166,6 +166,12 @@ def _trusted_ranges(spec: ClusterSpec) -> Iterator[Problem]:
             yield Problem(("networking", "trustedRanges", index), f"{quote_value(text)} {wrong}", fix)
 
 
+def _encryption(spec: ClusterSpec) -> Iterator[Problem]:
+    if spec.networking.encryption != "none" and not spec.networking.has_flannel:
+        fix = "remove it, and enable encryption in your own pod network"
+        yield Problem(("networking", "encryption"), "applies only to flannel", fix)
+
+
 NETWORK_RULES: tuple[Callable[[ClusterSpec], Iterable[Problem]], ...] = (
     _ranges,
     _families,
@@ -174,5 +180,6 @@ NETWORK_RULES: tuple[Callable[[ClusterSpec], Iterable[Problem]], ...] = (
     _range_overlap,
     _reserved_ranges,
     _mtu,
+    _encryption,
     _trusted_ranges,
 )

@@ -117,7 +117,12 @@ def cluster_document(spec: ClusterSpec, control_plane: str) -> dict[str, Any]:
     # Omit these fields at their defaults, so that earlier versions, which reject them, can read the document.
     if not security.is_on(spec):
         del fields["profile"]
-    for name, default in (("podNetwork", "flannel"), ("kubeProxy", True), ("flannelMode", "nftables")):
+    for name, default in (
+        ("podNetwork", "flannel"),
+        ("kubeProxy", True),
+        ("flannelMode", "nftables"),
+        ("encryption", "none"),
+    ):
         if fields["networking"][name] == default:
             del fields["networking"][name]
     if not spec.networking.trusted_ranges:
