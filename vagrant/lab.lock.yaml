@@ -189,4 +189,5 @@ previous:
 
 # With `lock.load(own_kernel=True)`: the patches that a module needs only on the kernel that containers share.
 own_kernel:
+  flannel: [github.com/flannel-io/flannel+wireguard.patch]
   kube-network-policies: [github.com/google/nftables.patch]

@@ -200,10 +200,11 @@ def test_a_changed_record_changes_only_the_bundles_that_use_it(
 
 
 @pytest.mark.parametrize("arch", ["amd64", "arm64"])
-def test_the_vm_variant_rebuilds_only_the_network_policy_controller(arch: str) -> None:
+def test_the_vm_variant_rebuilds_only_the_programs_that_are_patched_for_containers(arch: str) -> None:
     shared, own = lock.load(arch=arch), lock.load(arch=arch, own_kernel=True)
     assert {name for name, each in own.executables.items() if each.key != shared.executables[name].key} == {
-        "netpol"
+        "flanneld",
+        "netpol",
     }
     recipe = own.executables["netpol"].recipe
     assert isinstance(recipe, lock.GoRecipe) and recipe.without == ("github.com/google/nftables.patch",)
@@ -335,6 +336,7 @@ def test_a_go_build_patches_copies_of_modules_and_reports_progress(
     patch.parent.mkdir(parents=True)
     patch.write_text("--- a/big.go\n+++ b/big.go\n@@ -1 +1 @@\n-old\n+new\n")
     patch.with_name("less.removed").write_text("helper.go\n")
+    patch.with_name("less+topic.patch").write_text(patch.read_text())
     module, go = tmp_path / "module", tmp_path / "go"
     module.mkdir()
     (module / "helper.go").touch()

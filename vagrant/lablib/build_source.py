@@ -158,10 +158,11 @@ def _patch(go: str, directory: Path, environment: Mapping[str, str]) -> None:
     """Replace each module that has a patch with a patched copy."""
     patches = directory / lock.PATCHES
     for change in sorted(each for each in patches.rglob("*") if each.is_file()):
-        module = str(change.relative_to(patches).with_suffix(""))
-        found = tools.run([go, "mod", "download", "-json", module], cwd=directory, env=environment)
+        module = str(change.relative_to(patches).with_suffix("")).partition("+")[0]
         copy = directory / "patched" / module
-        shutil.copytree(json.loads(found)["Dir"], copy, ignore=_TESTS, copy_function=shutil.copyfile)
+        if not copy.exists():
+            found = tools.run([go, "mod", "download", "-json", module], cwd=directory, env=environment)
+            shutil.copytree(json.loads(found)["Dir"], copy, ignore=_TESTS, copy_function=shutil.copyfile)
         if change.suffix == ".removed":
             for name in change.read_text().split():
                 (copy / name).unlink()

@@ -19,7 +19,7 @@ PATCHES = "patches"
 """A subdirectory of each directory in components/, with one file per patched module path.
 
 A `.patch` file is applied to the module. A `.removed` file lists files that the build omits, because they are
-only for tests and pull in many dependencies.
+only for tests and pull in many dependencies. A further patch for a module is named `MODULE+TOPIC.patch`.
 """
 TRIPLETS = {"amd64": "x86_64-linux-gnu", "arm64": "aarch64-linux-gnu"}
 """The architectures that the lab builds for, and their names in Debian's paths and compilers."""

@@ -20,7 +20,7 @@ SYSCTLS = {  # shared by all machines; the default of 128 instances is enough fo
     "fs.inotify.max_user_watches": 524288,
 }
 SYSTEMD = Path("/run/systemd/system")
-MODULES = ("br_netfilter", "overlay", "nf_tables", "nf_conntrack", "vxlan")
+MODULES = ("br_netfilter", "overlay", "nf_tables", "nf_conntrack", "vxlan", "wireguard", "tun")
 
 
 def succeeds(argv: Sequence[str]) -> bool:

@@ -72,6 +72,7 @@ PACKAGES = (
     "ipset",
     "socat",
     "ethtool",
+    "wireguard-go",
 )
 LEFT_OUT = ("doc", "man", "locale")
 """The subdirectories of /usr/share that are emptied."""

@@ -2,7 +2,9 @@
 ARG BASE
 FROM ${BASE}
 COPY entrypoint /usr/local/sbin/machine
-COPY prepare box customise insecure.pub /tmp/
-RUN /tmp/prepare && /tmp/customise && rm /tmp/prepare /tmp/box /tmp/customise /tmp/insecure.pub
+COPY add-wireguard-device /usr/local/sbin/
+COPY prepare box customise wireguard insecure.pub /tmp/
+RUN /tmp/prepare && /tmp/customise && /tmp/wireguard \
+    && rm /tmp/prepare /tmp/box /tmp/customise /tmp/wireguard /tmp/insecure.pub
 STOPSIGNAL SIGRTMIN+3
 ENTRYPOINT ["/usr/local/sbin/machine"]
