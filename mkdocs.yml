@@ -35,6 +35,7 @@ nav:
   - Create a cluster:
       - install.md
       - quick-start.md
+      - rented-servers.md
       - fleet.md
       - cloud-init.md
       - adopt.md

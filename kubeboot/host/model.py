@@ -451,7 +451,9 @@ def _nics(fields: _Fields) -> tuple[Nic, ...]:
     for line in fields.get("nic", ()):
         words = line.split()
         if words[3].endswith("/128") or _UNUSABLE.isdisjoint(words):
-            addresses[words[1].split("@")[0]].append(words[3])
+            # A point-to-point address has no prefix length: `inet 10.8.0.2 peer 10.8.0.1/32`.
+            address = words[3] if "/" in words[3] else str(ipaddress.ip_interface(words[3]))
+            addresses[words[1].split("@")[0]].append(address)
     return tuple(Nic(name, tuple(cidrs)) for name, cidrs in addresses.items())
 
 

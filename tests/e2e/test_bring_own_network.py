@@ -1,17 +1,29 @@
-"""An operator provides the network: first nginx for the API and routed bridges for pods, and later Calico."""
+"""An operator provides the network: a VPN, then nginx for the API with routed bridges, and finally Calico."""
 
 from __future__ import annotations
 
 import json
+from pathlib import Path
 
 import pytest
+from lablib import build
 
-from tests.e2e.support import calico
+from tests.e2e.support import calico, vpn, workstation
 from tests.e2e.support.balancers import has_haproxy, run_nginx, server_of
 from tests.e2e.support.harness import Lab, Machine, await_health, difference, eventually, snapshot
-from tests.e2e.support.kube import apply, items, kubectl, ready
+from tests.e2e.support.ip_families import answers
+from tests.e2e.support.kube import FETCH, apply, items, kubectl, ready
 from tests.e2e.support.on_machine import join_command
-from tests.e2e.support.pod_network import BRIDGE, RANGES, deploy_web, install_network, reaches
+from tests.e2e.support.pod_network import (
+    BRIDGE,
+    RANGES,
+    deploy_web,
+    findings,
+    in_pods,
+    install_network,
+    reaches,
+)
+from tests.e2e.support.power import boot, power
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1, balancers=1)]
 
@@ -28,12 +40,35 @@ def cluster(lab: Lab) -> Lab:
     return Lab(lab.name, (lab["cp-1"], lab["worker-1"]))
 
 
-@pytest.fixture(scope="module", autouse=True)
+@pytest.fixture(scope="module")
 def before(lab: Lab) -> dict[str, dict[str, str]]:
     """Give the load balancer its name, and return a snapshot of each machine."""
     for machine in lab.machines:
         machine.run("sh", "-c", f"echo {lab['lb-1'].address} {ENDPOINT} >>/etc/hosts")
     return {machine.name: snapshot(machine) for machine in lab.machines}
+
+
+@pytest.fixture(scope="module")
+def over_vpn(cluster: Lab, place: Path) -> str:
+    """Return the option for a Cluster file as in docs/addresses.md: only SSH uses the public addresses."""
+    key = workstation.variables(cluster)["cp-1"]["ansible_ssh_private_key_file"]
+    hosts = [
+        {
+            "name": machine.name,
+            "role": machine.role.replace("_", "-"),
+            "address": vpn.ADDRESSES[machine.name],
+            "ssh": {
+                "host": machine.address,
+                "user": "vagrant",
+                "keyFile": key,
+                "hostKey": machine.run("cat", "/etc/ssh/ssh_host_ed25519_key.pub").out.strip(),
+            },
+        }
+        for machine in cluster.machines
+    ]
+    path = place / "cluster.yaml"
+    path.write_text(json.dumps({"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster", "hosts": hosts}))
+    return f"--config={path}"
 
 
 def check_cluster(cp: Machine, worker: Machine) -> None:
@@ -48,6 +83,47 @@ def check_cluster(cp: Machine, worker: Machine) -> None:
         assert json.loads(machine.run(*command, "-o", "json").out.splitlines()[-1])["changed"] == 0
 
 
+def test_nodes_use_their_vpn_addresses(cluster: Lab, cp: Machine, over_vpn: str, tmp_path: Path) -> None:
+    vpn.connect(cp, cluster["worker-1"], tmp_path)
+    workstation.kubeboot(cluster, "up", over_vpn, f"--bundle={build.bundle_path()}", inventory=None)
+    check_cluster(*cluster.machines)
+    assert in_pods(cp, "cat", "/sys/class/net/eth0/mtu") == {str(vpn.MTU - 50)}
+    for pod in items(cp, "pods", "-l", "app=web"):
+        assert pod["status"]["hostIP"] == vpn.ADDRESSES[pod["spec"]["nodeName"]]
+        assert all(in_pods(cp, *FETCH, "--header", f"Large: {'x' * 6000}", pod["status"]["podIP"]))
+
+
+def test_the_pod_network_returns_when_the_vpn_restarts(cluster: Lab, cp: Machine) -> None:
+    """The kernel deletes flannel's device together with the VPN's."""
+    worker = cluster["worker-1"]
+    [pod] = items(cp, "pods", "-l", "app=web", "--field-selector=spec.nodeName=worker-1")
+    for machine in (worker, cp):
+        machine.run("systemctl", "stop", vpn.UNIT)
+        assert "VPN" in findings(machine)["Address"]["hint"]
+        machine.run("systemctl", "start", vpn.UNIT)
+        took = eventually("the worker's pod", 120, lambda: answers(cp, pod["status"]["podIP"]))
+        print(f"pods are reachable {took:.0f} s after the VPN of {machine.name} has started")
+    await_health(cp, worker)
+
+
+def test_the_vpn_may_start_late_at_boot(cluster: Lab, cp: Machine) -> None:
+    power(cluster, cp, "kill")
+    boot(cluster, cp.name)
+    failure = ("grep", "-rq", "cannot assign requested address", "/var/log/pods")
+    eventually("etcd to fail without its address", 120, lambda: cp.run(*failure, check=False).code == 0)
+    cp.run("systemctl", "start", vpn.UNIT)
+    await_health(*cluster.machines, seconds=300)
+    check_cluster(*cluster.machines)
+
+
+def test_down_leaves_the_vpn(cluster: Lab, cp: Machine, over_vpn: str) -> None:
+    workstation.kubeboot(cluster, "down", over_vpn, "--yes", inventory=None)
+    cp.run("ping", "-c1", vpn.ADDRESSES["worker-1"])
+    for machine in cluster.machines:
+        machine.run("systemctl", "stop", vpn.UNIT)
+
+
+@pytest.mark.usefixtures("before")
 def test_init_needs_no_load_balancer_but_join_does(lab: Lab, cp: Machine) -> None:
     done = cp.run(*INIT, "--load-balancer", "external", "--control-plane-endpoint", ENDPOINT, stdin=CONFIG)
     assert "install your pod network now" in done.err

@@ -5,49 +5,26 @@ The machines are behind 1:1 NAT. The user is not root, and has the wheel but nei
 
 from __future__ import annotations
 
-import dataclasses
 import json
-import os
 import re
-import shutil
-import subprocess
-import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from lablib import machine_state
-from packagelib import release
 
-from tests.e2e.support import nat, own_addon, workstation
-from tests.e2e.support.harness import Done, Lab, Machine, eventually
+from tests.e2e.support import nat, own_addon
+from tests.e2e.support.harness import Lab, Machine, eventually
+from tests.e2e.support.new_user import User
 from tests.fakes.example_addon import write_files
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2)]
-AS_NOBODY = ("setpriv", "--reuid=nobody", "--regid=nogroup", "--clear-groups")
 OPEN_PAGE = """
 rm -f address && mkfifo address
 kubeboot open hello --no-browser >address &
 trap "kill $!" EXIT
 exec <address && read -r url && curl -fsSL --max-time 30 --cookie-jar cookies "$url"
 """
-
-
-@dataclasses.dataclass
-class User:
-    home: Path
-    namespace: str
-    exports: str = ""
-
-    def run(self, line: str, code: int | None = 0) -> Done:
-        variables = (f"HOME={self.home}", f"PATH={self.home}/venv/bin:{os.defpath}")
-        shell = ("env", "-i", *variables, "sh", "-c", f"{self.exports}\n{line}")
-        argv = ("ip", "netns", "exec", self.namespace, *AS_NOBODY, *shell)
-        ran = subprocess.run(argv, cwd=self.home, capture_output=True, text=True, stdin=subprocess.DEVNULL)
-        print(f"$ {line}\n{ran.stdout[:3000]}{ran.stderr}")
-        assert code in (None, ran.returncode), ran.stderr
-        return Done(ran.returncode, ran.stdout, ran.stderr)
 
 
 @pytest.fixture(scope="module")
@@ -65,19 +42,8 @@ def up(lab: Lab) -> str:
 
 
 def test_the_user_has_only_the_wheel_and_a_key(lab: Lab, cp: Machine, user: User, place: Path) -> None:
-    home, environment = user.home, {**os.environ, "PYTHONPATH": ""}
-    release.copy_source(place / "tree")
-    subprocess.run((sys.executable, "-m", "venv", home / "venv"), check=True)
-    pip = (home / "venv/bin/pip", "--quiet")
-    subprocess.run((*pip, "wheel", "--no-deps", "./tree"), cwd=place, env=environment, check=True)
-    subprocess.run((*pip, "install", "--no-compile", *place.glob("*.whl")), env=environment, check=True)
-    state = machine_state.load(lab.name)
-    assert state is not None
-    shutil.copy(state.directory / "share" / machine_state.BUNDLE, home / "bundle")
-    shutil.copy(workstation.variables(lab)["cp-1"]["ansible_ssh_private_key_file"], home / "key")
-    (home / ".ssh").mkdir()
-    (home / ".ssh/config").write_text(f"Host first\n  HostName {nat.public(cp)}\n  User vagrant\n")
-    subprocess.run(("chown", "-hR", "nobody:", home), check=True)
+    user.equip(lab, place)
+    user.run(f"printf 'Host first\\n  HostName {nat.public(cp)}\\n  User vagrant\\n' >.ssh/config")
     user.run("python -c 'import ansible'", 1)
     for address, code in ((nat.public(cp), 0), (cp.address, 1)):
         user.run(f"python -c \"import socket; socket.create_connection(('{address}', 22), 2)\"", code)
@@ -99,9 +65,7 @@ def test_one_command_creates_the_cluster(lab: Lab, user: User) -> None:
     (user.exports,) = re.findall(r"export .*", user.run(up(lab)).err)
 
 
-def test_kubectl_lists_the_nodes_at_their_own_addresses(lab: Lab, cp: Machine, user: User) -> None:
-    kubectl = f"kubeboot-{lab.name}-{cp.name}:/usr/local/bin/kubectl"
-    subprocess.run(("docker", "cp", "--follow-link", kubectl, user.home / "venv/bin/kubectl"), check=True)
+def test_kubectl_lists_the_nodes_at_their_own_addresses(lab: Lab, user: User) -> None:
     user.run("kubectl wait --for=condition=Ready nodes --all")
     nodes = json.loads(user.run("kubectl get nodes -o json").out)["items"]
     found = {node["metadata"]["name"]: node["status"]["addresses"][0]["address"] for node in nodes}

@@ -154,6 +154,15 @@ end=1
     assert (other.address, other.has_default_route) == ("2001:db8::5", True)
 
 
+def test_point_to_point_addresses_have_a_prefix_length_like_all_others() -> None:
+    said = b"""hostname=a
+nic=3: tun0    inet 10.8.0.2 peer 10.8.0.1/32 scope global tun0
+nic=3: tun0    inet6 fd08::2 peer fd08::1/128 scope global
+end=1
+"""
+    assert parse_facts(said).nics == (Nic("tun0", ("10.8.0.2/32", "fd08::2/128")),)
+
+
 def test_a_control_plane_is_tainted_except_in_a_single_node_cluster() -> None:
     spec = ClusterSpec()
     assert node_settings.derive(spec, facts(), "control_plane").taints == (node_settings.CONTROL_PLANE_TAINT,)
