@@ -25,8 +25,8 @@ from kubeboot.fleet.discovery import record
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.up import remove
 from kubeboot.inventory.model import Inventory, Machine
+from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects import cluster
-from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.preflight.model import Finding
 
 T = TypeVar("T")
@@ -47,7 +47,9 @@ def diagnose(
     spec = spec.model_copy(update={"node": NodeOptions()})
     with connect.Connector(lambda event: None, opener) as connector:
         catalogs, nodes = _read_cluster(connector, inventory)
-        done, failed = _read_all(connector, machines, lambda machine: _diagnose(machine, spec, catalogs))
+        done, failed = _read_all(
+            connector, machines, lambda machine: _diagnose(machine, spec, catalogs, nodes)
+        )
     findings = [
         dataclasses.replace(finding, hint=_LOCAL_RERUN.sub(_UP, finding.hint))
         for diagnosis in done.values()
@@ -65,14 +67,14 @@ def diagnose(
 
 def _read_cluster(
     connector: connect.Connector, inventory: Inventory
-) -> tuple[Mapping[str, Catalog], Sequence[NodeInfo]]:
+) -> tuple[Mapping[str, Catalog], Sequence[Object]]:
     """Return the installed artifacts and the Nodes. The checks report an API that is unavailable."""
     control_planes = inventory.with_role("control_plane")
     connector.connect_early(control_planes)  # a failed login is then not repeated
     try:
         _, api = admin_api.choose(connector.connect_all(control_planes).machines)
         with contextlib.closing(api):
-            return record.read_record(api).catalogs, cluster.list_nodes(api)
+            return record.read_record(api).catalogs, api.list("v1", "Node", keep=cluster.without_images)
     except errors.Occupied:
         raise
     except errors.KubebootError:
@@ -80,7 +82,10 @@ def _read_cluster(
 
 
 def _diagnose(
-    machine: ConnectedMachine, requested: ClusterSpec, catalogs: Mapping[str, Catalog]
+    machine: ConnectedMachine,
+    requested: ClusterSpec,
+    catalogs: Mapping[str, Catalog],
+    nodes: Sequence[Object],
 ) -> Diagnosis:
     if not affiliation.has_cluster_files(machine.host):
         raise errors.KubebootError("it has not joined a cluster", hint=_UP)
@@ -89,15 +94,15 @@ def _diagnose(
         sources = ArtifactSources(spec, lambda event: None, dry_run=True, stored_catalogs=catalogs)
         return sources.source(machine.facts.arch)
 
-    access = MachineAccess(machine.host, machine.view, source, machine.clock_offset)
+    access = MachineAccess(machine.host, machine.view, source, machine.clock_offset, nodes)
     return examination.examine(requested, ADMIN_CONF, access)
 
 
-def _unlisted(nodes: Iterable[NodeInfo], listed: set[str]) -> Iterator[Finding]:
-    for node in nodes:
-        if node.name not in listed:
+def _unlisted(nodes: Iterable[Object], listed: set[str]) -> Iterator[Finding]:
+    for name in (node["metadata"]["name"] for node in nodes):
+        if name not in listed:
             hint = "add it to the inventory and run kubeboot up, or run `sudo kubeboot doctor` on it"
-            yield Finding("NotExamined", "the Node is not in the inventory", hint, "warning", node.name)
+            yield Finding("NotExamined", "the Node is not in the inventory", hint, "warning", name)
 
 
 def collect_parts(

@@ -147,6 +147,10 @@ class CommandView(abc.ABC):
         """Return the source address for packets to `address`; None without a route."""
         return self._query(commands.route_source(address))
 
+    def route_devices(self, addresses: tuple[str, ...]) -> Mapping[str, str]:
+        """Return the device through which the kernel sends packets, for each address that it can reach."""
+        return self._query(commands.route_devices(addresses))
+
     def space(self, path: str) -> FileSystemSpace:
         """Return the size and free space of the file system of `path`, which need not exist yet."""
         return self._query(commands.space(path))

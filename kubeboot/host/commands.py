@@ -35,6 +35,8 @@ found=$(getent ahosts "$1") || exit {ABSENT_STATUS}
 exec ip -oneline route get "${{found%% *}}"
 """
 """`ip` does not resolve names."""
+_ROUTES = "ip -force -oneline -batch - || [ $? = 1 ]"
+"""`ip` exits with 1 if an address has no route."""
 
 
 def sh(name: str, script: str, *args: str) -> tuple[str, ...]:
@@ -69,6 +71,12 @@ def route_source(host: str) -> Query[str | None]:
         absent_messages=messages,
         absent_statuses=(ABSENT_STATUS,),
     )
+
+
+def route_devices(addresses: tuple[str, ...]) -> Query[Mapping[str, str]]:
+    """Query the outgoing device for each address that has a route."""
+    requests = "".join(f"route get {address}\n" for address in addresses)
+    return Query(sh("routes", _ROUTES), parse.route_devices, stdin=requests.encode())
 
 
 def nft_tables() -> Query[tuple[tuple[str, str], ...]]:

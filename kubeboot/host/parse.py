@@ -71,6 +71,11 @@ def route_source(out: bytes) -> str | None:
     return words[words.index("src") + 1] if "src" in words[:-1] else None
 
 
+def route_devices(out: bytes) -> Mapping[str, str]:
+    """Return the devices by address from lines of `ip route get`: `[TYPE] ADDRESS … dev DEVICE …`."""
+    return dict(re.findall(r"^(?:[a-z]+ )?(\S+).*? dev (\S+)", out.decode(), re.MULTILINE))
+
+
 def nft_tables(out: bytes) -> tuple[tuple[str, str], ...]:
     """Parse `nft list tables`: lines of `table FAMILY NAME`."""
     rows = (line.split() for line in out.decode().splitlines())

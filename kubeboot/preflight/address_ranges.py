@@ -6,9 +6,10 @@ import ipaddress
 import itertools
 from collections.abc import Callable, Iterable
 
-from kubeboot.components.network import coredns
+from kubeboot.components.network import coredns, flannel_backends
 from kubeboot.components.node import kernel
 from kubeboot.config import node_cidrs
+from kubeboot.host.routes import read_routes
 from kubeboot.pki import addresses
 from kubeboot.preflight.model import Finding, PreflightContext
 
@@ -16,7 +17,7 @@ Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 SERVICE_LINKS = ("kube-ipvs0", "kube-dummy-if", "nodelocaldns")
 """kube-proxy in ipvs mode, kube-router and NodeLocal DNSCache put the addresses of Services on these."""
-IGNORED_LINKS = ("cni0", "flannel.1", "flannel-v6.1", "lo", *SERVICE_LINKS)
+IGNORED_LINKS = ("cni0", "lo", *flannel_backends.LINKS, *SERVICE_LINKS)
 MIN_NODES = 4
 VPN_PREFIX = 1
 """A VPN replaces the default route by 0.0.0.0/1 and 128.0.0.0/1; more specific routes still win."""
@@ -61,22 +62,16 @@ def routes(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _routes(context: PreflightContext) -> Iterable[tuple[str, Network]]:
-    """Yield the device and the destination of each route."""
-    for line in context.text("/proc/net/route").splitlines()[1:]:
-        fields = line.split()
-        if len(fields) > 7 and fields[0] not in IGNORED_LINKS:
-            destination, mask = _parse_ipv4(fields[1]), _parse_ipv4(fields[7])
-            yield fields[0], ipaddress.ip_network(f"{destination}/{mask}", strict=False)
-    for line in context.text("/proc/net/ipv6_route").splitlines():
-        fields = line.split()
-        if len(fields) > 9 and fields[9] not in IGNORED_LINKS:
-            prefix = (bytes.fromhex(fields[0]), int(fields[1], 16))
-            yield fields[9], ipaddress.IPv6Network(prefix, strict=False)
+    """Yield the device and the destination of each route that is not the cluster's own.
 
-
-def _parse_ipv4(digits: str) -> ipaddress.IPv4Address:
-    """/proc/net/route has hexadecimal addresses in the machine's byte order."""
-    return ipaddress.IPv4Address(bytes.fromhex(digits)[::-1])
+    WireGuard's blackhole route to the pod subnet also exists while encryption is being turned off.
+    """
+    pod_subnets = [subnet for kind, subnet in _subnets(context) if kind == "pod"]
+    for route in read_routes(context.host):
+        if route.device and route.device not in IGNORED_LINKS:
+            yield route.device, route.destination
+        elif not route.device and route.destination.version == 4 and route.destination not in pod_subnets:
+            yield "a blackhole", route.destination
 
 
 def resolvers(context: PreflightContext) -> Iterable[Finding]:

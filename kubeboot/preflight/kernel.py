@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable
 
-from kubeboot.components.network import kube_proxy
+from kubeboot.components.network import flannel_backends, kube_proxy
 from kubeboot.components.network import network_policies as policies
 from kubeboot.components.node import kernel
 from kubeboot.host import distributions
@@ -33,7 +33,7 @@ def _modules(context: PreflightContext) -> tuple[str, ...]:
     uses_iptables = spec.networking.kube_proxy and kube_proxy.mode(spec) == "iptables"
     return (
         *kernel.MODULES,
-        *(("vxlan",) if has_flannel else ()),
+        *((context.backend.module,) if context.backend else ()),
         *(("nf_tables",) if has_flannel or _uses_nftables(context) else ()),
         *(IPTABLES if uses_iptables else ()),
     )
@@ -44,10 +44,14 @@ def _uses_nftables(context: PreflightContext) -> bool:
     return context.spec.networking.kube_proxy and kube_proxy.mode(context.spec) == "nftables"
 
 
-def version(context: PreflightContext) -> Iterable[Finding]:
+def _is_older(context: PreflightContext, minimum: tuple[int, int]) -> bool:
     numbers = context.facts.kernel.split("-")[0].split(".")[:2]
     kernel_version = tuple(int(number) for number in numbers if number.isdigit())
-    if kernel_version and kernel_version < (5, 13) and _uses_nftables(context):
+    return bool(kernel_version) and kernel_version < minimum
+
+
+def version(context: PreflightContext) -> Iterable[Finding]:
+    if _is_older(context, (5, 13)) and _uses_nftables(context):
         yield Finding(
             "KernelVersion",
             f"the kernel is {context.facts.kernel}; kube-proxy in nftables mode needs 5.13 or newer",
@@ -109,19 +113,23 @@ def modules(context: PreflightContext) -> Iterable[Finding]:
     loaded = read_each(context.host.has_module, _modules(context))
     for name in loaded:
         if not loaded[name] and installed and not lists_module(installed, name):
-            yield packages.missing(
-                context,
-                Requirement(name, "module"),
-                f"KernelModule-{name}",
-                f"the module {name} of the kernel {context.facts.kernel} is neither loaded nor installed in "
-                f"{directory}",
-            )
+            yield _missing_module(context, name, directory)
     if not installed and not all(loaded.values()):
         yield Finding(
             "KernelModules",
             f"{directory} is missing, so no module can be loaded: the kernel was updated or removed",
             "reboot into the installed kernel",
         )
+
+
+def _missing_module(context: PreflightContext, module: str, directory: str) -> Finding:
+    name, release = f"KernelModule-{module}", context.facts.kernel
+    message = f"the module {module} of the kernel {release} is neither loaded nor installed in {directory}"
+    if module == flannel_backends.WIREGUARD.module:
+        message += ", and networking.encryption needs it"
+        if _is_older(context, (5, 6)):
+            return Finding(name, message, "install and boot Linux 5.6 or newer, which includes WireGuard")
+    return packages.missing(context, Requirement(module, "module"), name, message)
 
 
 def network_policies(context: PreflightContext) -> Iterable[Finding]:

@@ -7,6 +7,7 @@ import functools
 from collections.abc import Callable, Iterable, Mapping
 from typing import Literal, TypeVar
 
+from kubeboot.components.network import flannel_backends
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host import batch_reads
@@ -88,6 +89,12 @@ class PreflightContext:
         """Whether this machine will be an etcd member."""
         is_stacked = self.node.role == "control_plane" and self.spec.etcd.external is None
         return is_stacked or self.node.role == "etcd"
+
+    @property
+    def backend(self) -> flannel_backends.Backend | None:
+        """flannel's backend, or None if this machine does not run flannel."""
+        runs_flannel = self.spec.networking.has_flannel and self.node.role in ("control_plane", "worker")
+        return flannel_backends.of(self.spec) if runs_flannel else None
 
     def file(self, path: str) -> bytes | None:
         """Return the content that the run will write to a file, or else the file's current content."""

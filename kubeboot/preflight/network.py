@@ -5,8 +5,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
-from kubeboot.components.network import firewall
-from kubeboot.components.network.flannel import VXLAN
+from kubeboot.components.network.flannel_backends import VXLAN, WIREGUARD
 from kubeboot.config import endpoint, node_cidrs, syntax
 from kubeboot.host.model import Listener, is_reachable_by_pods
 from kubeboot.preflight.model import Finding, PreflightContext
@@ -85,21 +84,43 @@ def _port_finding(listener: Listener, component: str, alternative: str) -> Findi
     )
 
 
+def _udp_listener(context: PreflightContext, port: int) -> Listener | None:
+    return next(
+        (each for each in context.host.listeners() if (each.protocol, each.port) == ("udp", port)), None
+    )
+
+
 def vxlan_port(context: PreflightContext) -> Iterable[Finding]:
-    if not context.spec.networking.has_flannel:
-        return
-    listeners = [
-        listener
-        for listener in context.host.listeners()
-        if listener.protocol == "udp" and listener.port == firewall.VXLAN
-    ]
-    if listeners and (listeners[0].pid or not context.is_managed):
+    listener = _udp_listener(context, VXLAN.ipv4.port) if context.backend is VXLAN else None
+    if listener and (listener.pid or not context.is_managed):
         yield Finding(
-            f"Port-{firewall.VXLAN}",
-            f"flannel needs UDP port {firewall.VXLAN}, which {listeners[0].process or 'another VXLAN link'} "
-            "uses",
+            f"Port-{listener.port}",
+            f"flannel needs UDP port {listener.port}, which {listener.process or 'another VXLAN link'} uses",
             "list the links with `ip -d link show type vxlan`, and delete the leftover: ip link delete LINK",
         )
+
+
+def wireguard_ports(context: PreflightContext) -> Iterable[Finding]:
+    """A WireGuard device cannot be up without its port, so the port is flannel's if its device is up."""
+    if context.backend is not WIREGUARD:
+        return
+    kinds = {link.name: link.kind for link in context.host.links() if link.up}
+    others = [
+        name for name, kind in kinds.items() if kind == WIREGUARD.name and not name.startswith("flannel")
+    ]
+    for device in map(WIREGUARD.device_for, context.spec.networking.pod_ranges):
+        listener = _udp_listener(context, device.port)
+        if listener is None or device.name in kinds:
+            continue
+        user = f"{listener.process} (pid {listener.pid})" if listener.pid else "another process"
+        hint = f"stop the process that `ss -lunp sport = :{device.port}` shows, or give it another port"
+        if others and not listener.pid:
+            user = f"the WireGuard interface {' or '.join(others)}"
+            hint = (
+                "give that interface another ListenPort, and update the Endpoint on its peers; if the Nodes' "
+                "addresses are on it, pod traffic is already encrypted without networking.encryption"
+            )
+        yield Finding(f"Port-{device.port}", f"flannel needs UDP port {device.port}, which {user} uses", hint)
 
 
 def address(context: PreflightContext) -> Iterable[Finding]:
@@ -175,17 +196,33 @@ def links(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "LinkDown", f"{own.name}, which has {context.node.address}, is down", f"ip link set {own.name} up"
         )
-    mtu = context.spec.networking.mtu if context.node.role in ("control_plane", "worker") else None
-    if own is not None and mtu is not None and 0 < own.mtu < mtu + VXLAN:
+
+
+def mtu(context: PreflightContext) -> Iterable[Finding]:
+    """Check that the Node's interface has room for the pods' packets and the headers of flannel's backend."""
+    own = next((link for link in context.host.links() if link.name == context.node.interface), None)
+    if own is None or not own.mtu:
+        return
+    backend, networking = context.backend, context.spec.networking
+    if backend and networking.mtu and own.mtu < networking.mtu + backend.overhead:
         yield Finding(
             "PodMTU",
-            f"networking.mtu is {mtu} and VXLAN adds {VXLAN} bytes, but {own.name} has an MTU of {own.mtu}",
-            f"set networking.mtu to {own.mtu - VXLAN} or less, or raise the MTU of {own.name}",
+            f"networking.mtu is {networking.mtu} and {backend.title} adds {backend.overhead} bytes, but "
+            f"{own.name} has an MTU of {own.mtu}",
+            f"set networking.mtu to {own.mtu - backend.overhead} or less, or raise the MTU of {own.name}",
         )
-    if own is not None and 0 < own.mtu < MIN_MTU:
+    elif backend and ":" in networking.pod_subnet and own.mtu < MIN_MTU + backend.ipv6.overhead:
+        yield Finding(
+            "PodMTU",
+            f"IPv6 pods need an MTU of {MIN_MTU} and {backend.title} adds {backend.ipv6.overhead} bytes, but "
+            f"{own.name} has an MTU of {own.mtu}",
+            f"raise the MTU of {own.name} to {MIN_MTU + backend.ipv6.overhead}, or use only IPv4 for pods",
+        )
+    if own.mtu < MIN_MTU:
+        pods = f"pods get {backend.overhead} bytes less, and " if backend else ""
         yield Finding(
             "MTU",
-            f"{own.name} has an MTU of {own.mtu}; pods get 50 bytes less, and IPv6 needs {MIN_MTU}",
+            f"{own.name} has an MTU of {own.mtu}; {pods}IPv6 needs {MIN_MTU}",
             f"ip link set {own.name} mtu 1500 (also set it in the network configuration)",
             "warning",
         )
@@ -212,7 +249,7 @@ def ipv6(context: PreflightContext) -> Iterable[Finding]:
 
 
 CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (
-    ports, vxlan_port, address, second_address, links, ipv6,
+    ports, vxlan_port, wireguard_ports, address, second_address, links, mtu, ipv6,
 )  # fmt: skip
 
 

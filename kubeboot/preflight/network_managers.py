@@ -6,6 +6,7 @@ import fnmatch
 import re
 from collections.abc import Callable, Iterable, Mapping
 
+from kubeboot.components.network import flannel_backends
 from kubeboot.preflight import config_dirs
 from kubeboot.preflight.model import Finding, PreflightContext
 
@@ -26,12 +27,6 @@ NETWORKD_DIRS = (
 )
 DHCPCD_UNIT = "dhcpcd.service"
 DHCPCD_CONFIG = "/etc/dhcpcd.conf"
-POD_LINKS = {
-    "cni0": {"Type": "bridge", "Kind": "bridge", "Driver": "bridge"},
-    "flannel.1": {"Type": "vxlan", "Kind": "vxlan", "Driver": "vxlan"},
-    "veth0a1b2c3d": {"Type": "ether", "Kind": "veth", "Driver": "veth"},
-}
-"""The pod network's links, with the properties by which [Match] in a .network file can select them."""
 _HOST_CONDITIONS = frozenset(
     {"Host", "Virtualization", "KernelCommandLine", "KernelVersion", "Architecture", "Credential", "Firmware"}
 )
@@ -44,7 +39,7 @@ def nm(context: PreflightContext) -> Iterable[Finding]:
     if NM_UNIT in active and has_flannel and not _nm_ignores_pod_links(context):
         yield Finding(
             "NetworkManager",
-            "NetworkManager would manage the links of the pod network (cni0, flannel.1, veth*)",
+            "NetworkManager would manage the links of the pod network (cni0, flannel*, veth*)",
             f"printf '[keyfile]\\nunmanaged-devices=interface-name:cni*;interface-name:flannel*;"
             f"interface-name:veth*\\n' > {NM_CONFIG_DIRS[0]}/kubeboot.conf; systemctl reload NetworkManager",
             "warning",
@@ -74,7 +69,7 @@ def networkd(context: PreflightContext) -> Iterable[Finding]:
     )
     parsed = [(path, _settings(text)) for path, text in files]
     managed: dict[str, str] = {}
-    for link, properties in POD_LINKS.items():
+    for link, properties in _pod_links(context).items():
         matching = (
             (path, settings) for path, settings in parsed if _matches(settings, {"Name": link, **properties})
         )
@@ -84,12 +79,22 @@ def networkd(context: PreflightContext) -> Iterable[Finding]:
     if managed:
         yield Finding(
             "Networkd",
-            "systemd-networkd would manage the links of the pod network (cni0, flannel.1, veth*) and remove "
+            "systemd-networkd would manage the links of the pod network (cni0, flannel*, veth*) and remove "
             f"their routes: {next(iter(managed.values()))} matches {', '.join(managed)}",
             f"printf '[Match]\\nName=cni* flannel* veth*\\n[Link]\\nUnmanaged=yes\\n' > "
             f"{NETWORKD_DIRS[0]}/00-kubeboot.network; networkctl reload",
             "warning",
         )
+
+
+def _pod_links(context: PreflightContext) -> Mapping[str, Mapping[str, str]]:
+    """Return the pod network's links, with the properties by which [Match] can select them."""
+    backend = flannel_backends.of(context.spec)
+    return {
+        "cni0": {"Type": "bridge", "Kind": "bridge", "Driver": "bridge"},
+        backend.ipv4.name: {"Type": backend.name, "Kind": backend.name, "Driver": backend.name},
+        "veth0a1b2c3d": {"Type": "ether", "Kind": "veth", "Driver": "veth"},
+    }
 
 
 def _settings(text: str) -> Mapping[str, str]:
@@ -128,7 +133,7 @@ def dhcpcd(context: PreflightContext) -> Iterable[Finding]:
     if is_active and context.spec.networking.has_flannel and not has_filter:
         yield Finding(
             "Dhcpcd",
-            "dhcpcd would add addresses and routes to the links of the pod network (cni0, flannel.1, veth*)",
+            "dhcpcd would add addresses and routes to the links of the pod network (cni0, flannel*, veth*)",
             f"echo 'denyinterfaces cni* flannel* veth*' >> {DHCPCD_CONFIG}; systemctl restart dhcpcd",
             "warning",
         )

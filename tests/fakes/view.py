@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import hashlib
+import ipaddress
 import posixpath
 import re
 import socket
@@ -34,6 +35,7 @@ from kubeboot.host.model import (
     Unit,
 )
 from kubeboot.host.os_updates import REBOOT_REQUEST
+from kubeboot.host.routes import read_routes
 from kubeboot.pki.addresses import is_ip
 from tests.fakes.entries import DIRS, SYSCTLS, Dir, File, below, ids
 from tests.fakes.systemd import FakeSystemd, full_name
@@ -252,6 +254,12 @@ class FakeView:
     def route_source(self, address: str) -> str | None:
         self._reach()
         return self.routes.get(address, self.known_facts.default_source or "192.0.2.11")
+
+    def route_devices(self, addresses: tuple[str, ...]) -> Mapping[str, str]:
+        """The longest prefix wins, and a blackhole route has the lowest priority."""
+        table = sorted(read_routes(self), key=lambda route: (route.destination.prefixlen, route.device))
+        chosen = {a: r.device for a in addresses for r in table if ipaddress.ip_address(a) in r.destination}
+        return {address: device for address, device in chosen.items() if device}
 
     def free_bytes(self, path: str) -> int:
         self._reach()

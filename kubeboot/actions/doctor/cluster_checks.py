@@ -14,6 +14,7 @@ from kubeboot.actions.doctor import (
     packets,
     resolver,
     stale_inputs,
+    tunnel,
 )
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.actions.health.status import CertificateStatus
@@ -281,7 +282,7 @@ CHECKS: tuple[Callable[[DoctorContext], Iterable[Finding]], ...] = (
     network.former_address, network.balancer, network.virtual_address, names, network.flannel,
     network.overlay, network.across, network.removed_packet_rules, network.network_policies, skew,
     control_plane.encryption, control_plane.signing, extensions.aggregated_apis, extensions.ending_namespaces,
-    addons.enabled_addons, missing_parts,
+    addons.enabled_addons, missing_parts, tunnel.tunnel,
     packets.full_size_packets, network.free_addresses, resolver.external_names, resolver.stale_name_servers,
     stale_inputs.changed_files, stale_inputs.changed_memory,
 )  # fmt: skip

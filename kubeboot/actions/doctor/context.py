@@ -44,6 +44,8 @@ class MachineAccess:
     """Returns the artifacts that the machine should have; by default, those in the configuration."""
     clock_offset: float = 0.0
     """The seconds by which the machine's clock is ahead of this computer's."""
+    fleet_nodes: Sequence[Object] = ()
+    """All Nodes, as the workstation has read them. A worker may read only its own."""
 
     def view(self) -> HostView:
         """Return the fastest view for a single thread."""
@@ -67,6 +69,7 @@ class DoctorContext:
     control_plane: bool = True
     rerun_command: str = RERUN_COMMANDS["init"]
     remove_command: str = "sudo kubeboot node remove"
+    fleet_nodes: Sequence[Object] = ()
 
     @property
     def runs_haproxy(self) -> bool:

@@ -167,6 +167,7 @@ def _check_cluster(machine: _Machine) -> Iterable[Finding]:
         status.read_status(machine.host, machine.api, datetime.datetime.now(datetime.UTC)),
         machine.node.role == "control_plane",
         machine.rerun_command,
+        fleet_nodes=machine.access.fleet_nodes,
     )
     with ThreadPoolExecutor(8, thread_name_prefix="checkup") as pool:
         results = pool.map(lambda check: _run_check(check, context), cluster_checks.CHECKS)

@@ -10,9 +10,11 @@ from collections.abc import Iterable, Mapping
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.load_balancer.haproxy import CONFIG, UNNAMED_SERVERS, health_port
-from kubeboot.components.network import flannel_routes, packet_rules, pod_addresses
+from kubeboot.components.network import flannel_backends, flannel_routes, packet_rules, pod_addresses
 from kubeboot.components.network import network_policies as policies
+from kubeboot.components.network.flannel_backends import VXLAN
 from kubeboot.config import endpoint
+from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients import client
 from kubeboot.kube.clients.api import Object
@@ -42,12 +44,24 @@ def former_address(context: DoctorContext) -> Iterable[Finding]:
         )
 
 
+def backend(context: DoctorContext) -> flannel_backends.Backend | None:
+    """Return the backend that must carry the pods' traffic, or None without flannel."""
+    return flannel_backends.of(context.spec) if context.spec.networking.has_flannel else None
+
+
+def tunnel_ports(spec: ClusterSpec) -> str:
+    """Return the ports that carry pod traffic between the machines, for a message."""
+    if not spec.networking.has_flannel:
+        return "the ports of your pod network"
+    return f"UDP {' and '.join(map(str, flannel_backends.of(spec).ports(spec)))}"
+
+
 def flannel(context: DoctorContext) -> Iterable[Finding]:
     """Check for each other Node that there is a route to its pods and a VXLAN neighbour entry."""
     others = [node for node in context.nodes if node["metadata"]["name"] != context.name and pod_ranges(node)]
-    if not others or not context.spec.networking.has_flannel:
+    if not others or backend(context) is not VXLAN:
         return
-    needed = {flannel_routes.LINK if ":" in part else "flannel.1" for part in pod_ranges(others[0])}
+    needed = {VXLAN.device_for(part).name for part in pod_ranges(others[0])}
     if missing := needed - {link.name for link in context.host.links()}:
         message = f"there is no interface {' and no '.join(sorted(missing))} on this machine"
         yield Finding("Flannel", message, "kubectl -n kube-flannel get pods -o wide")
@@ -81,8 +95,7 @@ def _findings(kind: str, problems: Mapping[str, str], sentence: str) -> Iterable
 
 def across(context: DoctorContext) -> Iterable[Finding]:
     """Check that CoreDNS pods on other Nodes respond through the pod network."""
-    has_flannel = context.spec.networking.has_flannel
-    hint = "open UDP 8472" if has_flannel else "open the ports of your pod network"
+    hint = f"open {tunnel_ports(context.spec)}"
     pods = context.list_objects("Pod", "kube-system", "k8s-app=kube-dns")
     for pod in pods:
         node, ip = pod.get("spec", {}).get("nodeName", ""), pod.get("status", {}).get("podIP", "")
@@ -99,7 +112,7 @@ def across(context: DoctorContext) -> Iterable[Finding]:
 
 def overlay(context: DoctorContext) -> Iterable[Finding]:
     """Check that every route through flannel.1 has a neighbour entry. This check does not need the API."""
-    if not context.spec.networking.has_flannel:
+    if backend(context) is not VXLAN:
         return ()
     neighbours = {row[0] for row in _arp(context.host)}
     problems = {
@@ -191,14 +204,16 @@ def _neighbours(host: HostView) -> frozenset[str]:
 
 def _arp(host: HostView) -> list[list[str]]:
     rows = (line.split() for line in (host.read("/proc/net/arp") or b"").decode().splitlines()[1:])
-    return [row for row in rows if len(row) > 5 and row[5] == "flannel.1"]
+    return [row for row in rows if len(row) > 5 and row[5] == VXLAN.ipv4.name]
 
 
 def ipv4_routes(host: HostView) -> frozenset[str]:
     """Return the networks that this machine routes through flannel.1."""
     rows = (line.split() for line in (host.read("/proc/net/route") or b"").decode().splitlines()[1:])
     return frozenset(
-        ".".join(str(byte) for byte in bytes.fromhex(row[1])[::-1]) for row in rows if row[0] == "flannel.1"
+        ".".join(str(byte) for byte in bytes.fromhex(row[1])[::-1])
+        for row in rows
+        if row[0] == VXLAN.ipv4.name
     )
 
 

@@ -1,48 +1,30 @@
-"""Sends packets of the pod network's full MTU to every other Node.
-
-flannel's device on each Node has the first address of the Node's range. The routes to them show which Nodes
-exist, also on a worker, which may not list Nodes.
-"""
+"""Sends packets of the pod network's full MTU to every other Node."""
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot.actions.doctor import network
 from kubeboot.actions.doctor.context import DoctorContext
+from kubeboot.actions.doctor.peers import Peer, find_peers, names, unreachable
 from kubeboot.components.kubelet import serving
-from kubeboot.components.network import flannel_routes
 from kubeboot.config.rules.networking import MIN_IPV6_MTU
 from kubeboot.host.api import HostView
 from kubeboot.host.datagrams import SendsDatagrams
-from kubeboot.kube.objects.names import shortened
 from kubeboot.preflight.model import Finding
-from kubeboot.steps import waits
 
 _SMALL = 100
 _PARALLEL = 64
 _SIZES_PER_ROUND = 32
 
 
-@dataclasses.dataclass(frozen=True)
-class _Peer:
-    """flannel's device on another Node. `mtu` is that of this machine's device."""
-
-    name: str
-    address: str
-    mtu: int
-    is_ready: bool = False
-    """False if this machine may not read the Node, which may just be switched off."""
-
-
 def full_size_packets(context: DoctorContext) -> Iterable[Finding]:
     """Report Nodes that receive no packets through the pod network, or only small ones."""
     host = context.host
-    if not context.spec.networking.has_flannel or not isinstance(host, SendsDatagrams):
+    if network.backend(context) is None or not isinstance(host, SendsDatagrams):
         return
-    peers = tuple(_peers(context))
+    peers = tuple(find_peers(context))
     try:
         failed = _without_reply(host, peers)
     except PermissionError:
@@ -53,15 +35,10 @@ def full_size_packets(context: DoctorContext) -> Iterable[Finding]:
         yield from _too_large(host, limited)
     with ThreadPoolExecutor(_PARALLEL) as pool:
         connects = dict(zip(silent, pool.map(lambda peer: _connects(host, peer), silent), strict=True))
-    if unreachable := [peer for peer in silent if not connects[peer]]:
-        yield Finding(
-            "NodeUnreachable",
-            f"there is no response through the pod network from {_names(unreachable)}",
-            "check that the machine and its flannel pod are running, and open UDP 8472 in both directions",
-            "error" if any(peer.is_ready for peer in unreachable) else "warning",
-        )
+    if lost := [peer for peer in silent if not connects[peer]]:
+        yield unreachable(context, lost)
     if filtered := [peer for peer in silent if connects[peer]]:
-        reason = f"ICMP echo requests get no reply from {_names(filtered)}"
+        reason = f"ICMP echo requests get no reply from {names(filtered)}"
         yield _unchecked(reason, f"allow ICMP echo requests there from {context.spec.networking.pod_subnet}")
 
 
@@ -69,31 +46,13 @@ def _unchecked(reason: str, hint: str) -> Finding:
     return Finding("PacketSize", f"full-size packets cannot be tested: {reason}", hint, "warning")
 
 
-def _names(peers: Iterable[_Peer]) -> str:
-    return shortened(dict.fromkeys(peer.name for peer in peers))
-
-
-def _peers(context: DoctorContext) -> Iterator[_Peer]:
-    """Yield the peers to test. Nodes that are not Ready are skipped, because they are reported already."""
-    nodes = {part.partition("/")[0]: node for node in context.nodes for part in network.pod_ranges(node)}
-    routes = {"flannel.1": network.ipv4_routes, flannel_routes.LINK: flannel_routes.ipv6_routes}
-    for link in (link for link in context.host.links() if link.name in routes):
-        own = {address.partition("/")[0] for address in link.addresses}
-        for address in sorted(routes[link.name](context.host) - own):
-            if address in nodes:
-                if waits.is_ready(nodes[address]):
-                    yield _Peer(nodes[address]["metadata"]["name"], address, link.mtu, is_ready=True)
-            elif not address.startswith(("fe80:", "ff00:")):
-                yield _Peer(f"the Node with the pod range {address}", address, link.mtu)
-
-
-def _without_reply(host: SendsDatagrams, peers: Sequence[_Peer], size: int = 0) -> list[_Peer]:
+def _without_reply(host: SendsDatagrams, peers: Sequence[Peer], size: int = 0) -> list[Peer]:
     with ThreadPoolExecutor(_PARALLEL) as pool:
         replies = pool.map(lambda peer: host.ping(peer.address, size or peer.mtu), peers)
         return [peer for peer, has_replied in zip(peers, replies, strict=True) if not has_replied]
 
 
-def _connects(host: HostView, peer: _Peer) -> bool:
+def _connects(host: HostView, peer: Peer) -> bool:
     """Return whether TCP packets reach the peer. A refused connection also proves that they do."""
     try:
         host.dial(peer.address, serving.PORT, 2.0).close()
@@ -102,7 +61,7 @@ def _connects(host: HostView, peer: _Peer) -> bool:
     return True
 
 
-def _too_large(host: SendsDatagrams, peers: Sequence[_Peer]) -> Iterator[Finding]:
+def _too_large(host: SendsDatagrams, peers: Sequence[Peer]) -> Iterator[Finding]:
     size, remaining = peers[0].mtu, peers
     while remaining:
         size = _largest_size(host, remaining[0].address, size)
@@ -116,7 +75,7 @@ def _too_large(host: SendsDatagrams, peers: Sequence[_Peer]) -> Iterator[Finding
     yield Finding(
         "PacketSize",
         f"packets of the pod network's MTU, {peers[0].mtu} bytes, are lost between this machine and "
-        f"{_names(peers)}, so large transfers hang; packets of {size} bytes arrive",
+        f"{names(peers)}, so large transfers hang; packets of {size} bytes arrive",
         hint,
     )
 

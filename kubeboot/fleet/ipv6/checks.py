@@ -18,7 +18,7 @@ from kubeboot.pki import addresses
 from kubeboot.preflight import address_ranges, checks, network
 from kubeboot.preflight.model import Finding, PreflightContext
 
-CHECKS = (network.ipv6, network.second_address, *address_ranges.CHECKS)
+CHECKS = (network.ipv6, network.second_address, network.mtu, network.wireguard_ports, *address_ranges.CHECKS)
 OPEN = "open ICMPv6 and the cluster's ports for IPv6 between all machines"
 _SECONDS = 3.0
 
