@@ -81,7 +81,7 @@ def _check_routes(context: DoctorContext) -> Iterator[Finding]:
         yield Finding(
             f"TunnelBypass-{device}" if device else "TunnelRoute",
             f"traffic to {names} {path} instead of entering WireGuard's tunnel",
-            _route_fix(context, addresses[0]),
+            _route_fix(context, addresses[0], device),
         )
 
 
@@ -96,7 +96,7 @@ def _destinations(context: DoctorContext) -> Mapping[str, str]:
     }
 
 
-def _route_fix(context: DoctorContext, address: str) -> str:
+def _route_fix(context: DoctorContext, address: str, device: str) -> str:
     """Return how to restore flannel's route to an address, or to remove what takes precedence over it."""
     ip, command = ipaddress.ip_address(address), "sudo ip -6" if ":" in address else "sudo ip"
     matching = [route for route in routes.read_routes(context.host) if ip in route.destination]
@@ -104,7 +104,7 @@ def _route_fix(context: DoctorContext, address: str) -> str:
     if subnet is None:
         return _restart_flannel(context)
     for route in matching:
-        if route.destination.prefixlen > subnet.prefixlen:
+        if route.device == device and route.destination.prefixlen > subnet.prefixlen:
             return (
                 f"{command} route delete {route.destination}; also remove it from the network configuration"
             )
