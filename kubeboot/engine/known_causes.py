@@ -587,6 +587,18 @@ NODES = (
         "modprobe vxlan; UDP port 8472 must be free: ss -lunp",
     ),
     cause(
+        "wireguard",
+        r"could not create wireguard interface|failed to set interface flannel-wg\S* to UP",
+        "the WireGuard interface cannot be created",
+        "modprobe wireguard; UDP ports 51820 and 51821 must be free: ss -lunp",
+    ),
+    cause(
+        "wireguard-key",
+        r"could not parse private key from file: wgtypes",
+        "flannel's WireGuard key is damaged",
+        "remove it, and flannel generates another: rm /var/lib/kubeboot-wireguard/key",
+    ),
+    cause(
         "loop",
         r"Loop \(\S+ -> \S+\) detected",
         "CoreDNS forwards queries to itself, because the name server is a loopback address",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from kubeboot.artifacts.api import Source
-from kubeboot.components.network import cni_config, firewall, network_policies, packet_rules
+from kubeboot.components.network import cni_config, firewall, network_policies, packet_rules, wireguard
 from kubeboot.components.node import kernel
 from kubeboot.components.runtime import containerd, crictl
 from kubeboot.config.node import NodeSettings
@@ -25,6 +25,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, source: Source) -> tuple[Step, 
         *artifacts.verify_steps(node, catalog, source),
         *kernel.steps(spec, node),
         *kernel.service_route_steps(spec, node),
+        *wireguard.steps(spec, node),
         *firewall.steps(spec, node),
         *containerd.steps(spec, node, catalog, source),
         *containerd.registry_steps(spec, node),

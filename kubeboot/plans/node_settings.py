@@ -20,7 +20,7 @@ _NAT_RANGES = {
     "192.168.121.0/24": "vagrant-libvirt's management network",
     "192.168.122.0/24": "libvirt's default NAT network",
 }
-_VIRTUAL = re.compile(r"^(lo|docker\d+|br-[0-9a-f]+|veth.*|cni\d*|flannel\..*|virbr\d+|kube-.*)$")
+_VIRTUAL = re.compile(r"^(lo|docker\d+|br-[0-9a-f]+|veth.*|cni\d*|flannel[.-].*|virbr\d+|kube-.*)$")
 _NAME = re.compile(r"^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
 
 

@@ -23,7 +23,7 @@ from kubeboot import render
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
 from kubeboot.components.kubelet import certificate
 from kubeboot.components.load_balancer import haproxy
-from kubeboot.components.network import cni_config, flannel
+from kubeboot.components.network import cni_config, flannel, flannel_backends, wireguard
 from kubeboot.engine.journal import STATE_DIR
 from kubeboot.engine.step import Target
 from kubeboot.host.model import Container, Facts, Link, Mount, Nic, Process, Unit
@@ -294,13 +294,16 @@ class World:
         """Simulate flannel, which writes the same files as `network/first-pods` if they are missing."""
         config = self.api.get("v1", "ConfigMap", "kube-flannel-cfg", flannel.NAMESPACE)
         configured = re.search(r'"MTU": (\d+)', str(config))
-        mtu = (int(configured[1]) if configured else flannel.FALLBACK_MTU) - flannel.VXLAN
+        backend = flannel_backends.WIREGUARD if '"wireguard"' in str(config) else flannel_backends.VXLAN
+        if backend is flannel_backends.WIREGUARD:
+            self._leave(wireguard.KEY_FILE)
+        mtu = (int(configured[1]) if configured else flannel.FALLBACK_MTU) - backend.overhead
         own = flannel.subnet_env(self._pod_range(), self._pod_cidr(), mtu)
         if cni_config.PATH not in self.host.symlinks:
             self._leave(cni_config.PATH, data=render.template("flannel/cni-conf.json").encode())
         self._leave(cni_config.SUBNET_FILE, data=own.encode())
         self._leave("/var/lib/cni/networks/1")
-        for name in ("cni0", "flannel.1"):
+        for name in ("cni0", backend.ipv4.name):
             self.host.link_table.setdefault(name, Link(name, mtu=mtu))
         point = f"{KUBELET}/pods/1/volumes/token"
         if all(mount.point != point for mount in self.host.mount_table):

@@ -167,6 +167,7 @@ UNITS = (
     "kubeboot-firewall.service",
     "kubeboot-node.service",
     "kubeboot-packet-rules.service",
+    "kubeboot-pod-blackhole.service",
     "kubeboot-service-route.service",
 )
 """Every unit that kubeboot can install on a machine."""

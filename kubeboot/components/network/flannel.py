@@ -11,8 +11,9 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from kubeboot import render
-from kubeboot.components.network import cni_config
+from kubeboot.components.network import cni_config, flannel_backends, wireguard
 from kubeboot.components.network.cni_config import SUBNET_FILE
+from kubeboot.components.network.flannel_backends import Backend
 from kubeboot.config import endpoint, node_cidrs
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -29,14 +30,23 @@ NAMESPACE = "kube-flannel"
 SCRIPTS = ("cni-conf.json", "publish.sh")
 REQUIRES = ("network/pod-cidr", "network/root-ca", "network/rolebinding-kubeboot:node-pods")
 """The DaemonSet's prerequisites: an assigned pod CIDR, the root CA, and kubelet access to its ConfigMap."""
+STOP_SIGNAL = signal.SIGKILL
+"""After SIGTERM, flannel would delete its WireGuard devices, which otherwise work until it starts again."""
+WIREGUARD_OUTAGE = "pod traffic between Nodes, for a moment on each Node, while flannel recreates its tunnel"
 
 
 def values(spec: ClusterSpec) -> Mapping[str, object]:
     """Return the template's values. On machines with haproxy, flannel reaches the API through haproxy."""
     networking = spec.networking
+    config = net_conf(
+        networking.pod_subnet,
+        networking.mtu,
+        nftables=not uses_iptables(spec),
+        backend=flannel_backends.of(spec),
+    )
     files = (
         *((name, render.template(f"flannel/{name}")) for name in SCRIPTS),
-        ("net-conf.json", net_conf(networking.pod_subnet, networking.mtu, nftables=not uses_iptables(spec))),
+        ("net-conf.json", config),
     )
     return {
         "files": files,
@@ -46,6 +56,9 @@ def values(spec: ClusterSpec) -> Mapping[str, object]:
         "mtu": spec.networking.mtu,
         "dual_stack": node_cidrs.is_dual_stack(spec),
         "uses_iptables": uses_iptables(spec),
+        "wireguard": wireguard.is_used(spec),
+        "key_directory": wireguard.KEY_DIR,
+        "key_file": wireguard.KEY_FILE,
     }
 
 
@@ -62,7 +75,10 @@ class EnsureDaemonSet(objects.EnsureObject):
     """
 
     def _compare(self, view: View, obj: Object) -> Check:
-        return super()._compare(view, self.with_live_selector(view.api))
+        check = super()._compare(view, self.with_live_selector(view.api))
+        if isinstance(check, Drift) and check.objects and _recreates_tunnels(view.api, *check.objects):
+            return dataclasses.replace(check, outage=WIREGUARD_OUTAGE)
+        return check
 
     def apply(self, target: Target, values: Values) -> None:
         target.api.apply(self.with_live_selector(target.api))
@@ -71,6 +87,13 @@ class EnsureDaemonSet(objects.EnsureObject):
         """Return the object to apply, with the selector of the existing DaemonSet."""
         selector = (api.get(*objects.object_key(self.obj)) or {}).get("spec", {}).get("selector")
         return {**self.obj, "spec": {**self.obj["spec"], "selector": selector}} if selector else self.obj
+
+
+def _recreates_tunnels(api: ApiView, live: Object, desired: Object) -> bool:
+    """Return whether the DaemonSet's pods are replaced, and use WireGuard both before and afterwards."""
+    volumes = (each["spec"]["template"]["spec"].get("volumes", ()) for each in (live, desired))
+    keeps_wireguard = all(any(volume["name"] == "wireguard-key" for volume in each) for each in volumes)
+    return keeps_wireguard and api.dry_run(desired)["spec"]["template"] != live["spec"]["template"]
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
@@ -101,7 +124,13 @@ def wait_for_root_ca(namespace: str, step_id: str, *requires: StepRef) -> Step:
     )
 
 
-def net_conf(pod_subnet: str, mtu: int | None = None, *, nftables: bool = True) -> str:
+def net_conf(
+    pod_subnet: str,
+    mtu: int | None = None,
+    *,
+    nftables: bool = True,
+    backend: Backend = flannel_backends.VXLAN,
+) -> str:
     """Return net-conf.json for one subnet or one of each IP family. `mtu` is the MTU of pods."""
     networks = [ipaddress.ip_network(part.strip()) for part in pod_subnet.split(",")]
     names = {4: "Network", 6: "IPv6Network"}
@@ -112,7 +141,11 @@ def net_conf(pod_subnet: str, mtu: int | None = None, *, nftables: bool = True) 
             "EnableIPv6": 6 in versions,
             **{names[network.version]: str(network) for network in networks},
             "EnableNFTables": nftables,
-            "Backend": {"Type": "vxlan", **({"MTU": mtu + VXLAN} if mtu else {})},
+            "Backend": {
+                "Type": backend.name,
+                **dict(backend.options),
+                **({"MTU": mtu + backend.overhead} if mtu else {}),
+            },
         },
         indent=2,
     )
@@ -139,6 +172,7 @@ class OpenPodNetwork(Step):
     interface: str
     network: str
     mtu: int | None
+    backend: Backend
 
     def check(self, view: View, values: Values) -> Check:
         if view.host.stat(SUBNET_FILE) is not None and view.host.stat(cni_config.PATH) is not None:
@@ -171,7 +205,7 @@ class OpenPodNetwork(Step):
 
     def _mtu(self, view: View) -> int:
         mtu = view.host.read(f"/sys/class/net/{posixpath.basename(self.interface)}/mtu") or b""
-        return self.mtu or (int(mtu) if mtu.strip().isdigit() else FALLBACK_MTU) - VXLAN
+        return self.mtu or (int(mtu) if mtu.strip().isdigit() else FALLBACK_MTU) - self.backend.overhead
 
 
 def subnet_env(network: str, pod_range: str, mtu: int) -> str:
@@ -202,6 +236,7 @@ def early_pod_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         interface=node.interface,
         network=str(ipaddress.ip_network(subnets[0])),
         mtu=spec.networking.mtu,
+        backend=flannel_backends.of(spec),
     )
     return (opened,)
 
@@ -231,7 +266,7 @@ class UseAddress(Step):
     def apply(self, target: Target, values: Values) -> None:
         """Terminate flannel. The kubelet restarts it with the Node's current address."""
         for pid in self._former(target.view):
-            target.host.kill(pid, signal.SIGTERM)
+            target.host.kill(pid, STOP_SIGNAL)
 
     def _former(self, view: View) -> Mapping[int, str]:
         """Return, by PID, the addresses that flannel uses but no interface has."""
@@ -311,7 +346,7 @@ class RestartReaders(Step):
 
     def apply(self, target: Target, values: Values) -> None:
         for process in self._outdated(target.host):
-            target.host.kill(process.pid, signal.SIGTERM)
+            target.host.kill(process.pid, STOP_SIGNAL if process.name == PROGRAM else signal.SIGTERM)
 
     def _outdated(self, host: HostView) -> list[Process]:
         readers = (each for each in host.processes() if each.name in ("kube-proxy", "flanneld"))

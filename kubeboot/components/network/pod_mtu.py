@@ -11,8 +11,8 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import ClassVar
 
+from kubeboot.components.network import flannel_backends
 from kubeboot.components.network.cni_config import SUBNET_FILE
-from kubeboot.components.network.flannel import VXLAN
 from kubeboot.components.network.pod_network import BRIDGE
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -21,8 +21,6 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Link
 
-VXLAN_DEVICES: Mapping[str, int] = {"flannel.1": VXLAN, "flannel-v6.1": VXLAN + 20}
-"""The size of each device's headers. The kernel refuses an MTU that leaves no room for them."""
 _EMPTY_BRIDGE_MTU = 1500
 _SETTING = re.compile(rb"(?<=^FLANNEL_MTU=)\d+$", re.MULTILINE)
 
@@ -47,6 +45,7 @@ class EnsurePodMtu(Step):
 
     address: str
     mtu: int | None
+    backend: flannel_backends.Backend
     converges: ClassVar[bool] = False
 
     def check(self, view: View, values: Values) -> Check:
@@ -68,9 +67,10 @@ class EnsurePodMtu(Step):
         interface = find_interface(links, self.address)
         if current is None or interface is None:
             return _Changes()
-        mtu = self.mtu or interface.mtu - VXLAN
+        mtu = self.mtu or interface.mtu - self.backend.overhead
         wanted = {link.name: mtu for link in _bridge_and_ports(links)}
-        wanted |= {name: min(mtu, interface.mtu - headers) for name, headers in VXLAN_DEVICES.items()}
+        # The kernel refuses an MTU that leaves no room for a device's headers.
+        wanted |= {each.name: min(mtu, interface.mtu - each.overhead) for each in self.backend.devices}
         subnet_file = _SETTING.sub(b"%d" % mtu, current)
         return _Changes(
             f"{mtu} (networking.mtu)" if self.mtu else f"{mtu} ({interface.name} has {interface.mtu})",
@@ -93,4 +93,5 @@ def step(spec: ClusterSpec, node: NodeSettings) -> Step:
         on=node.name,
         address=node.address,
         mtu=spec.networking.mtu,
+        backend=flannel_backends.of(spec),
     )

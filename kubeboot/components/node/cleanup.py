@@ -9,6 +9,7 @@ from collections.abc import Sequence
 
 from kubeboot import errors
 from kubeboot.components.load_balancer import keepalived
+from kubeboot.components.network import flannel_backends
 from kubeboot.components.runtime.external_runtime import advice
 from kubeboot.config import containerd, cri
 from kubeboot.engine.step import Blocked, Check, Drift, Impact, Ok, Step, Target, View
@@ -115,7 +116,7 @@ def steps(
 
 # The network: the virtual IP, interfaces, nftables tables.
 
-LINKS = ("cni0", "flannel.1", "flannel-v6.1", "kube-ipvs0")
+LINKS = ("cni0", *flannel_backends.LINKS, "kube-ipvs0")
 _COMPONENT_TABLES = ("kube-proxy", "flannel-ipv4", "flannel-ipv6", "kube-network-policies")
 NFT_TABLES = (*_COMPONENT_TABLES, "cni_hostport", "cni_plugins_masquerade")
 """The last two tables are created by the CNI plugins on machines without iptables."""
