@@ -85,6 +85,7 @@ images:
   addon-metallb-speaker: {name: "quay.io/metallb/speaker:v0.16.2", record: metallb-speaker}
   addon-gateway-contour: {name: "ghcr.io/projectcontour/contour:v1.33.8", record: contour}
   addon-gateway-envoy: {name: "docker.io/envoyproxy/envoy:distroless-v1.38.9", record: envoy}
+  addon-gateway-addresses: {name: "docker.io/library/busybox:1.37.0", record: busybox, package: busybox}
   addon-cert-manager-controller: {name: "quay.io/jetstack/cert-manager-controller:v1.21.3", record: cert-manager-controller}
   addon-cert-manager-webhook: {name: "quay.io/jetstack/cert-manager-webhook:v1.21.3", record: cert-manager-webhook}
   addon-cert-manager-cainjector: {name: "quay.io/jetstack/cert-manager-cainjector:v1.21.3", record: cert-manager-cainjector}

@@ -34,6 +34,7 @@ _UNLIKE_HELM = (
     " with the value in --values, and without its --option"
 )
 
+_NamespacedName = Annotated[str, Field(pattern="^$|^[^/]+/[^/]+$")]
 _KINDS: Mapping[str, type | tuple[type, ...]] = {
     "string": str,
     "number": (int, float),
@@ -47,12 +48,15 @@ class Option(Model):
     """An option of an addon. An option without a default is required.
 
     `replaces` is an addon that is not needed if this option is set. A `secret` option is never displayed.
+    `images` are needed only if this option is set, and `service` then replaces the addon's Service.
     """
 
     title: str
     type: Literal["string", "number", "boolean", "list", "mapping"] = "string"
     default: Any = None
     replaces: str = ""
+    images: tuple[str, ...] = ()
+    service: _NamespacedName = ""
     secret: bool = False
     rejects: Rejects | None = None
     rejects_keys: Rejects | None = None
@@ -94,8 +98,8 @@ class Description(Model):
     question: Question
     page: Annotated[str, Field(pattern="^$|^/.+/proxy/")] = ""
     alias: str = ""
-    service: Annotated[str, Field(pattern="^$|^[^/]+/[^/]+$")] = ""
-    login: Annotated[str, Field(pattern="^$|^[^/]+/[^/]+$")] = ""
+    service: _NamespacedName = ""
+    login: _NamespacedName = ""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -135,9 +139,24 @@ class Addon:
 
     def needs(self, given: Mapping[str, Any]) -> tuple[str, ...]:
         """Return the addons that this addon requires with these options."""
-        described, values = self.description, self.options(given)
-        replaced = {option.replaces for name, option in described.options.items() if values[name]}
-        return tuple(name for name in described.needs if name not in replaced)
+        replaced = {option.replaces for option in self._set_options(given)}
+        return tuple(name for name in self.description.needs if name not in replaced)
+
+    def needed_images(self, given: Mapping[str, Any]) -> Mapping[str, str]:
+        """Return `images` without those that only unset options need."""
+        optional = {key for option in self.description.options.values() for key in option.images}
+        wanted = {key for option in self._set_options(given) for key in option.images}
+        unused = {image_component(self.name, key) for key in optional - wanted}
+        return {component: name for component, name in self.images.items() if component not in unused}
+
+    def service(self, given: Mapping[str, Any]) -> str:
+        """Return the Service at which outside clients reach the addon with these options, if any."""
+        services = (option.service for option in self._set_options(given))
+        return next(filter(None, services), self.description.service)
+
+    def _set_options(self, given: Mapping[str, Any]) -> Iterator[Option]:
+        values = self.options(given)
+        return (option for name, option in self.description.options.items() if values[name])
 
     def option_problems(self, given: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
         """Yield the name and the problem of each unknown, missing or invalid option."""
@@ -202,6 +221,8 @@ def parse(name: str, files: AddonTemplate, *, is_own: bool = True) -> Addon:
             raise ValueError(f"{DESCRIPTION}: the option `{ENABLED}` is built into every addon")
         if about.default is not None and not _is_of_type(about.default, about.type):
             raise ValueError(f"{DESCRIPTION}: the default of `{option}` must be a {about.type}")
+        if unknown := set(about.images) - set(description.images):
+            raise ValueError(f"{DESCRIPTION}: `{option}` needs the unknown image `{min(unknown)}`")
     return Addon(name, description, files.objects, files if is_own else None)
 
 
@@ -290,7 +311,8 @@ def is_enabled(spec: ClusterSpec, name: str) -> bool:
 
 def images(spec: ClusterSpec) -> Mapping[str, str]:
     """Return the image references of all enabled addons, by component."""
-    return {component: name for addon in enabled(spec) for component, name in addon.images.items()}
+    needed = (addon.needed_images(spec.addons[addon.name]) for addon in enabled(spec))
+    return {component: name for each in needed for component, name in each.items()}
 
 
 def has_cloud_controller(spec: ClusterSpec) -> bool:

@@ -40,7 +40,8 @@ def plan_enable(
     names = {image.component: image.name for image in catalog.images}
     images: tuple[Step, ...] = ()
     if source is not None and node:
-        wanted = {names.get(component, name) for component, name in addon.images.items()}
+        needed = addon.needed_images(spec.addons[addon.name])
+        wanted = {names.get(component, name) for component, name in needed.items()}
         own = {image.name: image for image in catalog.images if image.name in wanted}
         if cri_socket:
             images = containerd.external_image_steps(own.values(), host, source, spec, cri_socket)

@@ -93,7 +93,9 @@ def enable(options: AddonOptions, emit: Emit) -> AddonResult:
         message = f"{addon.name} was imported by an earlier kubeboot, so pod annotations expose its options"
         emit(Notice("warning", f"{message}: if an option is secret, import the chart again with --replace"))
     result = _run(plan, options, host, api, emit)
-    return result if options.dry_run else dataclasses.replace(result, addresses=_addresses(api, addon))
+    if options.dry_run:
+        return result
+    return dataclasses.replace(result, addresses=_addresses(api, addon, spec.addons[addon.name]))
 
 
 def _plan_enable(addon: Addon, spec: ClusterSpec, view: View, emit: Emit, *, dry: bool, wait: bool) -> Plan:
@@ -120,9 +122,9 @@ def _with_full_name(options: AddonOptions, existing: ClusterSpec) -> AddonOption
     return dataclasses.replace(options, name=addons.resolve_alias(options.name, existing, options.spec))
 
 
-def _addresses(api: ApiView, addon: Addon) -> tuple[str, ...]:
+def _addresses(api: ApiView, addon: Addon, given: Mapping[str, Any]) -> tuple[str, ...]:
     """Return the addresses at which clients outside the cluster reach the addon."""
-    namespace, _, name = addon.description.service.partition("/")
+    namespace, _, name = addon.service(given).partition("/")
     return outside_addresses(api, namespace, name) if name else ()
 
 
@@ -243,7 +245,7 @@ def show(spec: ClusterSpec, name: str, api: ApiView | None) -> AddonState:
     if api is None or record is None or not record.enabled:
         return AddonState(addon)
     problem = AddonWorks.of(addon, record.objects).problem(api)
-    return AddonState(addon, record, problem, _addresses(api, addon))
+    return AddonState(addon, record, problem, _addresses(api, addon, record.options))
 
 
 def _with_own(spec: ClusterSpec, found: Mapping[str, Record]) -> ClusterSpec:

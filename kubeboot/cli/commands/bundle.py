@@ -84,12 +84,15 @@ def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
 
 
 def _with_addons(spec: ClusterSpec, names: tuple[str, ...]) -> ClusterSpec:
-    """Return the spec with additional addons. Their options do not matter for a bundle."""
+    """Return the spec with additional addons. Options that need further images are set."""
     if not names:
         return spec
     from kubeboot.config import addons
 
-    found: dict[str, dict[str, Any]] = {addons.find(spec, name).name: {} for name in names}
+    found: dict[str, dict[str, Any]] = {
+        addon.name: {name: True for name, option in addon.description.options.items() if option.images}
+        for addon in (addons.find(spec, name) for name in names)
+    }
     return spec.model_copy(update={"addons": {**found, **spec.addons}})
 
 

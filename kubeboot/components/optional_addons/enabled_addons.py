@@ -95,7 +95,7 @@ def _steps(
         title=f"Check that the Nodes have the images of {addon.name}",
         on=CLUSTER,
         requires=frozenset(requires),
-        images=tuple(names.get(component, name) for component, name in addon.images.items()),
+        images=tuple(names.get(component, name) for component, name in addon.needed_images(options).items()),
         given=frozenset(names.values()),
         receivers=receivers,
     )

@@ -95,12 +95,22 @@ def _pod_problem(api: ApiView, name: str) -> str | None:
         status = pod.get("status") or {}
         containers = (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ()))
         messages = [
-            *((c.get("state") or {}).get("waiting", {}).get("message") for c in containers),
+            *map(_container_problem, containers),
             *(c.get("message") for c in status.get("conditions") or () if c.get("reason") == "Unschedulable"),
         ]
         if message := next(filter(None, messages), None):
             return f"pod {pod['metadata']['name']}: {message}"
     return None
+
+
+def _container_problem(status: Mapping[str, Any]) -> str:
+    """Return why a container is not running. Its termination message says more than a back-off."""
+    state = status.get("state") or {}
+    waiting = state.get("waiting", {})
+    latest = (status.get("lastState") or {}) if waiting.get("reason") == "CrashLoopBackOff" else state
+    ended = latest.get("terminated", {})
+    lines = ended.get("message", "").strip().splitlines() if ended.get("exitCode") else []
+    return str(lines[-1] if lines else waiting.get("message", ""))
 
 
 def _has_value(answer: Mapping[str, Any], expect: str) -> bool:

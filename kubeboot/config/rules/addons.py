@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from kubeboot.config import addons, syntax
+from kubeboot.config import addons, endpoint, syntax
+from kubeboot.config.addon_addresses import GATEWAY, GATEWAY_PORTS, uses_node_addresses
 from kubeboot.config.problems import Problem, did_you_mean
 from kubeboot.config.spec import ClusterSpec
 
@@ -43,4 +44,31 @@ def _enabled(spec: ClusterSpec) -> Iterator[Problem]:
                 yield Problem(path, f"needs the addon `{needed}`", f"add `{needed}: {{}}` to addons")
 
 
-ADDON_RULES = (_templates, _enabled)
+def _node_addresses(spec: ClusterSpec) -> Iterator[Problem]:
+    if not addons.is_enabled(spec, GATEWAY) or not uses_node_addresses(spec.addons[GATEWAY]):
+        return
+    path, alternative = ("addons", GATEWAY, "nodeAddresses"), "use the addon `metallb` or a load balancer"
+    if not spec.networking.kube_proxy:
+        message = (
+            "needs the kube-proxy that kubeboot manages, but networking.kubeProxy is false; a proxy that"
+            " uses IPVS would disconnect the Nodes from each other"
+        )
+        yield Problem(path, message, alternative)
+    ports = {"apiServer.bindPort": spec.api_server.bind_port}
+    if endpoint.runs_haproxy(spec, "control_plane"):
+        ports["loadBalancer.port"] = spec.load_balancer.port
+    for setting, port in ports.items():
+        if port in GATEWAY_PORTS:
+            yield Problem(path, f"would take port {port} away from the API ({setting})", alternative)
+
+
+def _public_addresses(spec: ClusterSpec) -> Iterator[Problem]:
+    given = spec.addons.get(GATEWAY, {}).get("publicAddresses")
+    path = ("addons", GATEWAY, "publicAddresses")
+    for text in map(str, given if isinstance(given, list) else ()):
+        ip = syntax.parse_ip(text)
+        if ip is None or not syntax.is_reachable(ip):
+            yield Problem(path, f"`{text}` is not an IP address that clients can reach")
+
+
+ADDON_RULES = (_templates, _enabled, _node_addresses, _public_addresses)

@@ -11,8 +11,8 @@ import ssl
 from kubeboot.pki import build as pki
 from kubeboot.pki import profiles
 from tests.e2e.support import addons, bare
-from tests.e2e.support.harness import Machine, eventually
-from tests.e2e.support.kube import apply, get
+from tests.e2e.support.harness import Machine, eventually, repeatedly
+from tests.e2e.support.kube import apply, get, kubectl
 
 SHOP = """\
 apiVersion: v1
@@ -167,7 +167,7 @@ def answers(place: str, host: str, path: str = "/", authority: bytes = b"") -> s
         connection.request("GET", path, headers={"Host": host})
         answer = connection.getresponse()
         return f"{answer.status} {answer.read().decode().strip()}"
-    except OSError as error:
+    except (OSError, http.client.HTTPException) as error:
         return f"{type(error).__name__}: {error}"
     finally:
         connection.close()
@@ -203,3 +203,36 @@ def echo(place: str, host: str) -> str:
 def enable(cp: Machine, *options: str) -> tuple[str, ...]:
     """Enable the addon, and return the gateway addresses that the command prints, HTTP first."""
     return tuple(url.partition("://")[2] for url in addons.enable(cp, "gateway", *options)["addresses"])
+
+
+def node_addresses(cp: Machine) -> set[str]:
+    """Return the addresses that the option `nodeAddresses` has published."""
+    status = get(cp, "service", "envoy-nodes", "-n", "projectcontour")["status"]
+    return {each["ip"] for each in status["loadBalancer"].get("ingress", ())}
+
+
+def assert_client_address_is_kept(cp: Machine, address: str) -> None:
+    """Check that a pod sees this computer's address in a request to port 80 of `address`."""
+    apply(cp, SHOP.replace("replicas: 3", "replicas: 1"))
+    await_greeting(address, "ingress.example.com")
+    with socket.create_connection((address, 80), timeout=5) as connection:
+        client = connection.getsockname()[0]
+    assert answers(address, "ingress.example.com", "/cgi-bin/client") == f"200 {client}"
+    kubectl(cp, "delete", "namespace", "shop", "--wait=false")
+
+
+def assert_rollout_is_uninterrupted(cp: Machine, address: str, host: str, authority: bytes) -> None:
+    """Replace all pods of a gateway with `nodeAddresses`, and check that no request to port 443 fails."""
+
+    def pods() -> set[str]:
+        return set(kubectl(cp, "get", "pods", "-A", "-l", "kubeboot.io/addon=gateway", "-o", "name").split())
+
+    old, responses = pods(), list[str]()
+    with repeatedly(lambda: responses.append(answers(address, host, "/", authority)), 0.02):
+        for namespace, name in (("projectcontour", "contour"), ("kube-system", "gateway-addresses")):
+            kubectl(cp, "rollout", "restart", "-n", namespace, f"daemonset/{name}")
+            kubectl(cp, "rollout", "status", "-n", namespace, f"daemonset/{name}", "--timeout=120s")
+        eventually("the old pods to end", 60, lambda: not old & pods())
+    print(f"{len(responses)} requests during the gateway's rollout")
+    assert responses
+    assert [each for each in responses if not each.startswith("200")] == []
