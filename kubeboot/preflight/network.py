@@ -5,9 +5,11 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
+from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.kubelet.config import parse_flags
 from kubeboot.components.network.flannel_backends import VXLAN, WIREGUARD
 from kubeboot.config import endpoint, node_cidrs, syntax
-from kubeboot.host.model import Listener, is_reachable_by_pods
+from kubeboot.host.model import Listener, is_reachable_by_pods, machine_addresses
 from kubeboot.preflight.model import Finding, PreflightContext
 
 PORTS = {
@@ -129,7 +131,8 @@ def address(context: PreflightContext) -> Iterable[Finding]:
             "NodeAddress",
             f"no interface of this machine has the address {context.node.address}",
             "set --apiserver-advertise-address to an address that `ip address` lists; behind NAT, use the "
-            "private address, and put the public one in ssh.host or `kubeboot kubeconfig --server`",
+            "private address, and put the public one in ssh.host or `kubeboot kubeconfig --server`; if the "
+            "address belongs to a VPN, start the VPN",
         )
     ip = ipaddress.ip_address(context.node.address)
     if not syntax.is_reachable(ip):
@@ -148,6 +151,27 @@ def address(context: PreflightContext) -> Iterable[Finding]:
             f"choose another address with --apiserver-advertise-address: {', '.join(_addresses(context))}",
             "warning",
         )
+
+
+def public_fallback(context: PreflightContext) -> Iterable[Finding]:
+    """Check that a Node does not move to a public address only because its VPN or private link is down."""
+    chosen = context.node.address
+    if context.spec.node.advertise_address or not context.is_managed or not _is_public(chosen):
+        return
+    own_flags, _ = parse_flags(context.text(kubelet_service.FLAGS))
+    former = own_flags.get("node-ip", "")
+    if _is_address(former) and not _is_public(former) and former not in machine_addresses(context.facts):
+        yield Finding(
+            "NodeAddressLost",
+            f"no interface has this Node's private address {former}, so the cluster's traffic would move to "
+            f"the public address {chosen}",
+            f"start the VPN or interface that has {former}; to move the Node, pass "
+            f"--apiserver-advertise-address {chosen}, or set that address in the inventory",
+        )
+
+
+def _is_public(address: str) -> bool:
+    return ipaddress.ip_address(address).is_global
 
 
 def second_address(context: PreflightContext) -> Iterable[Finding]:
@@ -249,7 +273,7 @@ def ipv6(context: PreflightContext) -> Iterable[Finding]:
 
 
 CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (
-    ports, vxlan_port, wireguard_ports, address, second_address, links, mtu, ipv6,
+    ports, vxlan_port, wireguard_ports, address, public_fallback, second_address, links, mtu, ipv6,
 )  # fmt: skip
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config.spec import Argument, Component, HostPathMount, NodeOptions, Registry
 from kubeboot.host.model import Chain, Nic
 from kubeboot.kube.objects.cluster import NodeInfo
@@ -42,6 +43,12 @@ def _address(address: str, *, among: tuple[Nic, ...] = ()) -> Seed:
     return all_of(
         facts(nics=(own, *among), default_source=address), spec(node=NodeOptions(advertise_address=address))
     )
+
+
+def _stopped_vpn(stage: Stage) -> None:
+    stage.touched = True
+    stage.host.write(kubelet_service.FLAGS, b'KUBELET_KUBEADM_ARGS="--node-ip=100.64.0.1"')
+    facts(nics=(Nic("eth0", ("11.0.0.11/24",)),), default_source="11.0.0.11")(stage)
 
 
 _PROC = "/proc/net/route"
@@ -99,6 +106,7 @@ FAULTS = (
         facts(nameservers=tuple(f"192.0.2.{n}" for n in range(50, 54))),
     ),
     Fault("50", "NodeAddress", "error", "addresses", facts(nics=(Nic("eth0", ("192.0.2.99/24",)),))),
+    Fault("50", "NodeAddressLost", "error", "addresses, the kubelet's flags", _stopped_vpn),
     Fault("50", "NodeAddressScope", "error", "addresses", _address("169.254.7.7")),
     Fault(
         "50",

@@ -40,7 +40,7 @@ def former_address(context: DoctorContext) -> Iterable[Finding]:
             "Address",
             f"the cluster knows this machine as {known}, but no interface has that address, so its kubelet "
             f"and pods are unreachable; the machine's current address is {context.address}",
-            context.rerun_command,
+            f"if {known} belongs to a VPN, start the VPN; if the machine has moved: {context.rerun_command}",
         )
 
 

@@ -44,6 +44,11 @@ def public(machine: Machine) -> str:
     return f"{_PUBLIC}.{machine.address.rpartition('.')[2]}"
 
 
+def source(lab: Lab) -> str:
+    """Return the address from which the workstation's connections arrive at the machines."""
+    return str(ipaddress.ip_interface(f"{lab.machines[0].address}/24").network[250])
+
+
 @contextlib.contextmanager
 def workstation(lab: Lab) -> Iterator[str]:
     """Yield the name of the workstation's network namespace."""
@@ -54,7 +59,7 @@ def workstation(lab: Lab) -> Iterator[str]:
         desk=desk,
         port=f"nat{os.getpid()}",
         bridge=f"br-{network[:12]}",
-        address=ipaddress.ip_interface(f"{lab.machines[0].address}/24").network[250],
+        address=source(lab),
         pairs=", ".join(f"{public(machine)} : {machine.address}" for machine in lab.machines),
     )
     with contextlib.ExitStack() as stack:
