@@ -222,6 +222,12 @@ def test_the_previous_release_differs_in_two_images() -> None:
     assert build.bundle_key((previous,)) != build.bundle_key((now,))
 
 
+def test_a_topic_patch_rebuilds_only_the_executables_of_its_module(checkout: Path) -> None:
+    before = keys(checkout)
+    (checkout / "components/cluster/patches/github.com/flannel-io/flannel+wireguard.patch").write_text("")
+    assert changed(before, keys(checkout)) == {"flanneld"}
+
+
 @pytest.mark.parametrize("path", ["go.sum", "patches/github.com/google/nftables.patch", "coredns/main.go"])
 def test_executables_that_share_a_go_mod_are_rebuilt_together(checkout: Path, path: str) -> None:
     before = keys(checkout)

@@ -19,7 +19,8 @@ PATCHES = "patches"
 """A subdirectory of each directory in components/, with one file per patched module path.
 
 A `.patch` file is applied to the module. A `.removed` file lists files that the build omits, because they are
-only for tests and pull in many dependencies. A further patch for a module is named `MODULE+TOPIC.patch`.
+only for tests and pull in many dependencies. `MODULE+TOPIC.patch` is a further patch that concerns only the
+module's own executables, so changing it rebuilds no others.
 """
 TRIPLETS = {"amd64": "x86_64-linux-gnu", "arm64": "aarch64-linux-gnu"}
 """The architectures that the lab builds for, and their names in Debian's paths and compilers."""
@@ -310,9 +311,16 @@ def _go(data: Mapping[str, Any], arch: str, unpatched: Mapping[str, Sequence[str
             recipe = GoRecipe(
                 home, package, data["toolchain"], tags, variables, module.static_c, module.upstream, without
             )
-            key = cache.key_of(*made_from, package, *files)
+            key = cache.key_of(*made_from, package, *(each for each in files if _concerns(each, package)))
             found.append(Executable(executable, module.version, key, recipe))
     return found
+
+
+def _concerns(file: Path, package: str) -> bool:
+    """Return whether a file in a package's directory of components/ is one of its inputs."""
+    if "+" not in file.name:
+        return True
+    return package.startswith(str(file).rpartition(f"/{PATCHES}/")[2].partition("+")[0])
 
 
 def _c(data: Mapping[str, Any], arch: str) -> list[Executable]:
