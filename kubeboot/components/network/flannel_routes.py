@@ -8,31 +8,62 @@ from __future__ import annotations
 
 import dataclasses
 import ipaddress
-import signal
 from collections.abc import Iterator
 
 from kubeboot.components.network.cni_config import SUBNET_FILE
-from kubeboot.components.network.flannel import PROGRAM
+from kubeboot.components.network.flannel import PROGRAM, STOP_SIGNAL
+from kubeboot.components.network.flannel_backends import VXLAN, WIREGUARD
 from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
-from kubeboot.kube.clients.api import ApiUnavailable, Object
+from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
+from kubeboot.kube.objects.cluster import node_addresses
 from kubeboot.kube.objects.names import shortened
 from kubeboot.steps import waits
 
-LINK = "flannel-v6.1"
 MANAGED = "flannel.alpha.coreos.com/kube-subnet-manager"
 """Marks a Node that flannel has routes to. flannel ignores all updates of a Node where it is not `true`."""
 _ADDRESS = "flannel.alpha.coreos.com/public-ipv6"
 """The annotation of a Node whose flannel has IPv6."""
+_BACKEND = "flannel.alpha.coreos.com/backend-type"
+_IPV6_PEER = "flannel.alpha.coreos.com/backend-v6-data"
 
 _SEE = "see the log of the flannel pod; `kubectl -n kube-flannel get pods -o wide` lists the pods"
 
 
-def ipv6_routes(host: HostView) -> frozenset[str]:
+def ipv6_routes(host: HostView, link: str = VXLAN.ipv6.name) -> frozenset[str]:
     """Return the networks that the machine routes through flannel's IPv6 interface."""
     rows = (line.split() for line in (host.read("/proc/net/ipv6_route") or b"").decode().splitlines())
-    return frozenset(str(ipaddress.IPv6Address(bytes.fromhex(row[0]))) for row in rows if row[-1:] == [LINK])
+    return frozenset(str(ipaddress.IPv6Address(bytes.fromhex(row[0]))) for row in rows if row[-1:] == [link])
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class KeepWireGuardPeers(Step):
+    """Every Node with WireGuard has flannel's annotation for its IPv6 address, before any flannel needs it.
+
+    A dual-stack flannel ignores a Node without it. Its new IPv4 tunnel would therefore lack all the Nodes
+    that the rollout has not reached yet.
+    """
+
+    def check(self, view: View, values: Values) -> Check:
+        names = _missing_addresses(view.api)
+        return Drift(f"set {_ADDRESS} on {shortened(names)}", "change") if names else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        for name, address in _missing_addresses(target.api).items():
+            target.api.patch_merge("v1", "Node", name, {"metadata": {"annotations": {_ADDRESS: address}}})
+
+
+def _missing_addresses(api: ApiView) -> dict[str, str]:
+    """Return, by name, the IPv6 address of each Node that uses WireGuard and lacks the annotation."""
+
+    def keep(node: Object) -> list[tuple[str, str]]:
+        annotations = node["metadata"].get("annotations") or {}
+        if annotations.get(_BACKEND) != WIREGUARD.name or _ADDRESS in annotations:
+            return []
+        return [(node["metadata"]["name"], address) for address in node_addresses(node) if ":" in address]
+
+    return dict(pairs[0] for pairs in api.list("v1", "Node", keep=keep) if pairs)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -57,7 +88,8 @@ class AnnouncesIpv6:
 def _name_of_silent(node: Object) -> str:
     """Return the Node's name if it is Ready and its flannel has no IPv6 address, or else ""."""
     annotations = node["metadata"].get("annotations") or {}
-    is_silent = MANAGED in annotations and _ADDRESS not in annotations
+    announcement = _IPV6_PEER if annotations.get(_BACKEND) == WIREGUARD.name else _ADDRESS
+    is_silent = MANAGED in annotations and announcement not in annotations
     return str(node["metadata"]["name"]) if is_silent and waits.is_ready(node) else ""
 
 
@@ -75,6 +107,8 @@ class KnowsIpv6Ranges:
     def unmet_reason(self, view: View, values: Values) -> str | None:
         if b"FLANNEL_IPV6_SUBNET" not in (view.host.read(SUBNET_FILE) or b""):
             return "flannel has no IPv6 range for this Node yet"
+        if ipv6_routes(view.host, WIREGUARD.ipv6.name):  # one route covers the ranges of all Nodes
+            return None
         try:
             ranges = [*self._other_ranges(view)]
         except ApiUnavailable as error:
@@ -116,4 +150,4 @@ class LearnIpv6Ranges(Step):
         """Terminate flannel. The kubelet restarts it."""
         for process in target.host.processes():
             if process.name == PROGRAM:
-                target.host.kill(process.pid, signal.SIGTERM)
+                target.host.kill(process.pid, STOP_SIGNAL)

@@ -8,7 +8,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 
-from kubeboot.components.network import node_ranges
+from kubeboot.components.network import node_ranges, wireguard
 from kubeboot.engine.events import Notice
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.ipv6 import checks
@@ -86,6 +86,8 @@ class ClusterIpv6(StagedRun):
         if without:
             names = shortened(str(node["metadata"]["name"]) for node in without)
             raise RunStopped(f"{names} joined without IPv6 in the meantime; add them to the inventory")
+        if wireguard.is_used(self._cluster.facts.spec):
+            self._run_on_lead(plans.plan_peers(self._lead), "publishing addresses")
         lead = self._tasks[self._lead]
         self._run_when_healthy(lead, plans.plan_cluster_objects(lead.plan), "updating the cluster's objects")
 

@@ -7,7 +7,7 @@ import ipaddress
 import pytest
 
 from kubeboot.components.network.flannel import SUBNET_FILE
-from kubeboot.components.network.flannel_routes import MANAGED, AnnouncesIpv6, LearnIpv6Ranges
+from kubeboot.components.network.flannel_routes import MANAGED, AnnouncesIpv6, LearnIpv6Ranges, KeepWireGuardPeers
 from kubeboot.engine.step import Drift, Ok, Target
 from kubeboot.engine.values import Values
 from kubeboot.host.model import Process
@@ -57,3 +57,25 @@ def test_flannel_is_restarted_only_when_all_other_nodes_have_ipv6() -> None:
     assert AnnouncesIpv6().unmet_reason(view, Values()) == "flannel has no IPv6 address on w-2"
     view.api.put(node("w-2", 2))  # type: ignore[attr-defined]
     assert AnnouncesIpv6().unmet_reason(view, Values()) is None
+
+
+def test_wireguard_peers_get_their_address_early_but_must_still_announce_their_tunnel() -> None:
+    peer = node("w-2", 2, has_ipv6=False)
+    peer["metadata"]["annotations"]["flannel.alpha.coreos.com/backend-type"] = "wireguard"
+    peer["status"]["addresses"] = [{"type": "InternalIP", "address": a} for a in ("192.0.2.2", "fd00::2")]
+    target = Target(FakeHost(), FakeApi(peer))
+    step = KeepWireGuardPeers(id="ipv6/peers", title="", on="w-1")
+    assert isinstance(step.check(target.view, Values()), Drift)
+    step.apply(target, Values())
+    (patched,) = target.api.list("v1", "Node")
+    assert patched["metadata"]["annotations"]["flannel.alpha.coreos.com/public-ipv6"] == "fd00::2"
+    assert step.check(target.view, Values()) == Ok()
+    assert AnnouncesIpv6().unmet_reason(target.view, Values()) == "flannel has no IPv6 address on w-2"
+
+
+def test_wireguard_needs_no_route_for_each_node() -> None:
+    host = FakeHost()
+    host.write(SUBNET_FILE, b"FLANNEL_IPV6_SUBNET=fd00:244:0:1::1/64\n")
+    host.write("/proc/net/ipv6_route", route("fd00:244::").replace("flannel-v6.1", "flannel-wg-v6").encode())
+    step = LearnIpv6Ranges(id="ipv6/routes", title="", on="w-1", node="w-1")
+    assert step.check(Target(host, FakeApi(node("w-2", 2))).view, Values()) == Ok()

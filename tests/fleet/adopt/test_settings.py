@@ -101,7 +101,7 @@ def test_a_cluster_with_flannel_keeps_its_ranges_and_kube_proxys_mode() -> None:
     assert [str(problem) for problem in all_rules.check(spec)] == []
 
 
-@pytest.mark.parametrize("backend", ["", "host-gw"])
+@pytest.mark.parametrize("backend", ["", "host-gw", "wireguard"])
 def test_any_other_pod_network_stays_user_managed(backend: str) -> None:
     spec = settings.read_spec(cluster(backend=backend))
     assert (spec.networking.pod_network, spec.networking.pod_subnet) == ("none", "")
