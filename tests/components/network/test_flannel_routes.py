@@ -7,7 +7,12 @@ import ipaddress
 import pytest
 
 from kubeboot.components.network.flannel import SUBNET_FILE
-from kubeboot.components.network.flannel_routes import MANAGED, AnnouncesIpv6, LearnIpv6Ranges, KeepWireGuardPeers
+from kubeboot.components.network.flannel_routes import (
+    MANAGED,
+    AnnouncesIpv6,
+    KeepWireGuardPeers,
+    LearnIpv6Ranges,
+)
 from kubeboot.engine.step import Drift, Ok, Target
 from kubeboot.engine.values import Values
 from kubeboot.host.model import Process
