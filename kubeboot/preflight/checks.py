@@ -14,6 +14,7 @@ from kubeboot.host import batch_reads
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.local import LocalView
 from kubeboot.preflight import (
+    addon_addresses,
     address_ranges,
     configured_paths,
     containerd,
@@ -53,6 +54,7 @@ CHECKS = (
     *network.RESOLVER_CHECKS,
     *proxies.CHECKS,
     *address_ranges.CHECKS,
+    *addon_addresses.CHECKS,
     *containerd.CHECKS,
     *external_runtime.CHECKS,
     *other_clusters.INSTALLER_CHECKS,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 from collections.abc import Callable, Iterable, Mapping
-from typing import Literal, TypeVar
+from typing import Any, Literal, TypeVar
 
 from kubeboot.components.network import flannel_backends
 from kubeboot.config.node import NodeSettings
@@ -60,6 +60,8 @@ class ClusterToJoin:
     version: str = ""
     clock_skew: float | None = None
     """Seconds by which the machine's clock is ahead of the cluster's."""
+    addons: Mapping[str, Mapping[str, Any]] = dataclasses.field(default_factory=dict)
+    """The options of the addons that a machine can read by name, although it cannot list addons."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -83,6 +85,8 @@ class PreflightContext:
     """The number of nodes after this run."""
     downloads_artifacts: bool = False
     """The machine downloads binaries and images with its own tools."""
+    nodes: tuple[NodeInfo, ...] = ()
+    """The existing Nodes when `init` runs again, which has no `cluster` to join."""
 
     @property
     def runs_etcd(self) -> bool:

@@ -61,6 +61,13 @@ FAULTS = (
         Fault("1", f"Port-{port}", "error", "/proc/net/tcp, /proc/PID/fd", listen(port))
         for port in (6443, 2379, 2380, 10250, 10257, 10259, 8443)
     ),
+    Fault(
+        "-",
+        "MetalLBPool",
+        "error",
+        _API,
+        cluster(addons={"metallb": {"addresses": [f"{FIT.default_source}/32"]}}),
+    ),
     Fault("52", "Port-8472", "error", "/proc/net/udp", listen(8472, "udp", "", 0)),
     Fault("53", "Firewall-firewalld", "warning", UNITS, run("firewalld.service")),
     Fault("54", "Firewall-ufw", "warning", UNITS, run("ufw.service")),

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from kubeboot import errors
+from kubeboot.actions.addons import conflicts
 from kubeboot.actions.machine import artifact_source, membership
 from kubeboot.actions.machine.run_plan import dry_run, interruptible, run_plan
 from kubeboot.actions.options import ADMIN_CONF
@@ -86,6 +87,7 @@ def enable(options: AddonOptions, emit: Emit) -> AddonResult:
     options = _with_full_name(options, existing)
     spec = _merge(existing, options)
     addon = addons.find(spec, options.name)
+    conflicts.require_none(addon.name, spec, existing, View(host, api), emit)
     plan = _plan_enable(addon, spec, View(host, api), emit, dry=options.dry_run, wait=options.wait)
     for remark in apply.remarks(plan.steps, api):
         emit(Notice("info", remark))

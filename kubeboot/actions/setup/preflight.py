@@ -22,8 +22,9 @@ from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.host.model import Facts
 from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.kube.objects.cluster import ClusterFacts
+from kubeboot.kube.records import addon_records
 from kubeboot.plans import node_settings
-from kubeboot.preflight import checks
+from kubeboot.preflight import addon_addresses, checks
 from kubeboot.preflight.model import Check, ClusterToJoin, Finding, PreflightContext
 from kubeboot.steps.packages import Requirement
 
@@ -154,7 +155,8 @@ def check_running_machine(
 def load_join_context(api: kube_cluster.ApiWithClock, cluster: ClusterFacts) -> ClusterToJoin:
     """Read the cluster's Nodes, API servers and clock, for the preflight checks of a joining machine."""
     nodes, clock_skew = kube_cluster.list_nodes(api), kube_cluster.clock_skew(api)
-    return ClusterToJoin(nodes, cluster.control_planes, cluster.version, clock_skew)
+    addons = addon_records.readable_options(api, addon_addresses.ADDONS)
+    return ClusterToJoin(nodes, cluster.control_planes, cluster.version, clock_skew, addons)
 
 
 def raise_for_findings(

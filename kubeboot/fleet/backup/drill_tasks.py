@@ -16,12 +16,20 @@ from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.runs.staged_run import node_of
 from kubeboot.fleet.runs.tasks import Task, TaskFactory
 from kubeboot.plans import drill, restore, up
-from kubeboot.preflight import address_ranges, checks, firewalls, network, network_managers, packages
+from kubeboot.preflight import (
+    addon_addresses,
+    address_ranges,
+    checks,
+    firewalls,
+    network,
+    network_managers,
+    packages,
+)
 from kubeboot.preflight.model import Finding, PreflightContext
 
 _NOT_NEEDED = frozenset(
     {*network.CHECKS, *network.RESOLVER_CHECKS, *network_managers.CHECKS, *firewalls.CHECKS,
-     *address_ranges.CHECKS, packages.openssl}
+     *address_ranges.CHECKS, *addon_addresses.CHECKS, packages.openssl}
 )  # fmt: skip
 """A drill uses no network, and renews no certificates."""
 

@@ -8,6 +8,7 @@ ConfigMaps.
 from __future__ import annotations
 
 import base64
+import contextlib
 import dataclasses
 import functools
 import gzip
@@ -211,6 +212,16 @@ def read_all(api: ApiView) -> tuple[Record, ...]:
         return ()
     # The ConfigMaps that an addon itself has in this namespace have the label too.
     return tuple(_with_secret(api, each) for each in found if each["metadata"]["name"].startswith(_PREFIX))
+
+
+def readable_options(api: ApiView, names: Collection[str]) -> Mapping[str, Mapping[str, Any]]:
+    """Return the options of these addons, if they are enabled and these credentials may read them."""
+    found = {}
+    for name in names:
+        with contextlib.suppress(ApiAccessDenied):
+            if (record := read(api, name)) and record.enabled:
+                found[name] = record.options
+    return found
 
 
 def with_enabled(spec: ClusterSpec, api: ApiView) -> ClusterSpec:

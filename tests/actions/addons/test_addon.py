@@ -109,3 +109,29 @@ def test_a_workstation_imports_no_images_from_its_bundle() -> None:
     source = mock.Mock(catalog=lambda: dataclasses.replace(catalog, images=images))
     for node, places in (("cp-1", {"here", CLUSTER}), (None, {CLUSTER})):
         assert {step.on for step in plan_enable("here", node, found, spec, source).steps} == places
+
+
+def add_node(api: FakeApi, name: str, address: str) -> None:
+    status = {"addresses": [{"type": "InternalIP", "address": address}]}
+    api.put({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}, "status": status})
+
+
+def test_a_pool_with_a_nodes_address_is_refused_only_if_it_is_new_and_there_are_several(api: FakeApi) -> None:
+    pool = {"addresses": ["10.0.0.11/32"]}
+    add_node(api, "cp-1", "10.0.0.11")
+    assert "safe only with a single Node" in run(api, addon.enable, "metallb", values=pool)[0]
+    add_node(api, "worker-1", "10.0.0.21")
+    with pytest.raises(errors.PreflightFailed, match=r"10.0.0.11 \(cp-1\).*nothing was changed"):
+        run(api, addon.enable, "metallb", values=pool)
+    optional_addons.enable(api, "metallb", **pool)
+    assert "take over" in run(api, addon.enable, "metallb")[0]
+
+
+def test_the_gateway_does_not_take_the_host_port_of_a_pod(api: FakeApi) -> None:
+    add_node(api, "cp-1", "10.0.0.11")
+    spec = {"nodeName": "cp-1", "containers": [{"ports": [{"hostPort": 443}]}]}
+    meta = {"name": "nginx", "namespace": "kube-system"}
+    api.put({"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec})
+    with pytest.raises(errors.PreflightFailed, match="443, which is a hostPort of kube-system/nginx"):
+        run(api, addon.enable, "gateway", values={"nodeAddresses": True})
+    assert run(api, addon.enable, "gateway", values={"nodeAddresses": True, "nodes": {"edge": True}}) == []
