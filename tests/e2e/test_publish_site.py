@@ -92,6 +92,20 @@ def test_every_node_of_a_hardened_cluster_serves_the_page(lab: Lab, cp: Machine)
         eventually(port, 60, lambda p=port, a=authority: WORKS in answers(p, HOST, "/", a))
 
 
+def test_the_nodes_own_addresses_serve_the_page_beside_metallb(lab: Lab, cp: Machine, address: str) -> None:
+    worker, second = lab["worker-1"], f"{cp.address.rpartition('.')[0]}.199"
+    nodes = {machine.address for machine in lab.machines}
+    assert set(gateway.enable(cp, "--set=nodeAddresses=true")) == nodes
+    worker.run("ip", "address", "add", f"{second}/32", "dev", "lo")
+    for place in (*nodes, second, address):
+        eventually(place, 30, lambda place=place: WORKS in answers(place, HOST))
+    worker.run("ip", "address", "delete", f"{second}/32", "dev", "lo")
+    eventually("the address to be withdrawn", 30, lambda: gateway.node_addresses(cp) == nodes)
+    assert addons.enable(cp, "gateway")["changed"] == 0
+    assert gateway.enable(cp, "--set=nodeAddresses=false")[0] == address
+    eventually("a closed port", 30, lambda: "ConnectionRefused" in answers(worker.address, HOST))
+
+
 def test_a_certificate_is_issued_through_acme(cp: Machine, address: str, tmp_path: Path) -> None:
     with acme_server.running(f"{cp.address.rpartition('.')[0]}.1", address, tmp_path) as acme:
         dns = f"dns: {{upstream: ['{acme.address}:{acme.dns}']}}\n"

@@ -30,6 +30,7 @@ PACKAGES = {
     "fish": "fish",
     "nft": "nftables",
     "iptables-nft": "iptables",
+    "busybox": "busybox",
     "shellcheck": "shellcheck",
 }
 """The Debian package of each program that tests run."""
