@@ -226,6 +226,9 @@ class FakeHost(FakeView):
     def restart(self, unit: str) -> None:
         self._start("restart", unit)
 
+    def reload_or_restart(self, unit: str) -> None:
+        self._start("restart", unit)
+
     def _start(self, op: str, unit: str) -> None:
         with self._change(op, full_name(unit)):
             before = self.systemd.show(unit).pid

@@ -8,6 +8,7 @@ adds the ports of addons whose pods use the machine's own network: an addon may 
 from __future__ import annotations
 
 import dataclasses
+import fnmatch
 import hashlib
 from collections.abc import Iterable
 
@@ -51,8 +52,10 @@ VXLAN = 8472
 POD_LINKS = ("cni0", "flannel.1", "flannel-v6.1")
 """The interfaces of pod traffic: on any other, a pod's source address is forged."""
 _HOOKS = ("input", "forward")
-_OWN = ("kube-proxy", "flannel-ipv4", "flannel-ipv6", "firewalld")
-"""The cluster's own tables, and firewalld's, which drops foreign rules and gets a policy instead."""
+_CLUSTER_TABLES = ("kube-proxy", "flannel-*", "kube-network-policies", "calico", "kubeboot-*")
+"""Patterns for the nftables tables that are not firewalls. Opening them would disable a protection."""
+_FIREWALLD_TABLE = "firewalld"
+"""firewalld removes foreign rules from its table, so it gets policies instead."""
 _KUBELET_CHAINS = "KUBE-"
 
 
@@ -177,6 +180,7 @@ def script(spec: ClusterSpec, node: NodeSettings) -> str:
         udp=udp_ports(spec, node),
         has_pods=has_pods,
         pods=tuple(("ip6" if ":" in part else "ip", part) for part in ranges),
+        untouched=(*_CLUSTER_TABLES, _FIREWALLD_TABLE),
         links=POD_LINKS,
         ipv6=any(":" in part for part in (node.address, *networking.service_ranges)),
         vrrp=endpoint.runs_keepalived(spec, node.role),
@@ -193,6 +197,17 @@ def _has_pods(node: NodeSettings) -> bool:
     return node.role in ("control_plane", "worker")
 
 
+def is_cluster_table(name: str) -> bool:
+    """Return whether an nftables table belongs to the cluster, rather than to a firewall."""
+    return any(fnmatch.fnmatchcase(name, pattern) for pattern in _CLUSTER_TABLES)
+
+
+def find_bypassed(host: HostView) -> list[str]:
+    """Return the cluster's own tables into which an earlier version of the script has put its rules."""
+    names = {f"kubeboot-{hook}" for hook in _HOOKS}
+    return sorted({c.table for c in host.nft_chains() if c.name in names and is_cluster_table(c.table)})
+
+
 def closed_chains(chains: Iterable[Chain]) -> tuple[Chain, ...]:
     """Return the nftables chains that filter traffic and have no kubeboot rule."""
     all_chains = tuple(chains)
@@ -201,7 +216,8 @@ def closed_chains(chains: Iterable[Chain]) -> tuple[Chain, ...]:
         chain
         for chain in all_chains
         if chain.hook in _HOOKS
-        and chain.table not in _OWN
+        and chain.table != _FIREWALLD_TABLE
+        and not is_cluster_table(chain.table)
         and (chain.family, chain.table, f"kubeboot-{chain.hook}") not in opened
     )
 
@@ -236,23 +252,26 @@ class OpenFirewalls(units.EnsureActive):
                 f"{unit_check.summary}{f', which opens {chains}' if chains else ''}", unit_check.change
             )
         if not self._has_run(view):
-            return Drift(f"restart {self.unit}: its script has changed", "change")
+            return Drift(f"reload {self.unit}: its script has changed", "change")
+        if bypassed := ", ".join(find_bypassed(view.host)):
+            return Drift(f"remove kubeboot's accept rules from {bypassed}", "change")
         return Drift(f"reopen {chains} after a firewall reload", "change") if chains else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
         if self._has_stale_unit_alone(target.view):
             target.host.daemon_reload()
         else:
-            super().apply(target, values)
+            target.host.enable(self.unit, reload=self._is_stale(target.host))
+            target.host.restart(self.unit)
 
     def _has_run(self, view: View) -> bool:
         """Return whether the current script has run."""
         return (view.host.read(STATE) or b"").split()[:1] == [self.digest.encode()]
 
     def _has_stale_unit_alone(self, view: View) -> bool:
-        """Return whether only the unit file changed. A restart would needlessly close the firewalls."""
+        """Return whether only the unit file changed. The script then need not run again."""
         unit = view.host.unit(self.unit)
-        is_open = self._has_run(view) and not find_closed(view.host)
+        is_open = self._has_run(view) and not find_closed(view.host) and not find_bypassed(view.host)
         return unit.stale and unit.active == "active" and unit.enabled and is_open
 
 

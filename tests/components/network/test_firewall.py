@@ -34,6 +34,7 @@ DROPS = (
 )
 ROLES: tuple[Role, ...] = ("control_plane", "worker", "etcd", "load_balancer")
 EXTERNAL = Etcd(external=ExternalEtcd(endpoints=("https://192.0.2.9:2379",)))
+CLUSTER_TABLES = ("kube-proxy", "flannel-ipv4", "kube-network-policies", "calico", "kubeboot-ports")
 LINKS = '{ "cni0", "flannel.1", "flannel-v6.1" }'
 
 
@@ -155,7 +156,7 @@ def test_a_changed_command_line_in_the_unit_does_not_restart_it() -> None:
     assert host.unit(firewall.UNIT).pid == process
 
 
-@pytest.mark.parametrize("table", ["kube-proxy", "flannel-ipv4", "firewalld"])
+@pytest.mark.parametrize("table", [*CLUSTER_TABLES, "firewalld"])
 def test_the_clusters_own_tables_are_not_treated_as_a_firewall(table: str) -> None:
     assert firewall.closed_chains([Chain("inet", table, "input", "input", "drop")]) == ()
 
@@ -219,9 +220,11 @@ class Machine:
         path.chmod(path.stat().st_mode | stat.S_IXUSR)
 
 
+RELOAD = "firewall-cmd --reload"
 NFT = """
 case "$*" in
     "list chains") cat "$ROOT/chains" ;;
+    "list chain "*) exit 1 ;;
     "-f -") sed 's/^/  /' >>"$LOG" ;;
     "-a list chain inet filter input") echo '	jump kubeboot-input # handle 7' ;;
 esac
@@ -281,6 +284,7 @@ def test_nftables_chains_get_a_jump_rule_and_iptables_chains_are_opened_with_ipt
     assert not [
         line
         for line in told
+        if not line.startswith("nft list")
         if "kube-proxy" in line or "output" in line or ("nft -f" in line and "ip filter" in line)
     ]
 
@@ -323,12 +327,57 @@ def test_firewalld_policies_are_added_on_open_and_removed_on_close(machine: Mach
     policies = machine.root / "firewalld" / "policies"
     policies.mkdir(parents=True)
     machine.command("firewall-cmd")
-    assert machine.run("open")[-1] == "firewall-cmd --reload"
+    assert RELOAD in machine.run("open")
+    assert RELOAD not in machine.run("open"), "the policies have not changed"
     host, pods = ((policies / name).read_text() for name in ("kubeboot.xml", "kubeboot-pods.xml"))
     assert '<port port="6443" protocol="tcp"/>' in host and '<egress-zone name="HOST"/>' in host
     assert '<source address="10.244.0.0/16"/><accept/>' in pods
-    assert machine.run("close")[-1] == "firewall-cmd --reload"
+    assert RELOAD in machine.run("close")
     assert list(policies.iterdir()) == []
+
+
+ZONE = "public (active)\n  interfaces: eth0\n  services: {}\n  ports: {}\n  rich rules: \n{}"
+
+
+@pytest.mark.needs("linux")
+def test_the_runtime_settings_of_firewalld_are_restored_after_its_reload(machine: Machine) -> None:
+    rule = """rule port port="82" protocol="tcp" log prefix="Ann's rule" accept"""
+    (machine.root / "firewalld" / "policies").mkdir(parents=True)
+    (machine.root / "runtime").write_text(ZONE.format("ssh", "80/tcp 81/udp", f"\t{rule}\n"))
+    (machine.root / "permanent").write_text(ZONE.format("ssh cockpit", "", ""))
+    cases = "--list-all-zones) cat runtime ;; --reload) cp permanent runtime ;;"
+    machine.command("firewall-cmd", f'cd "$ROOT"; case $1 in {cases} esac')
+    assert [line for line in machine.run("open") if "--zone" in line] == [
+        "firewall-cmd --zone=public --remove-service=cockpit",
+        "firewall-cmd --zone=public --add-port=80/tcp --add-port=81/udp",
+        f"firewall-cmd --zone=public --add-rich-rule={rule}",
+    ]
+
+
+@pytest.mark.needs("linux", "namespaces", "nft")
+@pytest.mark.parametrize("was_opened", [False, True], ids=["untouched", "opened by an earlier version"])
+@pytest.mark.parametrize("table", [*CLUSTER_TABLES, "filter"])
+def test_with_real_nftables_only_a_firewall_is_opened(tmp_path: Path, table: str, was_opened: bool) -> None:
+    own = "chain kubeboot-input { tcp dport 10250 accept; }" if was_opened else ""
+    rules = f"{'jump kubeboot-input;' if was_opened else ''} tcp dport 10250 drop;"
+    chain = f"chain input {{ type filter hook input priority 0; {rules} }}"
+    ruleset = f"table inet {table} {{\n{own}\n{chain}\n}}"
+    Machine(tmp_path).command("firewall-cmd", "exit 252")  # D-Bus would lead out of the namespace.
+    (tmp_path / "firewall").write_text(firewall.script(SPEC, NODE).replace("/run/", f"{tmp_path}/"))
+    listed = subprocess.check_output(
+        ("unshare", "--net", "sh", "-ec", "nft -f -; sh firewall open; nft list ruleset"),
+        input=ruleset,
+        cwd=tmp_path,
+        env={"PATH": f"{tmp_path}/bin:{os.environ['PATH']}", "LOG": os.devnull},
+        text=True,
+    )
+    assert "tcp dport 10250 drop" in listed
+    assert listed.count("jump kubeboot-input") == listed.count("chain kubeboot-input") == (table == "filter")
+
+
+@pytest.mark.needs("shellcheck")
+def test_shellcheck_finds_nothing() -> None:
+    subprocess.run(("shellcheck", "-"), input=firewall.script(SPEC, NODE), text=True, check=True)
 
 
 @pytest.mark.needs("linux")
