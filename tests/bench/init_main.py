@@ -46,6 +46,8 @@ def main(argv: Sequence[str]) -> int:
         say(f"  floor: {found.floors[-1]:.2f} s")
         for name in given.only:
             attempt(name, bundle, found, given)
+    for name, seconds in init_report.differences(found).items():
+        found.check_limit(name, seconds)
     for line in init_report.lines(found, given.steps):
         print(line)
     print(json.dumps(init_report.summary(found)))
@@ -55,7 +57,7 @@ def main(argv: Sequence[str]) -> int:
 def arguments(argv: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/bench/init", description=__doc__)
     parser.add_argument("-n", "--samples", type=int, default=3, help="how often each is measured")
-    parser.add_argument("--only", nargs="+", choices=ROUNDS, default=list(ROUNDS), help="which peers")
+    parser.add_argument("--only", nargs="+", choices=list(RUN), default=list(ROUNDS), help="which peers")
     parser.add_argument("--workers", type=int, default=1, help="0: no joins are measured")
     parser.add_argument("--steps", type=int, default=25, help="how many steps of ours are shown")
     parser.add_argument("--keep", type=Path, help="where journals, events and samples are kept")
@@ -73,7 +75,7 @@ def attempt(name: str, bundle: Bundle, found: Results, given: argparse.Namespace
 
 def one(name: str, bundle: Bundle, found: Results, given: argparse.Namespace) -> None:
     """Run one sample on fresh machines."""
-    joins = given.workers if name in ("kubeboot", "kubeadm") else 0
+    joins = given.workers if name in ("kubeboot", "kubeboot-open", "kubeadm") else 0
     with machines.booted(joins, name) as lab:
         cp = lab["cp-1"]
         if name == "scripted":  # Here, warming kubeboot's caches cannot affect the sample.
@@ -82,7 +84,7 @@ def one(name: str, bundle: Bundle, found: Results, given: argparse.Namespace) ->
         time.sleep(1.0)
         try:
             add(found, RUN[name](cp))
-            if name == "kubeboot":
+            if name in ("kubeboot", "kubeboot-open"):  # Both joins then meet a cluster of the same age.
                 again(cp, found)
             for worker in (m for n, m in lab.items() if n != "cp-1"):
                 add(found, peers.join(name, cp, worker))
@@ -113,6 +115,7 @@ def again(machine: Machine, found: Results) -> None:
 
 RUN: dict[str, Callable[[Machine], Sample]] = {
     "kubeboot": peers.kubeboot,
+    "kubeboot-open": peers.unrestricted,
     "kubeadm": peers.documented,
     "kubeadm-tuned": peers.tuned,
     "kubeboot-empty": peers.empty,

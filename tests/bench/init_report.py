@@ -17,8 +17,13 @@ RATIOS = {
     "ratio_empty": ("kubeboot-empty", "scripted"),
 }
 """The ratios that have target limits."""
-LIMITS = {"second init": 10.0, "second join": 10.0, "preflight": 3.0}
-"""The limits in seconds for commands that change nothing."""
+DIFFERENCES = {
+    "restrict_ports_init": ("kubeboot", "kubeboot-open"),
+    "restrict_ports_join": ("kubeboot-join", "kubeboot-open-join"),
+}
+"""The samples with and without a feature whose cost is limited."""
+LIMITS = {"second init": 10.0, "second join": 10.0, "preflight": 3.0, **dict.fromkeys(DIFFERENCES, 0.5)}
+"""The limits in seconds for commands that change nothing, and for the differences."""
 MILESTONES = {
     "kubelet/service": "the kubelet runs",
     "control-plane/rights": "the API server writes down its components' rights",
@@ -52,7 +57,7 @@ class Results:
 
     def check_limit(self, name: str, seconds: float) -> None:
         if seconds > LIMITS[name]:
-            self.failed.append(f"FAILED {name}: {seconds:.1f} s, the limit is {LIMITS[name]:.0f} s")
+            self.failed.append(f"FAILED {name}: {seconds:.1f} s, the limit is {LIMITS[name]:g} s")
 
     def median(self, peer: str) -> float | None:
         return median([s.seconds for s in self.samples.get(peer, ())])
@@ -76,6 +81,7 @@ def lines(found: Results, steps: int) -> Iterator[str]:
     yield f"{'--help':16} median {shown(median(found.help_cpu)):>8} of processor time"
     for name, value in ratios(found).items():
         yield f"{name:16} {'-' if value is None else value}"
+    yield from (f"{name} {seconds:+.2f} s" for name, seconds in differences(found).items())
     yield from found.failed
     ours = found.samples.get("kubeboot", [])
     if ours:
@@ -122,6 +128,12 @@ def ratios(found: Results) -> dict[str, float | None]:
     return {name: _ratio(found.median(a), found.median(b)) for name, (a, b) in RATIOS.items()}
 
 
+def differences(found: Results) -> dict[str, float]:
+    """Return the seconds that each feature adds to the median, if both sides were measured."""
+    medians = {name: (found.median(on), found.median(off)) for name, (on, off) in DIFFERENCES.items()}
+    return {name: round(on - off, 3) for name, (on, off) in medians.items() if on and off}
+
+
 def _ratio(ours: float | None, theirs: float | None) -> float | None:
     return round(ours / theirs, 3) if ours and theirs else None
 
@@ -133,6 +145,7 @@ def summary(found: Results) -> dict[str, Any]:
         "floor_seconds": median(found.floors),
         **{f"{re.sub('-', '_', peer)}_seconds": found.median(peer) for peer in found.samples},
         **ratios(found),
+        **{f"{name}_seconds": seconds for name, seconds in differences(found).items()},
         "second_run_seconds": median(found.second),
         "help_cpu_seconds": median(found.help_cpu),
         "restarts": {peer: sum(s.restarts for s in samples) for peer, samples in found.samples.items()},

@@ -147,6 +147,13 @@ def kubeboot(machine: Machine) -> Sample:
     return _sample("kubeboot", machine, lambda began: _run(machine, began, "init"))
 
 
+def unrestricted(machine: Machine) -> Sample:
+    """Measure `kubeboot init` without the restriction of internal ports."""
+    return _sample(
+        "kubeboot-open", machine, lambda began: _run(machine, began, "init", "--restrict-ports=false")
+    )
+
+
 def _run(machine: Machine, began: float, *argv: str) -> dict[str, Any]:
     return steps(machine.lines("sh", "-c", TIMED, "sh", *argv), began)
 
@@ -189,11 +196,12 @@ def empty(machine: Machine) -> Sample:
 def join(peer: str, control_plane: Machine, worker: Machine) -> Sample:
     """Measure the join of a worker, until a pending pod runs on it."""
     load = machines.load()
-    argv = join_command(peer, control_plane, worker)
+    program = peer.partition("-")[0]
+    argv = join_command(program, control_plane, worker)
     watch = observe.Watch(control_plane, worker, f"joined-{worker.name}", observe.RUNS)
     time.sleep(1.0)  # wait until the pod exists and is pending
     before, began = machines.processor_time(), time.monotonic()
-    parts = _run(worker, began, *argv[1:]) if peer == "kubeboot" else {"said": worker.run(*argv)[-200:]}
+    parts = _run(worker, began, *argv[1:]) if program == "kubeboot" else {"said": worker.run(*argv)[-200:]}
     ended = time.monotonic()
     seen = watch.answered(WITHIN)
     used = watch.processor_time.since(before)

@@ -45,6 +45,14 @@ def test_ratios_use_medians_and_are_none_if_one_side_is_missing() -> None:
     assert json.loads(json.dumps(said)) == said
 
 
+def test_the_cost_of_restricted_ports_is_reported_if_both_sides_were_measured() -> None:
+    found = results()
+    assert init_report.differences(found) == {}
+    found.add(Sample("kubeboot-open", 9.75, 9.0, 1.0))
+    assert init_report.summary(found)["restrict_ports_init_seconds"] == 0.25
+    assert "restrict_ports_init +0.25 s" in init_report.lines(found, 2)
+
+
 def test_milestones_are_relative_to_the_command_and_shown_with_the_lower_bound() -> None:
     at = init_report.milestones(results().samples["kubeboot"])
     assert [*at.values()] == sorted(at.values())
