@@ -1,6 +1,7 @@
 """Administrators and other software change the network of a running cluster, which finally gets IPv6.
 
-`doctor` reports each problem, and its hints and `up` repair it.
+`doctor` reports each problem, and its hints and `up` repair it. Before the worker joins and after its
+removal, it cannot reach the internal ports.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from kubeboot.components.network import cni_config, pod_addresses
+from tests.e2e.support import ip_families, open_ports
 from tests.e2e.support.harness import Lab, Machine, await_health, eventually
 from tests.e2e.support.ip_families import DUAL_STACK, check_network
 from tests.e2e.support.kube import FETCH, get, items, kubectl
@@ -28,7 +30,7 @@ from tests.e2e.support.pod_network import (
     undisturbed,
     use_name_server,
 )
-from tests.e2e.support.power import answers
+from tests.e2e.support.power import answers, boot, power
 from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1, ipv6=True)]
@@ -46,11 +48,40 @@ scheduler:
 """
 REPLACED = "ipv6/range-worker-1:after-8:kill"
 """Kills the run after the Node object is replaced, but before the workstation receives the result."""
+INTERNAL_PORTS = {open_ports.VXLAN, "10256/tcp"}
+OWN_PORTS = {"53/udp", "9100/tcp"}
+"""The administrator's servers. Port 9100 is internal only if the monitoring addon uses it."""
+
+
+def both_addresses(machine: Machine) -> tuple[str, str]:
+    return machine.address, ip_families.address(machine)
+
+
+def start_own_web_server(machine: Machine) -> None:
+    machine.run("systemd-run", "python3", "-m", "http.server", "--bind=::", "--directory=/srv", "9100")
+
+
+def check_as_outsider(lab: Lab) -> None:
+    """Assert that the worker reaches the administrator's ports of the control plane, but no internal one."""
+    cp = lab["cp-1"]
+    eventually("the servers", 180, lambda: open_ports.listening(cp) >= {*INTERNAL_PORTS, "9100/tcp"})
+    for address in both_addresses(cp):
+        open_ports.check_outsider(lab["worker-1"], cp, address, public=OWN_PORTS)
+
+
+def reaches_internal_ports(lab: Lab) -> bool:
+    cp, worker = lab["cp-1"], lab["worker-1"]
+    return all(open_ports.reached(worker, cp, address) >= INTERNAL_PORTS for address in both_addresses(cp))
+
+
+def test_a_new_cluster_closes_its_internal_ports_to_other_machines(lab: Lab, cp: Machine) -> None:
+    use_name_server(lab, cp)
+    start_own_web_server(cp)
+    cp.run("kubeboot", "init")
+    check_as_outsider(lab)
 
 
 def test_a_new_cluster_has_no_findings(lab: Lab, cp: Machine) -> None:
-    use_name_server(lab, cp)
-    cp.run("kubeboot", "init")
     lab["worker-1"].run(*join_command(cp))
     deploy_web(cp)
     await_health(*lab.machines)
@@ -154,3 +185,48 @@ def test_after_a_boot_pods_wait_for_flannel_and_keep_the_chained_plugin(lab: Lab
     eventually("the CNI file", 180, lambda: "mesh" in worker.run("cat", cni_config.PATH, check=False).out)
     assert "ConditionResult=yes" in worker.run("systemctl", "show", cni_config.UNIT).out
     assert "subnet.env: no such file" not in worker.run("journalctl", "-u", "containerd").out
+
+
+def test_a_node_reaches_the_internal_ports_until_it_is_removed(lab: Lab, cp: Machine) -> None:
+    await_health(*lab.machines)
+    assert reaches_internal_ports(lab)
+    cp.run("kubeboot", "node", "remove", "worker-1", "--force")
+    eventually("the ports to close", 15, lambda: not reaches_internal_ports(lab))
+    check_as_outsider(lab)
+
+
+def test_the_ports_are_closed_again_after_a_flush(lab: Lab, cp: Machine) -> None:
+    cp.run("nft", "flush", "ruleset")
+    eventually("the table", 10, lambda: "kubeboot-ports" in cp.run("nft", "list", "tables").out)
+    check_as_outsider(lab)
+
+
+def test_the_ports_are_closed_after_a_reboot(lab: Lab, cp: Machine) -> None:
+    power(lab, cp, "kill")
+    boot(lab, "cp-1")
+    start_own_web_server(cp)
+    check_as_outsider(lab)
+    await_health(cp, seconds=240)
+
+
+def test_a_missing_table_is_reported_and_repaired(lab: Lab, cp: Machine) -> None:
+    cp.run("sh", "-c", "systemctl stop kubeboot-ports && nft delete table inet kubeboot-ports")
+    assert reaches_internal_ports(lab)
+    assert "RestrictedPorts" in kubeboot(lab, "doctor", code=1).out
+    follow(cp, findings(cp)["RestrictedPorts"])
+    check_as_outsider(lab)
+
+
+def test_an_address_that_flannel_left_behind_is_reported_and_removed(lab: Lab, cp: Machine) -> None:
+    address = lab["worker-1"].address
+    cp.run("bridge", "fdb", "add", "02:00:00:00:00:01", "dev", "flannel.1", "dst", address)
+    eventually("the port to open", 15, lambda: open_ports.VXLAN in open_ports.reached(lab["worker-1"], cp))
+    follow(cp, findings(cp)[f"RestrictedPorts-{address}"])
+    check_as_outsider(lab)
+
+
+def test_the_restriction_is_switched_off_and_on(lab: Lab, cp: Machine) -> None:
+    cp.run("kubeboot", "init", "--restrict-ports", "false")
+    assert reaches_internal_ports(lab)
+    cp.run("kubeboot", "init", "--restrict-ports", "true")
+    check_as_outsider(lab)

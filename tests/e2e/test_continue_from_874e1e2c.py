@@ -14,7 +14,7 @@ import pytest
 from lablib import lock
 
 from kubeboot.components.cluster import identity
-from tests.e2e.support import earlier, restoring
+from tests.e2e.support import earlier, open_ports, restoring
 from tests.e2e.support.earlier import NEWEST
 from tests.e2e.support.harness import Lab, Machine, await_health, difference, eventually, snapshot
 from tests.e2e.support.kube import get, items, ready
@@ -96,6 +96,15 @@ def test_up_gives_the_cluster_an_id_without_a_restart(lab: Lab, cp: Machine, pla
     annotations = get(cp, "configmap", "kubeboot-config", "-n", "kube-system")["metadata"]["annotations"]
     assert cluster_id(cp) == cluster_id(lab["worker-1"]) == annotations["kubeboot.io/cluster-id"] != ""
     kubeboot(lab, "plan", inventory=inventory)
+    assert processes(lab) == running
+
+
+def test_the_internal_ports_are_restricted_only_on_request(lab: Lab, cp: Machine, place: Path) -> None:
+    outsider, nodes, running = lab["cp-2"], (cp, lab["worker-1"]), processes(lab)
+    assert all(open_ports.VXLAN in open_ports.reached(outsider, node) for node in nodes)
+    kubeboot(lab, "up", "--restrict-ports", "true", inventory=hosts(lab, place, "cp-1", "worker-1"))
+    for node in nodes:
+        open_ports.check_outsider(outsider, node)
     assert processes(lab) == running
 
 

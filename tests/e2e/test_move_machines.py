@@ -7,6 +7,7 @@ remedies that their messages suggest work.
 from __future__ import annotations
 
 import contextlib
+import re
 import signal
 import time
 from collections.abc import Iterator
@@ -15,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from kubeboot.components.load_balancer import haproxy
+from tests.e2e.support import open_ports
 from tests.e2e.support.harness import Lab, Machine, await_health, eventually, members, repeatedly
 from tests.e2e.support.kube import KUBECTL, configmaps, get, items, kubectl
 from tests.e2e.support.moving import BETWEEN, Site
@@ -48,13 +50,16 @@ def test_a_running_worker_keeps_its_pods(site: Site, cp: Machine) -> None:
             if not pod["spec"].get("hostNetwork")
         }
 
-    before = pods()
+    before, former = pods(), site["worker-1"].address
     site.move_running("worker-1", site.free_address(61))
     assert "worker-1  done" in site.kubeboot("up").err
     check_nodes(site)
     assert before and pods() == before
     execute = (*KUBECTL, "-n", "kube-system", "exec", "haproxy-worker-1", "--", "haproxy", "-v")
     eventually("kubectl exec", 120, lambda: cp.run(*execute, check=False).code == 0)
+    eventually("the new address", 60, lambda: open_ports.VXLAN in open_ports.reached(site["worker-1"], cp))
+    assert not re.search(rf"\b{re.escape(former)}\b", cp.run("nft", "list table inet kubeboot-ports").out)
+    open_ports.check_outsider(site["cp-4"], site["worker-1"])
 
 
 def test_up_moves_the_only_control_plane_and_reconnects_its_worker(site: Site) -> None:

@@ -7,11 +7,12 @@ from __future__ import annotations
 
 import pytest
 
-from tests.e2e.support import firewalls
+from tests.e2e.support import firewalls, open_ports
 from tests.e2e.support.balancers import addresses, has_haproxy, server_of
 from tests.e2e.support.harness import Lab, Machine, await_health, difference, eventually
 from tests.e2e.support.kube import ready
 from tests.e2e.support.on_machine import init, servers
+from tests.e2e.support.pod_network import findings, follow
 from tests.e2e.support.power import power
 
 pytestmark = [
@@ -72,8 +73,10 @@ def test_the_load_balancer_may_read_only_the_api_endpoints(lab: Lab, cp: Machine
 
 
 def test_the_other_machines_join_through_the_load_balancer(lab: Lab, cp: Machine, joins: Joins) -> None:
+    own_settings = firewalls.change_runtime_settings(lab["worker-1"])
     for name in ("cp-2", "worker-1"):
         lab[name].run(*joins[name])
+    assert firewalls.runtime_settings(lab["worker-1"]) == own_settings
     assert server_of(lab["worker-1"], "kubelet.conf") == f"https://{lab['lb-1'].address}:8443"
     assert not has_haproxy(lab["worker-1"])
     assert ready(cp) == dict.fromkeys(("cp-1", "cp-2", "worker-1"), "True")
@@ -81,6 +84,19 @@ def test_the_other_machines_join_through_the_load_balancer(lab: Lab, cp: Machine
     for machine in lab.machines:
         assert firewalls.findings(machine) == set()
         machine.run("kubeboot", "doctor")
+
+
+def test_the_opened_vxlan_port_accepts_only_nodes(lab: Lab) -> None:
+    for name, peer in (("cp-1", "cp-2"), ("cp-2", "worker-1"), ("worker-1", "cp-1")):
+        lab[name].run("systemctl", "reload", "kubeboot-firewall")  # All of the cluster's tables exist now.
+        assert open_ports.VXLAN in open_ports.reached(lab[peer], lab[name])
+        open_ports.check_outsider(lab["lb-1"], lab[name])
+
+
+def test_rules_that_bypass_network_policies_are_reported_and_removed(cp: Machine) -> None:
+    cp.run("nft", "-f", "-", stdin=firewalls.OPENED_POLICY_CHAIN)
+    follow(cp, findings(cp)["FirewallBypass"])
+    assert "kubeboot" not in cp.run("nft", "list", "table", "inet", "kube-network-policies").out
 
 
 def test_the_load_balancer_renews_its_token(lab: Lab, cp: Machine) -> None:
