@@ -118,6 +118,12 @@ def with_origin(spec: ClusterSpec, origin: Path | None) -> ClusterSpec:
     )
 
 
+def from_upstream(spec: ClusterSpec) -> ClusterSpec:
+    """Return a spec that reads missing checksums from their publishers, for a site that cannot reach them."""
+    overrides = {"mirrors": dict(sources.publishers(spec).originals.table), "locked": False}
+    return spec.model_copy(update={"artifacts": spec.artifacts.model_copy(update=overrides)})
+
+
 def verify_signature(spec: ClusterSpec, path: Path) -> str | None:
     """Verify a bundle's signature and return the signer's fingerprint, or None if no key is configured."""
     key_file = sources.bundle_key(spec.artifacts)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import re
 import threading
 import time
@@ -48,6 +49,7 @@ class ProgressCallbacks:
 
     on_message: Callable[[str], None] = lambda text: None
     on_progress: Callable[[str, int, int], None] = lambda name, done, total: None
+    on_warning: Callable[[str], None] = lambda text: None
 
 
 class Downloader:
@@ -285,10 +287,18 @@ _MIB = 1 << 20
 
 
 def text_progress(
-    say: Callable[[str], None], done: str = "downloaded", clock: Callable[[], float] = time.monotonic
+    say: Callable[[str], None],
+    done: str = "downloaded",
+    clock: Callable[[], float] = time.monotonic,
+    *,
+    warn: Callable[[str], None] | None = None,
 ) -> ProgressCallbacks:
-    """Report messages, and progress every few seconds. `done`: the verb for it, in the past tense."""
-    return ProgressCallbacks(on_message=say, on_progress=ProgressMeter(say, done, clock).update)
+    """Report messages, each warning once, and progress every few seconds with the past-tense verb `done`."""
+    return ProgressCallbacks(
+        on_message=say,
+        on_warning=functools.cache(warn or say),
+        on_progress=ProgressMeter(say, done, clock).update,
+    )
 
 
 class ProgressMeter:

@@ -18,7 +18,7 @@ FORMAT = 1
 INDEX = "index"
 """In place of an architecture: the digest of the index, which lists the manifests of all architectures."""
 HEADER = """\
-# Written by kubeboot: upstream's checksums and digests when these files and images were first used.
+# Written by kubeboot: the checksums and digests when these files and images were first used.
 # Other content is refused. To accept a change, remove its entry.
 """
 _HEX = re.compile(r"^[0-9a-f]{64}\Z")
@@ -32,6 +32,8 @@ class Entry:
     sha256: str
     size: int = 0
     members: Mapping[str, Entry] = dataclasses.field(default_factory=dict)
+    mirror: str = ""
+    """The mirror that supplied the checksum, unless another source confirms it."""
 
     @property
     def digest(self) -> str:
@@ -41,7 +43,8 @@ class Entry:
         """Merge two entries; ValueError when they differ."""
         if self.sha256 != other.sha256 or (self.size and other.size and self.size != other.size):
             raise ValueError(f"sha256 {self.sha256} in one file, {other.sha256} in the other")
-        return Entry(self.sha256, self.size or other.size, _merge_entries(self.members, other.members))
+        members = _merge_entries(self.members, other.members)
+        return Entry(self.sha256, self.size or other.size, members, self.mirror if other.mirror else "")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -96,7 +99,7 @@ def _parse_entry(data: Mapping[str, Any], key: str) -> Entry:
     if not _HEX.match(sha256) or not isinstance(size, int) or size < 0:
         raise ValueError(f"{data} has no valid {key} and size")
     members = {name: _parse_entry(member, "sha256") for name, member in data.get("members", {}).items()}
-    return Entry(sha256, size, members)
+    return Entry(sha256, size, members, str(data.get("mirror") or ""))
 
 
 def to_dict(lock_data: LockData) -> dict[str, Any]:
@@ -114,6 +117,7 @@ def to_dict(lock_data: LockData) -> dict[str, Any]:
 def _entry_to_dict(entry: Entry, *, digest: bool = False) -> dict[str, Any]:
     data: dict[str, Any] = {"digest": entry.digest} if digest else {"sha256": entry.sha256}
     data |= {"size": entry.size} if entry.size else {}
+    data |= {"mirror": entry.mirror} if entry.mirror else {}
     members = {name: _entry_to_dict(member) for name, member in sorted(entry.members.items())}
     return data | ({"members": members} if members else {})
 

@@ -25,6 +25,11 @@ class Reference:
     tag: str
     """The reference that is requested from a registry. A digest takes precedence over a tag."""
 
+    @property
+    def url(self) -> str:
+        """The repository's URL, which a prefix in the table of mirrors matches."""
+        return f"https://{self.host}/{self.repository}"
+
     @classmethod
     def parse(cls, name: str) -> Reference:
         """Parse a full name; ValueError without registry, or without tag and digest."""
@@ -55,8 +60,7 @@ class Mirrors:
 
     def repositories(self, reference: Reference) -> tuple[str, ...]:
         """Return the API URLs of an image's repository, such as `https://registry.k8s.io/v2/pause`."""
-        url = f"https://{reference.host}/{reference.repository}"
-        return tuple(map(registry_api_url, self.urls(url)))
+        return tuple(map(registry_api_url, self.urls(reference.url)))
 
 
 def _by_table(table: Mapping[str, tuple[str, ...]], url: str) -> tuple[str, ...]:

@@ -12,7 +12,7 @@ import re
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import urlencode, urlsplit
 
 from kubeboot import errors, user_files
@@ -23,6 +23,7 @@ from kubeboot.artifacts.mirrors import Mirrors, Reference
 from kubeboot.artifacts.oci import INDEXES, MANIFESTS, Manifest
 
 ACCEPT = ", ".join((*INDEXES, *MANIFESTS))
+T = TypeVar("T")
 
 
 class Registries:
@@ -37,16 +38,16 @@ class Registries:
         self.open = self._access.open
         self.public_url = self._access.public_url
 
-    def resolve(self, name: str, arch: str, index: str = "") -> Manifest:
-        """Return the manifest that a tag refers to now; the request needs https.
+    def resolve(self, name: str, arch: str, index: str = "") -> tuple[Manifest, str]:
+        """Return the manifest that a tag refers to now, and the repository URL that sent it over https.
 
         `index`: the digest that the tag must have in the image's own registry. A mirror may have built a
         different index.
         """
 
-        def ask(base: str, reference: Reference) -> Manifest:
+        def ask(base: str, reference: Reference) -> tuple[Manifest, str]:
             is_mirror = base not in Mirrors().repositories(reference)
-            return self._resolve(base, reference.tag, arch, "" if is_mirror else index)
+            return self._resolve(base, reference.tag, arch, "" if is_mirror else index), base
 
         return self._from_first_registry(name, ask)
 
@@ -60,7 +61,7 @@ class Registries:
         urls = tuple(f"{base}/blobs/{blob.digest}" for base in bases)
         return DownloadRequest(f"a layer of {name}", blob.sha256, urls, blob.size)
 
-    def _from_first_registry(self, name: str, ask: Callable[[str, Reference], Manifest]) -> Manifest:
+    def _from_first_registry(self, name: str, ask: Callable[[str, Reference], T]) -> T:
         """Return the answer of the first registry that has the image."""
         reference = Reference.parse(name)
         failures: list[tuple[str, DownloadError]] = []

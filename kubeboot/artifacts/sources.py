@@ -15,6 +15,7 @@ from kubeboot.artifacts.download import ProgressCallbacks, RetryPolicy
 from kubeboot.artifacts.http import HttpClient, invalid_artifact
 from kubeboot.artifacts.lock import LockData, UserLock
 from kubeboot.artifacts.mirrors import Mirrors
+from kubeboot.artifacts.provenance import Publishers
 from kubeboot.artifacts.registry import Credentials
 from kubeboot.artifacts.releases import Executable
 from kubeboot.artifacts.source import ReleaseSource, locked_executable
@@ -200,14 +201,7 @@ def release_source(
 ) -> ReleaseSource:
     """Return the release from a directory or from upstream. See `select_source` for the arguments."""
     settings = spec.artifacts
-    release = releases.find_release(
-        spec.kubernetes_version,
-        arch,
-        settings.image_repository,
-        endpoint.optional_images(spec),
-        addons.images(spec),
-        endpoint.unused_components(spec),
-    )
+    release = _pinned_release(spec, arch, settings.image_repository)
     if stored is not None:
         release = recorded.from_catalog(release, stored)
     of_own_addons = frozenset(name for addon in addons.enabled(spec) if addon.own for name in addon.images)
@@ -216,12 +210,33 @@ def release_source(
         release = recorded.from_lock(release, depot.contents(), of_own_addons)
         return ReleaseSource(depot.without_missing(release, LATER_IMAGES), depot)
     upstream = upstream_settings(settings, progress or ProgressCallbacks())
+    upstream = dataclasses.replace(upstream, publishers=publishers(spec))
     if settings.locked:
         release = recorded.from_lock(release, upstream.shipped.merge(upstream.lock.read()), of_own_addons)
     elif stored is not None:
         digests = recorded.image_digests(stored, upstream.shipped.merge(upstream.lock.read()))
         upstream = dataclasses.replace(upstream, shipped=upstream.shipped.merge(digests))
     return ReleaseSource(release, Upstream(upstream, locked=settings.locked, offline=offline))
+
+
+def _pinned_release(spec: ClusterSpec, arch: str, repository: str) -> releases.Release:
+    return releases.find_release(
+        spec.kubernetes_version,
+        arch,
+        repository,
+        endpoint.optional_images(spec),
+        addons.images(spec),
+        endpoint.unused_components(spec),
+    )
+
+
+def publishers(spec: ClusterSpec) -> Publishers:
+    """Return the publishers of a cluster's artifacts, which are the same for all architectures."""
+    arch = releases.ARCHITECTURES[0]
+    return Publishers.of(
+        _pinned_release(spec, arch, spec.artifacts.image_repository),
+        _pinned_release(spec, arch, releases.UPSTREAM_REPOSITORY),
+    )
 
 
 def missing_images(spec: ClusterSpec, catalog: Catalog) -> frozenset[str]:

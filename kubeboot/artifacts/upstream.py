@@ -14,7 +14,7 @@ from typing import TypeVar
 from urllib.parse import urlsplit
 
 from kubeboot import errors
-from kubeboot.artifacts import http, oci, source
+from kubeboot.artifacts import http, oci, provenance, source
 from kubeboot.artifacts.cache import Cache, file_sha256
 from kubeboot.artifacts.download import (
     Downloader,
@@ -26,7 +26,6 @@ from kubeboot.artifacts.download import (
 from kubeboot.artifacts.http import DownloadError, HttpClient, invalid_artifact
 from kubeboot.artifacts.lock import INDEX, Entry, LockData, UserLock
 from kubeboot.artifacts.mirrors import Mirrors
-from kubeboot.artifacts.oci import Manifest
 from kubeboot.artifacts.registry import Credentials, Registries
 from kubeboot.artifacts.releases import Release
 from kubeboot.artifacts.source import Storage, read_manifest
@@ -79,13 +78,15 @@ class Upstream:
         """Return the lock data; missing entries are read from upstream and added to the user's lock file."""
         lock_data = self._settings.shipped.merge(self._settings.lock.read())
         unlocked = missing_entries(release, lock_data)
-        if self._offline or not unlocked:
-            return lock_data
-        if self._locked:
-            raise unlocked_error(unlocked)
-        return LockUpdater(self._settings, self._registries, self, self._download_files).over(
-            release, lock_data
-        )
+        if unlocked and not self._offline:
+            if self._locked:
+                raise unlocked_error(unlocked)
+            updater = LockUpdater(self._settings, self._registries, self, self._download_files)
+            lock_data = updater.over(release, lock_data)
+        trusted = self._settings.publishers.trusted_mirrors(release, lock_data, self._settings.mirrors)
+        if trusted and not self._locked:
+            self._settings.progress.on_warning(provenance.warning(trusted))
+        return lock_data
 
     def _download_files(self, files: Mapping[str, Entry]) -> None:
         self._downloader.fetch_all([self._download(url, entry) for url, entry in files.items()])
@@ -131,14 +132,14 @@ class Upstream:
         self._delete_damaged([download.sha256 for download in layers.values()])
         self._downloader.fetch_all(files)
         self._downloader.fetch_all(list(layers.values()), self._registries.open)
-        self._record_sizes(files)
+        self._record_sizes({url: lock_data.files[url] for url in release.urls()})
 
-    def _record_sizes(self, files: Sequence[DownloadRequest]) -> None:
+    def _record_sizes(self, files: Mapping[str, Entry]) -> None:
         """Add sizes to the user's lock file, so that the next run can show its progress."""
         sizes = {
-            download.name: Entry(download.sha256, self._settings.cache.path(download.sha256).stat().st_size)
-            for download in files
-            if not download.size
+            url: dataclasses.replace(entry, size=self._settings.cache.path(entry.sha256).stat().st_size)
+            for url, entry in files.items()
+            if not entry.size
         }
         if sizes:
             self._settings.lock.add(LockData(sizes))
@@ -186,9 +187,9 @@ class LockUpdater:
         checksums = map_all(
             lambda url: self._published_checksum(url, sums[url]), [url for url in sums if url]
         )
-        return LockData({url: Entry(sha256) for url, sha256 in checksums.items()})
+        return LockData(checksums)
 
-    def _published_checksum(self, url: str, published_url: str) -> str:
+    def _published_checksum(self, url: str, published_url: str) -> Entry:
         failures: list[tuple[str, DownloadError]] = []
         for checksum_url in self._settings.mirrors.urls(published_url):
             try:
@@ -197,7 +198,8 @@ class LockUpdater:
                 failures.append((checksum_url, failure))
             else:
                 self._settings.progress.on_message(f"{url}: sha256 {sha256} from {checksum_url}")
-                return sha256
+                mirror = self._settings.publishers.mirror_of_checksum(published_url, checksum_url)
+                return Entry(sha256, mirror=mirror)
         raise unavailable(f"the checksum of {url}", failures)
 
     def _read_checksum(self, checksum_url: str, url: str) -> str:
@@ -216,19 +218,17 @@ class LockUpdater:
         """Return the manifests that the tags refer to now."""
         arch = release.arch
         names = [name for name in release.image_names() if lock_data.image(name, arch) is None]
-        manifests = map_all(lambda name: self._resolve_image(name, arch), names)
-        return LockData(
-            images={
-                name: {arch: Entry(manifest.sha256, manifest.size)} for name, manifest in manifests.items()
-            }
-        )
+        return LockData(images=map_all(lambda name: {arch: self._resolve_image(name, arch)}, names))
 
-    def _resolve_image(self, name: str, arch: str) -> Manifest:
+    def _resolve_image(self, name: str, arch: str) -> Entry:
         index = self._settings.shipped.image(name, INDEX)
-        manifest = self._registries.resolve(name, arch, index.digest if index else "")
+        manifest, url = self._registries.resolve(name, arch, index.digest if index else "")
         self._settings.cache.put(manifest.data)
-        self._settings.progress.on_message(f"{name} for {arch}: {manifest.digest} from its registry")
-        return manifest
+        mirror = self._settings.publishers.mirror_of_tag(name, url)
+        self._settings.progress.on_message(
+            f"{name} for {arch}: {manifest.digest} from {mirror or 'its registry'}"
+        )
+        return Entry(manifest.sha256, manifest.size, mirror=mirror)
 
     def _file_members(self, release: Release, lock_data: LockData) -> LockData:
         """Download archives and compute the checksums of the files in them."""
@@ -240,9 +240,8 @@ class LockUpdater:
 
     def _with_members(self, url: str, release: Release, entry: Entry) -> Entry:
         path = self._storage.file(url, entry)
-        return Entry(
-            entry.sha256, path.stat().st_size, source.member_checksums((path,), release.members(url))
-        )
+        members = source.member_checksums((path,), release.members(url))
+        return dataclasses.replace(entry, size=path.stat().st_size, members=members)
 
     def _image_members(self, release: Release, lock_data: LockData) -> LockData:
         images: dict[str, dict[str, Entry]] = {}
@@ -308,6 +307,7 @@ class UpstreamSettings:
     credentials: Credentials = dataclasses.field(default_factory=Credentials)
     progress: ProgressCallbacks = dataclasses.field(default_factory=ProgressCallbacks)
     retries: RetryPolicy = dataclasses.field(default_factory=RetryPolicy)
+    publishers: provenance.Publishers = dataclasses.field(default_factory=provenance.Publishers)
 
 
 # Parallel requests.

@@ -345,7 +345,8 @@ def progress_printer(runtime: Runtime, done: str = "downloaded") -> ProgressCall
     """Return callbacks that print resolved artifacts and periodic download progress."""
     from kubeboot.artifacts import download
 
-    return download.text_progress(runtime.say, done)
+    label = runtime.stderr.paint("warn", "warning:")
+    return download.text_progress(runtime.say, done, warn=lambda text: runtime.say(f"{label} {text}"))
 
 
 def resolve_architecture(selected: str | None) -> str:

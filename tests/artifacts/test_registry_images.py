@@ -112,7 +112,7 @@ class Web:
 
 
 def resolve(web: Any, index: str, mirrors: Mirrors = Mirrors()) -> str:  # noqa: B008 - a stand-in
-    return Registries(web, mirrors, Credentials()).resolve(NAME, "amd64", index).digest
+    return Registries(web, mirrors, Credentials()).resolve(NAME, "amd64", index)[0].digest
 
 
 def test_an_image_is_found_by_its_digest_though_its_tag_has_moved() -> None:
@@ -120,7 +120,7 @@ def test_an_image_is_found_by_its_digest_though_its_tag_has_moved() -> None:
     index, before = web.index, resolve(web, "")
     web.registry.add("app", "v1", {"app": b"another"})
     assert resolve(web, "") != before
-    found = Registries(web, Mirrors(), Credentials()).resolve(f"{NAME}@{index}", "amd64")  # type: ignore[arg-type]
+    found, _ = Registries(web, Mirrors(), Credentials()).resolve(f"{NAME}@{index}", "amd64")  # type: ignore[arg-type]
     assert found.digest == before
 
 

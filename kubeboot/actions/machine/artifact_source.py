@@ -62,7 +62,9 @@ def open_source(
     spec: ClusterSpec, arch: str, emit: Emit, *, dry: bool = False, stored: Catalog | None = None
 ) -> Bundle | ReleaseSource:
     """Return the source of binaries and images for any machine. `stored` is a catalog of versions to use."""
-    progress = download.text_progress(lambda text: emit(Notice("info", text)))
+    progress = download.text_progress(
+        lambda text: emit(Notice("info", text)), warn=lambda text: emit(Notice("warning", text))
+    )
     selected = sources.select_source(spec, arch, progress=progress, offline=dry, stored=stored)
     if spec.artifacts.bundle_key_file is not None and not isinstance(selected, Bundle):
         emit(Notice("warning", "a bundle key is configured but no bundle is used, so the key has no effect"))

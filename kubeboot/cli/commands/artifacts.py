@@ -76,6 +76,11 @@ def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
         "kubeboot artifacts lock --locked                # fail if an artifact is not in a lock file",
     ),
 )
+@click.option(
+    "--from-upstream",
+    is_flag=True,
+    help="read missing checksums from their publishers instead of mirrors; overrides --locked",
+)
 @options.architectures_option
 @options.download_options
 @options.dry_run_option
@@ -87,6 +92,8 @@ def lock(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
     spec = config_flags.load_config(ctx, params["config"]).spec
     runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
     archs = options.resolve_architectures(params["arch"])
+    if params["from_upstream"]:
+        spec = commands.from_upstream(spec)
     if params["dry_run"]:
         return command_output.print_preview(runtime, preview.lock(spec, archs))
     locked = commands.lock(spec, archs, options.progress_printer(runtime))
