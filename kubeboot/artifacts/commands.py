@@ -68,6 +68,8 @@ def lock(spec: ClusterSpec, archs: Sequence[str], progress: ProgressCallbacks) -
     for arch in archs:
         with _upstream(spec, arch, progress) as stock:
             lock_data: LockData = stock.lock_data
+        if not spec.artifacts.locked:  # the file also gets the checksums that kubeboot ships
+            sources.user_lock(spec.artifacts).add(directory.release_lock(stock.release, lock_data))
         files |= set(stock.release.urls()) & set(lock_data.files)
         images |= {(name, arch) for name in stock.release.image_names() if lock_data.image(name, arch)}
     return LockSummary(sources.user_lock(spec.artifacts).path, len(files), len(images))

@@ -143,7 +143,7 @@ def copy_release(root: Path, stock: ReleaseSource) -> None:
             _copy_verified(stock.storage.file(url, entry), root / relative_path(url), entry.sha256)
         for name in release.image_names():
             _copy_image(root, stock, name)
-        merged = UserLock(root / LOCK).add(_release_lock(release, lock_data))
+        merged = UserLock(root / LOCK).add(release_lock(release, lock_data))
         _replace(root / oci.LAYOUT_NAME, oci.LAYOUT)
         _replace(root / oci.INDEX_NAME, oci.index(tuple(_index_entries(root, merged))))
     except OSError as error:
@@ -157,7 +157,7 @@ def _copy_image(root: Path, stock: ReleaseSource, name: str) -> None:
         _copy_verified(source, target, blob.sha256)
 
 
-def _release_lock(release: Release, lock_data: LockData) -> LockData:
+def release_lock(release: Release, lock_data: LockData) -> LockData:
     """Return only the lock data that belongs to this release."""
     files = {url: lock_data.files[url] for url in release.urls()}
     return LockData(

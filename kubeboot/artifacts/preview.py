@@ -8,6 +8,7 @@ from pathlib import Path
 from kubeboot import user_files
 from kubeboot.artifacts import cache, commands, directory, oci, sources, upstream
 from kubeboot.artifacts.http import invalid_artifact
+from kubeboot.artifacts.lock import LockData
 from kubeboot.artifacts.source import ReleaseSource
 from kubeboot.config.spec import ClusterSpec
 
@@ -16,7 +17,8 @@ def lock(spec: ClusterSpec, archs: Sequence[str]) -> Iterator[str]:
     """Yield the additions to the lock file."""
     for arch in archs:
         with sources.release_source(commands.with_origin(spec, None), arch, offline=True) as stock:
-            yield from _lock_entries(spec, stock)
+            known = stock.lock_data if spec.artifacts.locked else sources.user_lock(spec.artifacts).read()
+            yield from _lock_entries(spec, stock, known)
 
 
 def pull(spec: ClusterSpec, archs: Sequence[str], to: Path | None) -> Iterator[str]:
@@ -43,8 +45,8 @@ def create_bundle(specs: Sequence[ClusterSpec], arch: str, to: Path) -> Iterator
     yield f"{user_files.describe_write(to)}, a bundle of Kubernetes {versions} for {arch}"
 
 
-def _lock_entries(spec: ClusterSpec, stock: ReleaseSource) -> Iterator[str]:
-    unlocked = upstream.missing_entries(stock.release, stock.lock_data)
+def _lock_entries(spec: ClusterSpec, stock: ReleaseSource, known: LockData) -> Iterator[str]:
+    unlocked = upstream.missing_entries(stock.release, known)
     if unlocked and spec.artifacts.locked:
         raise upstream.unlocked_error(unlocked)
     path = sources.user_lock(spec.artifacts).path
@@ -52,7 +54,7 @@ def _lock_entries(spec: ClusterSpec, stock: ReleaseSource) -> Iterator[str]:
 
 
 def _downloads(spec: ClusterSpec, stock: ReleaseSource) -> Iterator[str]:
-    yield from _lock_entries(spec, stock)
+    yield from _lock_entries(spec, stock, stock.lock_data)
     root = sources.cache_directory(spec.artifacts)
     missing = _find_missing(stock, root, lambda _, digest: oci.blob_name(digest))
     yield from (f"download {name} for {stock.release.arch} to {root}" for name in missing)

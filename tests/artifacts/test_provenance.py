@@ -15,8 +15,9 @@ import pytest
 
 from kubeboot import render
 from kubeboot.actions.machine import artifact_source
+from kubeboot.artifacts import releases
 from kubeboot.artifacts.http import HttpClient
-from kubeboot.artifacts.lock import Entry
+from kubeboot.artifacts.lock import Entry, LockData, UserLock
 from kubeboot.artifacts.mirrors import DOCKER_HUB, DOCKER_HUB_API
 from kubeboot.artifacts.provenance import Publishers
 from kubeboot.config.spec import ClusterSpec
@@ -53,6 +54,7 @@ class Sites:
 @pytest.fixture
 def sites(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Sites]:
     monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(releases, "shipped_lock", LockData)  # the stand-ins have other digests
     Path("ca.pem").write_bytes(downloads.authority().certificate)
     with Internet(a_release()).running() as upstream, Internet(a_release()).running() as mirror:
         sites, send = Sites(upstream, mirror), HttpClient.open
@@ -108,6 +110,16 @@ def test_each_command_warns_once_until_the_checksums_are_accepted(sites: Sites, 
 def test_a_mirror_that_supplied_nothing_causes_no_warning(sites: Sites) -> None:
     configure(mirrors={host: [f"{MIRROR}/empty", host] for host in ("https://dl.k8s.io", "https://ghcr.io")})
     assert count_warnings("artifacts pull") == 0 and sites.mirror.asked
+
+
+def test_a_released_package_needs_no_checksums_from_a_mirror(
+    sites: Sites, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    configure(mirrors=MIRRORS)
+    assert count_warnings("artifacts lock --from-upstream --lock shipped.yaml") == 0
+    monkeypatch.setattr(releases, "shipped_lock", UserLock(Path("shipped.yaml")).read)
+    assert count_warnings("artifacts lock") == 0
+    assert Path("lock.yaml").read_text() == Path("shipped.yaml").read_text()
 
 
 def test_an_image_repository_is_a_mirror_too(sites: Sites) -> None:
