@@ -37,6 +37,7 @@ class Fixed:
 
 _NEW = "a different value requires a new cluster"
 _RANGE = "the only possible change is to add an IPv6 range to an IPv4 range, with `kubeboot up`"
+_SWITCH = "all Nodes must switch together, which `kubeboot up --network-encryption NAME` does"
 
 
 def _format(field: str, value: object) -> str:
@@ -61,6 +62,7 @@ FIXED = (
     Fixed("networking.podNetwork", "networking.pod_network", _NEW, "--pod-network"),
     Fixed("networking.kubeProxy", "networking.kube_proxy", _NEW, "--kube-proxy"),
     Fixed("networking.flannelMode", "networking.flannel_mode", _NEW),
+    Fixed("networking.encryption", "networking.encryption", _SWITCH, "--network-encryption"),
     Fixed("networking.podSubnet", "networking.pod_subnet", _RANGE, "--pod-network-cidr"),
     Fixed("networking.serviceSubnet", "networking.service_subnet", _RANGE, "--service-cidr"),
     Fixed("networking.dnsDomain", "networking.dns_domain", _NEW, "--service-dns-domain"),
@@ -149,8 +151,17 @@ def with_added_ipv6(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpe
     pairs = ((own.pod_ranges, asked.pod_ranges), (own.service_ranges, asked.service_ranges))
     if any(len(a) != 1 or len(b) != 2 or _network(a[0]) != _network(b[0]) for a, b in pairs):
         return existing
-    ranges = {"pod_subnet": asked.pod_subnet, "service_subnet": asked.service_subnet}
-    return existing.model_copy(update={"networking": own.model_copy(update=ranges)})
+    return with_networking(existing, pod_subnet=asked.pod_subnet, service_subnet=asked.service_subnet)
+
+
+def with_requested_encryption(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
+    """Return the cluster's spec with the requested encryption, if any. Only `kubeboot up` can change it."""
+    return with_networking(existing, encryption=_merge_with_local(existing, requested).networking.encryption)
+
+
+def with_networking(spec: ClusterSpec, **fields: object) -> ClusterSpec:
+    """Return the spec with other values in its section `networking`."""
+    return spec.model_copy(update={"networking": spec.networking.model_copy(update=fields)})
 
 
 def with_adoption_choices(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:

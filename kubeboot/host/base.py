@@ -16,6 +16,7 @@ from kubeboot.host import (
     neighbours,
     os_updates,
     packages,
+    routing,
     scripts,
     selinux,
 )
@@ -28,6 +29,7 @@ from kubeboot.host.model import (
     Chain,
     Container,
     DamagedImage,
+    DeviceRoute,
     EtcdRestore,
     Facts,
     FileSystemSpace,
@@ -37,6 +39,7 @@ from kubeboot.host.model import (
     PackagedFile,
     PackageUpdates,
     Process,
+    RoutingRule,
     Rule,
     RuntimeStatus,
     StandaloneContainer,
@@ -146,6 +149,14 @@ class CommandView(abc.ABC):
     def route_source(self, address: str) -> str | None:
         """Return the source address for packets to `address`; None without a route."""
         return self._query(commands.route_source(address))
+
+    def device_routes(self) -> tuple[DeviceRoute, ...]:
+        """Return the routes of all tables, except default routes and those that the kernel has added."""
+        return self._query(routing.routes())
+
+    def routing_rules(self) -> tuple[RoutingRule, ...]:
+        """Return the policy routing rules of both IP families."""
+        return (*self._query(routing.rules(4)), *self._query(routing.rules(6)))
 
     def route_devices(self, addresses: tuple[str, ...]) -> Mapping[str, str]:
         """Return the device through which the kernel sends packets, for each address that it can reach."""
@@ -375,6 +386,29 @@ class CommandTarget(CommandView):
     def delete_address(self, address: str, link: str) -> None:
         """Delete an address (CIDR) from a network interface."""
         self._execute(commands.delete_address(address, link))
+
+    def add_routes(self, routes: tuple[DeviceRoute, ...]) -> None:
+        """Add routes, in place of any with the same destination and table."""
+        self._execute(routing.change_routes(), (routing.route_changes("replace", routes),))
+
+    def delete_routes(self, routes: tuple[DeviceRoute, ...]) -> None:
+        """Delete routes."""
+        self._execute(routing.change_routes(), (routing.route_changes("delete", routes),))
+
+    def add_routing_rule(self, rule: RoutingRule) -> None:
+        """Add a policy routing rule."""
+        self._execute(routing.add_rule(rule))
+
+    def delete_routing_rule(self, rule: RoutingRule) -> None:
+        """Delete a policy routing rule."""
+        self._execute(routing.delete_rule(rule))
+
+    def replace_nft_table(self, family: str, name: str, chains: str) -> None:
+        """Create or replace an nftables table in one transaction."""
+        table = f"table {family} {name}"
+        self._execute(
+            commands.run_nft(), (f"add {table}\ndelete {table}\n{table} {{\n{chains}}}\n".encode(),)
+        )
 
     def delete_nft_table(self, family: str, name: str) -> None:
         """Delete an nftables table."""

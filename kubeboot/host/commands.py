@@ -1,8 +1,8 @@
 """The closed table of commands that kubeboot runs on machines, local and remote ones alike.
 
-Besides it only `containerd`, `cri`, `iptables`, `packages`, `scripts` and `selinux` build command lines for
-machines. A script goes through `sh`, with positional arguments for what varies: no value ever becomes part of
-a script's text.
+Besides it only `containerd`, `cri`, `iptables`, `packages`, `routing`, `scripts` and `selinux` build command
+lines for machines. A script goes through `sh`, with positional arguments for what varies: no value ever
+becomes part of a script's text.
 """
 
 from __future__ import annotations
@@ -147,6 +147,10 @@ def set_mtu(name: str, mtu: int) -> Command:
 def delete_address(address: str, link: str) -> Command:
     gone = (b"Cannot assign requested address", b"Address not found", b"Cannot find device")
     return Command(("ip", "address", "delete", address, "dev", link), gone)
+
+
+def run_nft() -> Command:
+    return Command(("nft", "-f", "-"))
 
 
 def delete_nft_table(family: str, name: str) -> Command:

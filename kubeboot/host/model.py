@@ -82,6 +82,28 @@ class Link:
     """The bridge or bond of which it is a port."""
 
 
+MAIN_TABLE = 254
+
+
+@dataclasses.dataclass(frozen=True)
+class DeviceRoute:
+    """A unicast route. `destination` is in CIDR notation."""
+
+    destination: str
+    device: str
+    table: int = MAIN_TABLE
+
+
+@dataclasses.dataclass(frozen=True)
+class RoutingRule:
+    """A rule that looks up a table. Its priority identifies it, because `ip` prints selectors differently."""
+
+    version: int
+    priority: int
+    table: int
+    selector: str = dataclasses.field(default="", compare=False)
+
+
 @dataclasses.dataclass(frozen=True)
 class Chain:
     """A chain of nftables. `hook` (input, forward …) and `policy` are empty unless it filters packets."""

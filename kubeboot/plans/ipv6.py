@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable
 
-from kubeboot.components.network.flannel_routes import AnnouncesIpv6, KeepWireGuardPeers, LearnIpv6Ranges
+from kubeboot.components.network.flannel_routes import AnnouncesIpv6, LearnIpv6Ranges
 from kubeboot.components.network.node_ranges import AddRange, PodRanges
 from kubeboot.engine.plan import Plan
-from kubeboot.engine.step import CLUSTER, Step
+from kubeboot.engine.step import CLUSTER
 from kubeboot.kube.records.ipv6_record import Ipv6Addition
 from kubeboot.plans import parts, upgrade
 from kubeboot.steps import waits
@@ -38,17 +37,6 @@ def plan_range(host: str, node: str, ranges: PodRanges) -> Plan:
         ranges=ranges,
     )
     return Plan(COMMAND, f"{node}: assign an IPv6 pod range", (step,), {host: "control_plane"})
-
-
-def with_ranges(plan: Plan, steps: Iterable[Step]) -> Plan:
-    """Add these steps to a control plane's plan, for a dry run."""
-    return dataclasses.replace(plan, steps=(*plan.steps, *steps))
-
-
-def plan_peers(host: str) -> Plan:
-    """Keep the WireGuard peers connected while only some of them have IPv6."""
-    step = KeepWireGuardPeers(id="ipv6/peers", title="Tell flannel the Nodes' IPv6 addresses", on=CLUSTER)
-    return Plan(COMMAND, "publish the Nodes' IPv6 addresses", (step,), {host: "control_plane"})
 
 
 def plan_cluster_objects(plan: Plan) -> Plan:

@@ -55,8 +55,8 @@ class ExistingCluster:
     """The address of the primary control plane, which stores the settings; None for the local machine."""
     node_options: NodeOptions | None = None
     """The section `node` that `up` has stored for all machines."""
-    with_ipv6: ClusterSpec | None = None
-    """`spec` with the IPv6 ranges that this run may add, although address ranges are fixed."""
+    staged: ClusterSpec | None = None
+    """`spec` with the otherwise immutable settings that this run changes in stages."""
 
 
 def resolve_cluster(request: Request, cluster: ExistingCluster | NoCluster) -> ClusterSpec:
@@ -65,7 +65,7 @@ def resolve_cluster(request: Request, cluster: ExistingCluster | NoCluster) -> C
         existing_cluster.require_no_default_conflicts(request.default_conflicts)
         new_cluster.require_version(request.spec, has_ca=cluster.has_ca)
         return new_cluster.with_defaults(request.spec, request.skipped_phases)
-    stored = with_current_endpoint(cluster.with_ipv6 or cluster.spec, cluster.moved)
+    stored = with_current_endpoint(cluster.staged or cluster.spec, cluster.moved)
     spec = existing_cluster.apply_changes(stored, request.spec)
     if request.changes_cluster:
         spec = _with_endpoint(spec, _choose_endpoint(request, stored, spec, cluster.nodes))

@@ -22,11 +22,13 @@ from kubeboot.host.api import CommandFailed
 from kubeboot.host.distributions import PackageManager
 from kubeboot.host.model import (
     Container,
+    DeviceRoute,
     EtcdRestore,
     Facts,
     Image,
     IptablesTable,
     Process,
+    RoutingRule,
     StandaloneContainer,
 )
 from kubeboot.host.os_updates import REBOOT_REQUEST
@@ -332,6 +334,30 @@ class FakeHost(FakeView):
     def delete_link(self, name: str) -> None:
         with self._change("delete_link", name):
             self.link_table.pop(name, None)
+            self.route_table = [route for route in self.route_table if route.device != name]
+
+    def add_routes(self, routes: tuple[DeviceRoute, ...]) -> None:
+        with self._change("add_routes", "routes"):
+            assert all(route.device in self.link_table for route in routes)
+            new = {(route.destination, route.table) for route in routes}
+            kept = (route for route in self.route_table if (route.destination, route.table) not in new)
+            self.route_table = [*kept, *routes]
+
+    def delete_routes(self, routes: tuple[DeviceRoute, ...]) -> None:
+        with self._change("delete_routes", "routes"):
+            self.route_table = [route for route in self.route_table if route not in routes]
+
+    def add_routing_rule(self, rule: RoutingRule) -> None:
+        with self._change("add_routing_rule", str(rule.priority)):
+            self.rule_table = list(dict.fromkeys((*self.rule_table, rule)))
+
+    def delete_routing_rule(self, rule: RoutingRule) -> None:
+        with self._change("delete_routing_rule", str(rule.priority)):
+            self.rule_table = [each for each in self.rule_table if each != rule]
+
+    def replace_nft_table(self, family: str, name: str, chains: str) -> None:
+        with self._change("replace_nft_table", f"{family} {name}"):
+            self.nft = list(dict.fromkeys((*self.nft, (family, name))))
 
     def delete_address(self, address: str, link: str) -> None:
         with self._change("delete_address", f"{address} {link}"):

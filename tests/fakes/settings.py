@@ -78,7 +78,6 @@ VALUES: Mapping[str, Any] = {
     "kubelet": {"maxPods": 60, "shutdownGracePeriod": "60s", "systemReserved": {"memory": "1Gi", "cpu": "1"}},
     "kubeProxy": {"metricsBindAddress": "0.0.0.0:10249"},
     "networking.mtu": 1300,
-    "networking.encryption": "wireguard",
     "networking.restrictPorts": False,
     "networking.trustedRanges": ["198.51.100.0/24", "2001:db8:5::/64"],
     "addonTemplates.inline": {"own": _ADDON},

@@ -19,6 +19,7 @@ from kubeboot.host.model import (
     Chain,
     Container,
     DamagedImage,
+    DeviceRoute,
     Facts,
     FileSystemSpace,
     Image,
@@ -29,6 +30,7 @@ from kubeboot.host.model import (
     PackagedFile,
     PackageUpdates,
     Process,
+    RoutingRule,
     Rule,
     RuntimeStatus,
     Stat,
@@ -69,6 +71,8 @@ class FakeView:
         }
         self.listener_table: list[Listener] = []
         self.process_table: dict[int, Process] = {1: Process(1, "systemd", "/init.scope")}
+        self.route_table: list[DeviceRoute] = []
+        self.rule_table: list[RoutingRule] = []
         self.nft: list[tuple[str, str]] = []
         self.iptables_tables: list[IptablesTable] = []
         self.journals: dict[str, list[str]] = {}
@@ -221,6 +225,14 @@ class FakeView:
     def processes(self) -> tuple[Process, ...]:
         self._reach()
         return tuple(self.process_table.values())
+
+    def device_routes(self) -> tuple[DeviceRoute, ...]:
+        self._reach()
+        return tuple(self.route_table)
+
+    def routing_rules(self) -> tuple[RoutingRule, ...]:
+        self._reach()
+        return tuple(self.rule_table)
 
     def nft_tables(self) -> tuple[tuple[str, str], ...]:
         self._reach()

@@ -14,6 +14,7 @@ from collections.abc import Iterable
 
 from kubeboot import render
 from kubeboot.components.kubelet import kubeconfig
+from kubeboot.components.network import flannel_backends
 from kubeboot.config import endpoint, removals
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -49,8 +50,6 @@ FIREWALLS = (
 )
 VXLAN = 8472
 """flannel's port for other machines."""
-POD_LINKS = ("cni0", "flannel.1", "flannel-v6.1")
-"""The interfaces of pod traffic: on any other, a pod's source address is forged."""
 _HOOKS = ("input", "forward")
 _CLUSTER_TABLES = ("kube-proxy", "flannel-*", "kube-network-policies", "calico", "kubeboot-*")
 """Patterns for the nftables tables that are not firewalls. Opening them would disable a protection."""
@@ -71,9 +70,20 @@ def ports(spec: ClusterSpec, node: NodeSettings) -> tuple[int, ...]:
     }[node.role]
 
 
-def udp_ports(spec: ClusterSpec, node: NodeSettings) -> tuple[int, ...]:
+def udp_ports(spec: ClusterSpec, node: NodeSettings, *, both_backends: bool = False) -> tuple[int, ...]:
     """Return the UDP ports to open. The ports of a user-managed pod network are not included."""
-    return (VXLAN,) if spec.networking.has_flannel and _has_pods(node) else ()
+    backends = flannel_backends.BY_ENCRYPTION.values() if both_backends else (flannel_backends.of(spec),)
+    numbers = tuple(port for backend in backends for port in backend.ports(spec))
+    return numbers if spec.networking.has_flannel and _has_pods(node) else ()
+
+
+def pod_links(spec: ClusterSpec, *, both_backends: bool = False) -> tuple[str, ...]:
+    """Return the interfaces of pod traffic: on any other, a pod's source address is forged.
+
+    VXLAN's are always included, because they carry the traffic until a switch to WireGuard is complete.
+    """
+    has_wireguard = both_backends or flannel_backends.of(spec) is flannel_backends.WIREGUARD
+    return ("cni0", *(flannel_backends.LINKS if has_wireguard else flannel_backends.VXLAN.links))
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
@@ -90,11 +100,11 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     return (*opening_steps(spec, node), *_reopening_steps(node), *addons)
 
 
-def opening_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """Return the steps that install the script and its unit, and run it."""
-    text = script(spec, node)
+def opening_steps(spec: ClusterSpec, node: NodeSettings, *, both_backends: bool = False) -> tuple[Step, ...]:
+    """Return the steps that install the script and its unit, and run it. A switch needs `both_backends`."""
+    text = script(spec, node, both_backends=both_backends)
     unit = render.template("systemd/kubeboot-firewall.service.j2", script=SCRIPT, firewalls=FIREWALLS)
-    opened = (("TCP", ports(spec, node)), ("UDP", udp_ports(spec, node)))
+    opened = (("TCP", ports(spec, node)), ("UDP", udp_ports(spec, node, both_backends=both_backends)))
     texts = (f"{protocol} {', '.join(map(str, numbers))}" for protocol, numbers in opened if numbers)
     return (
         files.EnsureFile(
@@ -170,18 +180,18 @@ def _addon_steps(node: NodeSettings) -> tuple[Step, ...]:
     return (*written, state, timer)
 
 
-def script(spec: ClusterSpec, node: NodeSettings) -> str:
+def script(spec: ClusterSpec, node: NodeSettings, *, both_backends: bool = False) -> str:
     """Return the script that adds and removes the rules."""
     has_pods, networking = _has_pods(node), spec.networking
     ranges = networking.pod_ranges if has_pods and networking.has_flannel else ()
     return render.template(
         "firewall/firewall.sh.j2",
         tcp=ports(spec, node),
-        udp=udp_ports(spec, node),
+        udp=udp_ports(spec, node, both_backends=both_backends),
         has_pods=has_pods,
         pods=tuple(("ip6" if ":" in part else "ip", part) for part in ranges),
         untouched=(*_CLUSTER_TABLES, _FIREWALLD_TABLE),
-        links=POD_LINKS,
+        links=pod_links(spec, both_backends=both_backends),
         ipv6=any(":" in part for part in (node.address, *networking.service_ranges)),
         vrrp=endpoint.runs_keepalived(spec, node.role),
         addons=ADDONS_STATE,

@@ -38,6 +38,11 @@ class Backend:
         """Return the devices of both IP families."""
         return (self.ipv4, self.ipv6)
 
+    @property
+    def links(self) -> tuple[str, str]:
+        """Return the names of the devices."""
+        return (self.ipv4.name, self.ipv6.name)
+
     def device_for(self, network: str) -> Device:
         """Return the device that carries the traffic to an address or range."""
         return self.ipv6 if ":" in network else self.ipv4
@@ -73,3 +78,8 @@ LINKS = tuple(device.name for backend in BY_ENCRYPTION.values() for device in ba
 def of(spec: ClusterSpec) -> Backend:
     """Return the backend of a cluster with flannel."""
     return BY_ENCRYPTION[spec.networking.encryption]
+
+
+def other(backend: Backend) -> Backend:
+    """Return the backend that a switch to this one replaces."""
+    return VXLAN if backend is WIREGUARD else WIREGUARD

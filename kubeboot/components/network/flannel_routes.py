@@ -25,10 +25,10 @@ MANAGED = "flannel.alpha.coreos.com/kube-subnet-manager"
 """Marks a Node that flannel has routes to. flannel ignores all updates of a Node where it is not `true`."""
 _ADDRESS = "flannel.alpha.coreos.com/public-ipv6"
 """The annotation of a Node whose flannel has IPv6."""
-_BACKEND = "flannel.alpha.coreos.com/backend-type"
+BACKEND_TYPE = "flannel.alpha.coreos.com/backend-type"
 _IPV6_PEER = "flannel.alpha.coreos.com/backend-v6-data"
 
-_SEE = "see the log of the flannel pod; `kubectl -n kube-flannel get pods -o wide` lists the pods"
+SEE_LOG = "see the log of the flannel pod; `kubectl -n kube-flannel get pods -o wide` lists the pods"
 
 
 def ipv6_routes(host: HostView, link: str = VXLAN.ipv6.name) -> frozenset[str]:
@@ -59,7 +59,7 @@ def _missing_addresses(api: ApiView) -> dict[str, str]:
 
     def keep(node: Object) -> list[tuple[str, str]]:
         annotations = node["metadata"].get("annotations") or {}
-        if annotations.get(_BACKEND) != WIREGUARD.name or _ADDRESS in annotations:
+        if annotations.get(BACKEND_TYPE) != WIREGUARD.name or _ADDRESS in annotations:
             return []
         return [(node["metadata"]["name"], address) for address in node_addresses(node) if ":" in address]
 
@@ -82,13 +82,13 @@ class AnnouncesIpv6:
         return f"flannel has no IPv6 address on {shortened(silent)}" if silent else None
 
     def explain(self, view: View) -> str:
-        return _SEE
+        return SEE_LOG
 
 
 def _name_of_silent(node: Object) -> str:
     """Return the Node's name if it is Ready and its flannel has no IPv6 address, or else ""."""
     annotations = node["metadata"].get("annotations") or {}
-    announcement = _IPV6_PEER if annotations.get(_BACKEND) == WIREGUARD.name else _ADDRESS
+    announcement = _IPV6_PEER if annotations.get(BACKEND_TYPE) == WIREGUARD.name else _ADDRESS
     is_silent = MANAGED in annotations and announcement not in annotations
     return str(node["metadata"]["name"]) if is_silent and waits.is_ready(node) else ""
 
@@ -128,7 +128,7 @@ class KnowsIpv6Ranges:
             yield from parts
 
     def explain(self, view: View) -> str:
-        return _SEE
+        return SEE_LOG
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

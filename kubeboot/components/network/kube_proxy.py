@@ -21,6 +21,13 @@ def mode(spec: ClusterSpec) -> str:
     return str(spec.kube_proxy.get("mode") or "nftables")
 
 
+def masquerade_mark(spec: ClusterSpec) -> int:
+    """Return the mark of the packets that kube-proxy masquerades."""
+    section = spec.kube_proxy.get("nftables" if mode(spec) == "nftables" else "iptables")
+    bit = section.get("masqueradeBit") if isinstance(section, dict) else None
+    return 1 << (bit if isinstance(bit, int) else 14)
+
+
 def values(spec: ClusterSpec) -> Mapping[str, object]:
     """Return the template's values. On machines with haproxy, kube-proxy reaches the API through haproxy."""
     networking = spec.networking

@@ -8,7 +8,14 @@ from typing import Any
 
 from kubeboot import errors
 from kubeboot.components.kubelet import config
-from kubeboot.components.network import cni_config, flannel, pod_addresses, pod_mtu, pod_network
+from kubeboot.components.network import (
+    cni_config,
+    flannel,
+    former_backend,
+    pod_addresses,
+    pod_mtu,
+    pod_network,
+)
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Later, Ok, Step, StepRef, Target, View
@@ -215,7 +222,9 @@ def _pod_network_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...
 
 def _flannel_file_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Return the steps for flannel's files. They precede the registration, which may remove the files."""
-    return (cni_config.file_step(node), pod_mtu.step(spec, node)) if spec.networking.has_flannel else ()
+    if not spec.networking.has_flannel:
+        return ()
+    return (cni_config.file_step(node), pod_mtu.step(spec, node), former_backend.step(spec, node))
 
 
 def _role_labels(node: NodeSettings) -> tuple[tuple[str, str], ...]:

@@ -56,7 +56,7 @@ def _prepare(run: FleetRun) -> AdoptionRollback:
 
 def _require_rollback_possible(run: FleetRun) -> Adoption:
     facts, record = staged_run.require_cluster(run).facts, begin.require_foreign(run)
-    if change := facts.upgrade or facts.rotation or facts.ipv6:
+    if change := next((each for each in facts.changes if not isinstance(each, Adoption)), None):
         raise errors.ConfigInvalid(
             f"a rollback to kubeadm is no longer possible after {change.sentence}",
             hint="to roll back an upgrade, use `kubeboot upgrade abort`",

@@ -36,7 +36,7 @@ def read_facts(api: ApiWithVersion, authority: bytes, control_plane: HostView) -
     spec = read_spec(api, control_plane)
     kubelet = render.dump(kubelet_config.kubelet_config(spec))
     return ClusterFacts(
-        authority, spec, kubelet, cluster.control_planes(api), api.version(), adoption=Adoption()
+        authority, spec, kubelet, cluster.control_planes(api), api.version(), changes=(Adoption(),)
     )
 
 

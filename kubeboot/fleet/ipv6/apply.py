@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 from kubeboot import errors
 from kubeboot.actions.machine import affiliation
 from kubeboot.engine.events import Notice
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.ipv6 import begin, checks
 from kubeboot.fleet.ipv6.stages import ClusterIpv6
+from kubeboot.fleet.runs import network_change
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.plans import ipv6 as plans
 
 _FINAL = "adding IPv6 is permanent: the ranges {pods} and {services} cannot be removed or changed later"
 
@@ -23,8 +21,8 @@ def add(run: FleetRun) -> bool:
     Raises before any change if the work could not be finished, or if the user does not confirm it.
     """
     record, is_new = begin.find_record(run), not begin.has_begun(run)
-    run.connect_pending()
-    tasks = begin.members(begin.plan_tasks(run, begin.with_ranges(run)))
+    spec = network_change.with_only(run, "pod_subnet", "service_subnet")
+    tasks = network_change.members(network_change.plan_tasks(run, spec))
     checks.require_ready(run, tasks)
     if is_new:
         _warn(run)
@@ -40,17 +38,14 @@ def add(run: FleetRun) -> bool:
 
 def preview(run: FleetRun) -> dict[str, Task]:
     """List the stages and return the tasks of all machines for a dry run. Raises like `add`."""
-    run.connect_pending()
-    tasks = begin.plan_tasks(run, run.factory.spec)
-    members = begin.members(tasks)
+    tasks = network_change.plan_tasks(run, run.factory.spec)
+    members = network_change.members(tasks)
     checks.require_ready(run, members)
     _warn(run)
     addition = ClusterIpv6(run, members, begin.find_record(run))
-    for stage in addition.stages():
-        run.runner.emit(Notice("info", f"adding IPv6: {stage.title}: {', '.join(stage.machines)}"))
+    addition.list_stages(addition.stages())
     lead = tasks[run.lead.name]
-    steps = (step for plan in addition.range_plans(lead.on) for step in plan.steps)
-    return {**tasks, lead.name: dataclasses.replace(lead, plan=plans.with_ranges(lead.plan, steps))}
+    return {**tasks, lead.name: network_change.with_steps(lead, addition.range_plans(lead.on))}
 
 
 def _warn(run: FleetRun) -> None:

@@ -4,19 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from kubeboot.actions.setup import preflight
 from kubeboot.components.kubelet import version_change
 from kubeboot.components.network import node_ranges
 from kubeboot.fleet.access import connect
-from kubeboot.fleet.runs import staged_run
+from kubeboot.fleet.runs import network_change, staged_run
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import node_of
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.objects.cluster import without_images
 from kubeboot.kube.objects.names import shortened
 from kubeboot.pki import addresses
-from kubeboot.preflight import address_ranges, checks, network
-from kubeboot.preflight.model import Finding, PreflightContext
+from kubeboot.preflight import address_ranges, network
+from kubeboot.preflight.model import Finding
 
 CHECKS = (network.ipv6, network.second_address, network.mtu, network.wireguard_ports, *address_ranges.CHECKS)
 OPEN = "open ICMPv6 and the cluster's ports for IPv6 between all machines"
@@ -25,18 +24,12 @@ _SECONDS = 3.0
 
 def require_ready(run: FleetRun, tasks: Mapping[str, Task]) -> None:
     """Emit all findings. Raise PreflightFailed if there is an error."""
-    found = tuple(checks.with_level(each, run.factory.ignored) for each in _find_problems(run, tasks))
-    preflight.raise_for_findings(found, run.runner.emit, emit_errors=False)
+    network_change.require_no_errors(run, _find_problems(run, tasks))
 
 
 def _find_problems(run: FleetRun, tasks: Mapping[str, Task]) -> Iterator[Finding]:
     yield from _find_in_cluster(run, tasks)
-    nodes = {name: task for name, task in tasks.items() if task.machine.role in ("control_plane", "worker")}
-    found, failed = connect.map_parallel(nodes, lambda task: _find_on_machine(run, task))
-    for problems in found.values():
-        yield from problems
-    for name, error in failed.items():
-        yield Finding("Unchecked", error.message, error.hint or "start the machine", host=name)
+    yield from network_change.find_on_nodes(tasks, lambda task: _find_on_machine(run, task))
     if not run.factory.spec.open_firewall:  # otherwise this run may open the ports itself
         for name, text in find_unreachable(run, tasks).items():
             yield Finding("IPv6Unreachable", text, OPEN, host=name)
@@ -51,14 +44,7 @@ def _find_in_cluster(run: FleetRun, tasks: Mapping[str, Task]) -> Iterator[Findi
             "remove the IPv6 ranges; with another pod network, only a new cluster can be dual-stack",
         )
     nodes = cluster.api.list("v1", "Node", keep=without_images)
-    known = {node_of(task).name for task in tasks.values() if run.results.is_good(task.name)}
-    if missing := [name for node in nodes if (name := str(node["metadata"]["name"])) not in known]:
-        yield Finding(
-            "NodesMissing",
-            f"all Nodes must get IPv6 together, but {shortened(missing)} cannot be changed now "
-            "(unreachable, not in the inventory, or excluded by --limit)",
-            "start these machines and put them into the inventory, or remove them from the cluster first",
-        )
+    yield from network_change.find_missing_nodes(run, tasks, nodes, "get IPv6")
     if held := [str(node["metadata"]["name"]) for node in nodes if node["metadata"].get("finalizers")]:
         yield Finding(
             "NodeFinalizers",
@@ -76,13 +62,8 @@ def _find_in_cluster(run: FleetRun, tasks: Mapping[str, Task]) -> Iterator[Findi
 
 def _find_on_machine(run: FleetRun, task: Task) -> tuple[Finding, ...]:
     """Check that the machine has a second address, from which it reaches the primary control plane."""
-    cluster, node = staged_run.require_cluster(run), node_of(task)
-    machine = task.machine
-    context = PreflightContext(
-        run.factory.spec, node, machine.facts, machine.view(), is_managed=True, cluster=cluster.surroundings
-    )
-    found = checks.run_checks(context, CHECKS, run.factory.ignored)
-    if running := version_change.other_minor(task.plan, machine.host):
+    found = network_change.run_checks(run, task, CHECKS)
+    if running := version_change.other_minor(task.plan, task.machine.host):
         version = run.factory.spec.kubernetes_version
         message = f"the kubelet runs {running}, and needs a drain to change to {version}"
         found += (
@@ -108,6 +89,5 @@ def find_unreachable(run: FleetRun, tasks: Mapping[str, Task]) -> dict[str, str]
             return f"{task.name} cannot reach {lead} at {addresses.join(address, port)}: {error}"
         return ""
 
-    nodes = {name: task for name, task in tasks.items() if task.machine.role in ("control_plane", "worker")}
-    found, _ = connect.map_parallel(nodes, problem)
+    found, _ = connect.map_parallel(network_change.nodes(tasks), problem)
     return {name: text for name, text in found.items() if text}

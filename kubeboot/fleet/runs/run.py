@@ -38,7 +38,7 @@ from kubeboot.inventory.model import Machine
 from kubeboot.kube.clients.cached import ReadCache
 from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.kube.records import kubeboot_version, unfinished_changes
-from kubeboot.plans import settings
+from kubeboot.plans import settings, staged_settings
 from kubeboot.preflight import checks
 from kubeboot.preflight.joining import CLONE_CHECKS
 from kubeboot.preflight.model import ClusterToJoin, Finding, PreflightContext
@@ -96,7 +96,7 @@ def discover_cluster(
         if not (purpose.changes_version or purpose.read_foreign):
             stored_version.require_current(found.lead.view(), found.cluster.facts.spec)
     remove.require_node_names(found.cluster, options.inventory, request.machines, connector)
-    spec = _resolve_settings(request, found, runner.emit, adds_ipv6=purpose.changes_settings)
+    spec = _resolve_settings(request, found, runner.emit, has_stages=purpose.changes_settings)
     options = dataclasses.replace(options, spec=spec)
     if found.cluster is not None and purpose.changes_settings:
         options = dataclasses.replace(options, spec=_decide_verification(options.spec, found.cluster, runner))
@@ -143,10 +143,10 @@ def without_user_managed_etcd(request: Request, emit: Emit) -> Request:
     return check_request(given, emit)
 
 
-def _resolve_settings(request: Request, found: Discovery, emit: Emit, *, adds_ipv6: bool) -> ClusterSpec:
+def _resolve_settings(request: Request, found: Discovery, emit: Emit, *, has_stages: bool) -> ClusterSpec:
     """Merge the request into the cluster's settings. Raise ConfigInvalid if an immutable field changes.
 
-    With `adds_ipv6`, IPv6 ranges may be added next to the IPv4 ranges.
+    With `has_stages`, IPv6 ranges may be added, and the encryption of the pod network may change.
     """
     options, cluster, host = request.options, found.cluster, found.lead.host
     is_inferred = not request.given.spec.control_plane_endpoint
@@ -170,7 +170,7 @@ def _resolve_settings(request: Request, found: Discovery, emit: Emit, *, adds_ip
         moved=moves.current_addresses(stored, found),
         primary_address=_primary_address(found),
         node_options=record.read_node_options(cluster.api) if cluster else None,
-        with_ipv6=_with_ipv6(stored, options.spec, cluster) if cluster and adds_ipv6 else None,
+        staged=staged_settings.resolve(cluster.facts, options.spec) if cluster and has_stages else None,
     )
     return settings.resolve_cluster(wanted, existing)
 
@@ -180,15 +180,6 @@ def _primary_address(found: Discovery) -> str:
     lead = found.lead
     node = found.cluster.node_of(lead.facts) if found.cluster else None
     return lead.entry.address or next(iter(node.addresses if node else ()), machine_state.address_of(lead))
-
-
-def _with_ipv6(existing: ClusterSpec, requested: ClusterSpec, cluster: Cluster) -> ClusterSpec:
-    """Return the cluster's spec with the IPv6 ranges that this run or an unfinished earlier run adds."""
-    record = cluster.facts.ipv6
-    if record is None or record.finished:
-        return existing_cluster.with_added_ipv6(existing, requested)
-    ranges = {"pod_subnet": record.pods, "service_subnet": record.services}
-    return existing.model_copy(update={"networking": existing.networking.model_copy(update=ranges)})
 
 
 def _signs_kubelets(options: FleetOptions, cluster: Cluster | None) -> bool:

@@ -1,4 +1,4 @@
-"""A run that changes a cluster stage by stage: an upgrade, a rotation, an adoption or the addition of IPv6.
+"""A run that changes a cluster stage by stage: an upgrade, a rotation, an adoption or a network change.
 
 Each stage starts only after the previous one has been verified. A failure stops the run. The next run resumes
 there, because each stage checks the state of the machines.
@@ -186,6 +186,12 @@ class StagedRun:
             self._run.results.skip(self._tasks, str(stopped))
             return False
         return True
+
+    def list_stages(self, stages: Iterable[Stage]) -> None:
+        """Announce the stages with their machines, for a dry run."""
+        for stage in stages:
+            if stage.machines:
+                self._announce(f"{stage.title}: {', '.join(stage.machines)}")
 
     def report_finished(self) -> None:
         """Report every machine as finished for this run."""

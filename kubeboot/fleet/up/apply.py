@@ -17,6 +17,7 @@ from kubeboot.fleet.address_changes import moved_members
 from kubeboot.fleet.address_changes.moved_together import MovedTogether
 from kubeboot.fleet.ipv6 import apply as add_ipv6
 from kubeboot.fleet.ipv6 import begin as ipv6
+from kubeboot.fleet.network_switch import apply as network_switch
 from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.fleet.runs import health, workers
 from kubeboot.fleet.runs.execute import TaskRunner
@@ -51,7 +52,11 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
         if ipv6.is_wanted(run):
             if not add_ipv6.add(run):
                 return run.finish(start)
-            run = _after_addition(run, discover_cluster(request, connector, runner))
+            run = _after_stages(run, discover_cluster(request, connector, runner))
+        elif network_switch.is_wanted(run):
+            if not network_switch.switch(run):
+                return run.finish(start)
+            run = _after_stages(run, discover_cluster(request, connector, runner))
         with Locks(run.lead, "up") as locks:
             if run.cluster is None:
                 with NewCluster(run, locks) as new:
@@ -86,8 +91,8 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
         return run.finish(start)
 
 
-def _after_addition(earlier: FleetRun, run: FleetRun) -> FleetRun:
-    """Return the run that applies the remaining configuration, now that the cluster has IPv6."""
+def _after_stages(earlier: FleetRun, run: FleetRun) -> FleetRun:
+    """Return the run that applies the remaining configuration, after a staged change of the network."""
     run.discover_etcd()
     for result in earlier.final_results():
         run.results.add(result, last=False)

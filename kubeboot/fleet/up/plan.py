@@ -16,6 +16,7 @@ from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.ipv6 import apply as add_ipv6
 from kubeboot.fleet.ipv6 import begin as ipv6
+from kubeboot.fleet.network_switch import apply as network_switch
 from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.fleet.runs import workers
 from kubeboot.fleet.runs.execute import Preview, TaskRunner
@@ -85,6 +86,8 @@ def _report_update(run: FleetRun, cluster: Cluster, listed: _ListedSteps) -> Non
             run.factory = dataclasses.replace(run.factory, ignored=ignored)
         if ipv6.is_wanted(run):
             tasks = add_ipv6.preview(run)
+        elif network_switch.is_wanted(run):
+            tasks = network_switch.preview(run)
         else:
             tasks = run.plan_machines(cluster, run.plan_etcd_machines(cluster), removed)
         _report_all(run, update.expecting_new_members(tasks), (*removed, *demoted), listed)

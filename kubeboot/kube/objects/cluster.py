@@ -6,7 +6,7 @@ import dataclasses
 import json
 import time
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 
 import pydantic
 import yaml
@@ -16,10 +16,9 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiUnavailable, ApiView, Object
 from kubeboot.kube.objects import configmaps, environment
-from kubeboot.kube.records import addon_records
+from kubeboot.kube.records import addon_records, unfinished_changes
 from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.kube.records.change_record import ChangeRecord
-from kubeboot.kube.records.ipv6_record import Ipv6Addition
 from kubeboot.kube.records.rotation_record import Rotation
 from kubeboot.kube.records.upgrade_record import Upgrade
 
@@ -27,6 +26,7 @@ NOT_KUBEBOOT = "KB_NOT_KUBEBOOT"
 """The reason id when a command finds a cluster that kubeboot did not create."""
 IDENTITY_ANNOTATION = "kubeboot.io/cluster-id"
 _TYPE_FIELDS = ("apiVersion", "kind")
+R = TypeVar("R", bound=ChangeRecord)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -45,21 +45,34 @@ class ClusterFacts:
     version: str
     """The version of the API server."""
     unavailable: frozenset[str] = frozenset()
-    upgrade: Upgrade | None = None
-    """The latest upgrade, which may have finished."""
-    rotation: Rotation | None = None
-    """The latest CA or key rotation, which may have finished."""
-    adoption: Adoption | None = None
-    """The adoption of the cluster from kubeadm, which may have finished."""
-    ipv6: Ipv6Addition | None = None
-    """The addition of IPv6 to an IPv4 cluster, which may have finished."""
+    changes: tuple[ChangeRecord, ...] = ()
+    """The latest record of each kind of change, finished or not."""
     identity: str = ""
     """The published cluster ID; empty in a cluster that has none yet."""
 
+    def latest(self, kind: type[R]) -> R | None:
+        """Return the latest change of this kind, which may have finished."""
+        return next((record for record in self.changes if isinstance(record, kind)), None)
+
+    def unfinished(self, kind: type[R]) -> R | None:
+        """Return the change of this kind that is in progress."""
+        record = self.latest(kind)
+        return record if record and not record.finished else None
+
     @property
-    def changes(self) -> tuple[ChangeRecord, ...]:
-        """The records of all these changes, finished or not."""
-        return tuple(filter(None, (self.adoption, self.upgrade, self.rotation, self.ipv6)))
+    def upgrade(self) -> Upgrade | None:
+        """The latest upgrade, which may have finished."""
+        return self.latest(Upgrade)
+
+    @property
+    def rotation(self) -> Rotation | None:
+        """The latest CA or key rotation, which may have finished."""
+        return self.latest(Rotation)
+
+    @property
+    def adoption(self) -> Adoption | None:
+        """The adoption of the cluster from kubeadm, which may have finished."""
+        return self.latest(Adoption)
 
 
 class ApiWithVersion(ApiView, Protocol):
@@ -99,10 +112,7 @@ def read_facts(api: ApiWithVersion, authority: bytes) -> ClusterFacts:
         kubelet,
         control_planes(api),
         api.version(),
-        upgrade=Upgrade.decode(settings),
-        rotation=Rotation.decode(settings),
-        adoption=Adoption.decode(settings),
-        ipv6=Ipv6Addition.decode(settings),
+        changes=unfinished_changes.decode_all(settings),
         identity=_identity(settings),
     )
 

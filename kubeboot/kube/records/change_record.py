@@ -14,7 +14,9 @@ from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects import configmaps
 
-ChangeKind = Literal["upgrade", "upgrade rollback", "CA rotation", "key rotation", "adoption", "IPv6"]
+ChangeKind = Literal[
+    "upgrade", "upgrade rollback", "CA rotation", "key rotation", "adoption", "IPv6", "network switch"
+]
 """`CA rotation` replaces the Kubernetes CA, which every machine has. `key rotation` is any other rotation."""
 
 

@@ -1,4 +1,4 @@
-"""Which command may run while an upgrade, a rotation, an adoption or the addition of IPv6 is in progress.
+"""Which command may run while a change of the whole cluster, such as an upgrade, is in progress.
 
 A command is refused if it would undo a part of the change, or set up a machine that the change would miss.
 Whatever removes a machine or rescues the cluster is always allowed: the change may be unable to end
@@ -16,9 +16,11 @@ from kubeboot.kube.objects import configmaps
 from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.kube.records.change_record import ChangeKind, ChangeRecord
 from kubeboot.kube.records.ipv6_record import Ipv6Addition
+from kubeboot.kube.records.network_switch_record import NetworkSwitch
 from kubeboot.kube.records.rotation_record import Rotation
 from kubeboot.kube.records.upgrade_record import Upgrade
 
+_RECORDS: tuple[type[ChangeRecord], ...] = (Adoption, Upgrade, Rotation, Ipv6Addition, NetworkSwitch)
 _ANY: tuple[ChangeKind, ...] = get_args(ChangeKind)
 
 ALLOWED_DURING: Mapping[str, tuple[ChangeKind, ...]] = {
@@ -28,8 +30,8 @@ ALLOWED_DURING: Mapping[str, tuple[ChangeKind, ...]] = {
     "os reboot": (),
     # During a rollback the cluster's settings still name the newer version, which no kubelet may keep.
     "join": ("upgrade", "key rotation"),
-    "up": ("IPv6",),
-    "plan": ("IPv6",),
+    "up": ("IPv6", "network switch"),
+    "plan": ("IPv6", "network switch"),
     "upgrade plan": ("upgrade",),
     "upgrade apply": ("upgrade",),
     "upgrade abort": ("upgrade", "upgrade rollback"),
@@ -75,5 +77,9 @@ def read(api: ApiView) -> tuple[ChangeRecord, ...]:
 
 def decode(config_map: Object | None) -> tuple[ChangeRecord, ...]:
     """Return the changes that are in progress according to ConfigMap kubeboot-config."""
-    records = (kind.decode(config_map) for kind in (Adoption, Upgrade, Rotation, Ipv6Addition))
-    return tuple(record for record in records if record is not None and not record.finished)
+    return tuple(record for record in decode_all(config_map) if not record.finished)
+
+
+def decode_all(config_map: Object | None) -> tuple[ChangeRecord, ...]:
+    """Return the latest record of each kind of change, finished or not."""
+    return tuple(filter(None, (kind.decode(config_map) for kind in _RECORDS)))

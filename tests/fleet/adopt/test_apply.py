@@ -69,13 +69,21 @@ class _Running:
     exists: bool = True
 
 
-def be(monkeypatch: pytest.MonkeyPatch, world: World, adoption: Adoption | None, **facts: Any) -> None:
+def be(
+    monkeypatch: pytest.MonkeyPatch,
+    world: World,
+    adoption: Adoption | None,
+    upgrade: Upgrade | None = None,
+    **facts: Any,
+) -> None:
     """Make the cluster report this adoption record."""
     seen = world.answering
 
     def answering(states: Any, *_: object) -> Any:
         cluster = seen(states)
-        changed = dataclasses.replace(cluster.facts, adoption=adoption, **facts)
+        changed = dataclasses.replace(
+            cluster.facts, changes=tuple(filter(None, (adoption, upgrade))), **facts
+        )
         return dataclasses.replace(cluster, facts=changed)
 
     monkeypatch.setattr("kubeboot.fleet.discovery.discover.first_ready_api", answering)

@@ -53,7 +53,9 @@ def be(monkeypatch: pytest.MonkeyPatch, world: World, record: Ipv6Addition | Non
         cluster = seen(states)
         ended = ("cp-1", "recording") in world.worked[1:]
         spec = cluster.facts.spec.model_copy(update={"networking": BOTH}) if ended else cluster.facts.spec
-        facts = dataclasses.replace(cluster.facts, ipv6=None if ended else record, spec=spec)
+        facts = dataclasses.replace(
+            cluster.facts, changes=(record,) if record and not ended else (), spec=spec
+        )
         return dataclasses.replace(cluster, facts=facts)
 
     monkeypatch.setattr("kubeboot.fleet.discovery.discover.first_ready_api", answering)

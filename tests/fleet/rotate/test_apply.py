@@ -250,7 +250,7 @@ def test_up_and_plan_name_the_command_that_resumes_the_rotation(
 
     def rotating(states: Any, *_: object) -> Any:
         cluster = seen(states)
-        return dataclasses.replace(cluster, facts=dataclasses.replace(cluster.facts, rotation=RECORD))
+        return dataclasses.replace(cluster, facts=dataclasses.replace(cluster.facts, changes=(RECORD,)))
 
     monkeypatch.setattr("kubeboot.fleet.discovery.discover.first_ready_api", rotating)
     for command in (world.up, world.plan):

@@ -148,7 +148,7 @@ def test_a_rollback_starts_with_the_etcd_data_and_finishes_with_the_api_servers(
 
     def upgraded(states: Any, *_: object) -> Any:
         cluster = seen(states)
-        return dataclasses.replace(cluster, facts=dataclasses.replace(cluster.facts, upgrade=record))
+        return dataclasses.replace(cluster, facts=dataclasses.replace(cluster.facts, changes=(record,)))
 
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr("kubeboot.fleet.discovery.discover.first_ready_api", upgraded)
@@ -330,7 +330,9 @@ def test_an_unfinished_upgrade_is_resumed_only_if_its_target_is_on_the_path(
         cluster = seen(states)
         has_ended = fleet.described.kubernetes_version == under_way
         current = dataclasses.replace(record, finished=has_ended)
-        return dataclasses.replace(cluster, facts=dataclasses.replace(cluster.facts, upgrade=current))
+        return dataclasses.replace(
+            cluster, facts=dataclasses.replace(cluster.facts, changes=(current,) if current else ())
+        )
 
     monkeypatch.setattr("kubeboot.fleet.discovery.discover.first_ready_api", upgrading)
     if goes_on:
@@ -405,7 +407,7 @@ def test_plan_and_up_report_an_upgrade_in_progress(fleet: World, monkeypatch: py
 
     def upgrading(states: Any, *_: object) -> Any:
         cluster = seen(states)
-        return dataclasses.replace(cluster, facts=dataclasses.replace(cluster.facts, upgrade=record))
+        return dataclasses.replace(cluster, facts=dataclasses.replace(cluster.facts, changes=(record,)))
 
     monkeypatch.setattr("kubeboot.fleet.discovery.discover.first_ready_api", upgrading)
     for command in (fleet.up, fleet.plan):

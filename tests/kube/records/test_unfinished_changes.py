@@ -28,6 +28,7 @@ from kubeboot.kube.records import unfinished_changes
 from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.kube.records.change_record import ChangeKind, ChangeRecord
 from kubeboot.kube.records.ipv6_record import Ipv6Addition
+from kubeboot.kube.records.network_switch_record import NetworkSwitch
 from kubeboot.kube.records.rotation_record import Rotation
 from kubeboot.kube.records.unfinished_changes import ALLOWED_DURING, require_allowed
 from kubeboot.kube.records.upgrade_record import Upgrade
@@ -54,6 +55,7 @@ RECORDS: dict[ChangeKind, tuple[ChangeRecord, str, str]] = {
     ),
     "adoption": (Adoption(*START.values()), "KB_ADOPTION", "kubeboot adopt"),
     "IPv6": (Ipv6Addition("pods", "services", *START.values()), "KB_IPV6", "kubeboot up"),
+    "network switch": (NetworkSwitch("wireguard", *START.values()), "KB_NETWORK_SWITCH", "kubeboot up"),
 }
 """For each kind of change: a record, its reason id, and the command that resumes the change."""
 CELLS = list(itertools.product(ALLOWED_DURING, get_args(ChangeKind)))

@@ -7,7 +7,7 @@ import dataclasses
 from collections.abc import Iterator
 
 from kubeboot import render
-from kubeboot.components.network.firewall import POD_LINKS
+from kubeboot.components.network.firewall import pod_links
 from kubeboot.components.runtime.external_runtime import advice
 from kubeboot.config import cri
 from kubeboot.config.node import NodeSettings
@@ -53,17 +53,17 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         endpoint=node.cri_socket,
     )
     has_pod_links = spec.networking.has_flannel and node.role in ("control_plane", "worker")
-    return (use, *(_forwarding_steps(node) if has_pod_links else ()))
+    return (use, *(_forwarding_steps(spec, node) if has_pod_links else ()))
 
 
-def _forwarding_steps(node: NodeSettings) -> tuple[Step, ...]:
+def _forwarding_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Docker sets the policy of the chain FORWARD to DROP, which flannel's own table cannot override."""
     script = files.EnsureFile(
         id="runtime/forwarding-script",
         title="Install the script that allows pod traffic through Docker's firewall rules",
         on=node.name,
         path=FORWARDING_SCRIPT,
-        data=render.template("firewall/docker-forwarding.sh.j2", links=POD_LINKS).encode(),
+        data=render.template("firewall/docker-forwarding.sh.j2", links=pod_links(spec)).encode(),
         mode=0o755,
     )
     unit = files.EnsureUnitFile(
@@ -79,6 +79,7 @@ def _forwarding_steps(node: NodeSettings) -> tuple[Step, ...]:
         title="Allow pod traffic through Docker's firewall rules",
         on=node.name,
         requires=frozenset({script.id, unit.id, "runtime/service"}),
+        triggered_by=frozenset({script.id}),
         unit=FORWARDING_UNIT,
     )
     return (script, unit, active)

@@ -1,0 +1,1 @@
+"""The part of `up` that switches the pod network of a running cluster between VXLAN and WireGuard."""

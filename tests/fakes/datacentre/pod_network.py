@@ -1,0 +1,99 @@
+"""flannel's devices and routes on a machine, and the way that a packet takes to another Node's pods.
+
+As in the real flannel, each backend ignores the Nodes of the other one, and leaves its device behind.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from typing import TYPE_CHECKING, Any
+
+from kubeboot import render
+from kubeboot.components.network import cni_config, flannel
+from kubeboot.components.network.flannel_backends import VXLAN, WIREGUARD, Backend
+from kubeboot.components.network.flannel_routes import BACKEND_TYPE
+from kubeboot.host.model import MAIN_TABLE, DeviceRoute, Link
+from tests.fakes.datacentre.programs import parsed
+from tests.fakes.datacentre.store import Store, name_of
+
+if TYPE_CHECKING:
+    from tests.fakes.datacentre.machine import Machine
+
+_ADDRESS = "flannel.alpha.coreos.com/public-ip"
+_BACKENDS = {backend.name: backend for backend in (VXLAN, WIREGUARD)}
+
+
+def run_flannel(machine: Machine, store: Store, node: Any, pod: str) -> dict[str, str]:
+    """Start this pod's flannel unless it runs, and let it see the other Nodes. Return its annotations."""
+    config = store.get("configmaps", f"{flannel.NAMESPACE}/kube-flannel-cfg")
+    if config is None:
+        return {}
+    is_set_up = "cni0" in machine.link_table and cni_config.SUBNET_FILE in machine.files
+    if pod not in machine.flannel_pod or not is_set_up:
+        network = parsed(config["data"]["net-conf.json"])
+        machine.flannel_pod = {pod: _start(machine, network, node["spec"]["podCIDR"])}
+    backend = machine.flannel_pod[pod]
+    for peer in store.list("nodes"):
+        annotations = peer["metadata"].get("annotations", {})
+        if name_of(peer) != name_of(node) and annotations.get(BACKEND_TYPE) == backend.name:
+            machine.tunnel_peers[backend, peer["spec"]["podCIDR"].partition("/")[0]] = annotations[_ADDRESS]
+            route = DeviceRoute(peer["spec"]["podCIDR"], VXLAN.ipv4.name)
+            if backend is VXLAN and route not in machine.route_table:
+                machine.route_table.append(route)
+    return {BACKEND_TYPE: backend.name, _ADDRESS: machine.address}
+
+
+def _start(machine: Machine, network: Any, pod_range: str) -> Backend:
+    backend, subnet = _BACKENDS[network["Backend"]["Type"]], ipaddress.ip_network(pod_range)
+    device, mtu = backend.ipv4.name, network["Backend"].get("MTU", flannel.FALLBACK_MTU) - backend.overhead
+    machine.leave(cni_config.PATH, render.template("flannel/cni-conf.json").encode())
+    machine.files.pop(cni_config.SUBNET_FILE, None)
+    machine.leave(cni_config.SUBNET_FILE, flannel.subnet_env(network["Network"], pod_range, mtu).encode())
+    bridge = Link("cni0", "bridge", mtu=mtu, addresses=(f"{subnet[1]}/{subnet.prefixlen}",))
+    machine.link_table.setdefault("cni0", bridge)
+    machine.link_table[device] = Link(device, backend.name, mtu=mtu, addresses=(f"{subnet[0]}/32",))
+    if backend is WIREGUARD:  # its device is always created anew
+        others = (route for route in machine.route_table if route.device != device)
+        machine.route_table = [*others, DeviceRoute(network["Network"], device)]
+        machine.tunnel_peers = {key: peer for key, peer in machine.tunnel_peers.items() if key[0] is VXLAN}
+    return backend
+
+
+def tunnel_address(machine: Machine) -> str:
+    """Return the address of the machine's flannel devices, or ""."""
+    links = (link for link in machine.link_table.values() if link.kind in _BACKENDS)
+    return next((address.partition("/")[0] for link in links for address in link.addresses), "")
+
+
+def carrier(source: Machine, target: Machine, ports: str = "") -> Backend | None:
+    """Return the backend that delivers a packet, or None if it is lost. `ports` is like `dport 10250`."""
+    address = tunnel_address(target)
+    route = _choose_route(source, address, ports) if address else None
+    if route is None or route.device not in target.link_table:
+        return None
+    backend = _BACKENDS[target.link_table[route.device].kind]
+    is_sent = source.tunnel_peers.get((backend, address)) == target.address
+    is_accepted = backend is VXLAN or (backend, tunnel_address(source)) in target.tunnel_peers
+    return backend if is_sent and is_accepted and backend.ipv4.port not in target.blocked_ports else None
+
+
+def _choose_route(machine: Machine, address: str, ports: str) -> DeviceRoute | None:
+    rules = sorted(machine.rule_table, key=lambda rule: rule.priority)
+    tables = (rule.table for rule in rules if not rule.selector or (ports and rule.selector.endswith(ports)))
+    for table in (*tables, MAIN_TABLE):
+        routes = {
+            ipaddress.ip_network(each.destination): each
+            for each in machine.route_table
+            if each.table == table
+        }
+        if matching := [network for network in routes if ipaddress.ip_address(address) in network]:
+            return routes[max(matching, key=lambda network: network.prefixlen)]
+    return None
+
+
+def find_peer(source: Machine, address: str, port: int) -> Machine | None:
+    """Return the machine with this tunnel address, if a connection to it works in both directions."""
+    for each in source.centre.machines.values():
+        if tunnel_address(each) == address and carrier(source, each, f"dport {port}"):
+            return each if carrier(each, source, f"sport {port}") else None
+    return None
