@@ -210,6 +210,10 @@ class CommandView(abc.ABC):
         """containerd's effective configuration."""
         return self._query(containerd.dump_config())
 
+    def nft_set(self, family: str, table: str, name: str) -> tuple[str, ...]:
+        """Return the elements of a set of nftables; none if it does not exist."""
+        return self._query(commands.nft_set(family, table, name))
+
     def nft_chains(self) -> tuple[Chain, ...]:
         """nftables' chains."""
         return self._query(commands.nft_chains())
@@ -272,6 +276,10 @@ class CommandTarget(CommandView):
     def restart(self, unit: str) -> None:
         """Stop and start a unit."""
         self._execute(commands.restart(unit))
+
+    def reload_or_restart(self, unit: str) -> None:
+        """Reload a unit if it is active and supports that, and otherwise restart it."""
+        self._execute(commands.reload_or_restart(unit))
 
     def stop(self, unit: str) -> None:
         """Stop a unit."""

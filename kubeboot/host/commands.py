@@ -106,6 +106,7 @@ def _systemctl(verb: str, done_messages: tuple[bytes, ...], name: str) -> Comman
 
 start = functools.partial(_systemctl, "start", ())
 restart = functools.partial(_systemctl, "restart", ())
+reload_or_restart = functools.partial(_systemctl, "reload-or-restart", ())
 stop = functools.partial(_systemctl, "stop", _WITHOUT_UNIT)
 disable = functools.partial(_systemctl, "disable", _WITHOUT_UNIT)
 
@@ -269,6 +270,17 @@ def _versions(out: bytes) -> Mapping[str, str]:
             legacy = " (legacy)" if "(legacy)" in output else ""
             versions[name] = version[0].lstrip("v") + legacy
     return versions
+
+
+def nft_set(family: str, table: str, name: str) -> Query[tuple[str, ...]]:
+    """Query the elements of a set of nftables."""
+    argv = ("nft", "list", "set", family, table, name)
+    return Query(argv, _elements, if_absent=((),), absent_statuses=(1, NOT_FOUND_STATUS))
+
+
+def _elements(out: bytes) -> tuple[str, ...]:
+    listed = out.decode(errors="replace").partition("elements = {")[2].partition("}")[0]
+    return tuple(listed.replace(",", " ").split())
 
 
 def nft_chains() -> Query[tuple[Chain, ...]]:

@@ -73,6 +73,7 @@ class FakeView:
         self.process_table: dict[int, Process] = {1: Process(1, "systemd", "/init.scope")}
         self.route_table: list[DeviceRoute] = []
         self.rule_table: list[RoutingRule] = []
+        self.nft_sets: dict[tuple[str, str, str], tuple[str, ...]] = {}
         self.nft: list[tuple[str, str]] = []
         self.iptables_tables: list[IptablesTable] = []
         self.journals: dict[str, list[str]] = {}
@@ -327,6 +328,9 @@ class FakeView:
     def runtime_config(self) -> str:
         self._reach()
         return self.containerd_config
+
+    def nft_set(self, family: str, table: str, name: str) -> tuple[str, ...]:
+        return self.nft_sets.get((family, table, name), ())
 
     def nft_chains(self) -> tuple[Chain, ...]:
         self._reach()
