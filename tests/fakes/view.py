@@ -39,6 +39,7 @@ from kubeboot.host.model import (
 from kubeboot.host.os_updates import REBOOT_REQUEST
 from kubeboot.host.routes import read_routes
 from kubeboot.pki.addresses import is_ip
+from tests.fakes import blackholes
 from tests.fakes.entries import DIRS, SYSCTLS, Dir, File, below, ids
 from tests.fakes.systemd import FakeSystemd, full_name
 
@@ -159,6 +160,8 @@ class FakeView:
     def read(self, path: str) -> bytes | None:
         self._reach()
         file = self.files.get(self._real(path))
+        if file is None and path in blackholes.TABLES:
+            return blackholes.read(self.systemd, path)
         return file.data if file else None
 
     def read_end(self, path: str, max_bytes: int) -> bytes | None:

@@ -7,7 +7,6 @@ before another machine's therefore lacks that machine's IPv6 range until it is r
 from __future__ import annotations
 
 import dataclasses
-import ipaddress
 from collections.abc import Iterator
 
 from kubeboot.components.network.cni_config import SUBNET_FILE
@@ -16,6 +15,7 @@ from kubeboot.components.network.flannel_backends import VXLAN, WIREGUARD
 from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
+from kubeboot.host.routes import read_routes
 from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
 from kubeboot.kube.objects.cluster import node_addresses
 from kubeboot.kube.objects.names import shortened
@@ -33,8 +33,7 @@ SEE_LOG = "see the log of the flannel pod; `kubectl -n kube-flannel get pods -o 
 
 def ipv6_routes(host: HostView, link: str = VXLAN.ipv6.name) -> frozenset[str]:
     """Return the networks that the machine routes through flannel's IPv6 interface."""
-    rows = (line.split() for line in (host.read("/proc/net/ipv6_route") or b"").decode().splitlines())
-    return frozenset(str(ipaddress.IPv6Address(bytes.fromhex(row[0]))) for row in rows if row[-1:] == [link])
+    return frozenset(str(each.destination[0]) for each in read_routes(host) if each.device == link)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import ipaddress
-import re
 
 from kubeboot import render
 from kubeboot.components.network import flannel_backends
@@ -12,7 +10,7 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.host.api import HostView
+from kubeboot.host.routes import has_blackhole
 from kubeboot.steps import files, units
 
 KEY_DIR = "/var/lib/kubeboot-wireguard"
@@ -27,18 +25,6 @@ def is_used(spec: ClusterSpec) -> bool:
     return spec.networking.has_flannel and flannel_backends.of(spec) is flannel_backends.WIREGUARD
 
 
-def lacks_blackhole(host: HostView, pod_range: str) -> bool:
-    """Return whether the routing table of the range's IP family has no blackhole route for it."""
-    network = ipaddress.ip_network(pod_range)
-    address, mask = network.network_address.packed, network.netmask.packed
-    if network.version == 4:
-        path, row = "/proc/net/route", rf"\*\t{address[::-1].hex()}\t.*\t{mask[::-1].hex()}\t"
-    else:
-        path, row = "/proc/net/ipv6_route", rf"{address.hex()} {network.prefixlen:02x} .* lo$"
-    table = host.read(path)
-    return table is not None and not re.search(f"(?im)^{row}".encode(), table)
-
-
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureBlackhole(units.EnsureActive):
     """The unit has run, and its routes still exist."""
@@ -49,7 +35,7 @@ class EnsureBlackhole(units.EnsureActive):
         unit_check = super().check(view, values)
         if not isinstance(unit_check, Ok):
             return unit_check
-        lost = ", ".join(each for each in self.ranges if lacks_blackhole(view.host, each))
+        lost = ", ".join(each for each in self.ranges if not has_blackhole(view.host, each))
         return Drift(f"add the blackhole route for {lost} again", "change") if lost else Ok()
 
 
