@@ -31,6 +31,7 @@ GROUPS: Mapping[str, str] = {
     "dns": "CoreDNS",
     "network-policies": "kube-network-policies",
     "packet-rules": "the service that restores packet rules which a firewall has removed",
+    "ports": "the service that restricts internal ports to the cluster's Nodes",
     "addons": "the addons that the configuration enables",
     "hook": "the user's own playbooks",
 }

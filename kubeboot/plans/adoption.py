@@ -22,6 +22,7 @@ from kubeboot.components.adoption.adopted_objects import (
 from kubeboot.components.control_plane import control_plane_pods, static_pod
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes, haproxy_stand_in
+from kubeboot.components.network import restricted_ports
 from kubeboot.components.node import cleanup
 from kubeboot.components.runtime import containerd as runtime_steps
 from kubeboot.components.upgrade import kubelet_restart, upgrade_steps
@@ -311,20 +312,31 @@ def plan_return(host: str, node: NodeSettings, port: int, undo_list: tuple[tuple
         requires=frozenset({"undo/", *(step.id for step in (*restarted, *resumed))}),
         condition=waits.NodeReady(node.name),
     )
+    opened = (_open_ports(host),) if restricted_ports.SERVICE_STEP in changed else ()
     remove_journal = cleanup.EnsureAbsent(
         id=f"{PHASE}/journal",
         title="Remove the journal",
         on=host,
-        requires=frozenset({ready.id}),
+        requires=frozenset(step.id for step in (ready, *opened)),
         path=journal.STATE_DIR,
     )
-    steps = (*ended, *changes, *restarted, *resumed, ready, remove_journal)
+    steps = (*ended, *changes, *opened, *restarted, *resumed, ready, remove_journal)
     return Plan("reset", title, steps, {host: node.role})
 
 
 def has_own_kubelet(undo_list: Iterable[tuple[str, Undo]]) -> bool:
     """Return whether the adoption has changed the kubelet of the machine with this journal."""
     return any(step.startswith("kubelet/") for step, _ in undo_list)
+
+
+def _open_ports(host: str) -> Step:
+    return cleanup.DeleteNftTables(
+        id=f"{PHASE}/ports",
+        title="Stop restricting internal ports",
+        on=host,
+        requires=frozenset({"undo/"}),
+        names=(restricted_ports.TABLE[1],),
+    )
 
 
 def _restart(host: str, unit: str, after: Iterable[Step]) -> Step:

@@ -3,7 +3,14 @@
 from __future__ import annotations
 
 from kubeboot.artifacts.api import Source
-from kubeboot.components.network import cni_config, firewall, network_policies, packet_rules, wireguard
+from kubeboot.components.network import (
+    cni_config,
+    firewall,
+    network_policies,
+    packet_rules,
+    restricted_ports,
+    wireguard,
+)
 from kubeboot.components.node import kernel
 from kubeboot.components.runtime import containerd, crictl
 from kubeboot.config.node import NodeSettings
@@ -34,4 +41,5 @@ def steps(spec: ClusterSpec, node: NodeSettings, source: Source) -> tuple[Step, 
         *(() if node.cri_socket else (artifacts.unpack_step(node.name),)),
         *network_policies.machine_steps(spec, node),
         *packet_rules.steps(spec, node),
+        *restricted_ports.steps(spec, node),
     )

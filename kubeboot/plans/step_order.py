@@ -25,7 +25,14 @@ AFTER_DESCRIPTION = frozenset({*IMAGES, "etcd/data-dir"})
 
 KUBELET = "kubelet/service"
 HOUSEKEEPING = frozenset(
-    {"renewal/timer", "packet-rules/service", "load-balancer/timer", "etcd/data-watch", "node/cni-enabled"}
+    {
+        "renewal/timer",
+        "packet-rules/service",
+        "ports/service",
+        "load-balancer/timer",
+        "etcd/data-watch",
+        "node/cni-enabled",
+    }
 )
 """Units that nothing waits for. Each reloads systemd, which would delay the kubelet's start."""
 READ_FIRST = {

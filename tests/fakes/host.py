@@ -18,6 +18,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from kubeboot import errors
+from kubeboot.components.network import restricted_ports
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.distributions import PackageManager
 from kubeboot.host.model import (
@@ -50,7 +51,7 @@ class FakeHost(FakeView):
         super().__init__(name, facts)
         self.locks: dict[str, str] = {}
         self.said: dict[str, tuple[str, ...]] = {}
-        self.on_start: dict[str, Callable[[FakeHost], None]] = {}
+        self.on_start: dict[str, Callable[[FakeHost], None]] = {restricted_ports.UNIT: _restrict_ports}
         self.changes: list[Change] = []
         self.faults: dict[int | str, Fault] = {}
         self.repository: dict[str, Callable[[FakeHost], None]] = {}
@@ -407,3 +408,8 @@ def _without(found: IptablesTable, gone: IptablesTable) -> IptablesTable:
     chains = tuple(chain for chain in found.chains if chain not in gone.chains)
     rules = (rule for rule in found.rules if rule not in gone.rules and rule.split()[0] not in gone.chains)
     return dataclasses.replace(found, chains=chains, rules=tuple(rules))
+
+
+def _restrict_ports(host: FakeHost) -> None:
+    if restricted_ports.TABLE not in host.nft:
+        host.nft.append(restricted_ports.TABLE)

@@ -167,6 +167,7 @@ UNITS = (
     "kubeboot-firewall.service",
     "kubeboot-node.service",
     "kubeboot-packet-rules.service",
+    "kubeboot-ports.service",
     "kubeboot-pod-blackhole.service",
     "kubeboot-service-route.service",
 )

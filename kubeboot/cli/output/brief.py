@@ -29,6 +29,7 @@ PHASES = (
             "trees",
             "kernel",
             "packet-rules",
+            "ports",
             "artifacts",
             "runtime",
             "crictl",

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from kubeboot.components.credentials.certificates import CA
+from kubeboot.components.network import restricted_ports
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
@@ -103,6 +104,7 @@ def steps(
     return (
         *(objects.ensure_object(_namespace(name), requires=requires) for name in NAMESPACES),
         *(_object_step(obj, requires) for obj in (*rbac.objects(), *balancers)),
+        *restricted_ports.cluster_steps(spec, requires),
         *(environment_steps or (no_environment,)),
         *(
             _object_step(obj, (*requires, *proven, *(step.id for step in environment_steps)))

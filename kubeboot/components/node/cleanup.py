@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from kubeboot import errors
 from kubeboot.components.load_balancer import keepalived
-from kubeboot.components.network import flannel_backends
+from kubeboot.components.network import flannel_backends, restricted_ports
 from kubeboot.components.runtime.external_runtime import advice
 from kubeboot.config import containerd, cri
 from kubeboot.engine.step import Blocked, Check, Drift, Impact, Ok, Step, Target, View
@@ -102,6 +102,9 @@ def steps(
         *(() if keeps_slice else (cgroups,)),
         UnmountPods(id="sweep/mounts", title="Unmount the pods' volumes", on=host, roots=roots),
         DeleteLinks(id="sweep/links", title="Delete the pod network's interfaces", on=host),
+        EnsureStopped(
+            id="sweep/ports", title="Stop restricting internal ports", on=host, unit=restricted_ports.UNIT
+        ),
         DeleteNftTables(
             id="sweep/nftables", title="Delete the pod network's nftables tables", on=host, names=tables
         ),
@@ -117,7 +120,13 @@ def steps(
 # The network: the virtual IP, interfaces, nftables tables.
 
 LINKS = ("cni0", *flannel_backends.LINKS, "kube-ipvs0")
-_COMPONENT_TABLES = ("kube-proxy", "flannel-ipv4", "flannel-ipv6", "kube-network-policies")
+_COMPONENT_TABLES = (
+    "kube-proxy",
+    "flannel-ipv4",
+    "flannel-ipv6",
+    "kube-network-policies",
+    restricted_ports.TABLE[1],
+)
 NFT_TABLES = (*_COMPONENT_TABLES, "cni_hostport", "cni_plugins_masquerade")
 """The last two tables are created by the CNI plugins on machines without iptables."""
 

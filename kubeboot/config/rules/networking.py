@@ -162,6 +162,8 @@ def _mtu(spec: ClusterSpec) -> Iterator[Problem]:
 def _trusted_ranges(spec: ClusterSpec) -> Iterator[Problem]:
     for index, text in enumerate(spec.networking.trusted_ranges):
         _, wrong, fix = syntax.parse_cidr(text)
+        if address := syntax.parse_ip(text):
+            fix = f"write it as {address}/{address.max_prefixlen}"
         if wrong:
             yield Problem(("networking", "trustedRanges", index), f"{quote_value(text)} {wrong}", fix)
 

@@ -86,7 +86,7 @@ class Machine(FakeHost):
         self.boots_at: float | None = None
         self._backoff: dict[str, float] = {}
         self._start_times: dict[int, float] = {}
-        self.on_start = {KUBELET_UNIT: _start_kubelet, haproxy.SERVICE: Machine.update_backends}
+        self.on_start |= {KUBELET_UNIT: _start_kubelet, haproxy.SERVICE: Machine.update_backends}
 
     def __deepcopy__(self, memo: dict[int, Any]) -> Machine:
         twin = memo[id(self)] = copy.copy(self)

@@ -1,0 +1,176 @@
+"""`networking.restrictPorts`: an nftables table that closes unauthenticated internal ports to outsiders.
+
+The table only drops. It therefore opens nothing that a firewall closes, and no firewall can override it.
+Authenticated ports stay open: a joining control plane, for example, connects to etcd before it is a Node.
+
+A service on each Node keeps the table current. With VXLAN, the kernel already knows the other Nodes.
+Otherwise the service watches them in the API, which costs a kubectl process and needs a ClusterRole.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable
+
+from kubeboot import render
+from kubeboot.components.kubelet import kubeconfig
+from kubeboot.components.network import flannel_backends
+from kubeboot.components.network.flannel_backends import VXLAN
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.step import CLUSTER, Check, Drift, Impact, Ok, Step, StepRef, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.host.api import HostView
+from kubeboot.host.model import Unit
+from kubeboot.kube.bootstrap import rbac
+from kubeboot.kube.records.addon_records import LABEL
+from kubeboot.steps import files, objects, units
+from kubeboot.steps.node_service import UNIT_DIRECTORY, NodeService
+
+TABLE = ("inet", "kubeboot-ports")
+SCRIPT = "/usr/local/lib/kubeboot/restrict-ports"
+UNIT = "kubeboot-ports.service"
+UNIT_FILE = f"{UNIT_DIRECTORY}/{UNIT}"
+STATE_DIR = "/var/lib/kubeboot-ports"
+SERVICE_STEP = "ports/service"
+ROLE = "kubeboot:watch-nodes"
+
+PROXY_HEALTH_PORT = 10256
+EXPORTER_PORT = 9100
+"""Restricted only on Nodes that run the node-exporter of the victoria-metrics addon."""
+EXPORTER_LABELS = f"{LABEL}=victoria-metrics,app=node-exporter"
+EXPORTER_LOGS = "/var/log/containers/node-exporter-*_monitoring_*.log"
+
+_POD_LINKS = ("cni0", *flannel_backends.LINKS)
+"""Pods are recognised by their interface, because anyone can forge a pod's source address."""
+_OTHER_POD_LINKS = (
+    "cali*", "tunl0", "vxlan.calico", "vxlan-v6.calico", "wireguard.cali", "wg-v6.cali",
+    "cilium_*", "lxc*", "antrea-*", "cbr0", "kube-bridge", "ovn-k8s-mp0", "weave",
+)  # fmt: skip
+_SERVICE = NodeService(
+    purpose="restricts internal ports",
+    script=SCRIPT,
+    service=UNIT,
+    script_step="ports/script",
+    service_step="ports/unit",
+    start_step=SERVICE_STEP,
+)
+_ROLE_OBJECTS = rbac.cluster_role(
+    ROLE, {"apiGroups": [""], "resources": ["nodes"], "verbs": ["list", "watch"]}, (rbac.NODES,)
+)
+
+
+def ports(spec: ClusterSpec, node: NodeSettings) -> tuple[tuple[str, int], ...]:
+    """Return the protocol and number of each port that the setting restricts, apart from the exporter's.
+
+    VXLAN's port is included with WireGuard, because both backends run while a cluster switches between them.
+    kube-proxy's health check stays open in a cloud, whose load balancers probe it from unknown addresses.
+    """
+    networking, in_cloud = spec.networking, ("cloud-provider", "external") in node.kubelet_arguments
+    udp = VXLAN.ports(spec) if networking.has_flannel else ()
+    tcp = (PROXY_HEALTH_PORT,) if networking.kube_proxy and not in_cloud else ()
+    return (*(("udp", port) for port in udp), *(("tcp", port) for port in tcp))
+
+
+def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
+    """Return a Node's steps. There are none in a cluster that has never had the setting."""
+    if spec.networking.restrict_ports is None or node.role not in ("control_plane", "worker"):
+        return ()
+    if not spec.networking.restrict_ports:
+        return (RemoveRestriction(id="ports/removed", title="Stop restricting internal ports", on=node.name),)
+    state = files.EnsureDataDir(
+        id="ports/state",
+        title="Create the state directory for restricted ports",
+        on=node.name,
+        path=STATE_DIR,
+    )
+    service = _SERVICE.daemon_steps(
+        node.name, script(spec, node), {}, inputs=(), requires={state.id}, kind=EnsureRestriction
+    )
+    return (state, *service)
+
+
+def cluster_steps(spec: ClusterSpec, requires: Iterable[StepRef]) -> tuple[Step, ...]:
+    """Return the steps that let kubelets watch Nodes if the service needs it, and otherwise revoke that."""
+    if spec.networking.restrict_ports is None:
+        return ()
+    if spec.networking.restrict_ports and _watches_nodes(spec):
+        return tuple(objects.ensure_object(obj, requires=requires) for obj in _ROLE_OBJECTS)
+    title = f"Remove the unused ClusterRole {ROLE}"
+    return (RemoveRole(id="cluster/no-node-watch", title=title, on=CLUSTER, requires=frozenset(requires)),)
+
+
+def script(spec: ClusterSpec, node: NodeSettings) -> str:
+    """Return the script that writes the table and keeps it current."""
+    has_flannel = spec.networking.has_flannel
+    return render.template(
+        "firewall/restrict-ports.sh.j2",
+        table=" ".join(TABLE),
+        ports=ports(spec, node),
+        trusted_ranges=spec.networking.trusted_ranges,
+        pod_links=_POD_LINKS if has_flannel else (*_POD_LINKS, *_OTHER_POD_LINKS),
+        vxlan_links=[device.name for device in VXLAN.devices] if has_flannel else [],
+        watches_nodes=_watches_nodes(spec),
+        exporter_port=EXPORTER_PORT,
+        exporter_labels=EXPORTER_LABELS,
+        exporter_logs=EXPORTER_LOGS,
+        kubeconfig=kubeconfig.PATH,
+        node=node.name,
+        state=STATE_DIR,
+    )
+
+
+def _watches_nodes(spec: ClusterSpec) -> bool:
+    return not spec.networking.has_flannel or flannel_backends.of(spec) != VXLAN
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureRestriction(units.EnsureUnit):
+    """The service runs, and its table exists."""
+
+    impact: Impact = Impact.NONE
+
+    def compare_process(self, host: HostView, unit: Unit) -> Drift | None:
+        if TABLE not in host.nft_tables():
+            return Drift(f"restart {self.unit}: the nftables table {' '.join(TABLE)} is missing", "change")
+        return super().compare_process(host, unit)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RemoveRestriction(Step):
+    """The service, its files and its table do not exist."""
+
+    def check(self, view: View, values: Values) -> Check:
+        has_files = any(view.host.stat(path) for path in (UNIT_FILE, SCRIPT, STATE_DIR))
+        if not has_files and TABLE not in view.host.nft_tables():
+            return Ok()
+        warning = "the cluster's internal ports will accept any source that your own firewall allows"
+        return Drift(f"remove {UNIT} and the nftables table {' '.join(TABLE)}", "remove", warning=warning)
+
+    def apply(self, target: Target, values: Values) -> None:
+        """Stop the service first, because it would restore the table."""
+        host = target.host
+        if host.stat(UNIT_FILE):
+            host.stop(UNIT)
+            host.disable(UNIT)
+            host.remove(UNIT_FILE)
+        host.delete_nft_table(*TABLE)
+        host.daemon_reload()
+        host.remove(SCRIPT)
+        host.remove_tree(STATE_DIR)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RemoveRole(Step):
+    """The ClusterRole with which kubelets watch Nodes does not exist, and neither does its binding."""
+
+    def check(self, view: View, values: Values) -> Check:
+        return objects.check_api(view, lambda: self._check(view))
+
+    def _check(self, view: View) -> Check:
+        exists = any(view.api.get(*objects.object_key(obj)) for obj in _ROLE_OBJECTS)
+        return Drift(f"delete ClusterRole {ROLE} and its binding", "remove") if exists else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        for obj in _ROLE_OBJECTS:
+            target.api.delete(*objects.object_key(obj))

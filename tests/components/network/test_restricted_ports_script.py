@@ -1,0 +1,212 @@
+"""The script that restricts internal ports, with real nftables and packets in private network namespaces."""
+
+from __future__ import annotations
+
+import contextlib
+import ctypes
+import os
+import signal
+import socket
+import subprocess
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+from kubeboot.components.kubelet import kubeconfig
+from kubeboot.components.network import restricted_ports
+from kubeboot.config.spec import ClusterSpec
+from tests.components.network.test_restricted_ports import NODE
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("linux", "namespaces", "nft", "ip", "bridge", "nsenter")]
+
+CLONE_NEWNET = 0x40000000
+PEER, PEER6, OTHER = "192.0.2.2", "2001:db8::2", "192.0.2.3"
+MAC = "02:00:00:00:00:02"
+KUBECTL = """#!/bin/sh
+cd "${0%/*}"
+case $* in
+  *--watch*) exec cat events ;;
+  *"get nodes"*) cat nodes ;;
+  *"get pods"*) cat pods ;;
+esac
+status=$?
+touch asked
+exit $status
+"""
+"""Answers from files. Without a file, it fails as if the API were down."""
+
+
+class Namespace:
+    """A network namespace that belongs to one thread, in which it runs commands and creates sockets."""
+
+    def __init__(self, stack: contextlib.ExitStack) -> None:
+        self.thread = stack.enter_context(ThreadPoolExecutor(1))
+        assert self.thread.submit(ctypes.CDLL(None).unshare, CLONE_NEWNET).result() == 0
+        self.id = self.thread.submit(os.readlink, "/proc/thread-self").result().rpartition("/")[2]
+        self.enter = ("nsenter", "--net", "--target", self.id)
+
+    def run(self, script: str) -> str:
+        return subprocess.check_output((*self.enter, "sh", "-ec", script), text=True)
+
+    def bind(self, address: str, port: int, kind: socket.SocketKind) -> socket.socket:
+        family = socket.AF_INET6 if ":" in address else socket.AF_INET
+        bound = self.thread.submit(socket.socket, family, kind).result()
+        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        bound.settimeout(0.2)
+        bound.bind((address, port))
+        return bound
+
+
+class Site:
+    """A Node that runs the script, with a network on eth0 and a pod on cni0."""
+
+    def __init__(self, stack: contextlib.ExitStack, directory: Path) -> None:
+        self.stack, self.directory = stack, directory
+        self.node, self.outside, self.pod = (Namespace(stack) for _ in range(3))
+        self.node.run(f"""
+            ip link set lo up
+            ip link add eth0 up type veth peer name eth0 netns {self.outside.id}
+            ip link add cni0 up type veth peer name eth0 netns {self.pod.id}
+            ip address add 192.0.2.1/24 dev eth0
+            ip address add 2001:db8::1/64 dev eth0 nodad
+            ip address add 10.244.0.1/24 dev cni0
+            ip link add flannel.1 type vxlan id 1 local 192.0.2.1 dstport 8472 nolearning
+            ip link add flannel-v6.1 type vxlan id 1 local 2001:db8::1 dstport 8472 nolearning
+            echo 1 >/proc/sys/net/ipv4/ip_forward""")
+        self.outside.run(f"""
+            ip link set eth0 up
+            for address in {PEER} {OTHER}; do ip address add $address/24 dev eth0; done
+            ip address add {PEER6}/64 dev eth0 nodad
+            ip route add default via 192.0.2.1""")
+        self.pod.run("""
+            ip link set eth0 up
+            ip address add 10.244.0.2/24 dev eth0
+            ip route add default via 10.244.0.1""")
+        eventually(lambda: self.admits(PEER6, 22))
+
+    def load(self, **networking: object) -> None:
+        spec = ClusterSpec.model_validate({"networking": networking})
+        (self.directory / "script").write_text(restricted_ports.script(spec, NODE))
+        self.node.run(f"sh {self.directory}/script load")
+
+    def follow(self, **networking: object) -> None:
+        self.load(**networking)
+        command = (*self.node.enter, "sh", f"{self.directory}/script", "follow")
+        process = self.stack.enter_context(subprocess.Popen(command, start_new_session=True))
+        self.stack.callback(os.killpg, process.pid, signal.SIGKILL)
+
+    def admits(self, source: str, port: int, origin: Namespace | None = None) -> bool:
+        """Return whether traffic from the source arrives at a port of the Node."""
+        target = ("2001:db8::1" if ":" in source else "192.0.2.1", port)
+        return arrives(origin or self.outside, (source, 0), self.node, target)
+
+
+def arrives(origin: Namespace, source: tuple[str, int], goal: Namespace, target: tuple[str, int]) -> bool:
+    kind = socket.SOCK_DGRAM if target[1] == 8472 else socket.SOCK_STREAM
+    with goal.bind(*target, kind) as server, origin.bind(*source, kind) as client:
+        if kind == socket.SOCK_STREAM:
+            server.listen()
+            return client.connect_ex(target) == 0
+        client.sendto(b"packet", target)
+        try:
+            return bool(server.recv(10))
+        except TimeoutError:
+            return False
+
+
+def eventually(condition: Callable[[], object]) -> None:
+    """Wait for much less than the minute after which the script rewrites the table anyway."""
+    deadline = time.monotonic() + 20
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.02)
+
+
+@pytest.fixture
+def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
+    (tmp_path / "kubectl").write_text(KUBECTL)
+    (tmp_path / "kubectl").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    monkeypatch.setattr(kubeconfig, "PATH", os.devnull)
+    monkeypatch.setattr(restricted_ports, "STATE_DIR", f"{tmp_path}/state")
+    monkeypatch.setattr(restricted_ports, "EXPORTER_LOGS", f"{tmp_path}/*.log")
+    with contextlib.ExitStack() as stack:
+        yield Site(stack, tmp_path)
+
+
+def test_an_outsider_reaches_everything_but_the_internal_ports(site: Site) -> None:
+    site.node.run(
+        "nft 'add table inet own; add chain inet own first { type filter hook input priority -99; }'"
+    )
+    site.node.run("nft add rule inet own first accept")
+    site.load()
+    for source in (PEER, PEER6):
+        ports = (22, 2379, 6443, 8472, 9100, 10250, 10256)
+        assert [port for port in ports if not site.admits(source, port)] == [8472, 10256]
+
+
+def test_loopback_pods_replies_and_forwarded_traffic_pass(site: Site) -> None:
+    site.load()
+    assert site.admits("192.0.2.1", 10256, site.node)
+    assert site.admits("10.244.0.2", 10256, site.pod) and not site.admits("10.244.0.2", 8472, site.pod)
+    assert arrives(site.node, ("192.0.2.1", 10256), site.outside, (PEER, 443))
+    assert arrives(site.outside, (PEER, 0), site.pod, ("10.244.0.2", 10256))
+
+
+def test_trusted_ranges_can_overlap_and_can_be_removed(site: Site) -> None:
+    site.load(trustedRanges=(f"{PEER}/32", "2001:db8::/64", "2001:db8::/32"))
+    assert site.admits(PEER, 10256) and site.admits(PEER6, 10256) and not site.admits(OTHER, 10256)
+    site.load()
+    assert not site.admits(PEER, 10256)
+
+
+def test_the_table_follows_vxlan_peers_and_survives_a_flush_without_the_api(site: Site) -> None:
+    site.node.run(f"bridge fdb add {MAC} dev flannel.1 dst {PEER}")
+    site.follow()
+    assert site.admits(PEER, 8472), "an existing peer is never cut off"
+    for _ in range(3):  # The first round may be served by the rewrite after the script's start.
+        site.node.run(f"bridge fdb add {MAC} dev flannel-v6.1 dst {PEER6}")
+        eventually(lambda: site.admits(PEER6, 8472))
+        site.node.run(f"bridge fdb del {MAC} dev flannel-v6.1 dst {PEER6}")
+        eventually(lambda: not site.admits(PEER6, 8472))
+    site.node.run(f"bridge fdb replace {MAC} dev flannel.1 dst {OTHER}")
+    eventually(lambda: site.admits(OTHER, 8472) and not site.admits(PEER, 8472))
+    for _ in range(2):
+        site.node.run("nft flush ruleset")
+        eventually(lambda: not site.admits(PEER, 8472))
+    assert site.admits(OTHER, 8472) and not (site.directory / "asked").exists()
+
+
+@pytest.mark.parametrize("networking", [{"encryption": "wireguard"}, {"podNetwork": "none"}], ids=str)
+def test_without_vxlan_the_table_follows_the_api(site: Site, networking: dict[str, str]) -> None:
+    invalid = "300.1.1.1 1:2:3:4::5:6:7:8 1::2::3 0.0.0.0/0 };flush"
+    (site.directory / "nodes").write_text(f"a {PEER} {PEER} a\nbroken {invalid}\n")
+    os.mkfifo(site.directory / "events")
+    site.follow(**networking)
+    eventually(lambda: site.admits(PEER, 10256))
+    with (site.directory / "events").open("w", buffering=1) as events:
+        events.write(f"ADDED b {PEER6} b\nMODIFIED a {OTHER} a\n")
+        eventually(lambda: site.admits(PEER6, 10256) and not site.admits(PEER, 10256))
+        events.write(f"DELETED b {PEER6} b\n")
+        eventually(lambda: not site.admits(PEER6, 10256))
+        (site.directory / "nodes").unlink()
+        (site.directory / "asked").unlink()
+    eventually((site.directory / "asked").exists)
+    site.node.run("nft flush ruleset")
+    eventually(lambda: not site.admits(PEER, 10256))
+    assert site.admits(OTHER, 10256), "Nodes stay admitted while the API is down"
+    assert site.admits(PEER, 8472) == ("podNetwork" in networking)
+
+
+def test_port_9100_is_restricted_only_while_the_addon_uses_it(site: Site) -> None:
+    pods, log = site.directory / "pods", site.directory / "addon.log"
+    pods.write_text("pod/node-exporter-abcde\n")
+    log.symlink_to("0.log")
+    site.follow()
+    eventually(lambda: not site.admits(PEER, 9100))
+    pods.write_text("")
+    log.rename(site.directory / "the-users-own.log")
+    eventually(lambda: site.admits(PEER, 9100))
