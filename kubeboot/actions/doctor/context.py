@@ -15,7 +15,9 @@ from kubeboot.engine import diagnosis
 from kubeboot.engine.diagnosis import Failure
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object, whole
+from kubeboot.kube.objects import configmaps
 from kubeboot.kube.objects.cluster import without_images
+from kubeboot.kube.records.network_switch_record import NetworkSwitch
 
 _JOIN = "sudo kubeboot token create --print-join-command"
 RERUN_COMMANDS: Mapping[str, str] = MappingProxyType(
@@ -100,6 +102,16 @@ class DoctorContext:
             return tuple(diagnosis.read_failures(self.api, 0.0, namespace)) if self.api_ready else ()
         except ApiAccessDenied:
             return ()
+
+    @functools.cached_property
+    def network_switch(self) -> NetworkSwitch | None:
+        """The unfinished switch between flannel's backends. A worker's `status` does not include it."""
+        if not self.api_ready:
+            return None
+        try:
+            return NetworkSwitch.decode(self.api.get("v1", "ConfigMap", configmaps.KUBEBOOT, "kube-system"))
+        except ApiAccessDenied:
+            return None
 
     @functools.cached_property
     def nodes(self) -> Sequence[Object]:

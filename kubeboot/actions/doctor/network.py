@@ -45,8 +45,9 @@ def former_address(context: DoctorContext) -> Iterable[Finding]:
 
 
 def backend(context: DoctorContext) -> flannel_backends.Backend | None:
-    """Return the backend that must carry the pods' traffic, or None without flannel."""
-    return flannel_backends.of(context.spec) if context.spec.networking.has_flannel else None
+    """Return the backend that must carry the pods' traffic; None without flannel, and during a switch."""
+    has_one_backend = context.spec.networking.has_flannel and context.network_switch is None
+    return flannel_backends.of(context.spec) if has_one_backend else None
 
 
 def tunnel_ports(spec: ClusterSpec) -> str:

@@ -54,7 +54,7 @@ def _routed_addresses(context: DoctorContext) -> set[str]:
 
 
 def _addresses_with_dns_pods(context: DoctorContext) -> set[str]:
-    """WireGuard has one route for all Nodes, so a worker knows only those that run CoreDNS."""
+    """WireGuard has one route for all Nodes, so a worker that cannot list them finds those with CoreDNS."""
     if len(context.fleet_nodes or context.nodes) != 1 or not context.nodes:
         return set()
     subsets = ()

@@ -28,6 +28,9 @@ _LOCAL_DEVICES = ("cni0", "lo")
 
 def tunnel(context: DoctorContext) -> Iterable[Finding]:
     """Check the tunnel of a cluster whose pod traffic must be encrypted."""
+    if switch := context.network_switch:
+        message = f"pod traffic may be unencrypted until {switch.sentence} is finished"
+        yield Finding("TunnelUntested", message, switch.hint, "warning")
     if network.backend(context) is not WIREGUARD:
         return
     yield from _check_blackhole(context)

@@ -9,11 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot.actions.doctor import peers, tunnel
+from kubeboot.actions.doctor import network, peers, tunnel
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.config.spec import ClusterSpec, Networking
 from kubeboot.host.local import LocalView
 from kubeboot.host.model import Link
+from kubeboot.kube.objects import configmaps
+from kubeboot.kube.records.network_switch_record import NetworkSwitch
 from tests.fakes.healthy_cluster import a_node, api_of, found, host_of, well
 from tests.preflight.seeds import a_socket
 
@@ -121,6 +123,16 @@ def test_over_ssh_only_a_connection_proves_the_tunnel(
     context = over_ssh()
     host_of(context).dialers["10.244.1.0", 10250] = dial
     assert found(context) == expected
+
+
+def test_during_a_switch_the_only_advice_is_to_finish_it() -> None:
+    annotations = {NetworkSwitch.ANNOTATION: NetworkSwitch("wireguard").encode()}
+    metadata = {"name": configmaps.KUBEBOOT, "namespace": "kube-system", "annotations": annotations}
+    for context in (over_ssh(), dataclasses.replace(over_ssh(), spec=ClusterSpec())):
+        host_of(context).link_table["flannel.1"] = Link("flannel.1")
+        api_of(context).put({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata})
+        (finding,) = (*tunnel.tunnel(context), *network.flannel(context))
+        assert finding.level == "warning" and "kubeboot up" in finding.hint
 
 
 def test_a_worker_learns_its_peers_from_the_workstation_or_from_the_dns_endpoints() -> None:
