@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import ipaddress
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from urllib.parse import urlsplit
@@ -19,7 +20,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts
 from kubeboot.kube.clients.api import ApiView, Object
-from kubeboot.kube.objects.cluster import NodeInfo
+from kubeboot.kube.objects.cluster import NodeInfo, list_nodes
 from kubeboot.kube.objects.names import full_name, shortened
 from kubeboot.preflight.address_ranges import SERVICE_LINKS
 from kubeboot.preflight.model import Check, Finding, PreflightContext
@@ -34,12 +35,15 @@ _EXCLUDE = "or exclude the Node with the gateway's option `nodes`"
 
 
 def pool(context: PreflightContext) -> Iterable[Finding]:
-    node, options = context.node, _options(context, METALLB)
-    peers = context.cluster.peers if context.cluster else context.nodes
+    """Check MetalLB's pool. A conflict that the cluster already has is only a warning."""
+    node, spec, cluster = context.node, context.spec, context.cluster or context.existing
+    options, peers = _options(context, METALLB), cluster.peers
     own = NodeInfo(node.name, addresses=tuple(filter(None, (node.address, node.ipv6_address))))
     machines = (own, *(peer for peer in peers if peer.name != node.name))
     is_alone = node.role == "control_plane" and len(machines) == context.planned_nodes == 1
-    return pool_conflicts(options, context.spec, machines, context.facts, is_alone=is_alone)
+    known = set(pool_conflicts(cluster.addons.get(METALLB, {}), spec, peers, None, is_alone=len(peers) == 1))
+    for finding in pool_conflicts(options, spec, machines, context.facts, is_alone=is_alone):
+        yield dataclasses.replace(finding, level="warning") if finding in known else finding
 
 
 def pool_conflicts(
@@ -75,8 +79,9 @@ def _in_pool(options: Options, owners: Mapping[str, str]) -> str:
 
 
 def gateway_ports(context: PreflightContext) -> Iterable[Finding]:
-    node = context.node
-    labels = {"kubernetes.io/hostname": node.name, **dict(node.labels)}
+    node, peers = context.node, (context.cluster or context.existing).peers
+    live = next((peer for peer in peers if peer.name == node.name), NodeInfo(node.name))
+    labels = {"kubernetes.io/hostname": node.name, **live.labels, **dict(node.labels)}
     if node.role in ("control_plane", "worker") and takes_ports(_options(context, GATEWAY), labels):
         yield from listener_conflicts(context.host)
 
@@ -103,8 +108,7 @@ def _is_loopback(address: str) -> bool:
 
 def gateway_nodes(options: Options, api: ApiView) -> frozenset[str]:
     """Return the names of the Nodes on which the gateway takes over its ports."""
-    nodes = api.list("v1", "Node", keep=lambda node: node["metadata"])
-    return frozenset(meta["name"] for meta in nodes if takes_ports(options, meta.get("labels") or {}))
+    return frozenset(node.name for node in list_nodes(api) if takes_ports(options, node.labels))
 
 
 def host_port_conflicts(api: ApiView, nodes: frozenset[str]) -> Iterator[Finding]:

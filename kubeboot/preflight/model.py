@@ -85,8 +85,8 @@ class PreflightContext:
     """The number of nodes after this run."""
     downloads_artifacts: bool = False
     """The machine downloads binaries and images with its own tools."""
-    nodes: tuple[NodeInfo, ...] = ()
-    """The existing Nodes when `init` runs again, which has no `cluster` to join."""
+    existing: ClusterToJoin = dataclasses.field(default_factory=ClusterToJoin)
+    """The Nodes and addons when `init` runs again, which has no `cluster` to join."""
 
     @property
     def runs_etcd(self) -> bool:

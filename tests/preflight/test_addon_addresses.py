@@ -47,13 +47,17 @@ def test_a_pool_has_ranges_and_cidrs_of_either_family(entry: str, inside: str, o
     [
         ("10.0.0.11/32", {}, ["warning"]),
         ("10.0.0.11/32", {"planned_nodes": 2}, ["error"]),
-        ("10.0.0.11/32", {"nodes": (OTHER,)}, ["error"]),
+        ("10.0.0.11/32", {"existing": ClusterToJoin((OTHER,))}, ["error"]),
         ("10.0.0.11/32", {"role": "etcd"}, ["error"]),
-        ("10.0.0.10/32", {"nodes": (OTHER,)}, ["error"]),
+        ("10.0.0.10/32", {"existing": ClusterToJoin((OTHER,))}, ["error"]),
         ("fd00::/64", {"cluster": ClusterToJoin((OTHER,))}, ["error"]),
-        ("10.0.0.99/32", {"nodes": (NodeInfo("cp-1", addresses=("10.0.0.99",)), OTHER)}, []),
-        ("203.0.113.5/32", {"nodes": (OTHER,)}, ["warning"]),
-        ("10.0.0.200/32", {"nodes": (OTHER,)}, []),
+        (
+            "10.0.0.99/32",
+            {"existing": ClusterToJoin((NodeInfo("cp-1", addresses=("10.0.0.99",)), OTHER))},
+            [],
+        ),
+        ("203.0.113.5/32", {"existing": ClusterToJoin((OTHER,))}, ["warning"]),
+        ("10.0.0.200/32", {"existing": ClusterToJoin((OTHER,))}, []),
     ],
 )
 def test_a_used_address_in_the_pool(entry: str, situation: dict[str, Any], levels: list[str]) -> None:
@@ -82,3 +86,12 @@ def test_a_listener_on_a_port_of_the_gateway(options: dict[str, Any], address: s
     machine = context({"gateway": options})
     machine.host.listener_table.append(Listener("tcp", address, 443, 77, "nginx"))
     assert [finding.name for finding in addon_addresses.gateway_ports(machine)] == names
+
+
+@pytest.mark.parametrize(
+    ("entry", "peers", "level"),
+    [("10.0.0.12/32", 1, "error"), ("10.0.0.12/32", 2, "warning"), ("10.0.0.11-10.0.0.12", 2, "error")],
+)
+def test_a_join_fails_only_if_it_adds_a_conflict(entry: str, peers: int, level: str) -> None:
+    cluster = ClusterToJoin((OTHER, NodeInfo("cp-3"))[:peers], addons={"metallb": {"addresses": [entry]}})
+    assert [each.level for each in addon_addresses.pool(context({}, "worker", cluster=cluster))] == [level]

@@ -43,7 +43,7 @@ from kubeboot.kube.records import kubeboot_version, unfinished_changes
 from kubeboot.pki import addresses, sealed, tokens
 from kubeboot.plans import first_start, settings
 from kubeboot.plans import init as init_plan
-from kubeboot.preflight.model import PreflightContext
+from kubeboot.preflight.model import ClusterToJoin, PreflightContext
 from kubeboot.steps import restarts
 
 ADMIN_KUBECONFIGS = ("/etc/kubernetes/super-admin.conf", ADMIN_CONF)
@@ -59,10 +59,10 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     scale = options.timeout_scale
     host = LocalView(timeout_scale=scale)
     facts = preflight.require_ip(options.spec, "control_plane", host.facts(), host, options, emit)
-    spec, node, nodes = _resolve_settings(options, host, facts, emit)
+    spec, node, existing = _resolve_settings(options, host, facts, emit)
     options = dataclasses.replace(options, spec=spec)
     source = artifact_source.select(spec, facts.arch, emit, dry=options.dry_run)
-    installation = _run_preflight(options, node, nodes, host, facts, emit)
+    installation = _run_preflight(options, node, existing, host, facts, emit)
     own_server = addresses.url(node.address, spec.api_server.bind_port)
     api = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, own_server)
     plan, access = _plan(options, node, source, host, facts, api)
@@ -100,12 +100,12 @@ def _connect_member(host: LocalView, facts: Facts, api: Api) -> ClusterAccess | 
 
 def _resolve_settings(
     options: InitOptions, host: LocalView, facts: Facts, emit: Emit
-) -> tuple[ClusterSpec, NodeSettings, tuple[NodeInfo, ...]]:
-    """Apply the requested settings on top of the existing ones. Also return the cluster's Nodes."""
+) -> tuple[ClusterSpec, NodeSettings, ClusterToJoin]:
+    """Apply the requested settings on top of the existing ones. Also return the Nodes and addons."""
     request = settings.Request(options.spec, options.skip, options.default_conflicts)
     if facts.uid != 0:  # only root can read either; preflight reports that
         spec = settings.resolve_cluster(request, settings.NoCluster(has_ca=True))
-        return *settings.resolve_machine(spec, settings.Machine(facts, "control_plane")), ()
+        return *settings.resolve_machine(spec, settings.Machine(facts, "control_plane")), ClusterToJoin()
     etcd_local.require_data(host)
     member = membership.find(host)
     membership.require_init_allowed(member)
@@ -133,7 +133,7 @@ def _resolve_settings(
     node = existing_settings.read_node(host, member, nodes)
     machine = settings.Machine(facts, "control_plane", node, is_running=bool(nodes))
     resolved = settings.resolve_machine(spec, machine, stored=existing, timeout_scale=options.timeout_scale)
-    return *resolved, nodes
+    return *resolved, ClusterToJoin(nodes, addons=existing.addons if existing else {})
 
 
 def _nodes(apis: Iterable[Api]) -> tuple[NodeInfo, ...]:
@@ -148,7 +148,7 @@ def _ready(apis: Iterable[Api]) -> Iterator[Api]:
 def _run_preflight(
     options: InitOptions,
     node: NodeSettings,
-    nodes: tuple[NodeInfo, ...],
+    existing: ClusterToJoin,
     host: LocalView,
     facts: Facts,
     emit: Emit,
@@ -157,7 +157,7 @@ def _run_preflight(
     paths = cluster_access.shared_file_paths(options.spec.etcd.external)
     files = {paths[name]: data for name, data in _etcd_client_files(options).items()}
     context = PreflightContext(
-        options.spec, node, facts, host, environ=os.environ, new_files=files, nodes=nodes
+        options.spec, node, facts, host, environ=os.environ, new_files=files, existing=existing
     )
     return preflight.require_ready(context, options, emit)
 

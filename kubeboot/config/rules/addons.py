@@ -8,6 +8,7 @@ from kubeboot.config import addons, endpoint, syntax
 from kubeboot.config.addon_addresses import GATEWAY, GATEWAY_PORTS, uses_node_addresses
 from kubeboot.config.problems import Problem, did_you_mean
 from kubeboot.config.spec import ClusterSpec
+from kubeboot.pki import addresses
 
 
 def _templates(spec: ClusterSpec) -> Iterator[Problem]:
@@ -69,6 +70,8 @@ def _public_addresses(spec: ClusterSpec) -> Iterator[Problem]:
         ip = syntax.parse_ip(text)
         if ip is None or not syntax.is_reachable(ip):
             yield Problem(path, f"`{text}` is not an IP address that clients can reach")
+        elif spec.control_plane_endpoint in (addresses.join(text, port) for port in GATEWAY_PORTS):
+            yield Problem(path, f"`{text}` would take the port of controlPlaneEndpoint away from the API")
 
 
 ADDON_RULES = (_templates, _enabled, _node_addresses, _public_addresses)

@@ -237,6 +237,7 @@ class NodeInfo:
     control_plane: bool = False
     taints: tuple[tuple[str, str, str], ...] = ()
     """Key, value and effect of the taints that users have set, without those of controllers."""
+    labels: Mapping[str, str] = dataclasses.field(default_factory=dict, compare=False)
 
 
 def list_nodes(api: ApiView) -> tuple[NodeInfo, ...]:
@@ -285,6 +286,7 @@ def _node_info(node: Object) -> NodeInfo:
         product_uuid=info.get("systemUUID", ""),
         addresses=node_addresses(node),
         control_plane=CONTROL_PLANE_LABEL in (node["metadata"].get("labels") or {}),
+        labels=node["metadata"].get("labels") or {},
         taints=tuple(
             (taint["key"], taint.get("value") or "", taint["effect"])
             for taint in node.get("spec", {}).get("taints") or ()

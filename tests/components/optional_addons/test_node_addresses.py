@@ -133,6 +133,7 @@ def test_earlier_bundles_suffice_without_the_option() -> None:
         ({"networking": {"kube_proxy": False}}, {}, "networking.kubeProxy is false"),
         ({"api_server": {"bind_port": 443}}, {}, "apiServer.bindPort"),
         ({"load_balancer": {"port": 443}}, {}, "loadBalancer.port"),
+        ({"control_plane_endpoint": "192.0.2.1:443"}, {"publicAddresses": ["192.0.2.1"]}, "from the API"),
         ({}, {"publicAddresses": ["example.com"]}, "is not an IP address"),
     ],
 )
