@@ -133,7 +133,7 @@ def test_after_a_switch_to_vxlan_the_marker_is_readable(lab: Lab, cp: Machine) -
     with switching(lab):
         kubeboot(lab, "up", "--network-encryption=none")
     with observed(lab) as captures:
-        assert in_pods(cp, *READ_MTU) == {"1430"}
+        assert in_pods(cp, *READ_MTU) == {"1450"}
     assert all(each.marked and each.udp[VXLAN.ipv4.port] for each in captures.values()), captures
 
 
