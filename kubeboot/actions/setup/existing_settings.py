@@ -16,7 +16,7 @@ from kubeboot.components.etcd import external_etcd, local_member
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.kubelet.config import LOCAL_LB, parse_flags, parse_kubeadm_flags
 from kubeboot.components.load_balancer.haproxy import BASE_CONFIG, read_api_servers
-from kubeboot.components.network import restricted_ports
+from kubeboot.components.network import restricted_ports, wireguard
 from kubeboot.config import existing_cluster, memory
 from kubeboot.config.spec import ClusterSpec, NodeOptions
 from kubeboot.host import batch_reads
@@ -103,6 +103,7 @@ def _spec_from_manifests(host: HostView) -> ClusterSpec | None:
         "saveMemory": memory.NO_HUGE_PAGES[1].encode() in (manifests["kube-apiserver"] or b"") or None,
         "networking": {
             "podNetwork": None if has_ranges else "none",
+            "encryption": "wireguard" if host.stat(wireguard.UNIT_FILE) else None,
             "podSubnet": controller_manager.get("cluster-cidr"),
             "serviceSubnet": api_server.get("service-cluster-ip-range"),
             "dnsDomain": _kubelet_config(host).get("clusterDomain"),
