@@ -1,11 +1,12 @@
-"""Checks for firewalls, and for rules that would drop the cluster's packets."""
+"""Checks for firewalls, for rules that would drop the cluster's packets, and for exposed ports."""
 
 from __future__ import annotations
 
+import ipaddress
 import re
 from collections.abc import Callable, Iterable
 
-from kubeboot.components.network import firewall
+from kubeboot.components.network import firewall, restricted_ports
 from kubeboot.host.model import Chain, Rule
 from kubeboot.preflight import config_dirs
 from kubeboot.preflight.model import Finding, PreflightContext
@@ -60,6 +61,8 @@ def _running_or_enabled(context: PreflightContext) -> frozenset[str]:
 
 def _drops_cluster_packets(context: PreflightContext, rule: Rule) -> bool:
     """Return whether a rule matches every packet, or a port that the cluster needs."""
+    if firewall.is_cluster_table(rule.table):
+        return False
     match = _PORTS.search(rule.text)
     if match is None:
         return _UNCONDITIONAL.fullmatch(rule.text) is not None
@@ -79,14 +82,55 @@ def _is_in_range(port: int, ports: str) -> bool:
 
 def _firewall_finding(context: PreflightContext, name: str, problem: str) -> Finding:
     ports = ", ".join(map(str, firewall.ports(context.spec, context.node)))
-    has_flannel = context.spec.networking.has_flannel
-    others = f"UDP {firewall.VXLAN}" if has_flannel else "the ports of your pod network"
+    udp = ", ".join(map(str, firewall.udp_ports(context.spec, context.node)))
+    others = f"UDP {udp}" if udp else "the ports of your pod network"
+    for_pods = f", {others} and forwarding for pods" if _is_node(context) else ""
+    exposed = "these ports" if _is_unrestricted(context) else "these TCP ports"
     return Finding(
         name,
-        f"{problem}; the cluster needs TCP {ports}, {others} and forwarding for pods",
-        "run init or join with --open-firewall, or add your own rules that accept these packets",
+        f"{problem}; the cluster needs TCP {ports}{for_pods}",
+        "add your own rules that accept these packets, or run init or join with --open-firewall, "
+        f"which opens {exposed} to every source address",
         "warning",
     )
+
+
+def public_ports(context: PreflightContext) -> Iterable[Finding]:
+    """Warn about a public address on any interface, because the internal ports listen on all of them."""
+    networking = context.spec.networking
+    if not (_is_node(context) and restricted_ports.ports(context.spec, context.node)):
+        return
+    public = [nic.name for nic in context.facts.nics if any(map(_is_public, nic.addresses))]
+    if public and _is_unrestricted(context):
+        has_vxlan = networking.has_flannel and networking.encryption == "none"
+        example = ", including the pod network's VXLAN port," if has_vxlan else ""
+        yield Finding(
+            "PublicPorts",
+            f"{public[0]} has a public address and networking.restrictPorts is off, so internal ports "
+            f"without authentication{example} are open to the internet unless a firewall blocks them",
+            "run `kubeboot up --restrict-ports true` on your workstation; without one, run `sudo kubeboot "
+            "init --restrict-ports true` on each control plane, then repeat `kubeboot join` on each worker",
+            "warning",
+        )
+
+
+def _is_public(address: str) -> bool:
+    return ipaddress.ip_interface(address).ip.is_global
+
+
+def _is_node(context: PreflightContext) -> bool:
+    return context.node.role in ("control_plane", "worker")
+
+
+def _is_unrestricted(context: PreflightContext) -> bool:
+    """Return whether the internal ports will accept every source.
+
+    The setting is absent in an older cluster, but also before a cluster exists, and if it cannot be read.
+    """
+    if (setting := context.spec.networking.restrict_ports) is not None:
+        return not setting
+    has_cluster = context.is_managed or context.cluster is not None
+    return has_cluster and restricted_ports.TABLE not in context.host.nft_tables()
 
 
 def iptables(context: PreflightContext) -> Iterable[Finding]:
@@ -104,4 +148,4 @@ def iptables(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
-CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (firewalls, iptables)
+CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (firewalls, public_ports, iptables)

@@ -137,6 +137,6 @@ def test_a_run_builds_the_bundle_and_prints_json_last(
 
 def test_only_a_missed_limit_is_a_failure() -> None:
     found = init_report.Results()
-    for name in init_report.LIMITS:
+    for name in ("second init", "second join", "preflight"):
         found.check_limit(name, 4.0)
     assert found.failed == ["FAILED preflight: 4.0 s, the limit is 3 s"]

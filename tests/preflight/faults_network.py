@@ -69,6 +69,13 @@ FAULTS = (
         cluster(addons={"metallb": {"addresses": [f"{FIT.default_source}/32"]}}),
     ),
     Fault("52", "Port-8472", "error", "/proc/net/udp", listen(8472, "udp", "", 0)),
+    Fault(
+        "54",
+        "PublicPorts",
+        "warning",
+        "ip address",
+        all_of(_nic("11.0.0.1/32"), spec(networking={"restrict_ports": False})),
+    ),
     Fault("53", "Firewall-firewalld", "warning", UNITS, run("firewalld.service")),
     Fault("54", "Firewall-ufw", "warning", UNITS, run("ufw.service")),
     Fault("54", "Firewall-nftables", "warning", UNITS, run("nftables.service")),

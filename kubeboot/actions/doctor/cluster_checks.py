@@ -11,6 +11,7 @@ from kubeboot.actions.doctor import (
     extensions,
     kubelets,
     network,
+    packet_filters,
     packets,
     resolver,
     stale_inputs,
@@ -283,6 +284,7 @@ CHECKS: tuple[Callable[[DoctorContext], Iterable[Finding]], ...] = (
     network.overlay, network.across, network.removed_packet_rules, network.network_policies, skew,
     control_plane.encryption, control_plane.signing, extensions.aggregated_apis, extensions.ending_namespaces,
     addons.enabled_addons, missing_parts, tunnel.tunnel,
+    packet_filters.restricted_ports, packet_filters.bypassed_tables,
     packets.full_size_packets, network.free_addresses, resolver.external_names, resolver.stale_name_servers,
     stale_inputs.changed_files, stale_inputs.changed_memory,
 )  # fmt: skip

@@ -48,8 +48,6 @@ FIREWALLS = (
     "firehol.service",
     "csf.service",
 )
-VXLAN = 8472
-"""flannel's port for other machines."""
 _HOOKS = ("input", "forward")
 _CLUSTER_TABLES = ("kube-proxy", "flannel-*", "kube-network-policies", "calico", "kubeboot-*")
 """Patterns for the nftables tables that are not firewalls. Opening them would disable a protection."""
@@ -272,7 +270,7 @@ class OpenFirewalls(units.EnsureActive):
             target.host.daemon_reload()
         else:
             target.host.enable(self.unit, reload=self._is_stale(target.host))
-            target.host.restart(self.unit)
+            target.host.reload_or_restart(self.unit)  # A restart would close the firewalls in between.
 
     def _has_run(self, view: View) -> bool:
         """Return whether the current script has run."""
