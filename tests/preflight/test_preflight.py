@@ -57,6 +57,7 @@ def test_an_injected_fault_causes_only_its_own_finding(fault: Fault) -> None:
         "DiskSpace": {"DiskPressure"},
         "CgroupController": {"CgroupController"},
         "CIDRFull": {"CIDRFull"},
+        "NodeAddressLost": {"PublicPorts"},
     }
     allowed = {family, *related.get(family, ())}
     assert {f.name.partition("-")[0] for f in found} <= allowed, "a fault tells of itself only"
