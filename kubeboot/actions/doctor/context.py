@@ -15,7 +15,6 @@ from kubeboot.engine import diagnosis
 from kubeboot.engine.diagnosis import Failure
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object, whole
-from kubeboot.kube.objects import configmaps
 from kubeboot.kube.objects.cluster import without_images
 from kubeboot.kube.records.network_switch_record import NetworkSwitch
 
@@ -106,12 +105,11 @@ class DoctorContext:
     @functools.cached_property
     def network_switch(self) -> NetworkSwitch | None:
         """The unfinished switch between flannel's backends. A worker's `status` does not include it."""
-        if not self.api_ready:
-            return None
         try:
-            return NetworkSwitch.decode(self.api.get("v1", "ConfigMap", configmaps.KUBEBOOT, "kube-system"))
+            record = NetworkSwitch.read(self.api) if self.api_ready else None
         except ApiAccessDenied:
             return None
+        return record if record and not record.finished else None
 
     @functools.cached_property
     def nodes(self) -> Sequence[Object]:

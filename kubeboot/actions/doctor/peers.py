@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from kubeboot.actions.doctor import network
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.components.network import flannel_backends, flannel_routes
-from kubeboot.kube.clients.api import ApiAccessDenied
+from kubeboot.kube.clients.api import ApiAccessDenied, Object
 from kubeboot.kube.objects.names import shortened
 from kubeboot.preflight.model import Finding
 from kubeboot.steps import waits
@@ -57,7 +57,7 @@ def _addresses_with_dns_pods(context: DoctorContext) -> set[str]:
     """WireGuard has one route for all Nodes, so a worker that cannot list them finds those with CoreDNS."""
     if len(context.fleet_nodes or context.nodes) != 1 or not context.nodes:
         return set()
-    subsets = ()
+    subsets: Iterable[Object] = ()
     with contextlib.suppress(ApiAccessDenied):
         subsets = (context.api.get("v1", "Endpoints", "kube-dns", "kube-system") or {}).get("subsets") or ()
     pods = [ipaddress.ip_address(pod["ip"]) for subset in subsets for pod in subset.get("addresses", ())]

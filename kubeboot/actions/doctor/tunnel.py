@@ -29,7 +29,7 @@ _LOCAL_DEVICES = ("cni0", "lo")
 def tunnel(context: DoctorContext) -> Iterable[Finding]:
     """Check the tunnel of a cluster whose pod traffic must be encrypted."""
     if switch := context.network_switch:
-        message = f"pod traffic may be unencrypted until {switch.sentence} is finished"
+        message = f"pod traffic may be unencrypted because {switch.progress}"
         yield Finding("TunnelUntested", message, switch.hint, "warning")
     if network.backend(context) is not WIREGUARD:
         return

@@ -125,14 +125,23 @@ def test_over_ssh_only_a_connection_proves_the_tunnel(
     assert found(context) == expected
 
 
-def test_during_a_switch_the_only_advice_is_to_finish_it() -> None:
-    annotations = {NetworkSwitch.ANNOTATION: NetworkSwitch("wireguard").encode()}
+@pytest.mark.parametrize(
+    ("encryption", "finished", "expected"),
+    [
+        ("none", False, "warning:TunnelUntested"),
+        ("wireguard", False, "warning:TunnelUntested"),
+        ("wireguard", True, "error:TunnelLeftover"),
+    ],
+)
+def test_during_a_switch_the_only_advice_is_to_finish_it(
+    encryption: str, finished: bool, expected: str
+) -> None:
+    context = dataclasses.replace(over_ssh(), spec=ClusterSpec(networking=Networking(encryption=encryption)))
+    host_of(context).link_table["flannel.1"] = Link("flannel.1")
+    annotations = {NetworkSwitch.ANNOTATION: NetworkSwitch("wireguard", finished=finished).encode()}
     metadata = {"name": configmaps.KUBEBOOT, "namespace": "kube-system", "annotations": annotations}
-    for context in (over_ssh(), dataclasses.replace(over_ssh(), spec=ClusterSpec())):
-        host_of(context).link_table["flannel.1"] = Link("flannel.1")
-        api_of(context).put({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata})
-        (finding,) = (*tunnel.tunnel(context), *network.flannel(context))
-        assert finding.level == "warning" and "kubeboot up" in finding.hint
+    api_of(context).put({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata})
+    assert found(context, (tunnel.tunnel, network.flannel)) == [expected]
 
 
 def test_a_worker_learns_its_peers_from_the_workstation_or_from_the_dns_endpoints() -> None:
