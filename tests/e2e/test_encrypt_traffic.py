@@ -151,6 +151,23 @@ def test_the_switch_to_wireguard_resumes_after_a_closed_port_and_a_kill(
     assert in_pods(cp, *READ_MTU) == {"1420"}
 
 
+def test_without_vxlan_the_restricted_ports_follow_the_nodes(cp: Machine, worker: Machine) -> None:
+    def admits(address: str) -> bool:
+        return address in worker.run("nft", "list set inet kubeboot-ports nodes4").out
+
+    eventually("the existing Node", 30, lambda: admits(cp.address))
+    # Nothing connects to this Node: it has no kubelet, and its address is external.
+    address = "198.51.100.9"
+    status = {"addresses": [{"type": "ExternalIP", "address": address}]}
+    node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "new"}, "status": status}
+    cp.put("/tmp/node.json", json.dumps(node).encode())
+    kubectl(cp, "create", "-f", "/tmp/node.json")
+    eventually("the new Node", 10, lambda: admits(address))
+    kubectl(cp, "delete", "node", "new")
+    eventually("its removal", 10, lambda: not admits(address))
+    kubectl(cp, "delete", "pods", "-A", "--field-selector=spec.nodeName=new", "--force")
+
+
 def test_a_flannel_restart_is_short_and_leaks_nothing(lab: Lab, cp: Machine, worker: Machine) -> None:
     def device() -> str:
         return worker.run("cat", f"/sys/class/net/{WIREGUARD.ipv4.name}/ifindex", check=False).out
