@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 
-from kubeboot.components.network.flannel_routes import AnnouncesIpv6, LearnIpv6Ranges
+from kubeboot.components.network.flannel_routes import AnnouncesIpv6, KeepWireGuardPeers, LearnIpv6Ranges
 from kubeboot.components.network.node_ranges import AddRange, PodRanges
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER
@@ -37,6 +37,12 @@ def plan_range(host: str, node: str, ranges: PodRanges) -> Plan:
         ranges=ranges,
     )
     return Plan(COMMAND, f"{node}: assign an IPv6 pod range", (step,), {host: "control_plane"})
+
+
+def plan_peers(host: str) -> Plan:
+    """Keep the WireGuard peers connected while only some of them have IPv6."""
+    step = KeepWireGuardPeers(id="ipv6/peers", title="Tell flannel the Nodes' IPv6 addresses", on=CLUSTER)
+    return Plan(COMMAND, "publish the Nodes' IPv6 addresses", (step,), {host: "control_plane"})
 
 
 def plan_cluster_objects(plan: Plan) -> Plan:
