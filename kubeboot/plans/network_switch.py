@@ -85,10 +85,15 @@ def plan_flannel(plan: Plan, backend: Backend) -> Plan:
 
 def plan_probes(node: NodeSettings, part: Handover) -> Plan:
     """Send probes through the new backend, once flannel has set it up."""
+    restore = handover.RestoreRoutes(
+        id="switch/restore-routes", title="Check WireGuard's routes", on=node.name, handover=part
+    )
+    restored = (restore,) if part.backend is WIREGUARD else ()
     routed = waits.Await(
         id="switch/new-routes",
         title="Wait for flannel's routes",
         on=node.name,
+        requires=frozenset(step.id for step in restored),
         condition=handover.HasRoutes(part),
     )
     probes = handover.RouteProbes(
@@ -98,7 +103,7 @@ def plan_probes(node: NodeSettings, part: Handover) -> Plan:
         requires=frozenset({routed.id}),
         handover=part,
     )
-    return _plan(node, "prepare the probes", routed, probes)
+    return _plan(node, "prepare the probes", *restored, routed, probes)
 
 
 def plan_traffic(node: NodeSettings, part: Handover) -> Plan:

@@ -7,7 +7,9 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
+from kubeboot.components.network import handover
 from kubeboot.engine.journal import STATE_DIR
+from tests.fakes.datacentre import pod_network
 from tests.fakes.datacentre.api_server import ApiServer
 from tests.fakes.datacentre.centre import DataCentre, Disruption, Result
 from tests.fakes.datacentre.controllers import ControllerManager
@@ -28,7 +30,9 @@ _CREDENTIALS = (
 class Witness:
     """Observes one run of a command for a cluster. Its methods yield the violations."""
 
-    def __init__(self, estate: Estate, cluster: Cluster, *, may_stop_etcd: bool) -> None:
+    def __init__(
+        self, estate: Estate, cluster: Cluster, *, may_stop_etcd: bool, keeps_pod_paths: bool = False
+    ) -> None:
         centre = self.centre = estate.centre
         self.estate = estate
         others = {name for name, owner in estate.owners.items() if owner is not cluster}
@@ -44,6 +48,8 @@ class Witness:
         self.programs |= {(name, "containerd") for name, _ in self.programs}
         self.kubelets = {each.machine.name: _minor(each) for each in centre.running(Kubelet)}
         self.earlier_skew = set(_skew(centre))
+        pairs = itertools.permutations(map(centre.__getitem__, cluster.machines), 2)
+        self.pod_paths = [pair for pair in pairs if keeps_pod_paths and _are_connected(*pair)]
         self.skew: set[str] = set()
         self.seen: list[str] = []
         self.undrained: list[Disruption] = []
@@ -52,6 +58,10 @@ class Witness:
         """Check what must hold at every moment."""
         if any(len(voters(store)) > 2 for store in self.quorate - _quorate(self.centre)):
             self.seen.append("etcd was without a quorum during the command")
+        for source, target in self.pod_paths:
+            is_switching = handover.NFT_TABLE in (*source.nft, *target.nft)
+            if is_switching and not pod_network.carrier(source, target):
+                self.seen.append(f"{source.name} lost the pods of {target.name} during the network switch")
         self.skew |= set(_skew(self.centre))
         for kubelet in self.centre.running(Kubelet):
             name = kubelet.machine.name
@@ -181,6 +191,10 @@ def _shows(event: Any, disruption: Disruption) -> bool:
         for stage in event.get("stages", ())
         if not stage["title"].startswith("copy")
     )
+
+
+def _are_connected(first: Any, second: Any) -> bool:
+    return bool(pod_network.carrier(first, second) and pod_network.carrier(second, first))
 
 
 def _quorate(centre: DataCentre) -> set[Store]:

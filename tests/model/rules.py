@@ -22,6 +22,8 @@ _SETTINGS = (
     {"apiServer": {"encryptSecrets": True}},
     {"etcd": {"extraArgs": [{"name": "snapshot-count", "value": "5000"}]}},
     {"profile": "hardened"},
+    *({"networking": {"restrictPorts": value}} for value in (True, False)),
+    *({"addons": {"gateway": {"nodeAddresses": value}}} for value in (True, False)),
 )
 _LENGTHS = {
     "upgrade apply": 200,
@@ -316,6 +318,17 @@ class Operator(RuleBasedStateMachine):
             assert result.code in (0, KILLED), "the reset of a removed etcd machine failed"
 
     # --- staged changes ---
+
+    @runs("up")
+    def switch_network(self, cluster: Cluster) -> None:
+        """Switch to WireGuard, often with an interruption and a backup, and sometimes go back."""
+        command = Command(f"up --network-encryption wireguard {self.estate.config(cluster)}", cluster)
+        kill = 1 + self.pick(range(30 * len(cluster.machines))) if self.one_in(2) else None
+        self.session.execute(command, kill, resumes=self.one_in(2))
+        if self.one_in(2):
+            self._back_up(cluster)
+        if self.one_in(3):
+            self.up(cluster, cluster.machines, networking={"encryption": "none"})
 
     @runs("upgrade apply")
     def upgrade(self, cluster: Cluster) -> None:

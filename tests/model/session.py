@@ -13,7 +13,7 @@ from kubeboot.cli.effects import EFFECTS
 from kubeboot.engine.journal import STATE_DIR
 from tests.fakes.datacentre import kubeadm
 from tests.fakes.datacentre.centre import KILLED, KillPoint, Result
-from tests.model import invariants
+from tests.model import invariants, network
 from tests.model.estate import CONTROL_PLANE, Cluster, Estate, Inventory
 
 OUTCOMES = ("succeeded", "refused", "failed", "interrupted")
@@ -82,7 +82,10 @@ class Session:
         self, command: Command, preview: Result, kill_after: KillPoint | None
     ) -> tuple[Result, invariants.Witness]:
         witness = invariants.Witness(
-            self.estate, command.cluster, may_stop_etcd=command.destroys or command.name in _STOPS_ETCD
+            self.estate,
+            command.cluster,
+            may_stop_etcd=command.destroys or command.name in _STOPS_ETCD,
+            keeps_pod_paths=command.name == "up",
         )
         self.log.append(
             f"{command.on}$ kubeboot {re.sub(r'cluster-[0-9]+[.]yaml', self._describe, command.line)}"
@@ -147,11 +150,16 @@ class Session:
             cluster.is_converged = False
         elif command.name in _CONVERGES or (cluster.is_converged and result.changes):
             plan = self.centre.run(f"plan {self.estate.config(cluster)} -o json")
-            if "is still in progress" in plan.err and command.name in ("up", "restore"):
+            is_unfinished = "is still in progress" in plan.err + (
+                result.out if command.name == "restore" else ""
+            )
+            if is_unfinished and command.name in ("up", "restore"):
                 cluster.is_converged = False  # they continue no upgrade or rotation, and say so
                 return
             self.require_none(f"the plan is not empty: {each}" for each in invariants.pending(plan))
             assert plan.code == 0, plan.err
+            nodes = [self.centre[name] for name in cluster.having(CONTROL_PLANE, "worker")]
+            self.require_none(network.violations(self.centre.cluster_of(nodes[0].name), nodes))
             cluster.is_sound = cluster.is_converged = True
 
     def _describe(self, file: re.Match[str]) -> str:

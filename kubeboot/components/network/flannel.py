@@ -159,8 +159,6 @@ def net_conf(
 # kube-proxy: otherwise CoreDNS cannot connect to the API, and repeats that only after one and two more
 # seconds.
 
-VXLAN = 50
-"""Bytes of a packet that VXLAN's headers take."""
 FALLBACK_MTU = 1500
 
 

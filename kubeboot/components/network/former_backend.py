@@ -6,6 +6,7 @@ import dataclasses
 
 from kubeboot.components.network import flannel, flannel_backends
 from kubeboot.components.network.flannel_backends import Backend
+from kubeboot.components.network.flannel_routes import SEE_LOG
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
@@ -13,54 +14,90 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import ApiUnavailable
 from kubeboot.kube.records.network_switch_record import NetworkSwitch
+from kubeboot.steps import waits
+
+
+def _devices(host: HostView, backend: Backend) -> list[str]:
+    return [link.name for link in host.links() if link.name in backend.links]
+
+
+def _has_leftovers(view: View, backend: Backend) -> bool:
+    """Return whether the other backend has devices that no unfinished switch may still need."""
+    if not _devices(view.host, flannel_backends.other(backend)):
+        return False
+    try:
+        record = NetworkSwitch.read(view.api)
+    except ApiUnavailable:
+        return False
+    return record is None or record.finished
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class DeleteFormerDevices(Step):
-    """A machine that has a device of `backend` has none of the other backend."""
+    """The machine has no device of the backend that `backend` replaces."""
 
     backend: Backend
 
     def check(self, view: View, values: Values) -> Check:
-        names = self._former(view.host)
+        names = _devices(view.host, flannel_backends.other(self.backend))
         return Drift(f"delete {' and '.join(names)}", "remove") if names else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
-        for name in self._former(target.host):
+        for name in _devices(target.host, flannel_backends.other(self.backend)):
             target.host.delete_link(name)
-
-    def _former(self, host: HostView) -> list[str]:
-        names = {link.name for link in host.links()}
-        former = names.intersection(flannel_backends.other(self.backend).links)
-        return [] if names.isdisjoint(self.backend.links) else sorted(former)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class DeleteLeftovers(DeleteFormerDevices):
-    """Deletes the devices after a restore has changed the backend. An unfinished switch still needs them."""
+    """Deletes the devices after the backend has changed without a switch, as in a restore."""
 
     def check(self, view: View, values: Values) -> Check:
-        found = super().check(view, values)
-        try:
-            record = NetworkSwitch.read(view.api) if isinstance(found, Drift) else None
-        except ApiUnavailable:
-            return Ok()
-        return found if record is None or record.finished else Ok()
+        return super().check(view, values) if _has_leftovers(view, self.backend) else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
         """Also restart flannel if WireGuard's IPv6 route has kept it from adding VXLAN's routes."""
-        lacks_routes = flannel_backends.WIREGUARD.ipv6.name in self._former(target.host)
+        former = _devices(target.host, flannel_backends.other(self.backend))
         super().apply(target, values)
-        for process in target.host.processes() if lacks_routes else ():
+        for process in target.host.processes() if flannel_backends.WIREGUARD.ipv6.name in former else ():
             if process.name == flannel.PROGRAM:
                 target.host.kill(process.pid, flannel.STOP_SIGNAL)
 
 
-def step(spec: ClusterSpec, node: NodeSettings) -> Step:
-    """Return the step for a machine with flannel."""
-    return DeleteLeftovers(
+@dataclasses.dataclass(frozen=True)
+class FormerFlannelEnded:
+    """flannel no longer runs with the other backend, in which case it would recreate a deleted device."""
+
+    backend: Backend
+    deadline: float = 120.0
+
+    @property
+    def sentence(self) -> str:
+        return f"flannel to start with {self.backend.title}"
+
+    def unmet_reason(self, view: View, values: Values) -> str | None:
+        if _has_leftovers(view, self.backend) and not _devices(view.host, self.backend):
+            return f"the machine has only a {flannel_backends.other(self.backend).title} device"
+        return None
+
+    def explain(self, view: View) -> str:
+        return SEE_LOG
+
+
+def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
+    """Return the steps for a Node with flannel."""
+    backend = flannel_backends.of(spec)
+    started = waits.Await(
+        id="node/backend",
+        title=f"Check that flannel uses {backend.title}",
+        on=node.name,
+        requires=frozenset({"node/ready"}),
+        condition=FormerFlannelEnded(backend),
+    )
+    deleted = DeleteLeftovers(
         id="node/former-backend",
         title="Check for devices that flannel no longer uses",
         on=node.name,
-        backend=flannel_backends.of(spec),
+        requires=frozenset({started.id}),
+        backend=backend,
     )
+    return (started, deleted)

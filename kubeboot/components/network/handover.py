@@ -40,6 +40,7 @@ class Handover:
     """One Node's part in the switch to `backend`. `peers` has the names of the other Nodes by pod CIDR."""
 
     backend: Backend
+    cluster_ranges: tuple[str, ...]
     own_ranges: tuple[str, ...]
     peers: Mapping[str, str]
 
@@ -169,6 +170,27 @@ class HoldTraffic(Step):
 
     def _main_routes(self, host: HostView) -> tuple[DeviceRoute, ...]:
         return tuple(route for route in self.handover.former_routes(host) if route.table == MAIN_TABLE)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RestoreRoutes(Step):
+    """WireGuard has its routes again if a switch to VXLAN was abandoned before flannel restarted."""
+
+    handover: Handover
+
+    def check(self, view: View, values: Values) -> Check:
+        return Drift("add WireGuard's routes to the main table") if self._missing(view.host) else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.host.add_routes(self._missing(target.host))
+
+    def _missing(self, host: HostView) -> tuple[DeviceRoute, ...]:
+        devices, routes = {link.name for link in host.links() if link.up}, host.device_routes()
+        wanted = (
+            DeviceRoute(cidr, self.handover.backend.device_for(cidr).name)
+            for cidr in self.handover.cluster_ranges
+        )
+        return tuple(route for route in wanted if route.device in devices and route not in routes)
 
 
 @dataclasses.dataclass(frozen=True)

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from kubeboot import errors
 from kubeboot.components.load_balancer import keepalived
-from kubeboot.components.network import flannel_backends, restricted_ports
+from kubeboot.components.network import flannel_backends, handover, restricted_ports
 from kubeboot.components.runtime.external_runtime import advice
 from kubeboot.config import containerd, cri
 from kubeboot.engine.step import Blocked, Check, Drift, Impact, Ok, Step, Target, View
@@ -105,6 +105,7 @@ def steps(
         EnsureStopped(
             id="sweep/ports", title="Stop restricting internal ports", on=host, unit=restricted_ports.UNIT
         ),
+        handover.RemoveRules(id="sweep/switch", title="Remove temporary routing rules", on=host),
         DeleteNftTables(
             id="sweep/nftables", title="Delete the pod network's nftables tables", on=host, names=tables
         ),

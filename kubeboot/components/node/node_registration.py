@@ -214,6 +214,7 @@ def _pod_network_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...
         return ()
     return (
         *flannel.address_steps(spec, node),
+        *former_backend.steps(spec, node),
         *_flannel_file_steps(spec, node),
         *cni_config.boot_steps(node),
         pod_addresses.step(node),
@@ -222,9 +223,7 @@ def _pod_network_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...
 
 def _flannel_file_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Return the steps for flannel's files. They precede the registration, which may remove the files."""
-    if not spec.networking.has_flannel:
-        return ()
-    return (cni_config.file_step(node), pod_mtu.step(spec, node), former_backend.step(spec, node))
+    return (cni_config.file_step(node), pod_mtu.step(spec, node)) if spec.networking.has_flannel else ()
 
 
 def _role_labels(node: NodeSettings) -> tuple[tuple[str, str], ...]:

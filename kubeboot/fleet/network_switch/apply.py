@@ -20,6 +20,9 @@ _OLD_CONNECTIONS = (
     "connections from outside the pod network that a Service forwards to another Node are reset if they are "
     "already open now; connections between pods and new connections are not affected"
 )
+_INTERRUPTION = (
+    "unless VXLAN already works between all Nodes, going back interrupts pod traffic until it is done"
+)
 _UNENCRYPTED = "pod traffic between Nodes will no longer be encrypted"
 
 
@@ -54,12 +57,15 @@ def preview(run: FleetRun) -> dict[str, Task]:
 
 def _prepare(run: FleetRun, tasks: Mapping[str, Task]) -> ClusterSwitch:
     nodes, record = network_change.nodes(network_change.members(tasks)), _find_record(run)
-    is_new = _unfinished(run) is None
+    earlier = _unfinished(run)
+    is_new = earlier is None
     checks.require_ready(run, nodes, is_new=is_new)
     if is_new and len(nodes) > 1:
         run.runner.emit(Notice("warning", _OLD_CONNECTIONS))
     if is_new and record.encryption == "none":
         run.runner.emit(Notice("warning", _UNENCRYPTED))
+    if earlier and (earlier.encryption, record.encryption) == ("none", "wireguard"):
+        run.runner.emit(Notice("warning", _INTERRUPTION))
     return ClusterSwitch(run, nodes, record)
 
 

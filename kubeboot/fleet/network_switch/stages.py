@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import ipaddress
 import time
 from collections.abc import Callable, Mapping
 
@@ -55,6 +56,7 @@ class ClusterSwitch(StagedRun):
 
     def record(self) -> None:
         """Record the change. A Node that joined meanwhile would know only the Nodes with its own backend."""
+        self._read_handovers()  # stops here if the user has ignored the finding NodesMissing
         self._run_on_lead(plans.plan_record(self._lead, self._record), "recording")
 
     def prepare(self) -> None:
@@ -105,6 +107,7 @@ class ClusterSwitch(StagedRun):
         return {
             name: Handover(
                 self._backend,
+                tuple(str(ipaddress.ip_network(cidr)) for cidr in self._spec.networking.pod_ranges),
                 ranges.get(own, ()),
                 {cidr: peer for peer, cidrs in ranges.items() if peer != own for cidr in cidrs},
             )

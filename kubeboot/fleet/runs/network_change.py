@@ -84,8 +84,13 @@ def find_missing_nodes(
 def find_on_nodes(tasks: Mapping[str, Task], find: Callable[[Task], Sequence[Finding]]) -> Iterator[Finding]:
     """Check the machines of all Nodes in parallel."""
     found, failed = connect.map_parallel(nodes(tasks), find)
-    for problems in found.values():
-        yield from problems
+    for name, problems in found.items():
+        for each in problems:  # errors are printed in one list, without their machines
+            yield (
+                dataclasses.replace(each, message=f"{name}: {each.message}")
+                if each.level == "error"
+                else each
+            )
     for name, error in failed.items():
         yield Finding("Unchecked", error.message, error.hint or "start the machine", host=name)
 

@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-import dataclasses
-import re
 from typing import Any
 
-from kubeboot import render
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.network import cni_config, flannel
-from kubeboot.host.model import Link
 from kubeboot.kube.clients.http import Response
-from tests.fakes.datacentre import trust
+from tests.fakes.datacentre import pod_network, trust
 from tests.fakes.datacentre.programs import Crash, Program, Request, parsed, read_kubeconfig
 from tests.fakes.datacentre.store import Store, name_of
 
@@ -65,7 +61,9 @@ class Kubelet(Program):
         self.has_registered = True
         if node is None:
             return
-        self._run_pods(store, node)
+        if added := self._run_pods(store, node):
+            annotations = {**node["metadata"].get("annotations", {}), **added}
+            node = {**node, "metadata": {**node["metadata"], "annotations": annotations}}
         is_ready = cni_config.PATH in machine.files or cni_config.PATH in machine.symlinks
         status = {
             "addresses": [{"type": "InternalIP", "address": machine.address}],
@@ -125,7 +123,9 @@ class Kubelet(Program):
                     status=status_of_pod(program.is_ready()),
                 )
 
-    def _run_pods(self, store: Store, node: Any) -> None:
+    def _run_pods(self, store: Store, node: Any) -> dict[str, str]:
+        """Return the annotations that the pods put on the Node."""
+        annotations: dict[str, str] = {}
         for pod in store.list("pods"):
             if pod["spec"].get("nodeName") != self.node:
                 continue
@@ -136,18 +136,5 @@ class Kubelet(Program):
             if pod.get("status") != (running := status_of_pod(True)):
                 store.put("pods", {**pod, "status": running})
             if pod["metadata"]["namespace"] == flannel.NAMESPACE and "podCIDR" in node["spec"]:
-                self._run_flannel(store, node["spec"]["podCIDR"])
-
-    def _run_flannel(self, store: Store, pod_range: str) -> None:
-        machine, config = self.machine, store.get("configmaps", f"{flannel.NAMESPACE}/kube-flannel-cfg")
-        if config is None or ("cni0" in machine.link_table and cni_config.SUBNET_FILE in machine.files):
-            return
-        network = parsed(config["data"]["net-conf.json"])
-        mtu = network["Backend"].get("MTU", flannel.FALLBACK_MTU) - flannel.VXLAN
-        machine.leave(cni_config.PATH, render.template("flannel/cni-conf.json").encode())
-        machine.leave(cni_config.SUBNET_FILE, flannel.subnet_env(network["Network"], pod_range, mtu).encode())
-        bridge = Link("cni0", "bridge", mtu=mtu, addresses=(re.sub("0/", "1/", pod_range),))
-        machine.link_table |= {
-            "cni0": bridge,
-            "flannel.1": dataclasses.replace(bridge, name="flannel.1", kind="vxlan", addresses=()),
-        }
+                annotations = pod_network.run_flannel(self.machine, store, node, name_of(pod))
+        return annotations

@@ -15,6 +15,8 @@ from typing import TYPE_CHECKING, Any
 
 from kubeboot.components.kubelet import certificate, kubeconfig
 from kubeboot.components.load_balancer import haproxy, haproxy_machine
+from kubeboot.components.network import handover
+from kubeboot.components.network.flannel_backends import Backend
 from kubeboot.config import containerd
 from kubeboot.engine.journal import STATE_DIR
 from kubeboot.host.model import (
@@ -30,6 +32,8 @@ from kubeboot.host.model import (
 )
 from kubeboot.kube.clients.http import Endpoint
 from kubeboot.steps.restarts import KUBELET_UNIT, MANIFEST_DIR
+from tests.fakes import blackholes
+from tests.fakes.datacentre import pod_network
 from tests.fakes.datacentre.api_server import ApiServer
 from tests.fakes.datacentre.controllers import ControllerManager
 from tests.fakes.datacentre.etcd import DATABASE, LOG, Etcd
@@ -77,6 +81,7 @@ class Machine(FakeHost):
         modules = "".join(
             f"kernel/net/netfilter/xt_{each}.ko:\n" for each in ("comment", "conntrack", "mark", "statistic")
         )
+        modules += "kernel/drivers/net/wireguard/wireguard.ko:\n"
         self.files[seeds.MODULES] = File(self.content(seeds.MODULES) + modules.encode())
         self.centre, self.address = centre, address
         self.programs: dict[str, Any] = {}
@@ -84,6 +89,12 @@ class Machine(FakeHost):
         self.crashes: dict[str, str] = {}
         """Why each program that should run does not."""
         self.boots_at: float | None = None
+        self.flannel_pod: dict[str, Backend] = {}
+        """The backend with which flannel has started, by the name of its pod."""
+        self.tunnel_peers: dict[tuple[Backend, str], str] = {}
+        """The Node address behind each tunnel address that a backend's device knows."""
+        self.blocked_ports: set[int] = set()
+        """The UDP ports that the provider's firewall drops."""
         self._backoff: dict[str, float] = {}
         self._start_times: dict[int, float] = {}
         self.on_start |= {KUBELET_UNIT: _start_kubelet, haproxy.SERVICE: Machine.update_backends}
@@ -140,6 +151,8 @@ class Machine(FakeHost):
             self.systemd.stop(unit)
         self.files = {path: file for path, file in self.files.items() if not path.startswith("/run/")}
         self.link_table = {name: self.link_table[name] for name in ("lo", "eth0")}
+        self.route_table, self.rule_table, self.tunnel_peers = [], [], {}
+        self.nft = [table for table in self.nft if table != handover.NFT_TABLE]
         self.locks.clear()
 
     def power_on(self) -> None:
@@ -308,7 +321,7 @@ class Machine(FakeHost):
             self.centre.disrupt(self.name, "stop", "containerd")
         with super()._change(op, subject):
             yield
-        if subject.endswith((".crt", "/pki")):
+        if subject.endswith((".crt", "/pki")) or op in ("add_routes", "delete_routes", "delete_link"):
             self.centre.invalidate()
         if not subject.startswith(STATE_DIR) and (
             self.crashes or op not in ("write", "put", "mkdir") or subject.startswith(MANIFEST_DIR)
@@ -351,6 +364,8 @@ class Machine(FakeHost):
         data = super().read(path)
         if data is None:
             return self._read_proc(path) if path.startswith("/proc/") else self._read_shared(path)
+        if path == "/proc/net/route":
+            return data + (blackholes.read(self.systemd, path) or b"")
         return self.centre.database(data.decode()) if path.endswith("/snap/db") and data.isdigit() else data
 
     def _read_shared(self, path: str) -> bytes | None:
@@ -387,7 +402,8 @@ class Machine(FakeHost):
         self._reach()
         if port == 53:
             return _name_server(f"{address.rpartition('.')[0]}.1")
-        return self.centre.connect(self, address, port)
+        peer = None if self.centre.owner(address) else pod_network.find_peer(self, address, port)
+        return self.centre.connect(self, peer.address if peer else address, port)
 
     def reboot(self) -> None:
         with self._change("reboot", "machine"):

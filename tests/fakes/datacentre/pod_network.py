@@ -38,7 +38,7 @@ def run_flannel(machine: Machine, store: Store, node: Any, pod: str) -> dict[str
         if name_of(peer) != name_of(node) and annotations.get(BACKEND_TYPE) == backend.name:
             machine.tunnel_peers[backend, peer["spec"]["podCIDR"].partition("/")[0]] = annotations[_ADDRESS]
             route = DeviceRoute(peer["spec"]["podCIDR"], VXLAN.ipv4.name)
-            if backend is VXLAN and route not in machine.route_table:
+            if backend == VXLAN and route not in machine.route_table:
                 machine.route_table.append(route)
     return {BACKEND_TYPE: backend.name, _ADDRESS: machine.address}
 
@@ -52,10 +52,10 @@ def _start(machine: Machine, network: Any, pod_range: str) -> Backend:
     bridge = Link("cni0", "bridge", mtu=mtu, addresses=(f"{subnet[1]}/{subnet.prefixlen}",))
     machine.link_table.setdefault("cni0", bridge)
     machine.link_table[device] = Link(device, backend.name, mtu=mtu, addresses=(f"{subnet[0]}/32",))
-    if backend is WIREGUARD:  # its device is always created anew
+    if backend == WIREGUARD:  # its device is always created anew
         others = (route for route in machine.route_table if route.device != device)
         machine.route_table = [*others, DeviceRoute(network["Network"], device)]
-        machine.tunnel_peers = {key: peer for key, peer in machine.tunnel_peers.items() if key[0] is VXLAN}
+        machine.tunnel_peers = {key: peer for key, peer in machine.tunnel_peers.items() if key[0] == VXLAN}
     return backend
 
 
@@ -73,7 +73,7 @@ def carrier(source: Machine, target: Machine, ports: str = "") -> Backend | None
         return None
     backend = _BACKENDS[target.link_table[route.device].kind]
     is_sent = source.tunnel_peers.get((backend, address)) == target.address
-    is_accepted = backend is VXLAN or (backend, tunnel_address(source)) in target.tunnel_peers
+    is_accepted = backend == VXLAN or (backend, tunnel_address(source)) in target.tunnel_peers
     return backend if is_sent and is_accepted and backend.ipv4.port not in target.blocked_ports else None
 
 

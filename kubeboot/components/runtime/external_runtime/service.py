@@ -56,6 +56,20 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     return (use, *(_forwarding_steps(spec, node) if has_pod_links else ()))
 
 
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class AllowForwarding(units.EnsureActive):
+    """The unit has run, and its rules cover all these links, to which a switch to WireGuard adds some."""
+
+    links: tuple[str, ...]
+
+    def check(self, view: View, values: Values) -> Check:
+        rules = (rule.split() for table in view.host.iptables() for rule in table.rules)
+        words = {word for rule in rules if rule[0] == "KUBEBOOT-PODS" for word in rule}
+        if words and (missing := [link for link in self.links if link not in words]):
+            return Drift(f"restart {self.unit}, which adds rules for {' and '.join(missing)}", "change")
+        return super().check(view, values)
+
+
 def _forwarding_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Docker sets the policy of the chain FORWARD to DROP, which flannel's own table cannot override."""
     script = files.EnsureFile(
@@ -74,12 +88,12 @@ def _forwarding_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]
         data=render.template(f"systemd/{FORWARDING_UNIT}.j2", script=FORWARDING_SCRIPT).encode(),
         unit=FORWARDING_UNIT,
     )
-    active = units.EnsureActive(
+    active = AllowForwarding(
         id="runtime/forwarding",
         title="Allow pod traffic through Docker's firewall rules",
         on=node.name,
         requires=frozenset({script.id, unit.id, "runtime/service"}),
-        triggered_by=frozenset({script.id}),
+        links=pod_links(spec),
         unit=FORWARDING_UNIT,
     )
     return (script, unit, active)
