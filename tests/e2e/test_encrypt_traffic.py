@@ -14,6 +14,7 @@ from kubeboot.components.network.flannel_backends import VXLAN, WIREGUARD
 from tests.e2e.support.adoption import WEB_PORT, write_config
 from tests.e2e.support.capture import MARKER, Captured, capturing, sending_marker
 from tests.e2e.support.harness import Lab, Machine, await_health, difference, eventually, repeatedly, snapshot
+from tests.e2e.support.ip_families import DUAL_STACK
 from tests.e2e.support.kube import FETCH, KUBECTL, get, items, kubectl, versions
 from tests.e2e.support.on_machine import join_command
 from tests.e2e.support.outside_client import OutsideClient
@@ -26,7 +27,6 @@ from tests.e2e.support.workstation import kubeboot
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2, ipv6=True, since="1.36")]
 
 Snapshots = dict[str, dict[str, str]]
-DUAL_STACK = ("--pod-network-cidr=10.244.0.0/16,fd00:244::/56", "--service-cidr=10.96.0.0/12,fd00:96::/112")
 LIST_RULES = ("sh", "-ec", "ip -4 rule; ip -6 rule; nft list tables | sort")
 READ_MTU = ("cat", "/sys/class/net/eth0/mtu")
 NODE_PORT = {"spec": {"type": "NodePort", "ports": [{"port": 80, "nodePort": WEB_PORT}]}}
@@ -119,10 +119,17 @@ def closed_port(machine: Machine) -> Iterator[None]:
     machine.run("nft", "delete", "table", "inet", "provider")
 
 
-def test_init_and_join_encrypt_from_the_start(lab: Lab, cp: Machine) -> None:
-    cp.run("kubeboot", "init", "--network-encryption=wireguard", f"--kubernetes-version={OLD}", *DUAL_STACK)
+def test_init_and_join_set_up_the_tunnel(lab: Lab, cp: Machine) -> None:
+    cp.run("kubeboot", "init", "--network-encryption=wireguard", f"--kubernetes-version={OLD}")
     for name in ("worker-1", "worker-2"):
         lab[name].run(*join_command(cp))
+    await_health(*lab.machines)
+    assert WIREGUARD.ipv4.name in cp.run("ip", "route", "get", "10.244.1.1").out
+
+
+def test_after_adding_ipv6_both_families_are_encrypted(lab: Lab, cp: Machine, place: Path) -> None:
+    (place / "ipv6.yaml").write_text(DUAL_STACK)
+    kubeboot(lab, "up", f"--config={place}/ipv6.yaml", "--yes")
     deploy_web(cp)
     kubectl(cp, "patch", "service/web", "-p", json.dumps(NODE_PORT))
     with encrypted(lab):
