@@ -70,7 +70,7 @@ def _public_addresses(spec: ClusterSpec) -> Iterator[Problem]:
         ip = syntax.parse_ip(text)
         if ip is None or not syntax.is_reachable(ip):
             yield Problem(path, f"`{text}` is not an IP address that clients can reach")
-        elif spec.control_plane_endpoint in (addresses.join(text, port) for port in GATEWAY_PORTS):
+        elif spec.control_plane_endpoint in {addresses.join(text, port) for port in GATEWAY_PORTS}:
             yield Problem(path, f"`{text}` would take the port of controlPlaneEndpoint away from the API")
 
 
