@@ -81,7 +81,7 @@ def test_the_plan_lists_the_stages_and_no_outage() -> None:
 
 
 @both_directions
-@pytest.mark.parametrize("every", [12, pytest.param(1, marks=pytest.mark.chaos)])
+@pytest.mark.parametrize("every", [long(12), pytest.param(1, marks=pytest.mark.chaos)])
 def test_a_killed_switch_resumes_or_goes_back(wanted: str, every: int) -> None:
     changes = Site(OTHER[wanted]).up(wanted).changes
     points = [number for number, change in enumerate(changes, 1) if "/journal" not in change.subject]
@@ -223,6 +223,7 @@ def test_a_firewall_of_one_machine_is_open_for_both_backends_until_the_end() -> 
     assert b"udp dport { 51820 }" in site.worker.content(firewall.SCRIPT)
 
 
+@pytest.mark.long
 def test_the_other_network_settings_change_together_with_the_switch() -> None:
     site = Site()
     for encryption, is_on in (("wireguard", True), ("none", False)):

@@ -114,7 +114,7 @@ class ApiServer(Program):
             raise _Status(404, "not found")
         core, group, namespace, resource, name, action = found.groups("")
         if not resource:
-            return _resources(core or group)
+            return _resources(core or group, self.store)
         name = f"{namespace}/{name}" if namespace else name
         if request.method == "GET" and not found[5]:
             return self._list(resource, name, query)
@@ -219,13 +219,21 @@ def _parameters(query: str) -> dict[str, str]:
     return dict(parse_qsl(query))
 
 
-def _resources(version: str) -> Response:
-    if version not in built_in_kinds._KINDS:
+def _resources(version: str, store: Store) -> Response:
+    namespaced, shared = (kinds.split() for kinds in built_in_kinds._KINDS.get(version, ("", "")))
+    for spec in (each["spec"] for each in store.list("customresourcedefinitions")):
+        if version in (f"{spec['group']}/{each['name']}" for each in spec["versions"]):
+            (namespaced if spec["scope"] == "Namespaced" else shared).append(spec["names"]["kind"])
+    if not namespaced and not shared:
         raise _Status(404, "not found")
     rows = [
-        {"name": plural(kind), "kind": kind, "namespaced": is_namespaced, "verbs": ["delete", "get", "list"]}
-        for kinds, is_namespaced in zip(built_in_kinds._KINDS[version], (True, False), strict=True)
-        for kind in kinds.split()
+        {
+            "name": plural(kind),
+            "kind": kind,
+            "namespaced": kind in namespaced,
+            "verbs": ["delete", "get", "list"],
+        }
+        for kind in (*namespaced, *shared)
     ]
     return answer({"resources": rows})
 
