@@ -6,10 +6,10 @@ import itertools
 from collections.abc import Iterator
 
 from kubeboot.components.network import flannel_backends, handover, restricted_ports
-from kubeboot.config import addons
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.objects import configmaps
 from kubeboot.kube.objects.cluster import parse_spec
+from kubeboot.kube.records.addon_records import Record
 from tests.fakes.datacentre import pod_network
 from tests.fakes.datacentre.machine import Machine
 from tests.fakes.datacentre.store import Store
@@ -34,6 +34,7 @@ def violations(store: Store, nodes: list[Machine]) -> Iterator[str]:
             yield f"{node.name} still has the temporary rules of a switch"
         if (restricted_ports.TABLE in node.nft) != bool(spec.networking.restrict_ports):
             yield f"the ports of {node.name} do not match restrictPorts: {spec.networking.restrict_ports}"
-    is_wanted = addons.is_enabled(spec, "gateway") and spec.addons["gateway"].get("nodeAddresses") is True
+    gateway = store.get("configmaps", "kube-system/kubeboot-addon-gateway")
+    is_wanted = bool(gateway and Record.from_object(gateway).options.get("nodeAddresses"))
     if bool(store.get("services", "projectcontour/envoy-nodes")) != is_wanted:
         yield f"the gateway's Services do not match nodeAddresses: {is_wanted}"
