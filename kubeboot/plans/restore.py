@@ -188,8 +188,9 @@ def plan_removal(host: str, lost: Iterable[NodeInfo]) -> Plan:
     steps: list[Step] = []
     for node in lost:
         name, prefix = node.name, f"restore/{node.name}"
+        same_config_map = frozenset(step.id for step in steps if step.id.endswith("/servers"))
         steps += (
-            haproxy_kubeadm_nodes.remove_server_step(prefix, name, frozenset()),
+            haproxy_kubeadm_nodes.remove_server_step(prefix, name, same_config_map),
             leave.DeleteNode(id=f"{prefix}/node", title=f"Delete Node {name}", on=CLUSTER, node=name),
         )
     # A pod that is deleted earlier could be scheduled to the next lost Node.
