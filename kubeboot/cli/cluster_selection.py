@@ -29,7 +29,7 @@ from kubeboot.components.cluster import drill_machine
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.local import LocalView
-from kubeboot.host.model import machine_addresses
+from kubeboot.host.model import Listener, machine_addresses
 from kubeboot.inventory import model
 from kubeboot.inventory.model import Inventory
 from kubeboot.kube.clients.api import ApiError
@@ -135,6 +135,21 @@ class Selection:
         found = self._user_kubeconfig()
         return self._stored_machines(found) if found else None
 
+    def read_listeners(self, nodes: frozenset[str]) -> dict[str, tuple[Listener, ...]]:
+        """Read the listening sockets of these Nodes over SSH. Nodes without a working login are omitted."""
+        from kubeboot.fleet.access import connect
+
+        try:
+            listed = self.machines()
+        except errors.KubebootError:
+            listed = None
+        if listed is None:
+            return {}
+        inventory, prompter = listed
+        machines = {machine.name: machine for machine in inventory.machines if machine.name in nodes}
+        with connect.Connector(lambda event: None, prompter) as connector:
+            return connect.map_parallel(machines, lambda each: connector.connect(each).host.listeners())[0]
+
     def require_member(self) -> None:
         """Raise ConfigInvalid on a workstation, for which no cluster was found."""
         if self._is_member:
@@ -237,10 +252,12 @@ class Selection:
         return None
 
     def _connect(self, found: UserKubeconfig) -> Client:
-        api, self.context = found.connect(), found.context
+        api = found.connect()
         self._ctx.call_on_close(api.close)
         text = f"using the context {found.context or '(unnamed)'} of {found.source}: {api.server}"
-        self._runtime.say(escape_control_characters(text))
+        if self.context is None:
+            self._runtime.say(escape_control_characters(text))
+        self.context = found.context
         return api
 
 

@@ -17,8 +17,7 @@ from kubeboot.config.addon_addresses import (
     takes_ports,
 )
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.host.api import HostView
-from kubeboot.host.model import Facts
+from kubeboot.host.model import Facts, Listener
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects.cluster import NodeInfo, list_nodes
 from kubeboot.kube.objects.names import full_name, shortened
@@ -35,14 +34,21 @@ _EXCLUDE = "or exclude the Node with the gateway's option `nodes`"
 
 
 def pool(context: PreflightContext) -> Iterable[Finding]:
-    """Check MetalLB's pool. A conflict that the cluster already has is only a warning."""
     node, spec, cluster = context.node, context.spec, context.cluster or context.existing
     options, peers = _options(context, METALLB), cluster.peers
     own = NodeInfo(node.name, addresses=tuple(filter(None, (node.address, node.ipv6_address))))
     machines = (own, *(peer for peer in peers if peer.name != node.name))
     is_alone = node.role == "control_plane" and len(machines) == context.planned_nodes == 1
-    known = set(pool_conflicts(cluster.addons.get(METALLB, {}), spec, peers, None, is_alone=len(peers) == 1))
-    for finding in pool_conflicts(options, spec, machines, context.facts, is_alone=is_alone):
+    findings = pool_conflicts(options, spec, machines, context.facts, is_alone=is_alone)
+    return tolerate_existing(findings, cluster.addons.get(METALLB, {}), spec, peers)
+
+
+def tolerate_existing(
+    findings: Iterable[Finding], stored: Options, spec: ClusterSpec, nodes: Sequence[NodeInfo]
+) -> Iterator[Finding]:
+    """Downgrade a conflict to a warning if the cluster's `stored` pool and its Nodes already have it."""
+    known = set(pool_conflicts(stored, spec, nodes, None, is_alone=len(nodes) == 1))
+    for finding in findings:
         yield dataclasses.replace(finding, level="warning") if finding in known else finding
 
 
@@ -83,14 +89,14 @@ def gateway_ports(context: PreflightContext) -> Iterable[Finding]:
     live = next((peer for peer in peers if peer.name == node.name), NodeInfo(node.name))
     labels = {"kubernetes.io/hostname": node.name, **live.labels, **dict(node.labels)}
     if node.role in ("control_plane", "worker") and takes_ports(_options(context, GATEWAY), labels):
-        yield from listener_conflicts(context.host)
+        yield from listener_conflicts(context.host.listeners())
 
 
-def listener_conflicts(host: HostView) -> Iterator[Finding]:
+def listener_conflicts(listeners: Iterable[Listener]) -> Iterator[Finding]:
     """Report the processes on a Node of the gateway that would no longer receive their connections."""
     used = {
         each.port: each
-        for each in host.listeners()
+        for each in listeners
         if each.protocol == "tcp" and each.port in GATEWAY_PORTS and not _is_loopback(each.address)
     }
     for port, listener in sorted(used.items()):

@@ -10,6 +10,7 @@ import pytest
 
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.engine import journal
+from kubeboot.host.model import Listener
 from kubeboot.inventory import ansible
 from kubeboot.inventory.model import Inventory, Machine
 from tests.fakes.datacentre.centre import DataCentre
@@ -140,3 +141,19 @@ def test_an_ansible_inventory_selects_the_cluster(
 def test_on_a_machine_a_cluster_file_means_the_cluster_that_it_lists(centre: DataCentre) -> None:
     assert centre.run("token create --config other.yaml", on="cp-2").contacted == {"b-cp-1"}
     assert centre.run("doctor --config shop.yaml -o json", on="cp-2").events[0]["machines"] == ["cp-2"]
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_the_gateways_ports_are_checked_on_every_node(centre: DataCentre, way: str) -> None:
+    centre.machines["w-1"].listener_table.append(Listener("tcp", "::", 80, 77, "nginx"))
+    result = centre.run(f"addon enable gateway --set nodeAddresses=true {way}", env=SHOP)
+    assert "on w-1, the gateway needs port 80, which nginx uses" in result.text
+    assert result.code != 0
+
+
+def test_a_pool_with_a_nodes_address_is_refused_on_every_path(centre: DataCentre) -> None:
+    pool = {"metallb": {"addresses": [f"{centre.machines['w-1'].address}/32"]}}
+    file = centre.config(" ".join(MACHINES), clusterName="shop", addons=pool)
+    for line in ("up", "plan", "addon enable metallb"):
+        result = centre.run(f"{line} --config {file}")
+        assert result.code != 0 and "MetalLB's pool" in result.text, result.text

@@ -53,6 +53,8 @@ class AddonOptions:
     timeout_scale: float = 1.0
     api: Api | None = None
     """The client of a workstation, which replaces `kubeconfig`. The local machine is then left alone."""
+    read_listeners: conflicts.ReadListeners | None = None
+    """How a workstation finds the ports that are in use on Nodes."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -87,7 +89,7 @@ def enable(options: AddonOptions, emit: Emit) -> AddonResult:
     options = _with_full_name(options, existing)
     spec = _merge(existing, options)
     addon = addons.find(spec, options.name)
-    conflicts.require_none(addon.name, spec, existing, View(host, api), emit)
+    conflicts.require_none(addon.name, spec, existing, View(host, api), options.read_listeners, emit)
     plan = _plan_enable(addon, spec, View(host, api), emit, dry=options.dry_run, wait=options.wait)
     for remark in apply.remarks(plan.steps, api):
         emit(Notice("info", remark))

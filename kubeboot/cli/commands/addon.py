@@ -212,6 +212,7 @@ def _read_options(
         spec=spec,
         kubeconfig=selection.kubeconfig,
         api=remote.api if remote else None,
+        read_listeners=selection.read_listeners if remote else None,
         dry_run=params["dry_run"],
         timeout_scale=params["timeout_scale"],
         **own,

@@ -37,6 +37,7 @@ def template_values(addon: Addon, spec: ClusterSpec, images: Mapping[str, str]) 
             "snapshotSeconds": _longest_pause(spec.etcd.snapshots.schedule),
         },
         "bytes": _bytes,
+        **({} if addon.own else {"script": lambda name: render.read(f"addons/{addon.name}/{name}")}),
     }
 
 
