@@ -87,4 +87,5 @@ def start(machine: Machine, firewall: str) -> None:
         machine.run("nft", "flush", "ruleset")  # firewalld would empty Docker's table, and reset delete it.
         debian_packages.install(machine, firewall)
         machine.run("firewall-offline-cmd", "--new-ipset=own", "--type=hash:ip")
+        machine.run("systemctl", "try-restart", firewall)
     machine.run("systemctl", "enable", "--now", firewall)
