@@ -10,6 +10,7 @@ import pytest
 
 from kubeboot.components.network import firewall, handover
 from kubeboot.components.network.flannel_backends import BY_ENCRYPTION, VXLAN, WIREGUARD, Backend
+from kubeboot.engine.journal import STATE_DIR
 from kubeboot.fleet.network_switch.stages import ClusterSwitch
 from kubeboot.host.model import Listener
 from tests.fakes.datacentre import pod_network
@@ -84,7 +85,13 @@ def test_the_plan_lists_the_stages_and_no_outage() -> None:
 @pytest.mark.parametrize("every", [long(12), pytest.param(1, marks=pytest.mark.chaos)])
 def test_a_killed_switch_resumes_or_goes_back(wanted: str, every: int) -> None:
     changes = Site(OTHER[wanted]).up(wanted).changes
-    points = [number for number, change in enumerate(changes, 1) if "/journal" not in change.subject]
+    recorded = [change.subject for change in changes].index("configmaps/kube-system/kubeboot-config")
+    assert all(change.subject.startswith((STATE_DIR, "leases/")) for change in changes[:recorded])
+    points = [
+        n
+        for n, change in enumerate(changes, 1)
+        if n > recorded and not change.subject.startswith(f"{STATE_DIR}/")
+    ]
     for point in points[every - 1 :: every]:
         for choice in ("", OTHER[wanted]):
             site = Site(OTHER[wanted])
