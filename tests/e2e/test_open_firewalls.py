@@ -140,4 +140,4 @@ def test_the_load_balancer_recovers_after_a_power_loss(lab: Lab) -> None:
 def test_reset_restores_the_machine(lab: Lab, before: dict[str, dict[str, str]], name: str) -> None:
     lab[name].run("kubeboot", "reset", "--yes", *(() if name == "lb-1" else ("--force",)))
     left = difference(before[name], firewalls.picture(lab[name]))
-    assert [line for line in left if "127.0.0.11" not in line] == []  # Docker's DNS ports change at a boot.
+    assert all("127.0.0.11" in line for line in left), "\n".join(left)  # Docker's DNS ports change at a boot.
