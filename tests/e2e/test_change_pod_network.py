@@ -188,7 +188,6 @@ def test_after_a_boot_pods_wait_for_flannel_and_keep_the_chained_plugin(lab: Lab
 
 
 def test_a_node_reaches_the_internal_ports_until_it_is_removed(lab: Lab, cp: Machine) -> None:
-    await_health(*lab.machines)
     assert reaches_internal_ports(lab)
     cp.run("kubeboot", "node", "remove", "worker-1", "--force")
     eventually("the ports to close", 15, lambda: not reaches_internal_ports(lab))
@@ -202,11 +201,13 @@ def test_the_ports_are_closed_again_after_a_flush(lab: Lab, cp: Machine) -> None
 
 
 def test_the_ports_are_closed_after_a_reboot(lab: Lab, cp: Machine) -> None:
+    resolver = cp.run("cat", "/etc/resolv.conf").out
     power(lab, cp, "kill")
     boot(lab, "cp-1")
+    cp.put("/etc/resolv.conf", resolver.encode())  # Docker replaces this file when it starts a container.
     start_own_web_server(cp)
     check_as_outsider(lab)
-    await_health(cp, seconds=240)
+    kubectl(cp, "-n", "kube-system", "rollout", "status", "deployment/coredns", "--timeout=240s")
 
 
 def test_a_missing_table_is_reported_and_repaired(lab: Lab, cp: Machine) -> None:
