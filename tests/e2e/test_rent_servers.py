@@ -81,8 +81,15 @@ def test_the_cluster_is_created(cp: Machine, user: User, acme: Acme) -> None:
     options = " ".join(f"--set {name}={value}" for name, value in acme.options.items())
     script, replaced = re.subn(r"--set email=\S+", options, commands("Create the cluster"))
     assert replaced == 1
-    user.run(script)
-    user.exports = "\n".join((OFFLINE, *re.findall(r"export .*", script)))
+    create, export, enable = re.split(r"(export .*)", script)
+    user.run(create)
+    user.exports = f"{OFFLINE}; {export}"
+    # Without a registry, addons are refused until the kubelet has reported the bundle's images.
+    imported = cp.run("ctr", "-n=k8s.io", "images", "list", "--quiet").out.split()
+    images = {name for name in imported if "sha256" not in name}
+    reported = "kubectl get nodes -o 'jsonpath={..images[*].names[*]}'"
+    eventually("the Node's images", 90, lambda: set(user.run(reported).out.split()) >= images, every=3)
+    user.run(enable)
     cp.run("ip", "link", "show", "flannel-wg")
 
 
