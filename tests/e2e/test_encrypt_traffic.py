@@ -18,7 +18,7 @@ from tests.e2e.support.ip_families import DUAL_STACK
 from tests.e2e.support.kube import FETCH, KUBECTL, get, items, kubectl, versions
 from tests.e2e.support.on_machine import join_command
 from tests.e2e.support.outside_client import OutsideClient
-from tests.e2e.support.pod_network import deploy_web, findings, follow, in_pods, undisturbed
+from tests.e2e.support.pod_network import deploy_web, findings, in_pods, undisturbed
 from tests.e2e.support.power import boot, power
 from tests.e2e.support.traffic import using
 from tests.e2e.support.upgrading import NEW, OLD
@@ -214,7 +214,8 @@ def test_doctor_is_clean_until_the_port_is_closed(lab: Lab, worker: Machine) -> 
 def test_doctor_and_the_capture_detect_a_bypass(lab: Lab, cp: Machine, worker: Machine) -> None:
     with observed(lab) as captures:
         worker.run("ip", "route", "add", get(cp, "node", cp.name)["spec"]["podCIDR"], "via", cp.address)
-        follow(worker, findings(worker)["TunnelBypass-eth1"])
+        fix = findings(worker)["TunnelBypass-eth1"]["hint"].partition(";")[0]
+        worker.run(*fix.split())
     assert captures[worker.name].marked
     await_health(worker)
 
