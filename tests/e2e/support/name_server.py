@@ -24,7 +24,8 @@ def serve(listen: str, name: str, address: str) -> None:
         server.bind((listen, 53))
         while True:
             query, client = server.recvfrom(4096)
-            server.sendto(answer(query, name, address), client)
+            if len(query) > _HEADER:
+                server.sendto(answer(query, name, address), client)
 
 
 if __name__ == "__main__":
