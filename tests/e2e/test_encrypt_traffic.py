@@ -222,6 +222,7 @@ def test_doctor_and_the_capture_detect_a_bypass(lab: Lab, cp: Machine, worker: M
 
 def test_down_leaves_nothing_behind(lab: Lab, before: Snapshots) -> None:
     kubeboot(lab, "down", "--yes")
+    left = {machine.name: difference(before[machine.name], snapshot(machine)) for machine in lab.machines}
+    assert not any(left.values()), left
     for machine in lab.machines:
-        assert difference(before[machine.name], snapshot(machine)) == []
         assert "fd00:244:" not in machine.run("ip", "-6", "route", "show", "table", "all").out
