@@ -21,7 +21,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(worker
 
 PAGE = (TOP / "docs/rented-servers.md").read_text()
 HOST = "web.example.com"
-OFFLINE = "set -e; export KUBEBOOT_BUNDLE=~/bundle"
+PRELUDE = "set -e; export KUBEBOOT_BUNDLE=~/bundle KUBEBOOT_ACCEPT_NEW_HOST_KEYS=true"
+"""The lab has no internet access, and no terminal on which to confirm a host key."""
 QUERY = "/api/v1/namespaces/monitoring/services/victoria-metrics:8428/proxy/api/v1/query?query="
 FIREWALL = """
 add table ip provider
@@ -34,7 +35,7 @@ add rule ip provider incoming ip saddr {source} ct state new drop
 @pytest.fixture(scope="module")
 def user(lab: Lab) -> Iterator[User]:
     with tempfile.TemporaryDirectory() as home, nat.workstation(lab) as namespace:
-        yield User(Path(home), namespace, OFFLINE)
+        yield User(Path(home), namespace, PRELUDE)
 
 
 @pytest.fixture(scope="module")
@@ -68,7 +69,7 @@ def test_the_provider_delivers_servers_with_a_root_login(
 ) -> None:
     assert re.findall(r"\d+\.\d+\.\d+\.\d+", PAGE) == [nat.public(server) for server in lab.machines]
     user.equip(lab, place)
-    user.run(r"printf 'IdentityFile %s/key\nStrictHostKeyChecking accept-new\n' $HOME >.ssh/config")
+    user.run("echo IdentityFile $HOME/key >.ssh/config")
     for server in lab.machines:
         server.run("install", "-D", "-t", "/root/.ssh", "/home/vagrant/.ssh/authorized_keys")
         server.put("/root/name_server.py", (SUPPORT / "name_server.py").read_bytes())
@@ -83,7 +84,7 @@ def test_the_cluster_is_created(cp: Machine, user: User, acme: Acme) -> None:
     assert replaced == 1
     create, export, enable = re.split(r"(export .*)", script)
     user.run(create)
-    user.exports = f"{OFFLINE}; {export}"
+    user.exports = f"{PRELUDE}; {export}"
     # Without a registry, addons are refused until the kubelet has reported the bundle's images.
     imported = cp.run("ctr", "-n=k8s.io", "images", "list", "--quiet").out.split()
     images = {name for name in imported if "sha256" not in name}
