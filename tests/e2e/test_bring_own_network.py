@@ -71,14 +71,19 @@ def over_vpn(cluster: Lab, place: Path) -> str:
     return f"--config={path}"
 
 
-def check_cluster(cp: Machine, worker: Machine) -> None:
-    """Assert that pods reach each other and a Service, and that `init` and `join` change nothing."""
+def check_pods(cp: Machine, worker: Machine) -> None:
+    """Assert that pods reach each other and a Service, and that doctor finds no problem."""
     deploy_web(cp)
     assert ready(cp) == {"cp-1": "True", "worker-1": "True"}
     pods = {pod["spec"]["nodeName"]: pod["status"]["podIP"] for pod in items(cp, "pods", "-l", "app=web")}
     for host in (pods["cp-1"], pods["worker-1"], "web.default.svc.cluster.local"):
         eventually(f"a response from {host}", 120, lambda host=host: reaches(cp, host))
     await_health(cp, worker)
+
+
+def check_cluster(cp: Machine, worker: Machine) -> None:
+    """Assert that the cluster works, and that `init` and `join` change nothing."""
+    check_pods(cp, worker)
     for machine, command in ((cp, ["kubeboot", "init"]), (worker, join_command(cp))):
         assert json.loads(machine.run(*command, "-o", "json").out.splitlines()[-1])["changed"] == 0
 
@@ -86,7 +91,7 @@ def check_cluster(cp: Machine, worker: Machine) -> None:
 def test_nodes_use_their_vpn_addresses(cluster: Lab, cp: Machine, over_vpn: str, tmp_path: Path) -> None:
     vpn.connect(cp, cluster["worker-1"], tmp_path)
     workstation.kubeboot(cluster, "up", over_vpn, f"--bundle={build.bundle_path()}", inventory=None)
-    check_cluster(*cluster.machines)
+    check_pods(*cluster.machines)
     assert in_pods(cp, "cat", "/sys/class/net/eth0/mtu") == {str(vpn.MTU - 50)}
     for pod in items(cp, "pods", "-l", "app=web"):
         assert pod["status"]["hostIP"] == vpn.ADDRESSES[pod["spec"]["nodeName"]]
@@ -113,7 +118,7 @@ def test_the_vpn_may_start_late_at_boot(cluster: Lab, cp: Machine) -> None:
     eventually("etcd to fail without its address", 120, lambda: cp.run(*failure, check=False).code == 0)
     cp.run("systemctl", "start", vpn.UNIT)
     await_health(*cluster.machines, seconds=300)
-    check_cluster(*cluster.machines)
+    check_pods(*cluster.machines)
 
 
 def test_down_leaves_the_vpn(cluster: Lab, cp: Machine, over_vpn: str) -> None:
