@@ -96,7 +96,9 @@ def install(vm: Machine, server: bare.Bare, api: Api, endpoint: str) -> None:
     vm.put(_KUBECONFIG, kubeconfig.encode(config))
     for node in (OWN, PEER):
         spec = {"podCIDR": node.pod_ranges[0], "podCIDRs": list(node.pod_ranges)}
-        api.apply({"apiVersion": "v1", "kind": "Node", "metadata": {"name": node.name}, "spec": spec})
+        # flannel crashes on a Node without annotations. Real Nodes always have this one.
+        metadata = {"name": node.name, "annotations": {"node.alpha.kubernetes.io/ttl": "0"}}
+        api.apply({"apiVersion": "v1", "kind": "Node", "metadata": metadata, "spec": spec})
 
 
 def start_both(vm: Machine, api: Api) -> None:
