@@ -7,7 +7,7 @@ adopt_ha: {minutes: 25, paths: [kubeboot/fleet/adopt/stages.py, kubeboot/plans/a
 adopt_kubespray: {minutes: 7, paths: [kubeboot/fleet/adopt/installers/]}
 adopt_own_parts: {minutes: 8, paths: [kubeboot/fleet/adopt/machine_checks.py, kubeboot/fleet/adopt/rollback.py, kubeboot/components/adoption/]}
 boot_unattended: {minutes: 6, paths: [kubeboot/actions/cloud_init/, kubeboot/actions/setup/cluster_wait.py, kubeboot/components/node/first_boot.py, templates/first-boot/]}
-bring_own_network: {minutes: 6, paths: [kubeboot/plans/node_settings.py, kubeboot/components/network/other_pod_network.py, kubeboot/preflight/load_balancer.py]}
+bring_own_network: {minutes: 8, paths: [kubeboot/plans/node_settings.py, kubeboot/components/network/other_pod_network.py, kubeboot/preflight/load_balancer.py]}
 change_and_repair: {minutes: 8, paths: [kubeboot/engine/edits/, kubeboot/config/removals.py, kubeboot/actions/setup/joined_control_plane.py, kubeboot/components/node/removed_settings.py]}
 change_pod_network: {minutes: 5, paths: [kubeboot/components/network/, kubeboot/fleet/ipv6/, kubeboot/plans/ipv6.py, templates/flannel/]}
 check_conformance: {minutes: 16, paths: [templates/network-policies/, templates/kube-proxy/, kubeboot/host/scripts.py, kubeboot/cli/sudo_paths.py, pyproject.toml]}
@@ -29,7 +29,7 @@ programs: {minutes: 3, paths: [kubeboot/actions/charts/, kubeboot/kube/bootstrap
 publish_site: {minutes: 15, paths: [docs/addons.md, templates/addons/cert-manager/, templates/addons/gateway/, templates/addons/metallb/]}
 recover_etcd: {minutes: 11, paths: [kubeboot/actions/etcd/, kubeboot/components/etcd/, kubeboot/kube/etcd/, kubeboot/plans/etcd_plans.py, templates/etcd/data.sh]}
 renew_credentials: {minutes: 8, paths: [kubeboot/components/credentials/, kubeboot/kube/bootstrap/, kubeboot/pki/, templates/certificates/]}
-rent_servers: {minutes: 6, paths: [docs/rented-servers.md, templates/addons/gateway/]}
+rent_servers: {minutes: 7, paths: [docs/rented-servers.md, templates/addons/gateway/]}
 restore_backup: {minutes: 10, paths: [kubeboot/actions/backup/, kubeboot/components/backup/, kubeboot/fleet/backup/, kubeboot/plans/drill.py, kubeboot/plans/restore.py, kubeboot/actions/etcd/scheduled.py, kubeboot/components/etcd/snapshots.py, templates/etcd/]}
 resume_runs: {minutes: 11, paths: [kubeboot/engine/, kubeboot/steps/, kubeboot/host/locks.py]}
 resume_upgrade: {minutes: 7, paths: [kubeboot/plans/upgrade.py, kubeboot/components/upgrade/, kubeboot/actions/upgrade_node.py]}

@@ -134,7 +134,7 @@ def process(command: list[str], home: Path) -> Iterator[None]:
         try:
             yield
         finally:
-            running.terminate()
+            running.kill()  # After SIGTERM, an API server would wait for its clients' watches to end.
             running.wait(10)
 
 
