@@ -118,8 +118,12 @@ def test_a_kubeboot_that_is_installed_elsewhere_prints_its_own_path(
 def test_every_script_that_runs_an_installed_program_has_an_explicit_path_variable() -> None:
     """The script or its unit must set PATH, because systemd's default can be changed."""
     templates = Path(kubeboot.__file__).parents[1] / "templates"
-    units = {"firewall.sh.j2": "kubeboot-firewall-addons", "snapshot.sh.j2": "kubeboot-etcd-snapshot"}
-    scripts = [p for p in templates.rglob("*.sh*") if re.search(r"\b(kubectl|ctr)\b", p.read_text())]
+    units = {
+        "firewall.sh.j2": "kubeboot-firewall-addons",
+        "restrict-ports.sh.j2": "kubeboot-ports",
+        "snapshot.sh.j2": "kubeboot-etcd-snapshot",
+    }
+    scripts = [p for p in templates.rglob("*.sh*") if re.search(r"(?<!bin/)\b(kubectl|ctr)\b", p.read_text())]
     included = {
         templates / name for p in scripts for name in re.findall(r'{% include "(.+?)"', p.read_text())
     }

@@ -12,7 +12,10 @@ networking:
   podSubnet: 10.244.0.0/16
   serviceSubnet: 10.96.0.0/12
   dnsDomain: cluster.local
+  encryption: none
   flannelMode: nftables
+  restrictPorts: true
+  trustedRanges: []
 apiServer:
   extraArgs: []
   extraEnvs: []

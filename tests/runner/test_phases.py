@@ -80,7 +80,8 @@ def test_a_change_selects_the_journeys_that_cover_it() -> None:
 
     assert covering("LICENSE") == []
     assert covering("kubeboot/unlisted.py") == DEFAULT
-    assert covering(LIFECYCLE) == covering("tests/e2e/support/outside_client.py") == [LIFECYCLE]
+    assert covering(LIFECYCLE) == [LIFECYCLE]
+    assert covering("tests/e2e/support/outside_client.py") == ["tests/e2e/test_encrypt_traffic.py", LIFECYCLE]
     assert {LIFECYCLE} < set(covering("kubeboot/fleet/upgrade/new.py")) < set(ALL)
 
 
