@@ -109,7 +109,7 @@ def script(spec: ClusterSpec, node: NodeSettings) -> str:
         ports=ports(spec, node),
         trusted_ranges=spec.networking.trusted_ranges,
         pod_links=_POD_LINKS if has_flannel else (*_POD_LINKS, *_OTHER_POD_LINKS),
-        vxlan_links=[device.name for device in VXLAN.devices] if has_flannel else [],
+        vxlan_links=VXLAN.links if has_flannel else (),
         watches_nodes=_watches_nodes(spec),
         exporter_port=EXPORTER_PORT,
         exporter_labels=EXPORTER_LABELS,
