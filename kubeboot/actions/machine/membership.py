@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from kubeboot import errors
 from kubeboot.components.cluster import foreign_cluster
@@ -80,7 +80,7 @@ def _find(host: HostView) -> Member | None:
     entries = journal.read_entries(host)
     had_api_server = any(entry.get("step") == control_plane_pods.API_SERVER for entry in entries)
     runs = {entry["run"] for entry in entries if "run" in entry}
-    founded = "init" in runs
+    founded = "init" in runs and (manifest is not None or had_api_server or _init_wrote_credentials(entries))
     if etcd_description is not None:
         return Member("etcd", founded="etcd-init" in runs)
     if load_balancer is not None:
@@ -97,6 +97,16 @@ def _find(host: HostView) -> Member | None:
     if node is None and host.stat(certificate.CURRENT_LINK):  # damaged, for example by a power loss
         node = parse_flags((flags or b"").decode(errors="replace"))[0].get("hostname-override")
     return Member(role, founded, node, authority)
+
+
+def _init_wrote_credentials(entries: Iterable[Mapping[str, object]]) -> bool:
+    """Return whether an `init` did more than prepare the machine, which could then still join as a worker."""
+    run = None
+    for entry in entries:
+        run = entry.get("run", run)
+        if run == "init" and str(entry.get("step")).startswith(("pki/", "kubeconfig/")):
+            return True
+    return False
 
 
 def require_init_allowed(member: Member | None) -> None:

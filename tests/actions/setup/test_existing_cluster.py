@@ -16,6 +16,7 @@ from kubeboot.actions.machine import artifact_source
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.components.kubelet import certificate
 from kubeboot.components.node.node_registration import NO_EXTERNAL_BALANCER
+from kubeboot.engine import journal
 from kubeboot.host.model import Nic
 from kubeboot.pki import inspect
 from kubeboot.preflight import static_pods
@@ -250,6 +251,12 @@ def test_the_printed_join_command_on_the_control_plane_itself_is_refused() -> No
         error = unchanged(world, lambda role=role: type_join(world, role=role))  # type: ignore[misc]
         assert error.reason == "KB_MEMBER"
         assert "already a control plane of a cluster (Node first)" in error.message
+
+
+def test_a_worker_on_which_an_init_once_stopped_early_can_join_again() -> None:
+    world = a_member()
+    world.host.write(journal.PATH, b'{"run": "init"}\n' + (world.host.read(journal.PATH) or b""), 0o600)
+    assert type_join(world).node == "worker-1"
 
 
 def test_a_renamed_worker_keeps_its_node_name_when_it_joins_again() -> None:
