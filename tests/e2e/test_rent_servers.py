@@ -112,10 +112,7 @@ def test_without_a_firewall_outsiders_reach_no_internal_port(lab: Lab, cp: Machi
     """The name server stands for a program of the user, whose port must stay open."""
     user.run("kubeboot addon enable local-path; kubeboot addon enable victoria-metrics")
     assert "9100/tcp" in open_ports.listening(cp)
-    # Like all NodePorts, those for the health checks of load balancers are public.
-    listed = user.run("kubectl get services -n projectcontour -o 'jsonpath={..healthCheckNodePort}'").out
-    of_gateway = {f"{port}/tcp" for port in (80, 443, *listed.split())}
-    open_ports.check_outsider(lab["worker-1"], cp, public={*of_gateway, "53/udp"})
+    open_ports.check_outsider(lab["worker-1"], cp, public={"80/tcp", "443/tcp", "53/udp"})
 
 
 def test_an_added_server_serves_the_site_too(lab: Lab, cp: Machine, user: User) -> None:

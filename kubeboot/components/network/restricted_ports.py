@@ -14,9 +14,10 @@ from collections.abc import Iterable
 
 from kubeboot import render
 from kubeboot.components.kubelet import kubeconfig
-from kubeboot.components.network import flannel_backends
+from kubeboot.components.network import flannel_backends, wireguard
 from kubeboot.components.network.flannel_backends import VXLAN
 from kubeboot.config.node import NodeSettings
+from kubeboot.config.rules.ports import node_port_range
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import CLUSTER, Check, Drift, Impact, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
@@ -40,6 +41,8 @@ EXPORTER_PORT = 9100
 """Restricted only on Nodes that run the node-exporter of the victoria-metrics addon."""
 EXPORTER_LABELS = f"{LABEL}=victoria-metrics,app=node-exporter"
 EXPORTER_LOGS = "/var/log/containers/node-exporter-*_monitoring_*.log"
+GATEWAY_LABELS = f"{LABEL}=gateway"
+"""Selects the Services whose `healthCheckNodePort` is restricted together with kube-proxy's own."""
 
 _POD_LINKS = ("cni0", *flannel_backends.LINKS)
 """Pods are recognised by their interface, because anyone can forge a pod's source address."""
@@ -61,7 +64,7 @@ _ROLE_OBJECTS = rbac.cluster_role(
 
 
 def ports(spec: ClusterSpec, node: NodeSettings) -> tuple[tuple[str, int], ...]:
-    """Return the protocol and number of each port that the setting restricts, apart from the exporter's.
+    """Return the protocol and number of each port that the setting restricts, apart from the addons'.
 
     VXLAN's port is included with WireGuard, because both backends run while a cluster switches between them.
     kube-proxy's health check stays open in a cloud, whose load balancers probe it from unknown addresses.
@@ -102,11 +105,12 @@ def cluster_steps(spec: ClusterSpec, requires: Iterable[StepRef]) -> tuple[Step,
 
 def script(spec: ClusterSpec, node: NodeSettings) -> str:
     """Return the script that writes the table and keeps it current."""
-    has_flannel = spec.networking.has_flannel
+    has_flannel, restricted = spec.networking.has_flannel, ports(spec, node)
+    guards_services = wireguard.is_used(spec) and spec.networking.kube_proxy
     return render.template(
         "firewall/restrict-ports.sh.j2",
         table=" ".join(TABLE),
-        ports=ports(spec, node),
+        ports=restricted,
         trusted_ranges=spec.networking.trusted_ranges,
         pod_links=_POD_LINKS if has_flannel else (*_POD_LINKS, *_OTHER_POD_LINKS),
         vxlan_links=VXLAN.links if has_flannel else (),
@@ -114,6 +118,10 @@ def script(spec: ClusterSpec, node: NodeSettings) -> str:
         exporter_port=EXPORTER_PORT,
         exporter_labels=EXPORTER_LABELS,
         exporter_logs=EXPORTER_LOGS,
+        watches_gateway=("tcp", PROXY_HEALTH_PORT) in restricted,
+        gateway_labels=GATEWAY_LABELS,
+        node_ports=node_port_range(spec),
+        service_ranges=spec.networking.service_ranges if guards_services else (),
         kubeconfig=kubeconfig.PATH,
         node=node.name,
         state=STATE_DIR,

@@ -68,7 +68,7 @@ def _node_ports(spec: ClusterSpec) -> Iterator[Problem]:
 
     Default ports are not checked: a range that contains them was set on purpose.
     """
-    low, high = _node_port_range(spec)
+    low, high = node_port_range(spec)
     chosen = [(_API, spec.api_server.bind_port, ApiServer().bind_port)]
     if endpoint.runs_haproxy(spec, "control_plane"):
         chosen.append((_BALANCER, spec.load_balancer.port, LoadBalancer().port))
@@ -78,7 +78,7 @@ def _node_ports(spec: ClusterSpec) -> Iterator[Problem]:
             yield Problem(path, message, f"use another port, or another {NODE_PORTS} in apiServer.extraArgs")
 
 
-def _node_port_range(spec: ClusterSpec) -> tuple[int, int]:
+def node_port_range(spec: ClusterSpec) -> tuple[int, int]:
     """Return the first and last NodePort, from a flag like `30000-32767` or `30000+2767`."""
     values = [argument.value for argument in spec.api_server.extra_args if argument.name == NODE_PORTS]
     match = re.fullmatch(r"([0-9]{1,5})([-+])([0-9]{1,5})", values[-1].strip()) if values else None

@@ -31,6 +31,7 @@ case $* in
   *--watch*) exec cat events ;;
   *"get nodes"*) cat nodes ;;
   *"get pods"*) cat pods ;;
+  *"get services"*) cat services ;;
 esac
 status=$?
 touch asked
@@ -210,3 +211,24 @@ def test_port_9100_is_restricted_only_while_the_addon_uses_it(site: Site) -> Non
     pods.write_text("")
     log.rename(site.directory / "the-users-own.log")
     eventually(lambda: site.admits(PEER, 9100))
+
+
+def test_only_the_health_check_ports_of_the_gateway_are_restricted(site: Site) -> None:
+    services = site.directory / "services"
+    services.write_text("30001 30002")
+    site.follow()
+    with site.node.bind("127.0.0.1", 30001, socket.SOCK_STREAM) as kube_proxy:
+        kube_proxy.listen()
+        eventually(lambda: not site.admits(PEER, 30001))
+        assert not site.admits(PEER6, 30002) and site.admits(PEER, 30003)
+        services.write_text("")
+    eventually(lambda: site.admits(PEER, 30001))
+
+
+def test_with_wireguard_no_packet_leaves_for_a_service_address(site: Site) -> None:
+    site.outside.run("ip address add 10.96.0.10/32 dev eth0")
+    site.node.run(f"ip route add default via {PEER}")
+    for encryption, leaves in (("wireguard", False), ("none", True)):
+        site.load(encryption=encryption)
+        assert arrives(site.pod, ("10.244.0.2", 0), site.outside, (PEER, 53))
+        assert arrives(site.pod, ("10.244.0.2", 0), site.outside, ("10.96.0.10", 53)) == leaves
