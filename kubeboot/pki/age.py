@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import hashlib
+import re
 import unicodedata
 from collections.abc import Callable, Iterable, Iterator
 from typing import IO, Any
@@ -18,6 +19,7 @@ import pyrage
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 
 KDF_ROUNDS = 128
 """Rounds of bcrypt_pbkdf, which take about a second. ssh-keygen's default is 16."""
@@ -28,6 +30,9 @@ _KEY_END = b"-----END OPENSSH PRIVATE KEY-----\n"
 _MAX_HEADER = 4096
 _NO_MATCH = "No matching keys"
 _OPENSSH = (serialization.Encoding.PEM, serialization.PrivateFormat.OpenSSH)
+_UNSUPPORTED = re.compile(r"age1[a-z0-9+._-]+1|AGE-SECRET-KEY-PQ-|AGE-PLUGIN-")
+"""Bech32 data has no "1", so a second one ends the name of a key type, as in `age1pq1` or `age1yubikey1`."""
+_UNSUPPORTED_KEY = "a post-quantum or plugin key of age, but only its X25519 keys are supported"
 
 
 class Damaged(ValueError):
@@ -52,6 +57,8 @@ def check_recipient(text: str) -> str | None:
     with contextlib.suppress(pyrage.RecipientError):
         if text.isprintable() and _recipient(text):
             return None
+    if _UNSUPPORTED.match(text):
+        return f"is {_UNSUPPORTED_KEY}"
     return "is neither an age public key (age1…) nor an SSH public key (ssh-ed25519 or ssh-rsa)"
 
 
@@ -68,33 +75,43 @@ def parse_identities(text: str, ask_passphrase: Callable[[], str]) -> tuple[Iden
     """Return the keys in a file from age-keygen or ssh-keygen. Raise WrongKey if there are none."""
     lines = key_lines(text)
     try:
-        if "OPENSSH PRIVATE KEY" in text:
-            return (_ssh_identity("\n".join((*lines, "")).encode(), ask_passphrase),)
+        if "PRIVATE KEY-----" in text:
+            # An empty line must follow the headers of an encrypted PEM key.
+            pem = "".join(f"{line}\n\n" if line.startswith("DEK-Info:") else f"{line}\n" for line in lines)
+            return (_ssh_identity(pem.encode(), ask_passphrase),)
+        if supported := [line for line in lines if not _UNSUPPORTED.match(line)]:
+            return tuple(Identity(pyrage.x25519.Identity.from_str(line)) for line in supported)
         if lines:
-            return tuple(Identity(pyrage.x25519.Identity.from_str(line)) for line in lines)
+            raise WrongKey(f"it contains {_UNSUPPORTED_KEY}")
     except WrongKey:
         raise
     except (pyrage.IdentityError, UnsupportedAlgorithm, ValueError):
         pass
-    raise WrongKey("it contains neither an age identity nor an Ed25519 or RSA private key in OpenSSH format")
+    raise WrongKey("it contains neither an age identity nor an Ed25519 or RSA private key")
 
 
 def _ssh_identity(data: bytes, ask_passphrase: Callable[[], str]) -> Identity:
     try:
-        key = serialization.load_ssh_private_key(data, None)
+        key = _load_key(data, None)
     except TypeError:
         key = _unlock(data, ask_passphrase())
     plain = key.private_bytes(*_OPENSSH, serialization.NoEncryption())
     return Identity(pyrage.ssh.Identity.from_buffer(plain))
 
 
-def _unlock(data: bytes, passphrase: str) -> serialization.SSHPrivateKeyTypes:
+def _load_key(data: bytes, password: bytes | None) -> PrivateKeyTypes:
+    if b"OPENSSH PRIVATE KEY" in data:
+        return serialization.load_ssh_private_key(data, password)
+    return serialization.load_pem_private_key(data, password)
+
+
+def _unlock(data: bytes, passphrase: str) -> PrivateKeyTypes:
     """Try the passphrase as given, then as other keyboards and editors would have written it."""
     text = _encode(passphrase).decode(errors="surrogateescape")  # an ASCII locale leaves UTF-8 undecoded
     forms = (text, unicodedata.normalize("NFC", text), unicodedata.normalize("NFD", text))
     for form in dict.fromkeys((*forms, *map(str.strip, forms))):
         with contextlib.suppress(ValueError, TypeError):
-            return serialization.load_ssh_private_key(data, _encode(form))
+            return _load_key(data, _encode(form))
     raise WrongKey("the passphrase is wrong")
 
 
