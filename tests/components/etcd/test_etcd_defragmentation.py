@@ -24,9 +24,9 @@ shift 7
 member=${1#https://member-}
 [ "$member" != "$1" ] || member=1
 case "$*" in
-  *"endpoint status --cluster"*) printf '"Endpoint" : "https://member-%s"\\n' 1 2 3 ;;
-  *status*) cat "status-$member"; echo "\\"Leader\\" : $(cat leader)" ;;
-  *"endpoint health --cluster") [ ! -e unhealthy ] ;;
+  *"endpoint status --cluster"*) printf '{"Endpoint":"https://member-%s"},' 1 2 3 ;;
+  *status*) cat "status-$member"; echo "\\"leader\\":$(cat leader)}}]" ;;
+  *"endpoint health --cluster"*) ! sed 's/.*/{"health":false,"error":"&"}/' unhealthy ;;
   *defrag) printf "$member" >>order; . ./afterwards ;;
   *) exit 1 ;;
 esac
@@ -49,7 +49,8 @@ def run(place: Path, sizes=(FRAGMENTED,) * 3, leader: int = 1, afterwards: str =
     }
     for member, (size, used) in enumerate(sizes, 1):
         files[f"status-{member}"] = (
-            f'"MemberID" : {member}\n"DBSize" : {size << 20}\n"DBSizeInUse" : {used << 20}\n'
+            f'[{{"Status":{{"header":{{"member_id":{member}}},"dbSize":{size << 20},'
+            f'"dbSizeInUse":{used << 20},'
         )
     for name, text in files.items():
         (place / name).parent.mkdir(parents=True, exist_ok=True)
@@ -88,12 +89,24 @@ def test_only_the_leader_acts(tmp_path: Path, leader: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("afterwards", "code"), [("touch unhealthy", 0), ("echo 2 >leader", 0), ("exit 1", 1)]
+    ("afterwards", "code"),
+    [
+        ("touch unhealthy", 0),
+        ("echo 2 >leader", 0),
+        ("exit 1", 1),
+        ("echo 'Active Alarm(s): NOSPACE CORRUPT ' >unhealthy", 0),
+        ("printf 'Active Alarm(s): NOSPACE \\ncontext deadline exceeded' >unhealthy", 0),
+        ("sed -i s/InUse/Quota/ status-3", 1),
+    ],
 )
 def test_a_problem_after_one_member_stops_the_defragmentation_of_the_others(
     tmp_path: Path, afterwards: str, code: int
 ) -> None:
     assert run(tmp_path, afterwards=afterwards, code=code) == "2"
+
+
+def test_a_full_database_is_defragmented(tmp_path: Path) -> None:
+    assert run(tmp_path, afterwards="echo 'Active Alarm(s): NOSPACE NOSPACE ' >unhealthy") == "231"
 
 
 def test_nothing_happens_during_a_run_of_kubeboot(tmp_path: Path) -> None:

@@ -80,7 +80,7 @@ def running() -> Iterator[Bare]:
         etcd_port = free_port()
         _write_pki(home, bare.authority)
         for command in (
-            _etcd(home, etcd_port),
+            [str(binary("etcd")), *etcd_flags(home / "etcd", etcd_port)],
             _apiserver(home, etcd_port, bare.port),
         ):
             stack.enter_context(process(command, home))
@@ -103,10 +103,11 @@ def _write_pki(home: Path, ca: build.KeyPair) -> None:
         (home / file).write_bytes(data)
 
 
-def _etcd(home: Path, port: int) -> list[str]:
+def etcd_flags(data: Path, port: int) -> list[str]:
+    """Return the flags of a single member without TLS."""
     client_url, peer_url = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{free_port()}"
     return [
-        str(binary("etcd")), f"--data-dir={home}/etcd", "--unsafe-no-fsync",
+        f"--data-dir={data}", "--unsafe-no-fsync",
         f"--listen-client-urls={client_url}", f"--advertise-client-urls={client_url}",
         f"--listen-peer-urls={peer_url}", f"--initial-advertise-peer-urls={peer_url}",
         f"--initial-cluster=default={peer_url}",
