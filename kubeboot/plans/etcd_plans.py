@@ -136,16 +136,19 @@ def plan_restore(
     encryption, kept_nodes = _encryption(host, control_plane), _kept_nodes(host, nodes, etcd_step.id)
     before = frozenset(step.id for step in (*encryption, *kept_nodes))
     steps: tuple[Step, ...] = (
+        repair.PrepareData(
+            id="restore/prepared", title="Prepare the etcd data from the snapshot", on=host,
+            data_dir=member.data_dir, note=note, tool=tool, cost=3.0,
+        ),
         repair.RemoveOtherMembers(
             id="restore/others", title="Remove the other machines from etcd", on=CLUSTER,
-            member=member.name, had_leader=has_leader,
+            requires=frozenset({f"{host}:restore/prepared"}), member=member.name, had_leader=has_leader,
         ),
         _record_repair(host, note, f"{CLUSTER}:restore/others"),
         _stop(host, member, note),
         repair.RestoreData(
             id="restore/data", title="Restore the etcd data from the snapshot", on=host,
-            requires=frozenset({"restore/stopped"}),
-            data_dir=member.data_dir, snapshot=note.source, note=note, tool=tool, cost=3.0,
+            requires=frozenset({"restore/stopped"}), data_dir=member.data_dir, note=note,
         ),
         data.mark_step(host, member.data_dir, {"restore/data"}, "restore/data-marker"),
         *encryption,

@@ -7,6 +7,7 @@ except for the address of a machine that has moved.
 from __future__ import annotations
 
 import dataclasses
+import posixpath
 import signal
 import time
 from collections.abc import Callable, Container, Sequence
@@ -296,47 +297,69 @@ def revision_bump(saved: int, last: int, now: float) -> int:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class RestoreData(Step):
-    """Creates a data directory from a snapshot and moves the old data aside. Revisions only increase."""
+class _DataStep(Step):
+    """A step that works on the new data of the restore in `note`."""
 
     data_dir: str
-    snapshot: str
     note: Note
-    tool: EtcdRestore
-
-    def check(self, view: View, values: Values) -> Check:
-        if self._is_new(view.host):
-            unfinished = view.host.stat(self._fresh)
-            return Drift(f"remove {self._fresh}", "remove") if unfinished else Ok()
-        stat = view.host.stat(self.snapshot)
-        if stat is None:
-            return Blocked(f"{self.snapshot} does not exist", "specify an existing snapshot", "KB_SNAPSHOT")
-        backup = f", keep the old data in {self.note.kept}" if self.note.had_data else ""
-        return _check_space(view.host, self.data_dir, stat.size + _LOG_BYTES) or Drift(
-            f"create {self.data_dir} from {self.snapshot}{backup}", "change"
-        )
 
     def undo(self, view: View) -> Sequence[Undo]:
-        return (RemoveTree(self._fresh),)
+        return (RemoveTree(self._staging),)
 
-    def apply(self, target: Target, values: Values) -> None:
-        """The old data stays in place until the new data is complete."""
-        target.host.remove_tree(self._fresh)
-        if not self._is_new(target.host):
-            with without_kubelet(target.host):
-                target.host.restore_snapshot(self.snapshot, self._fresh, self.tool)
-            if target.host.stat(self.note.kept) is None and self.note.had_data:
-                target.host.rename(f"{self.data_dir}/member", self.note.kept)
-            target.host.rename(f"{self._fresh}/member", f"{self.data_dir}/member")
-            target.host.remove_tree(self._fresh)
-
-    def _is_new(self, view: HostView) -> bool:
+    def _is_restored(self, view: HostView) -> bool:
         moved = view.stat(self.note.kept) is not None or not self.note.had_data
         return moved and view.stat(f"{self.data_dir}/member") is not None
 
     @property
-    def _fresh(self) -> str:
+    def _staging(self) -> str:
         return f"{self.data_dir}/restoring"
+
+    @property
+    def _prepared(self) -> str:
+        """The complete new data. The name has this restore's timestamp, so no other restore uses it."""
+        return f"{self._staging}/replaces-{posixpath.basename(self.note.kept)}"
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class PrepareData(_DataStep):
+    """Creates the new data from the snapshot while etcd still runs, so that a failure causes no outage."""
+
+    tool: EtcdRestore
+
+    def check(self, view: View, values: Values) -> Check:
+        if self._is_restored(view.host) or view.host.stat(self._prepared):
+            return Ok()
+        snapshot = self.note.source
+        stat = view.host.stat(snapshot)
+        if stat is None:
+            return Blocked(f"{snapshot} does not exist", "specify an existing snapshot", "KB_SNAPSHOT")
+        return _check_space(view.host, self.data_dir, stat.size + _LOG_BYTES) or Drift(
+            f"create {self._staging} from {snapshot}"
+        )
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.host.remove_tree(self._staging)
+        with without_kubelet(target.host):
+            target.host.restore_snapshot(self.note.source, self._staging, self.tool)
+        target.host.rename(f"{self._staging}/member", self._prepared)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RestoreData(_DataStep):
+    """Moves the old data aside, and the prepared data into its place."""
+
+    def check(self, view: View, values: Values) -> Check:
+        if self._is_restored(view.host):
+            return Drift(f"remove {self._staging}", "remove") if view.host.stat(self._staging) else Ok()
+        backup = f", keep the old data in {self.note.kept}" if self.note.had_data else ""
+        return Drift(f"create {self.data_dir} from {self.note.source}{backup}", "change")
+
+    def apply(self, target: Target, values: Values) -> None:
+        if not self._is_restored(target.host):
+            if target.host.stat(self.note.kept) is None and self.note.had_data:
+                target.host.rename(f"{self.data_dir}/member", self.note.kept)
+            target.host.rename(self._prepared, f"{self.data_dir}/member")
+        target.host.remove_tree(self._staging)
 
 
 def data_size(view: HostView, data_dir: str) -> int:

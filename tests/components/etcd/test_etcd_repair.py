@@ -7,6 +7,7 @@ import dataclasses
 import functools
 import threading
 import zlib
+from unittest import mock
 
 import pytest
 
@@ -199,7 +200,7 @@ def test_a_rerun_converges_after_a_kill_at_any_change(verb: str) -> None:
         scene = Scene(plan(verb), quorum=verb == "restore")
         with pytest.raises(Killed):
             scene.run(FailpointCallback(Killer(place, threading.Event())))
-        if scene.host.stat(REPAIR_DIR) is not None or place[0].partition("/")[2] in ("note", "others"):
+        if scene.host.stat(REPAIR_DIR) or place[0].partition("/")[2] in ("prepared", "note", "others"):
             scene.plan = plan(verb, led=answers(scene.etcd))
             scene.run()
         assert scene.essence() == clean.essence(), place
@@ -255,6 +256,28 @@ def test_a_restore_fails_without_changes_if_etcd_loses_its_leader_after_planning
     assert scene.host.read(DB) == OLD and scene.host.stat(REPAIR_DIR) is None
 
 
+def test_the_cluster_keeps_running_if_etcdutl_cannot_run() -> None:
+    scene = Scene(plan("restore"), quorum=True)
+    refusal = errors.KubebootError("the runtime refuses the container")
+    with (
+        mock.patch.object(Machine, "restore_snapshot", side_effect=refusal),
+        pytest.raises(errors.KubebootError, match="refuses"),
+    ):
+        scene.run()
+    assert scene.etcd.changes == [] and len(scene.host.containers()) == len(PODS)
+
+
+def test_data_that_an_abandoned_restore_prepared_is_not_used() -> None:
+    scene = Scene(plan("restore"))
+    with pytest.raises(errors.KubebootError, match="no leader"):
+        scene.run()
+    scene.host.write(RESTORE.source, b"a newer file")
+    later = dataclasses.replace(RESTORE, kept=f"{RESTORE.kept}-2")
+    scene.plan = plan_restore("cp-1", mine(), later, "token", has_leader=False)
+    scene.run()
+    assert (scene.host.read(DB) or b"").endswith(b"a newer file")
+
+
 def test_with_force_flag_appends_only_the_force_new_cluster_flag() -> None:
     text = local_member.with_force_flag(MANIFEST)
     words = render.load(text)["spec"]["containers"][0]["command"]
@@ -267,7 +290,7 @@ def test_the_steps_before_the_data_is_modified_can_be_undone(name: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("step", "free"), [("restore/data", 1 << 20), ("recover/copy", 5)], ids=lambda value: str(value)
+    ("step", "free"), [("restore/prepared", 1 << 20), ("recover/copy", 5)], ids=lambda value: str(value)
 )
 def test_insufficient_disk_space_blocks_the_repair_before_the_data_is_modified(step: str, free: int) -> None:
     scene = Scene(plan(step.partition("/")[0]))
