@@ -334,6 +334,10 @@ class CommandTarget(CommandView):
         self._execute(containerd.remove_task(id))
         self._execute(containerd.remove_container(id))
 
+    def stop_sandbox(self, endpoint: str, id: str) -> None:
+        """Stop a pod's sandbox in an external runtime, so that the kubelet creates a new one."""
+        Client(endpoint, self._query).stop_sandbox(id)
+
     def remove_snapshot(self, key: str) -> None:
         """Remove an unpacked layer with the layers and containers on it."""
         self._execute(containerd.remove_snapshot(key))

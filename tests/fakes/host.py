@@ -301,6 +301,12 @@ class FakeHost(FakeView):
         with self._change("remove_container", id):
             self._drop(id)
 
+    def stop_sandbox(self, endpoint: str, id: str) -> None:
+        with self._change("stop_sandbox", id):
+            for key, container in self.container_table.items():
+                if container.pod == self.container_table[id].pod:
+                    self.container_table[key] = dataclasses.replace(container, pid=0)
+
     def remove_snapshot(self, key: str) -> None:
         with self._change("remove_snapshot", key):
             self.damaged = [image for image in self.damaged if image.snapshot != key]

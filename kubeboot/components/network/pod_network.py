@@ -43,21 +43,35 @@ def reset(target: HostTarget) -> None:
     The kubelet must not run meanwhile. flannel's sandbox is stopped too, so that its init containers run
     again: until a cluster is fully adopted, one of them writes the CNI configuration.
     """
+    if endpoint := target.cri_socket():
+        # CRI-O's sandboxes have no process to kill. Stopping them needs the CNI configuration.
+        for sandbox in (each for each in _containers_to_stop(target) if each.sandbox and not each.pid):
+            target.stop_sandbox(endpoint, sandbox.id)
     if config := target.read(cni_config.PATH):
         target.write(cni_config.SAVED, config)
     for path in (cni_config.PATH, SUBNET_FILE):
         target.remove(path)
-    containers = target.containers()
-    flannel_pods = {(each.namespace, each.pod) for each in containers if each.name == _FLANNEL}
-    for container in containers:
-        is_flannel = (container.namespace, container.pod) in flannel_pods
-        if container.pid and (is_flannel or _has_own_network(target, container)):
+    for container in _containers_to_stop(target):
+        if container.pid:
             target.kill(container.pid, signal.SIGKILL)
     if any(link.name == BRIDGE for link in target.links()):
         target.delete_link(BRIDGE)
 
 
-def _has_own_network(host: HostView, container: Container) -> bool:
-    """Return whether the container is the sandbox of a pod without `hostNetwork`."""
-    own, machine = (host.stat(f"/proc/{pid}/ns/net") for pid in (container.pid, 1))
-    return container.sandbox and own is not None and machine is not None and own.target != machine.target
+def _containers_to_stop(host: HostView) -> list[Container]:
+    """Return all of flannel's pod, and the sandboxes of pods that have no process in the host's network."""
+    containers = host.containers()
+    flannel = {_pod(each) for each in containers if each.name == _FLANNEL}
+    on_host = {_pod(each) for each in containers if each.pid and _uses_host_network(host, each.pid)}
+    return [
+        each for each in containers if _pod(each) in flannel or (each.sandbox and _pod(each) not in on_host)
+    ]
+
+
+def _pod(container: Container) -> tuple[str, str]:
+    return container.namespace, container.pod
+
+
+def _uses_host_network(host: HostView, pid: int) -> bool:
+    own, machine = (host.stat(f"/proc/{each}/ns/net") for each in (pid, 1))
+    return machine is None or (own is not None and own.target == machine.target)

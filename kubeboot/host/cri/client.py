@@ -128,6 +128,12 @@ class Client:
         )
         return tuple(each for each in (*containers, *sandboxes) if each.pod)
 
+    def stop_sandbox(self, id: str) -> None:
+        """Stop a ready sandbox with its containers. Stopping any other could fail without a pod network."""
+        states = {sandbox.text(1): sandbox.integer(3) for sandbox in self._list("ListPodSandbox")}
+        if states.get(id) == _SANDBOX_READY:
+            self._call("StopPodSandbox", {1: id})
+
     def remove(self, id: str) -> None:
         """Kill and remove a container, or a sandbox with its containers."""
         is_sandbox = any(sandbox.text(1) == id for sandbox in self._list("ListPodSandbox"))
@@ -172,7 +178,7 @@ def _sandbox_config(container: StandaloneContainer) -> Fields:
 
 def _container_config(container: StandaloneContainer) -> Fields:
     metadata: Fields = {1: container.id}
-    image: Fields = {1: container.image}
+    image: Fields = {1: container.image, 18: container.image}  # CRI-O verifies signatures by field 18.
     mounts: list[Fields] = [{1: inside, 2: path, 3: mode == "ro"} for path, inside, mode in container.mounts]
     security_context: Fields = {3: {1: _NODE_NAMESPACE}}
     log = posixpath.basename(container.log)

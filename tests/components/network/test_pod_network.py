@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 from typing import Any
 
 import pytest
@@ -9,6 +10,7 @@ import pytest
 from kubeboot.components.network import pod_network
 from kubeboot.components.network.cni_config import PATH, SUBNET_FILE
 from kubeboot.components.node import node_registration
+from kubeboot.config import cri
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Drift, Ok, Step, Target
@@ -67,6 +69,16 @@ def test_a_kubelet_whose_node_was_deleted_is_restarted() -> None:
     assert host.stat(SUBNET_FILE) is host.stat(PATH) is None and "cni0" not in host.link_table
     killed = {change.subject for change in host.changes if change.op == "kill"}
     assert {subject.split()[0] for subject in killed} == {"20", "22", "23"}, "web's sandbox and flannel's pod"
+
+
+def test_sandboxes_without_a_process_are_stopped_while_the_cni_configuration_exists() -> None:
+    host = machine()
+    host.files[cri.RECORD] = File(b"unix:///run/crio/crio.sock")
+    for id in ("20", "22", "24"):
+        host.container_table[id] = dataclasses.replace(host.container_table[id], pid=0)
+    pod_network.reset(host)
+    assert [change.op for change in host.changes[:2]] == ["stop_sandbox"] * 2
+    assert [each.name for each in host.containers() if each.pid] == ["etcd"]
 
 
 def test_a_kubelet_that_has_just_started_is_left_to_register() -> None:

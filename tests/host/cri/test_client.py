@@ -15,7 +15,7 @@ from kubeboot.host.cri import grpc, logs
 from kubeboot.host.cri.client import Client, full_image_name
 from kubeboot.host.cri.protobuf import Fields, Message, encode, map_entries
 from kubeboot.host.local import LocalHost
-from kubeboot.host.model import Process, RuntimeStatus
+from kubeboot.host.model import Process, RuntimeStatus, StandaloneContainer
 from tests.every import every
 
 POD = map_entries({"io.kubernetes.pod.name": "web"})
@@ -81,6 +81,21 @@ def test_a_sandbox_that_cannot_be_stopped_is_still_removed() -> None:
     server = Server({"ListPodSandbox": {1: {1: B}}, "RemovePodSandbox": {}})
     server.client.remove(B)
     assert list(server.calls)[1:] == ["StopPodSandbox", "RemovePodSandbox"]
+
+
+def test_only_a_ready_sandbox_is_stopped() -> None:
+    server = Server({"ListPodSandbox": {1: [{1: A}, {1: B, 3: 1}]}, "StopPodSandbox": {}})
+    for id in (A, B):
+        server.client.stop_sandbox(id)
+    assert Message(server.calls["StopPodSandbox"].stdin[5:]).text(1) == A
+
+
+def test_a_container_has_the_user_specified_image_that_a_signature_policy_needs() -> None:
+    methods = ("ListContainers", "ListPodSandbox", "RunPodSandbox", "CreateContainer", "StartContainer")
+    server = Server({method: {} for method in (*methods, "ContainerStatus", "RemoveContainer")})
+    tool = StandaloneContainer(id="tool", image="r.io/etcd:3", command=("etcdutl",), mounts=())
+    with server.client.run_to_end(tool):
+        assert Message(server.calls["CreateContainer"].stdin[5:]).message(2).message(2).text(18) == tool.image
 
 
 def test_a_password_is_neither_on_a_command_line_nor_in_an_error() -> None:
