@@ -18,6 +18,7 @@ continue_from_ce20b4fd: {minutes: 12, paths: [kubeboot/artifacts/lock.yaml, kube
 dedicate_machines: {minutes: 13, paths: [kubeboot/fleet/up/, kubeboot/fleet/discovery/, kubeboot/fleet/address_changes/]}
 download_artifacts: {minutes: 4, paths: [kubeboot/artifacts/]}
 encrypt_traffic: {minutes: 12, paths: [kubeboot/actions/doctor/tunnel.py, kubeboot/components/network/handover.py, kubeboot/components/network/wireguard.py, kubeboot/fleet/network_switch/, kubeboot/plans/network_switch.py, templates/flannel/]}
+follow_advice: {minutes: 8, paths: [kubeboot/actions/doctor/, kubeboot/fleet/examine.py]}
 init_and_join: {minutes: 3, default: true, paths: [kubeboot/actions/setup/, kubeboot/actions/removal/, kubeboot/actions/support/, kubeboot/components/, kubeboot/plans/, kubeboot/steps/, .ci/package]}
 lifecycle: {minutes: 11, default: true, paths: [kubeboot/fleet/]}
 make_release: {minutes: 2, paths: [.ci/release, .ci/packagelib/release.py, .ci/init-single, .ci/as-root]}
