@@ -132,7 +132,7 @@ def _sources(room: str = "") -> str:
 
 
 def _findings() -> Iterator[str]:
-    yield from (f"Unchecked-{check.__name__}" for check in checks.CHECKS)
+    yield from (f"Unchecked-{check.name}" for check in checks.CHECKS)
     for row in re.findall(r"^\|([^|]+)\|", (TOP / "docs/preflight.md").read_text(), re.MULTILINE):
         yield from re.findall(r"`([A-Z][\w-]+)", row)
 

@@ -22,7 +22,7 @@ from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects.cluster import NodeInfo, list_nodes
 from kubeboot.kube.objects.names import full_name, shortened
 from kubeboot.preflight.address_ranges import SERVICE_LINKS
-from kubeboot.preflight.model import Check, Finding, PreflightContext
+from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 
 ADDONS = (METALLB, GATEWAY)
 _POOL = "MetalLBPool"
@@ -33,6 +33,7 @@ _POOL_FIX = (
 _EXCLUDE = "or exclude the Node with the gateway's option `nodes`"
 
 
+@on_member("same")
 def pool(context: PreflightContext) -> Iterable[Finding]:
     node, spec, cluster = context.node, context.spec, context.cluster or context.existing
     options, peers = _options(context, METALLB), cluster.peers
@@ -84,6 +85,7 @@ def _in_pool(options: Options, owners: Mapping[str, str]) -> str:
     return f"MetalLB's pool {', '.join(dict.fromkeys(found.values()))} contains {taken}" if found else ""
 
 
+@on_member("same")
 def gateway_ports(context: PreflightContext) -> Iterable[Finding]:
     node, peers = context.node, (context.cluster or context.existing).peers
     live = next((peer for peer in peers if peer.name == node.name), NodeInfo(node.name))

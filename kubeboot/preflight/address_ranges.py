@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import ipaddress
 import itertools
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from kubeboot.components.network import coredns, flannel_backends
 from kubeboot.components.node import kernel
 from kubeboot.config import node_cidrs
 from kubeboot.host.routes import read_routes
 from kubeboot.pki import addresses
-from kubeboot.preflight.model import Finding, PreflightContext
+from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
@@ -23,6 +23,7 @@ VPN_PREFIX = 1
 """A VPN replaces the default route by 0.0.0.0/1 and 128.0.0.0/1; more specific routes still win."""
 
 
+@on_member("adapt")
 def overlap(context: PreflightContext) -> Iterable[Finding]:
     connected = [
         (nic.name, ipaddress.ip_interface(address).network)
@@ -45,6 +46,7 @@ def _may_be_pods(context: PreflightContext, kind: str) -> bool:
     return kind == "pod" and not context.spec.networking.has_flannel
 
 
+@on_member("adapt")
 def routes(context: PreflightContext) -> Iterable[Finding]:
     """Check for overlaps with networks that are reached through a gateway."""
     own = {ipaddress.ip_interface(a).network for nic in context.facts.nics for a in nic.addresses}
@@ -74,6 +76,7 @@ def _routes(context: PreflightContext) -> Iterable[tuple[str, Network]]:
             yield "a blackhole", route.destination
 
 
+@on_member("adapt")
 def resolvers(context: PreflightContext) -> Iterable[Finding]:
     """Check the name servers. A cluster member may use the cluster DNS, as kubespray's machines do."""
     own = coredns.service_address(context.spec) if _is_in_use(context) else ""
@@ -87,6 +90,7 @@ def resolvers(context: PreflightContext) -> Iterable[Finding]:
             )
 
 
+@on_member("adapt")
 def node_address(context: PreflightContext) -> Iterable[Finding]:
     for kind, subnet in _subnets(context):
         for host, port in context.cluster.control_planes if context.cluster else ():
@@ -99,6 +103,7 @@ def node_address(context: PreflightContext) -> Iterable[Finding]:
                 )
 
 
+@on_member("adapt")
 def capacity(context: PreflightContext) -> Iterable[Finding]:
     subnet = context.spec.networking.pod_subnet
     if not subnet:
@@ -148,7 +153,7 @@ def _fix(context: PreflightContext, kind: str, on_machine: str) -> str:
     return f"choose another subnet with --{'pod-network' if kind == 'pod' else 'service'}-cidr"
 
 
-CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (
+CHECKS: tuple[Check, ...] = (
     overlap,
     routes,
     resolvers,

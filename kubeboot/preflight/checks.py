@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 import types
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import cast
 
@@ -39,7 +39,7 @@ from kubeboot.preflight import (
 )
 from kubeboot.preflight.model import Check, Finding, MachineInUse, PreflightContext
 
-CHECKS = (
+CHECKS: tuple[Check, ...] = (
     *machine.CHECKS,
     *packages.CHECKS,
     *identity.CHECKS,
@@ -124,12 +124,21 @@ def _run_batched(
 def _run(check: Check, context: PreflightContext) -> tuple[Finding, ...]:
     """Run one check. Unreadable data results in a warning, and an unreachable machine in an error."""
     try:
-        return tuple(check(context))
+        return tuple(_as_declared(check, context))
     except CommandFailed as error:
-        name = getattr(check, "__name__", "check")
         hint = error.hint or "run the same command with sudo"
-        message = f"the check `{name}` could not run: {error.message}"
-        return (Finding(f"Unchecked-{name}", message, hint, "warning"),)
+        message = f"the check `{check.name}` could not run: {error.message}"
+        return (Finding(f"Unchecked-{check.name}", message, hint, "warning"),)
+
+
+def _as_declared(check: Check, context: PreflightContext) -> Iterator[Finding]:
+    """Yield a check's findings according to its declaration; see `OnMember`."""
+    if check.on_member == ("skip" if context.is_managed else "only"):
+        return
+    only_warns = check.on_member == "report" and context.is_managed and not context.is_diagnosis
+    for finding in check.find(context):
+        hint = (finding.member_hint or finding.hint) if context.is_member else finding.hint
+        yield dataclasses.replace(finding, hint=hint, level="warning" if only_warns else finding.level)
 
 
 def _with_host_and_level(finding: Finding, context: PreflightContext, ignored: frozenset[str]) -> Finding:

@@ -17,7 +17,7 @@ from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts
 from kubeboot.kube.clients.http import Endpoint, Session
 from kubeboot.pki import addresses, build, pem, profiles
-from kubeboot.preflight.model import CONNECT_TIMEOUT, Finding, PreflightContext, read_each
+from kubeboot.preflight.model import CONNECT_TIMEOUT, Finding, PreflightContext, on_member, read_each
 
 RELEASED = datetime.datetime(2026, 10, 26, tzinfo=datetime.UTC)
 """A date before the release of this kubeboot. Update it together with `config.versions`."""
@@ -25,6 +25,7 @@ LATEST = RELEASED + datetime.timedelta(days=20 * 365)
 FIX = "timedatectl set-ntp true, or date -s"
 
 
+@on_member("same")
 def clock(context: PreflightContext) -> Iterable[Finding]:
     """Check the clock. A separate check compares a joining machine's clock with the cluster's."""
     peers = () if context.cluster else haproxy.read_api_servers(context.host)

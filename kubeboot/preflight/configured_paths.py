@@ -9,13 +9,14 @@ from kubeboot.components.node import machine_paths
 from kubeboot.components.node.machine_paths import MachinePath
 from kubeboot.components.runtime import containerd
 from kubeboot.host.api import HostView
-from kubeboot.preflight.model import Check, Finding, PreflightContext, read_each
+from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member, read_each
 
 _KINDS = {"file": "a file", "dir": "a directory", "other": "a socket or device"}
 _MAX_LINKS = 16
 _FILE_OR_DIRECTORY = "--image-credential-provider-config"
 
 
+@on_member("adapt")
 def configured_paths(context: PreflightContext) -> Iterable[Finding]:
     """Check the paths. A component does not start without its files, which can take the API down."""
     paths = machine_paths.list_paths(context.spec, context.node)

@@ -5,14 +5,14 @@ from __future__ import annotations
 import fnmatch
 import re
 import tomllib
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from kubeboot.components.runtime.containerd import CERTS
 from kubeboot.config import containerd
 from kubeboot.config.versions import OLDEST_CONTAINERD
 from kubeboot.host import distributions
-from kubeboot.preflight.model import Finding, PreflightContext
+from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 
 MIN_RUNC = (1, 1)
 REQUIRED_PLUGINS = (
@@ -27,6 +27,7 @@ REQUIRED_PLUGINS = (
 _REPLACED = "kubeboot installs its own containerd and restarts it; running containers are not affected"
 
 
+@on_member("skip")
 def versions(context: PreflightContext) -> Iterable[Finding]:
     """Warn about old versions. kubeboot installs newer ones, which may affect other software."""
     if context.node.cri_socket:
@@ -34,7 +35,7 @@ def versions(context: PreflightContext) -> Iterable[Finding]:
     installed = context.host.installed_versions()
     for name, minimum in (("containerd", OLDEST_CONTAINERD), ("runc", MIN_RUNC)):
         version = tuple(int(part) for part in re.findall(r"\d+", installed.get(name, ""))[:2])
-        if version and version < minimum and not context.is_managed:
+        if version and version < minimum:
             yield Finding(
                 f"Old-{name}",
                 f"{name} {installed[name]} is installed; Kubernetes {context.spec.kubernetes_version} needs "
@@ -44,6 +45,7 @@ def versions(context: PreflightContext) -> Iterable[Finding]:
             )
 
 
+@on_member("adapt")
 def config(context: PreflightContext) -> Iterable[Finding]:
     if context.node.cri_socket:
         return
@@ -75,6 +77,7 @@ def config(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("same")
 def kept_config(context: PreflightContext) -> Iterable[Finding]:
     """Check that an adopted machine's user-managed config.toml refers to kubeboot's registry settings."""
     if not (context.node.keeps_containerd_config and context.spec.registries):
@@ -135,6 +138,7 @@ def _find_values(settings: object, key: str) -> Iterable[object]:
             yield from _find_values(value, key)
 
 
+@on_member("adapt")
 def running_cgroups(context: PreflightContext) -> Iterable[Finding]:
     """Check for pods that were started with the cgroupfs driver, regardless of the current configuration."""
     pods = [process for process in context.host.processes() if process.cgroup.startswith("/kubepods/")]
@@ -146,8 +150,9 @@ def running_cgroups(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("skip")
 def containers(context: PreflightContext) -> Iterable[Finding]:
-    if context.is_managed or containerd.UNIT not in context.host.active_units():
+    if containerd.UNIT not in context.host.active_units():
         return
     running = [container for container in context.host.containers() if container.pid and container.pod]
     if running:
@@ -158,6 +163,6 @@ def containers(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
-CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (
+CHECKS: tuple[Check, ...] = (
     versions, config, kept_config, running_cgroups, containers,
 )  # fmt: skip

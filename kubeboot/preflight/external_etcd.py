@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import datetime
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot.components.etcd import external_etcd
@@ -13,7 +13,7 @@ from kubeboot.config.spec import ClusterSpec, ExternalEtcd
 from kubeboot.kube.etcd import etcd_client
 from kubeboot.kube.etcd.etcd_client import ClientCredentials, ProbeResult
 from kubeboot.pki import inspect, profiles
-from kubeboot.preflight.model import Finding, PreflightContext
+from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 from kubeboot.steps import restarts
 
 MIN_VERSION = (3, 5, 24)
@@ -24,9 +24,10 @@ _FIX_CREDENTIALS = (
 )
 
 
+@on_member("only")
 def placement(context: PreflightContext) -> Iterable[Finding]:
     """Reject a switch between local and external etcd, because a configuration change moves no data."""
-    if not context.is_managed or not restarts.has_api_server(context.host):
+    if not restarts.has_api_server(context.host):
         return
     is_external = external_etcd.read_manifest(context.host) is not None
     if is_external != (context.spec.etcd.external is not None):
@@ -45,6 +46,7 @@ def _external(context: PreflightContext) -> ExternalEtcd | None:
     return context.spec.etcd.external if context.node.role == "control_plane" else None
 
 
+@on_member("same")
 def credentials(context: PreflightContext) -> Iterable[Finding]:
     external = _external(context)
     if external is None:
@@ -70,6 +72,7 @@ def _check_certificates(context: PreflightContext, external: ExternalEtcd) -> It
             yield Finding(f"ExternalEtcdCertificate-{_dashed(path)}", message, _FIX_CREDENTIALS)
 
 
+@on_member("same")
 def members(context: PreflightContext) -> Iterable[Finding]:
     """Check the members. An unavailable member is only a warning as long as a majority responds."""
     identity = _identity(context)
@@ -103,6 +106,7 @@ def members(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("adapt")
 def data(context: PreflightContext) -> Iterable[Finding]:
     """Check that etcd is empty or holds this cluster's data. Clusters sharing a prefix corrupt each other."""
     identity = None if context.cluster else _identity(context)
@@ -182,4 +186,4 @@ def _dashed(path: str) -> str:
     return path.strip("/").replace("/", "-")
 
 
-CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (placement, credentials, members, data)
+CHECKS: tuple[Check, ...] = (placement, credentials, members, data)

@@ -10,11 +10,12 @@ from kubeboot.artifacts import releases, sources
 from kubeboot.components.runtime.external_runtime import advice
 from kubeboot.config import cri, node_cidrs
 from kubeboot.host.model import RuntimeStatus
-from kubeboot.preflight.model import Check, Finding, PreflightContext
+from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 
 _DUAL_STACK = "--ipv6-dual-stack"
 
 
+@on_member("adapt")
 def runtime(context: PreflightContext) -> Iterable[Finding]:
     """Check the runtime. Other checks report a missing curl and a user other than root."""
     endpoint = context.node.cri_socket

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from kubeboot.components.network import firewall, restricted_ports
 from kubeboot.host.model import Chain, Rule
 from kubeboot.preflight import config_dirs
-from kubeboot.preflight.model import Finding, PreflightContext
+from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 
 UFW_CONFIG = "/etc/ufw/ufw.conf"
 _PORTS = re.compile(r"\bdport (!= )?(?:\{([^}]*)\}|(\S+))")
 _UNCONDITIONAL = re.compile(r"(counter( packets \d+ bytes \d+)? )?(drop|reject\b.*)")
 
 
+@on_member("adapt")
 def firewalls(context: PreflightContext) -> Iterable[Finding]:
     """Warn about firewalls. They are no error, because custom rules may accept the cluster's traffic."""
     if context.spec.open_firewall:
@@ -95,6 +96,7 @@ def _firewall_finding(context: PreflightContext, name: str, problem: str) -> Fin
     )
 
 
+@on_member("adapt")
 def public_ports(context: PreflightContext) -> Iterable[Finding]:
     """Warn about a public address on any interface, because the internal ports listen on all of them."""
     networking = context.spec.networking
@@ -133,6 +135,7 @@ def _is_unrestricted(context: PreflightContext) -> bool:
     return has_cluster and restricted_ports.TABLE not in context.host.nft_tables()
 
 
+@on_member("same")
 def iptables(context: PreflightContext) -> Iterable[Finding]:
     """Check for mixed legacy and nftables rules. Both apply, but each tool shows only its own rules."""
     legacy = context.text("/proc/net/ip_tables_names").split()
@@ -148,4 +151,4 @@ def iptables(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
-CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (firewalls, public_ports, iptables)
+CHECKS: tuple[Check, ...] = (firewalls, public_ports, iptables)

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from kubeboot.config import addons
-from kubeboot.preflight.model import Finding, PreflightContext
+from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 
 LOOPBACK_NAMES = frozenset({"localhost", "localhost4", "localhost6"})
 """Every machine has these names, possibly with a domain."""
 
 
+@on_member("same")
 def machine_id(context: PreflightContext) -> Iterable[Finding]:
     if not re.fullmatch(r"(?!0{32})[0-9a-f]{32}", context.facts.machine_id):
         yield Finding(
@@ -21,6 +22,7 @@ def machine_id(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("skip")
 def hostname(context: PreflightContext) -> Iterable[Finding]:
     name = context.node.name
     if name.split(".")[0] in LOOPBACK_NAMES or name.isdigit():
@@ -37,6 +39,7 @@ def hostname(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("same")
 def localhost(context: PreflightContext) -> Iterable[Finding]:
     addresses = {address for address, names in _hosts_entries(context) if "localhost" in names}
     if not addresses or addresses - {"127.0.0.1", "::1"}:
@@ -48,6 +51,7 @@ def localhost(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("same")
 def own_name(context: PreflightContext) -> Iterable[Finding]:
     """Check the host name in /etc/hosts. A loopback address is accepted, as Debian's installer adds one."""
     name = context.facts.hostname
@@ -62,6 +66,7 @@ def own_name(context: PreflightContext) -> Iterable[Finding]:
             )
 
 
+@on_member("same")
 def serving(context: PreflightContext) -> Iterable[Finding]:
     if context.spec.kubelet.get("serverTLSBootstrap") is False and context.node.role == "control_plane":
         yield Finding(
@@ -73,6 +78,7 @@ def serving(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("skip")
 def cloud_provider(context: PreflightContext) -> Iterable[Finding]:
     """Check for a cloud controller manager, except on joining machines, whose cluster may have one."""
     waits_for_cloud = ("cloud-provider", "external") in context.node.kubelet_arguments
@@ -94,6 +100,6 @@ def _hosts_entries(context: PreflightContext) -> list[tuple[str, list[str]]]:
     return [(row[0], row[1:]) for row in rows if row]
 
 
-CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (
+CHECKS: tuple[Check, ...] = (
     machine_id, hostname, localhost, own_name, serving, cloud_provider,
 )  # fmt: skip

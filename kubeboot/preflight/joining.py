@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot.config import versions
@@ -10,13 +10,14 @@ from kubeboot.kube.objects import own_node
 from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.kube.objects.names import shortened
 from kubeboot.pki import addresses as pki_addresses
-from kubeboot.preflight.model import CONNECT_TIMEOUT, Finding, PreflightContext
+from kubeboot.preflight.model import CONNECT_TIMEOUT, Check, Finding, PreflightContext, on_member
 
 WARN_SKEW, MAX_SKEW = 2.5, 30.0
 """In seconds. The cluster's time is known with a precision of one second only."""
 ETCD_PORTS = (2379, 2380)
 
 
+@on_member("same")
 def clock(context: PreflightContext) -> Iterable[Finding]:
     skew = context.cluster.clock_skew if context.cluster else None
     if skew is not None and abs(skew) > WARN_SKEW:
@@ -35,6 +36,7 @@ def _format_duration(seconds: float) -> str:
     return " ".join(f"{n}{unit}" for n, unit in ((hours, "h"), (minutes, "m"), (rest, "s")) if n)
 
 
+@on_member("same")
 def reachable(context: PreflightContext) -> Iterable[Finding]:
     """Check connections. One dead control plane is only a warning, as it stays listed for a while."""
     control_planes = context.cluster.control_planes if context.cluster else ()
@@ -66,6 +68,7 @@ def _connect_problem(context: PreflightContext, host: str, port: int) -> str:
     return ""
 
 
+@on_member("adapt")
 def machine_ids(context: PreflightContext) -> Iterable[Finding]:
     """Check for cloned machine ids. A clone that already is a Node (in an adopted cluster) only warns."""
     facts = context.facts
@@ -86,6 +89,7 @@ def machine_ids(context: PreflightContext) -> Iterable[Finding]:
     )
 
 
+@on_member("same")
 def product_uuids(context: PreflightContext) -> Iterable[Finding]:
     own = context.text("/sys/class/dmi/id/product_uuid").strip().lower()
     for peer in _others(context):
@@ -98,6 +102,7 @@ def product_uuids(context: PreflightContext) -> Iterable[Finding]:
             )
 
 
+@on_member("same")
 def addresses(context: PreflightContext) -> Iterable[Finding]:
     """Check for duplicate addresses. The other machine may only be powered off, so it is not replaced."""
     hint = "set the address at which other machines reach this one: --apiserver-advertise-address"
@@ -117,6 +122,7 @@ def _others(context: PreflightContext) -> tuple[NodeInfo, ...]:
     return tuple(peer for peer in peers if peer.name != context.node.name)
 
 
+@on_member("same")
 def skew(context: PreflightContext) -> Iterable[Finding]:
     server = versions.parse(context.cluster.version) if context.cluster else None
     kubelet = versions.parse(context.spec.kubernetes_version)
@@ -129,19 +135,14 @@ def skew(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("skip")
 def even(context: PreflightContext) -> Iterable[Finding]:
     """Warn about an even number of etcd members, which tolerates no more failures than one member fewer.
 
     Dedicated etcd machines are not Nodes, so they cannot be counted here.
     """
     others = [peer for peer in _others(context) if peer.control_plane]
-    if (
-        context.runs_etcd
-        and context.node.role != "etcd"
-        and others
-        and len(others) % 2
-        and not context.is_managed
-    ):
+    if context.runs_etcd and context.node.role != "etcd" and others and len(others) % 2:
         yield Finding(
             "EvenControlPlanes",
             f"with this machine, the cluster has {len(others) + 1} control planes and tolerates the loss of "
@@ -151,8 +152,8 @@ def even(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
-CLONE_CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (clock, machine_ids, addresses)
+CLONE_CHECKS: tuple[Check, ...] = (clock, machine_ids, addresses)
 """Checks that compare two new machines before the cluster exists."""
-CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (
+CHECKS: tuple[Check, ...] = (
     clock, reachable, machine_ids, product_uuids, addresses, skew, even,
 )  # fmt: skip

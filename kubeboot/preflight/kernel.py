@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from kubeboot.components.network import flannel_backends, kube_proxy
 from kubeboot.components.network import network_policies as policies
 from kubeboot.components.node import kernel
 from kubeboot.host import distributions
 from kubeboot.preflight import config_dirs, packages
-from kubeboot.preflight.model import Finding, PreflightContext, read_each
+from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member, read_each
 from kubeboot.steps.packages import Requirement, lists_module
 
 CONTROLLERS = ("cpu", "memory", "pids", "cpuset")
@@ -50,6 +50,7 @@ def _is_older(context: PreflightContext, minimum: tuple[int, int]) -> bool:
     return bool(kernel_version) and kernel_version < minimum
 
 
+@on_member("same")
 def version(context: PreflightContext) -> Iterable[Finding]:
     if _is_older(context, (5, 13)) and _uses_nftables(context):
         yield Finding(
@@ -59,6 +60,7 @@ def version(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("same")
 def cgroups(context: PreflightContext) -> Iterable[Finding]:
     if not context.facts.cgroup_v2:
         yield Finding(
@@ -83,6 +85,7 @@ def _command_line(context: PreflightContext) -> str:
     return f"the kernel's command line{tools[distributions.family(context.facts)]}"
 
 
+@on_member("same")
 def controllers(context: PreflightContext) -> Iterable[Finding]:
     enabled = _enabled_controllers(context)
     for name in CONTROLLERS:
@@ -104,6 +107,7 @@ def _enabled_controllers(context: PreflightContext) -> frozenset[str]:
     return frozenset(row[0] for row in rows if len(row) > 3 and row[3] == "1")
 
 
+@on_member("same")
 def modules(context: PreflightContext) -> Iterable[Finding]:
     """Check for modules that are neither loaded nor installed for the running kernel, as after an update."""
     directory = f"/lib/modules/{context.facts.kernel}"
@@ -132,6 +136,7 @@ def _missing_module(context: PreflightContext, module: str, directory: str) -> F
     return packages.missing(context, Requirement(module, "module"), name, message)
 
 
+@on_member("same")
 def network_policies(context: PreflightContext) -> Iterable[Finding]:
     """Check for the module through which nftables passes packets to kube-network-policies."""
     installed = context.text(f"/lib/modules/{context.facts.kernel}/modules.dep")
@@ -155,6 +160,7 @@ def _is_container(context: PreflightContext) -> bool:
     return context.host.stat("/run/systemd/container") is not None
 
 
+@on_member("same")
 def modules_off(context: PreflightContext) -> Iterable[Finding]:
     """Check for disabled modules: `install NAME /bin/false` blocks modprobe, `blacklist` blocks systemd."""
     for name, path in _disabled_modules(context).items():
@@ -182,6 +188,7 @@ def _disabled_modules(context: PreflightContext) -> dict[str, str]:
     return {name: disabled[name] for name in _modules(context) if name in disabled}
 
 
+@on_member("same")
 def modules_closed(context: PreflightContext) -> Iterable[Finding]:
     modules = read_each(context.host.has_module, _modules(context))
     missing = [name for name, loaded in modules.items() if not loaded]
@@ -193,6 +200,7 @@ def modules_closed(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("same")
 def seccomp(context: PreflightContext) -> Iterable[Finding]:
     status = context.text("/proc/1/status")  # not /proc/self: each reader would be another process
     if status and "\nSeccomp:" not in status:
@@ -203,6 +211,7 @@ def seccomp(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("same")
 def kmsg(context: PreflightContext) -> Iterable[Finding]:
     if context.host.stat("/dev") is not None and context.host.stat("/dev/kmsg") is None:
         yield Finding(
@@ -212,9 +221,10 @@ def kmsg(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("skip")
 def reboot(context: PreflightContext) -> Iterable[Finding]:
     path = next((p for p in ("/run/reboot-required", "/var/run/reboot-required") if context.host.stat(p)), "")
-    if path and not context.is_managed:
+    if path:
         yield Finding(
             "RebootRequired",
             f"installed updates require a reboot ({path}), which is easier before the cluster exists",
@@ -223,7 +233,7 @@ def reboot(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
-CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (
+CHECKS: tuple[Check, ...] = (
     version, cgroups, controllers, modules, network_policies, modules_off, modules_closed, seccomp, kmsg,
     reboot,
 )  # fmt: skip

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import ipaddress
 import socket
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from kubeboot.config import endpoint
 from kubeboot.pki import addresses
-from kubeboot.preflight.model import CONNECT_TIMEOUT, Finding, Level, PreflightContext
+from kubeboot.preflight.model import CONNECT_TIMEOUT, Check, Finding, Level, PreflightContext, on_member
 
 _ARP_TIMEOUT = 1.0
 """Seconds; long enough for an ARP reply."""
@@ -18,6 +18,7 @@ _ARP_EXPIRY, _ARP_PROBES = 60, 15
 """Seconds. Linux trusts a reply for up to 45 s. The next packet then starts probes, which take 8 s."""
 
 
+@on_member("same")
 def leads(context: PreflightContext) -> Iterable[Finding]:
     """Check the endpoint that kubelets use if they have no local haproxy. It may be down before `init`."""
     spec, role = context.spec, context.node.role
@@ -51,6 +52,7 @@ def _connect_problem(context: PreflightContext, host: str, port: int, timeout: f
     return "", False
 
 
+@on_member("adapt")
 def virtual_place(context: PreflightContext) -> Iterable[Finding]:
     """Check that the virtual IP is in this machine's network and differs from the machine's address."""
     virtual, own = _virtual_ip(context), context.node.address
@@ -79,11 +81,11 @@ def virtual_place(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("skip")
 def virtual_taken(context: PreflightContext) -> Iterable[Finding]:
     """Check that the virtual IP of a new cluster is unused. ARP works even behind a firewall."""
     virtual = _virtual_ip(context)
-    is_new_cluster = not context.is_managed and context.cluster is None
-    if not virtual or not is_new_cluster or not _is_in_own_network(context, virtual):
+    if not virtual or context.cluster is not None or not _is_in_own_network(context, virtual):
         return
     is_taken, mac = _replies(context, virtual), _find_mac(context, virtual)
     if is_taken is None:
@@ -137,4 +139,4 @@ def _find_mac(context: PreflightContext, address: str) -> str:
     return next((row[3] for row in rows if row[0] == address and int(row[2], 16) & _ARP_COMPLETE), "")
 
 
-CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (leads, virtual_place, virtual_taken)
+CHECKS: tuple[Check, ...] = (leads, virtual_place, virtual_taken)

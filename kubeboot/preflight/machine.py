@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from kubeboot.host import distributions
 from kubeboot.preflight import clock
-from kubeboot.preflight.model import Finding, PreflightContext
+from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 
 MIN_MEMORY = {
     "control_plane": 1700 << 20,
@@ -48,6 +48,7 @@ TIME_UNITS = frozenset(
 )
 
 
+@on_member("same")
 def privileged(context: PreflightContext) -> Iterable[Finding]:
     if context.facts.uid != 0:
         yield Finding(
@@ -55,6 +56,7 @@ def privileged(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("same")
 def init_system(context: PreflightContext) -> Iterable[Finding]:
     if context.facts.init != "systemd":
         yield Finding(
@@ -62,6 +64,7 @@ def init_system(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("same")
 def cpus(context: PreflightContext) -> Iterable[Finding]:
     required, quota = MIN_CPUS[context.node.role], _cpu_quota(context)
     available = context.facts.cpus if quota is None else min(context.facts.cpus, quota)
@@ -80,6 +83,7 @@ def _cpu_quota(context: PreflightContext) -> float | None:
     return int(numbers[0]) / int(numbers[1]) if is_limited else None
 
 
+@on_member("same")
 def memory(context: PreflightContext) -> Iterable[Finding]:
     """Check the machine's memory, or the memory limit if the machine is a container."""
     required = MIN_MEMORY[context.node.role]
@@ -94,6 +98,7 @@ def memory(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("same")
 def processes(context: PreflightContext) -> Iterable[Finding]:
     limit = next((text.strip() for text in context.texts(PIDS_LIMITS).values() if text), "")
     if limit.isdigit() and int(limit) < MIN_PIDS:
@@ -105,6 +110,7 @@ def processes(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("same")
 def architecture(context: PreflightContext) -> Iterable[Finding]:
     if context.facts.arch not in ARCHITECTURES:
         yield Finding(
@@ -114,6 +120,7 @@ def architecture(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("same")
 def fapolicyd(context: PreflightContext) -> Iterable[Finding]:
     """fapolicyd blocks programs that are not from a package, unless a rule or a trust file allows them."""
     if FAPOLICYD not in context.host.active_units():
@@ -134,6 +141,7 @@ def fapolicyd(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("same")
 def apparmor(context: PreflightContext) -> Iterable[Finding]:
     """Warn about a missing apparmor_parser. containerd works without it, so the administrator decides."""
     is_mounted = context.host.stat("/sys/kernel/security/apparmor") is not None
@@ -149,6 +157,7 @@ def apparmor(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("same")
 def time_sync(context: PreflightContext) -> Iterable[Finding]:
     """Check for a time service, except in a container, which uses the clock of its host."""
     if context.host.stat("/run/systemd/container") is None and not context.host.active_units() & TIME_UNITS:
@@ -161,7 +170,7 @@ def time_sync(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
-CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (
+CHECKS: tuple[Check, ...] = (
     privileged, init_system, architecture, cpus, memory, processes, fapolicyd, apparmor, clock.clock,
     time_sync,
 )  # fmt: skip

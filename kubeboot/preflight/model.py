@@ -17,6 +17,15 @@ from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.steps.packages import Requirement
 
 Level = Literal["error", "warning"]
+OnMember = Literal["same", "adapt", "report", "skip", "only"]
+"""What a check does on a machine that kubeboot has set up. `checks.run_checks` enforces it.
+
+same: The findings and their advice are right for every machine.
+adapt: The check has other conditions there, or its findings have a `member_hint`.
+report: Like `adapt`, but its errors never stop a command that could repair the machine.
+skip: The check does not run, because it would find the cluster itself, or a choice that is final.
+only: The check runs nowhere else.
+"""
 T = TypeVar("T")
 
 CONNECT_TIMEOUT = 3.5
@@ -33,6 +42,8 @@ class Finding:
     hint: str
     level: Level = "error"
     host: str = ""
+    member_hint: str = dataclasses.field(default="", kw_only=True, compare=False)
+    """Replaces a `hint` that would harm a member of a cluster, or that a member cannot follow."""
 
     def __str__(self) -> str:
         return f"[{self.level.upper()} {self.name}] {self.message}"
@@ -87,6 +98,15 @@ class PreflightContext:
     """The machine downloads binaries and images with its own tools."""
     existing: ClusterToJoin = dataclasses.field(default_factory=ClusterToJoin)
     """The Nodes and addons when `init` runs again, which has no `cluster` to join."""
+    is_diagnosis: bool = False
+    """The command only reports its findings, so an error stops nothing."""
+
+    @property
+    def is_member(self) -> bool:
+        """Whether the setup got far enough that the machine's name, subnets and data are in use."""
+        has_node = any(peer.name == self.node.name for peer in (self.cluster or self.existing).peers)
+        needs_no_node = self.node.role in ("etcd", "load_balancer")
+        return self.is_managed and (self.facts.joined or has_node or needs_no_node)
 
     @property
     def runs_etcd(self) -> bool:
@@ -121,7 +141,28 @@ class PreflightContext:
         return read_each(self.host.listdir, directories)
 
 
-Check = Callable[[PreflightContext], Iterable[Finding]]
+Find = Callable[[PreflightContext], Iterable[Finding]]
+
+
+@dataclasses.dataclass(frozen=True)
+class Check:
+    """A function that finds problems, and what it does on a member. The runner accepts nothing else."""
+
+    find: Find
+    on_member: OnMember
+
+    @property
+    def name(self) -> str:
+        return self.find.__name__
+
+    def __call__(self, context: PreflightContext) -> Iterable[Finding]:
+        """Return the unprocessed findings, for a check that builds on this one."""
+        return self.find(context)
+
+
+def on_member(behaviour: OnMember) -> Callable[[Find], Check]:
+    """Turn a function into a check."""
+    return lambda find: Check(find, behaviour)
 
 
 def read_each(read: Callable[[str], T], names: Iterable[str]) -> dict[str, T]:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from kubeboot.config import containerd
 from kubeboot.host.model import Mount
-from kubeboot.preflight.model import Finding, Level, PreflightContext
+from kubeboot.preflight.model import Check, Finding, Level, PreflightContext, on_member
 
 EXEC_DIRS = ("/usr/local/bin", "/usr/local/lib", "/opt/cni/bin", containerd.DATA_DIR)
 WRITE_DIRS = (
@@ -24,6 +24,7 @@ DIRECTORIES = (
 """Each of these paths must be a directory or not exist yet."""
 
 
+@on_member("same")
 def mount_options(context: PreflightContext) -> Iterable[Finding]:
     mounts = context.host.mounts()
     yield from _find_option(mounts, EXEC_DIRS, "noexec", "NoExec", "mount -o remount,exec {point}")
@@ -62,6 +63,7 @@ def find_mount(mounts: tuple[Mount, ...], path: str) -> Mount | None:
     return max(reversed(above), key=lambda mount: len(mount.point), default=None)
 
 
+@on_member("same")
 def propagation(context: PreflightContext) -> Iterable[Finding]:
     rows = (line.split() for line in context.text("/proc/self/mountinfo").splitlines())
     root = [row for row in rows if len(row) > 6 and row[4] == "/"]
@@ -73,11 +75,12 @@ def propagation(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("skip")
 def left_mounts(context: PreflightContext) -> Iterable[Finding]:
     points = sorted(
         mount.point for mount in context.host.mounts() if mount.point.startswith("/var/lib/kubelet/")
     )
-    if points and not context.is_managed:
+    if points:
         yield Finding(
             "Mounts-var-lib-kubelet",
             f"{len(points)} volumes of another cluster's pods are still mounted, such as {points[0]}",
@@ -85,6 +88,7 @@ def left_mounts(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("adapt")
 def links(context: PreflightContext) -> Iterable[Finding]:
     for path in ("/var/lib/kubelet", containerd.DATA_DIR):
         stat = context.host.stat(path)
@@ -97,6 +101,7 @@ def links(context: PreflightContext) -> Iterable[Finding]:
             )
 
 
+@on_member("adapt")
 def folders(context: PreflightContext) -> Iterable[Finding]:
     etcd = (context.spec.etcd.data_dir,) if context.runs_etcd else ()
     for path, stat in context.stats((*DIRECTORIES, *etcd)).items():
@@ -114,6 +119,6 @@ def path_to_name(path: str) -> str:
     return path.strip("/").replace("/", "-")
 
 
-CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (
+CHECKS: tuple[Check, ...] = (
     mount_options, propagation, left_mounts, links, folders,
 )  # fmt: skip

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.kubelet.config import parse_flags
 from kubeboot.components.network.flannel_backends import VXLAN, WIREGUARD
 from kubeboot.config import endpoint, node_cidrs, syntax
 from kubeboot.host.model import Listener, is_reachable_by_pods, machine_addresses
-from kubeboot.preflight.model import Finding, PreflightContext
+from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 
 PORTS = {
     "control_plane": {
@@ -33,6 +33,7 @@ PORT_SETTINGS = {"haproxy": "loadBalancer: {{port: {}}}", "kube-apiserver": "api
 ALTERNATIVE_PORTS = (9443, 10443, 11443, 12443)
 
 
+@on_member("adapt")
 def ports(context: PreflightContext) -> Iterable[Finding]:
     """Check that the required ports are free, or used by this cluster's own processes.
 
@@ -92,6 +93,7 @@ def _udp_listener(context: PreflightContext, port: int) -> Listener | None:
     )
 
 
+@on_member("adapt")
 def vxlan_port(context: PreflightContext) -> Iterable[Finding]:
     listener = _udp_listener(context, VXLAN.ipv4.port) if context.backend is VXLAN else None
     if listener and (listener.pid or not context.is_managed):
@@ -102,6 +104,7 @@ def vxlan_port(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("same")
 def wireguard_ports(context: PreflightContext) -> Iterable[Finding]:
     """A WireGuard device cannot be up without its port, so the port is flannel's if its device is up."""
     if context.backend is not WIREGUARD:
@@ -125,6 +128,7 @@ def wireguard_ports(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(f"Port-{device.port}", f"flannel needs UDP port {device.port}, which {user} uses", hint)
 
 
+@on_member("adapt")
 def address(context: PreflightContext) -> Iterable[Finding]:
     if not context.node.interface:
         yield Finding(
@@ -153,10 +157,11 @@ def address(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("only")
 def public_fallback(context: PreflightContext) -> Iterable[Finding]:
     """Check that a Node does not move to a public address only because its VPN or private link is down."""
     chosen = context.node.address
-    if context.spec.node.advertise_address or not context.is_managed or not _is_public(chosen):
+    if context.spec.node.advertise_address or not _is_public(chosen):
         return
     own_flags, _ = parse_flags(context.text(kubelet_service.FLAGS))
     former = own_flags.get("node-ip", "")
@@ -174,6 +179,7 @@ def _is_public(address: str) -> bool:
     return ipaddress.ip_address(address).is_global
 
 
+@on_member("same")
 def second_address(context: PreflightContext) -> Iterable[Finding]:
     """In a dual-stack cluster flannel needs both addresses, on one interface."""
     node = context.node
@@ -207,6 +213,7 @@ def _addresses(context: PreflightContext) -> list[str]:
     ]
 
 
+@on_member("same")
 def links(context: PreflightContext) -> Iterable[Finding]:
     by_name = {link.name: link for link in context.host.links()}
     own, loopback = by_name.get(context.node.interface), by_name.get("lo")
@@ -222,6 +229,7 @@ def links(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("adapt")
 def mtu(context: PreflightContext) -> Iterable[Finding]:
     """Check that the Node's interface has room for the pods' packets and the headers of flannel's backend."""
     own = next((link for link in context.host.links() if link.name == context.node.interface), None)
@@ -252,6 +260,7 @@ def mtu(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("adapt")
 def ipv6(context: PreflightContext) -> Iterable[Finding]:
     networking = context.spec.networking
     uses_ipv6 = ":" in f"{context.node.address}{networking.pod_subnet}{networking.service_subnet}"
@@ -272,7 +281,7 @@ def ipv6(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
-CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (
+CHECKS: tuple[Check, ...] = (
     ports, vxlan_port, wireguard_ports, address, public_fallback, second_address, links, mtu, ipv6,
 )  # fmt: skip
 
@@ -287,6 +296,7 @@ MAX_SEARCH_DOMAINS, MAX_SEARCH_CHARACTERS = 32, 2048
 _RESOLVED_STUB = "127.0.0.53"
 
 
+@on_member("same")
 def resolver(context: PreflightContext) -> Iterable[Finding]:
     yield from _check_usable(context)
     yield from _check_addresses(context.facts.nameservers)
@@ -343,6 +353,7 @@ def _is_address(text: str) -> bool:
     return True
 
 
+@on_member("same")
 def search(context: PreflightContext) -> Iterable[Finding]:
     rows = [line.split() for line in context.text("/etc/resolv.conf").splitlines()]
     domains = next((row[1:] for row in reversed(rows) if row[:1] == ["search"]), [])
@@ -359,4 +370,4 @@ def search(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
-RESOLVER_CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (resolver, search)
+RESOLVER_CHECKS: tuple[Check, ...] = (resolver, search)

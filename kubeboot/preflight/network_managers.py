@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import fnmatch
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 
 from kubeboot.components.network import flannel_backends
 from kubeboot.preflight import config_dirs
-from kubeboot.preflight.model import Finding, PreflightContext
+from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 
 NM_UNIT = "NetworkManager.service"
 NM_CONFIG_DIRS = (
@@ -33,6 +33,7 @@ _HOST_CONDITIONS = frozenset(
 _SECTION = re.compile(r"^\[(\w+)\]")
 
 
+@on_member("same")
 def nm(context: PreflightContext) -> Iterable[Finding]:
     """NetworkManager takes over unknown links and removes their addresses."""
     active, has_flannel = context.host.active_units(), context.spec.networking.has_flannel
@@ -59,6 +60,7 @@ def _nm_ignores_pod_links(context: PreflightContext) -> bool:
     return any(map(setting.search, texts))
 
 
+@on_member("same")
 def networkd(context: PreflightContext) -> Iterable[Finding]:
     """The first .network file that matches a link applies. Links that networkd manages lose their routes."""
     if NETWORKD_UNIT not in context.host.active_units() or not context.spec.networking.has_flannel:
@@ -127,6 +129,7 @@ def _matches_patterns(value: str, patterns: str) -> bool:
     return is_match != patterns.startswith("!")
 
 
+@on_member("same")
 def dhcpcd(context: PreflightContext) -> Iterable[Finding]:
     has_filter = re.search(r"^\s*(deny|allow)interfaces\b", context.text(DHCPCD_CONFIG), re.MULTILINE)
     is_active = DHCPCD_UNIT in context.host.active_units()
@@ -139,4 +142,4 @@ def dhcpcd(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
-CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (nm, networkd, dhcpcd)
+CHECKS: tuple[Check, ...] = (nm, networkd, dhcpcd)

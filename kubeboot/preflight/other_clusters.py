@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from urllib.parse import urlsplit
 
 from kubeboot import render
@@ -14,7 +14,7 @@ from kubeboot.config import containerd, cri
 from kubeboot.host.model import Chain
 from kubeboot.pki import authority_chain, inspect, pem, profiles
 from kubeboot.preflight import config_dirs
-from kubeboot.preflight.model import Finding, Level, MachineInUse, PreflightContext
+from kubeboot.preflight.model import Check, Finding, Level, MachineInUse, PreflightContext, on_member
 from kubeboot.steps import files as file_steps
 from kubeboot.steps.restarts import MANIFEST_DIR
 
@@ -68,10 +68,11 @@ POD_NETWORKS = frozenset({*other_pod_network.STATE_DIRS, "flanneld.service"})
 """Parts of pod networks, which may belong to this cluster if kubeboot does not install a pod network."""
 
 
+@on_member("skip")
 def states(context: PreflightContext) -> Iterable[Finding]:
     listings, expected = context.listings(STATE_DIRS), _expected(context)
     for path, removal in STATE_DIRS.items():
-        if not context.is_managed and listings[path] and path not in expected:
+        if listings[path] and path not in expected:
             yield Finding(
                 f"Leftover-{path.strip('/').replace('/', '-')}",
                 f"{path} was left by another cluster, which could start again from this data",
@@ -97,6 +98,7 @@ def _hosts_external_etcd(context: PreflightContext) -> bool:
     return context.is_managed or any(urlsplit(url).hostname in own for url in external.endpoints)
 
 
+@on_member("adapt")
 def others(context: PreflightContext) -> Iterable[Finding]:
     """Check for units of other clusters. A unit that is neither active nor enabled is only a warning."""
     active, enabled = context.host.active_units(), config_dirs.enabled_units(context)
@@ -143,9 +145,10 @@ def _describe_state(unit: str, active: frozenset[str], enabled: frozenset[str]) 
     return "is enabled on" if unit in enabled else "is installed on"
 
 
+@on_member("skip")
 def kubelet(context: PreflightContext) -> Iterable[Finding]:
     """Check for a foreign kubelet, including an unconfigured one in a restart loop (state `activating`)."""
-    if not context.is_managed and "kubelet.service" in context.host.active_units():
+    if "kubelet.service" in context.host.active_units():
         yield Finding(
             "Service-kubelet",
             "a kubelet that kubeboot did not start is running on this machine",
@@ -153,6 +156,7 @@ def kubelet(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("same")
 def masked(context: PreflightContext) -> Iterable[Finding]:
     runtime = () if context.node.cri_socket else (containerd.UNIT,)
     for unit in sorted(config_dirs.masked_units(context, ("kubelet.service", *runtime))):
@@ -164,15 +168,16 @@ def masked(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("skip")
 def other_installer(context: PreflightContext) -> Iterable[Finding]:
     """Check whether this machine is part of a cluster that kubeadm or a similar tool has created."""
-    found = None if context.is_managed else foreign_cluster.find(context.host)
+    found = foreign_cluster.find(context.host)
     if found is not None:
         refusal = found.refusal()
         yield MachineInUse("ForeignCluster", refusal.message, refusal.hint or "")
 
 
-INSTALLER_CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (
+INSTALLER_CHECKS: tuple[Check, ...] = (
     other_installer,
     states,
     others,
@@ -220,6 +225,7 @@ STATIC_PODS = frozenset(
 )
 
 
+@on_member("adapt")
 def manifests(context: PreflightContext) -> Iterable[Finding]:
     """Check for foreign manifests. The kubelet runs every file whose name does not begin with a dot.
 
@@ -246,11 +252,12 @@ def _is_user_managed_pod(manifest: str) -> bool:
         return False
 
 
+@on_member("skip")
 def files(context: PreflightContext) -> Iterable[Finding]:
     """Check for leftover files. A CA with its key and no files outside the PKI counts as user-provided."""
     found = [path for path, stat in context.stats(FILES).items() if stat is not None]
     is_brought = set(found) >= AUTHORITY and all(path.startswith(PKI) for path in found)
-    if context.is_managed or (is_brought and context.node.role == "control_plane"):
+    if is_brought and context.node.role == "control_plane":
         return
     for path in found:
         yield Finding(
@@ -260,6 +267,7 @@ def files(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("same")
 def authority(context: PreflightContext) -> Iterable[Finding]:
     """Check a user-provided CA certificate, which may be a company's intermediate CA.
 
@@ -287,10 +295,11 @@ def authority(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("skip")
 def etcd_data(context: PreflightContext) -> Iterable[Finding]:
     path = context.spec.etcd.data_dir
     names = file_steps.list_content(context.host, path)
-    if context.runs_etcd and not context.is_managed and names:
+    if context.runs_etcd and names:
         content = "the data of another etcd member" if "member" in names else f"{min(names)}"
         yield Finding(
             f"DirAvailable-{path.replace('/', '-')}",
@@ -299,13 +308,14 @@ def etcd_data(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("skip")
 def links(context: PreflightContext) -> Iterable[Finding]:
     """Check for leftover links. tunl0 comes with its module, and is Calico's only if it has an address."""
     if not context.spec.networking.has_flannel:
         return
     for link in context.host.links():
         is_foreign = _LINKS.fullmatch(link.name) and (link.name != "tunl0" or link.addresses)
-        if is_foreign and not context.is_managed:
+        if is_foreign:
             yield Finding(
                 f"Link-{link.name}",
                 f"the link {link.name} ({', '.join(link.addresses) or 'no address'}) was left by another "
@@ -320,6 +330,7 @@ def _replaces_flannel(context: PreflightContext, name: str) -> bool:
     return name <= CNI_CONFIG and not re.search(builds_on_it, context.text(f"{CNI_DIR}/{name}"))
 
 
+@on_member("adapt")
 def cni(context: PreflightContext) -> Iterable[Finding]:
     """containerd uses the first CNI configuration in alphabetical order."""
     if not context.spec.networking.has_flannel:
@@ -344,6 +355,7 @@ def cni(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("adapt")
 def subnet(context: PreflightContext) -> Iterable[Finding]:
     """Check the subnet that flannel has stored, and the address that the bridge was created with."""
     if not context.spec.networking.has_flannel:
@@ -372,9 +384,8 @@ def subnet(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("skip")
 def packet_rules(context: PreflightContext) -> Iterable[Finding]:
-    if context.is_managed:
-        return
     has_flannel = context.spec.networking.has_flannel
     for family, table in context.host.nft_tables():
         if table in (TABLES if has_flannel else ("kube-proxy",)):
@@ -422,6 +433,6 @@ def _filter_command(tool: str, prefixes: tuple[str, ...]) -> str:
     return f"{tool}-save | grep -vE '{'|'.join(prefixes)}' | {tool}-restore"
 
 
-LEFTOVER_CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (
+LEFTOVER_CHECKS: tuple[Check, ...] = (
     manifests, files, authority, etcd_data, links, cni, subnet, packet_rules,
 )  # fmt: skip

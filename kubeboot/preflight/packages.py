@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
-from kubeboot.preflight.model import Finding, Level, Missing, PreflightContext
+from kubeboot.preflight.model import Check, Finding, Level, Missing, PreflightContext, on_member
 from kubeboot.steps.packages import CONTAINER_POLICY, Requirement
 
 COMMANDS = (
@@ -29,11 +29,13 @@ def _command(
         yield missing(context, Requirement(command), name or f"FileExisting-{command}", message, level)
 
 
+@on_member("same")
 def commands(context: PreflightContext) -> Iterable[Finding]:
     for command in COMMANDS:
         yield from _command(context, command)
 
 
+@on_member("same")
 def openssl(context: PreflightContext) -> Iterable[Finding]:
     """Check for openssl, which renews certificates and, on control planes, parses the kubelets' CSRs."""
     if context.node.role == "control_plane":
@@ -44,6 +46,7 @@ def openssl(context: PreflightContext) -> Iterable[Finding]:
         yield from _command(context, "openssl", consequence, "warning", "OpenSSL")
 
 
+@on_member("same")
 def archives(context: PreflightContext) -> Iterable[Finding]:
     """Check for tar and gzip, which unpack downloads and compare unpacked images with their layers."""
     if _writes_backups(context):
@@ -63,6 +66,7 @@ def _writes_backups(context: PreflightContext) -> bool:
     return context.runs_etcd and snapshots.enabled and bool(snapshots.recipients)
 
 
+@on_member("same")
 def downloads(context: PreflightContext) -> Iterable[Finding]:
     snapshots = context.spec.etcd.snapshots
     if context.runs_etcd and snapshots.enabled and snapshots.s3 is not None:
@@ -73,6 +77,7 @@ def downloads(context: PreflightContext) -> Iterable[Finding]:
         yield from _command(context, "curl", "nor is wget, and `artifacts.delivery: fetch` needs one of them")
 
 
+@on_member("same")
 def selinux(context: PreflightContext) -> Iterable[Finding]:
     """Check SELinux. Pods are unlabelled, as containerd's `enable_selinux` is off, but services are not."""
     if context.facts.selinux == "disabled":
@@ -88,6 +93,6 @@ def selinux(context: PreflightContext) -> Iterable[Finding]:
         yield missing(context, CONTAINER_POLICY, "SELinux", message)
 
 
-CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (
+CHECKS: tuple[Check, ...] = (
     commands, openssl, archives, downloads, selinux,
 )  # fmt: skip

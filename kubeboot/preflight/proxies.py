@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from kubeboot.artifacts import http
 from kubeboot.components.kubelet.kubelet_service import ENVIRONMENT_FILES, effective_environment_file
 from kubeboot.config import containerd
 from kubeboot.preflight import config_dirs
-from kubeboot.preflight.model import Finding, PreflightContext
+from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 
 OUR_DROP_INS = (
     "10-kubeboot-inputs.conf",
@@ -30,6 +30,7 @@ _SHELL_NO_PROXY = re.compile(r"^\s*(?:export\s+)?no_proxy=", re.IGNORECASE | re.
 _LIMIT = re.compile(r"^DefaultLimitNOFILE=(?:\d+:)?(\d+)\s*$", re.MULTILINE)
 
 
+@on_member("same")
 def command(context: PreflightContext) -> Iterable[Finding]:
     """Check the proxy in kubeboot's own environment, which applies to kubeboot's requests."""
     name = next((name for name in PROXY_VARIABLES if context.environ.get(name)), "")
@@ -45,6 +46,7 @@ def command(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("same")
 def logins(context: PreflightContext) -> Iterable[Finding]:
     """Check for proxies in the environment of login shells, which kubectl uses."""
     names = (name for name in context.host.listdir(PROFILE_DIR) if name.endswith(".sh"))
@@ -60,6 +62,7 @@ def logins(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("same")
 def services(context: PreflightContext) -> Iterable[Finding]:
     """systemd's defaults for all services also apply to containerd and the kubelet."""
     texts = dict(config_dirs.read_manager_config(context))
@@ -81,6 +84,7 @@ def services(context: PreflightContext) -> Iterable[Finding]:
             )
 
 
+@on_member("same")
 def open_files(context: PreflightContext) -> Iterable[Finding]:
     """Check a container's limit of open files, which is the limit of its process 1."""
     limit = re.search(r"^Max open files +\S+ +(\d+)", context.text("/proc/1/limits"), re.MULTILINE)
@@ -93,6 +97,7 @@ def open_files(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("adapt")
 def arguments(context: PreflightContext) -> Iterable[Finding]:
     """Check the environment files that the kubelet's unit reads. An unknown flag stops the kubelet."""
     texts = context.texts(ENVIRONMENT_FILES)
@@ -115,6 +120,7 @@ def arguments(context: PreflightContext) -> Iterable[Finding]:
             )
 
 
+@on_member("adapt")
 def drop_ins(context: PreflightContext) -> Iterable[Finding]:
     """Check for drop-ins that other software or the user has added to the cluster's units."""
     for unit, path, text in _foreign_drop_ins(context):
@@ -154,6 +160,6 @@ def bypass(context: PreflightContext) -> str:
     return ",".join(("127.0.0.1", "localhost", *subnets, own, f".{networking.dns_domain}", ".svc"))
 
 
-CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (
+CHECKS: tuple[Check, ...] = (
     command, logins, services, open_files, arguments, drop_ins,
 )  # fmt: skip

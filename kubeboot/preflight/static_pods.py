@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from kubeboot.components.control_plane import control_plane_pods, static_pod, static_pod_edits
 from kubeboot.components.control_plane.static_pod import StaticPod
@@ -12,12 +12,13 @@ from kubeboot.components.etcd import stacked_etcd
 from kubeboot.config import own_address
 from kubeboot.host import batch_reads, model
 from kubeboot.pki import addresses
-from kubeboot.preflight.model import Finding, PreflightContext
+from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 
 
+@on_member("only")
 def edited(context: PreflightContext) -> Iterable[Finding]:
     """Warn about manual edits, because every run writes the manifests from the configuration."""
-    if not context.is_managed or context.node.role != "control_plane":
+    if context.node.role != "control_plane":
         return
     finders = (lambda pod=pod: static_pod_edits.find_edits(pod, context.host) for pod in _pods(context))
     for edits in batch_reads.read_together(finders):
@@ -32,6 +33,7 @@ def edited(context: PreflightContext) -> Iterable[Finding]:
             )
 
 
+@on_member("same")
 def listen_addresses(context: PreflightContext) -> Iterable[Finding]:
     """Warn about a shared flag with an address that this machine lacks. It may still get a virtual IP."""
     if context.node.role != "control_plane":
@@ -66,4 +68,4 @@ def _pods(context: PreflightContext) -> Iterable[StaticPod]:
         yield stacked_etcd.pod(spec, node, "")
 
 
-CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (edited, listen_addresses)
+CHECKS: tuple[Check, ...] = (edited, listen_addresses)

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from kubeboot.components.kubelet.kubelet_service import CONFIG_DIR
 from kubeboot.config import containerd
 from kubeboot.host.commands import EVICTION_THRESHOLDS, is_low_on_bytes, is_low_on_inodes
 from kubeboot.host.model import Mount
-from kubeboot.preflight.model import Finding, PreflightContext, read_each
+from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member, read_each
 from kubeboot.preflight.mounts import find_mount, path_to_name
 
 GIB = 1 << 30
@@ -32,10 +32,11 @@ FUSE_PREFIX = "fuse."
 """As in fuse.glusterfs or fuse.sshfs."""
 
 
+@on_member("skip")
 def space(context: PreflightContext) -> Iterable[Finding]:
     required = MIN_FREE | ({context.spec.etcd.data_dir: MIN_FREE_ETCD} if context.runs_etcd else {})
     for path, disk in read_each(context.host.space, required).items():
-        if disk.free < required[path] and not context.is_managed:
+        if disk.free < required[path]:
             yield Finding(
                 f"DiskSpace-{path_to_name(path)}",
                 f"{path} has {disk.free >> 20} MiB of free space, but needs {required[path] >> 20} MiB",
@@ -43,6 +44,7 @@ def space(context: PreflightContext) -> Iterable[Finding]:
             )
 
 
+@on_member("same")
 def pressure(context: PreflightContext) -> Iterable[Finding]:
     if _has_own_thresholds(context):
         return
@@ -62,6 +64,7 @@ def _has_own_thresholds(context: PreflightContext) -> bool:
     return "evictionHard" in context.spec.kubelet or any("evictionHard" in text for text in drop_ins.values())
 
 
+@on_member("same")
 def inodes(context: PreflightContext) -> Iterable[Finding]:
     """Check for free inodes. Only the first path is reported, as they usually share a file system."""
     paths = ("/var/lib/kubelet", containerd.DATA_DIR, context.spec.etcd.data_dir, "/etc")
@@ -75,9 +78,10 @@ def inodes(context: PreflightContext) -> Iterable[Finding]:
             return
 
 
+@on_member("skip")
 def speed(context: PreflightContext) -> Iterable[Finding]:
     """Measure the disk of a new machine. On other machines, etcd's own writes would distort the result."""
-    if context.is_managed or not context.runs_etcd:
+    if not context.runs_etcd:
         return
     seconds = _sync_seconds(context)
     if seconds is not None and seconds > WARN_SYNC_SECONDS:
@@ -101,6 +105,7 @@ def _sync_seconds(context: PreflightContext) -> float | None:
     return best
 
 
+@on_member("adapt")
 def snapshots(context: PreflightContext) -> Iterable[Finding]:
     mount = find_mount(context.host.mounts(), containerd.DATA_DIR)
     if mount is not None and _has_type(mount, NO_OVERLAY) and not context.node.cri_socket:
@@ -115,6 +120,7 @@ def _has_type(mount: Mount, types: frozenset[str]) -> bool:
     return mount.fstype in types or mount.fstype.startswith(FUSE_PREFIX)
 
 
+@on_member("adapt")
 def etcd(context: PreflightContext) -> Iterable[Finding]:
     path = context.spec.etcd.data_dir
     mount = find_mount(context.host.mounts(), path)
@@ -126,6 +132,7 @@ def etcd(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("same")
 def etcd_snapshots(context: PreflightContext) -> Iterable[Finding]:
     """Check for the S3 credentials for snapshots, which the user provides on each machine that runs etcd."""
     settings = context.spec.etcd.snapshots
@@ -140,6 +147,6 @@ def etcd_snapshots(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
-CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (
+CHECKS: tuple[Check, ...] = (
     space, pressure, inodes, speed, snapshots, etcd, etcd_snapshots,
 )  # fmt: skip

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.preflight import config_dirs
-from kubeboot.preflight.model import Finding, PreflightContext
+from kubeboot.preflight.model import Check, Find, Finding, PreflightContext, on_member
 
 ZRAM = tuple(
     f"{folder}/systemd/zram-generator.conf" for folder in ("/etc", "/run", "/usr/local/lib", "/usr/lib")
@@ -138,11 +138,10 @@ def _is_allowed(context: PreflightContext) -> bool:
     return any(_ALLOWED.search(texts[path]) for path in paths)
 
 
-def _unless_allowed(
-    check: Callable[[PreflightContext], Iterable[Finding]],
-) -> Callable[[PreflightContext], Iterable[Finding]]:
+def _unless_allowed(check: Find) -> Check:
     """Skip a check if the machine's kubelet may run with swap."""
 
+    @on_member("adapt")
     def found(context: PreflightContext) -> Iterable[Finding]:
         findings = tuple(check(context))
         return () if findings and _is_allowed(context) else findings
@@ -150,6 +149,4 @@ def _unless_allowed(
     return found
 
 
-CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = tuple(
-    map(_unless_allowed, (swap, fstab, zram, units, scripts, partitions))
-)
+CHECKS: tuple[Check, ...] = tuple(map(_unless_allowed, (swap, fstab, zram, units, scripts, partitions)))

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from kubeboot.components.node import kernel
 from kubeboot.preflight import config_dirs
-from kubeboot.preflight.model import Finding, PreflightContext, read_each
+from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member, read_each
 from kubeboot.preflight.mounts import find_mount
 
 SYSCTL_DIRS = (
@@ -33,6 +33,7 @@ _SETTING = re.compile(r"^\s*-?([\w./-]+)\s*=\s*(\S*)")
 """The kernel uses the first word of a value."""
 
 
+@on_member("same")
 def overridden(context: PreflightContext) -> Iterable[Finding]:
     """Check for files that override kubeboot's. They are read in name order, and the last value applies."""
     required = {setting.key: setting for setting in kernel.settings(context.spec, context.facts.cpus)}
@@ -80,6 +81,7 @@ def _with_dots(key: str) -> str:
     return key.replace("/", ".") if "/" in key.split(".")[0] else key
 
 
+@on_member("same")
 def read_only(context: PreflightContext) -> Iterable[Finding]:
     """Unprivileged containers have a read-only /proc/sys."""
     mounts = context.host.mounts()
@@ -98,6 +100,7 @@ def read_only(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("same")
 def limits(context: PreflightContext) -> Iterable[Finding]:
     """Check the inotify limit. kubeboot raises it, unless it is read-only, as in a container."""
     value = context.host.sysctl("fs.inotify.max_user_instances") or "512"
@@ -112,6 +115,7 @@ def limits(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
+@on_member("same")
 def least(context: PreflightContext) -> Iterable[Finding]:
     """Check limits that kubeboot does not set, and that hardening guides may lower."""
     for key, value in read_each(context.host.sysctl, MINIMUMS).items():
@@ -125,6 +129,7 @@ def least(context: PreflightContext) -> Iterable[Finding]:
             )
 
 
+@on_member("same")
 def ephemeral_ports(context: PreflightContext) -> Iterable[Finding]:
     """An outgoing connection can take a port that a component of the cluster needs."""
     port_range = (context.host.sysctl("net.ipv4.ip_local_port_range") or "").split()
@@ -142,6 +147,6 @@ def _has_reserved_ports(context: PreflightContext) -> bool:
     return bool((context.host.sysctl("net.ipv4.ip_local_reserved_ports") or "").strip())
 
 
-CHECKS: tuple[Callable[[PreflightContext], Iterable[Finding]], ...] = (
+CHECKS: tuple[Check, ...] = (
     overridden, read_only, limits, least, ephemeral_ports,
 )  # fmt: skip

@@ -13,11 +13,12 @@ from kubeboot.host import local
 from kubeboot.host.command import Result
 from kubeboot.host.model import Facts
 from kubeboot.preflight import checks
-from kubeboot.preflight.model import Finding, PreflightContext
+from kubeboot.preflight.model import Finding, PreflightContext, on_member
 
 pytestmark = pytest.mark.needs("linux")
 
 
+@on_member("same")
 def report_units_twice(context: PreflightContext) -> Iterator[Finding]:
     for _ in range(2):
         yield from (Finding(unit, "", "") for unit in context.host.active_units())

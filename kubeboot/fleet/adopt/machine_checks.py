@@ -20,7 +20,7 @@ from kubeboot.fleet.adopt import settings
 from kubeboot.fleet.adopt.installers import recognition
 from kubeboot.kube.clients.api import Object
 from kubeboot.preflight import checks, static_pods
-from kubeboot.preflight.model import Check, Finding, PreflightContext
+from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 from kubeboot.steps.restarts import API_SERVER, MANIFEST_DIR
 
 _OWN_PODS = ("haproxy", "keepalived")
@@ -41,7 +41,7 @@ _OTHER_NETWORK = "to keep it, adopt the cluster with `networking: {podNetwork: n
 def find_problems(context: PreflightContext, kubelet: KeptKubelet, node: Object) -> tuple[Finding, ...]:
     """Return the findings for a machine that is still managed by kubeadm. `node` is empty without a Node."""
     pod_cidr = functools.update_wrapper(functools.partial(stale_pod_cidr, node=node), stale_pod_cidr)
-    own = checks.run_checks(context, (*_CHECKS, pod_cidr))
+    own = checks.run_checks(context, (*_CHECKS, Check(pod_cidr, "only")))
     usual = checks.run_checks(context, [each for each in checks.CHECKS if each not in static_pods.CHECKS])
     shown = (
         _as_adopted(each) for each in usual if each.level == "error" or each.name.startswith(_ABOUT_CHANGES)
@@ -107,6 +107,7 @@ def _kubelet_flags(context: PreflightContext) -> dict[str, str]:
     return {f"--{name}": value for name, value in command_line.read_flags(words, types)}
 
 
+@on_member("only")
 def runtime(context: PreflightContext) -> Iterator[Finding]:
     flags = _kubelet_flags(context)
     config = existing_settings.read_fields(context.host.read(flags.get("--config", kubelet_service.CONFIG)))
@@ -119,6 +120,7 @@ def runtime(context: PreflightContext) -> Iterator[Finding]:
         )
 
 
+@on_member("only")
 def image_collection(context: PreflightContext) -> Iterator[Finding]:
     """Report a nearly full disk if the runtime cannot pin images (an old containerd or an external one)."""
     installed = context.host.installed_versions().get("containerd", "")
@@ -140,6 +142,7 @@ def image_collection(context: PreflightContext) -> Iterator[Finding]:
         )
 
 
+@on_member("only")
 def haproxy_place(context: PreflightContext) -> Iterator[Finding]:
     """Check that haproxy's ports and the name of its manifest are free."""
     spec, view = context.spec, context.host
@@ -164,6 +167,7 @@ def haproxy_place(context: PreflightContext) -> Iterator[Finding]:
         )
 
 
+@on_member("only")
 def haproxy_open_files(context: PreflightContext) -> Iterator[Finding]:
     """Check containerd's open file limit, which containers inherit. haproxy fails if it is too low."""
     limits = context.text(f"/proc/{context.host.unit(containerd.UNIT).pid}/limits")
@@ -176,6 +180,7 @@ def haproxy_open_files(context: PreflightContext) -> Iterator[Finding]:
         )
 
 
+@on_member("only")
 def address(context: PreflightContext) -> Iterator[Finding]:
     """Check that the machine has one address for its Node, its API server and its etcd member."""
     announced = local_member.manifest_flags(context.host.read(API_SERVER)).get("advertise-address")
@@ -200,6 +205,7 @@ def stale_pod_cidr(context: PreflightContext, node: Object) -> Iterator[Finding]
         )
 
 
+@on_member("only")
 def packages(context: PreflightContext) -> Iterator[Finding]:
     if context.host.stat(_PACKAGES) and _NOT_HELD.search(context.text("/var/lib/dpkg/status")):
         yield Finding(

@@ -25,7 +25,7 @@ from kubeboot.preflight import (
     network_managers,
     packages,
 )
-from kubeboot.preflight.model import Finding, PreflightContext
+from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 
 _NOT_NEEDED = frozenset(
     {*network.CHECKS, *network.RESOLVER_CHECKS, *network_managers.CHECKS, *firewalls.CHECKS,
@@ -55,7 +55,7 @@ class DrillTasks(TaskFactory):
         context = self.preflight_context(task, node_of(task), None)
         context = dataclasses.replace(context, is_managed=drill_machine.is_drill(context.host))
         usual = (check for check in checks.CHECKS if check not in _NOT_NEEDED)
-        return checks.run_checks(context, (*usual, _ports, self._requirements), self.ignored)
+        return checks.run_checks(context, (*usual, _ports, Check(self._requirements, "same")), self.ignored)
 
     def _requirements(self, context: PreflightContext) -> Iterator[Finding]:
         data_dir = self.spec.etcd.data_dir.rstrip("/")
@@ -70,6 +70,7 @@ class DrillTasks(TaskFactory):
                 )
 
 
+@on_member("adapt")
 def _ports(context: PreflightContext) -> Iterator[Finding]:
     """Check the ports of etcd, the kubelet and the API server."""
     used = (*network.needed(context), drill_api_server.PORT)

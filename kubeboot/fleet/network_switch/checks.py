@@ -12,10 +12,11 @@ from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.objects.cluster import without_images
 from kubeboot.kube.objects.names import shortened
 from kubeboot.preflight import kernel, network
-from kubeboot.preflight.model import Finding, PreflightContext
+from kubeboot.preflight.model import Finding, PreflightContext, on_member
 from kubeboot.steps import waits
 
 
+@on_member("only")
 def kubelet_address(context: PreflightContext) -> Iterator[Finding]:
     """Check that the kubelet can answer probes in both IP families."""
     bound = {each.address for each in context.host.listeners() if each.port == serving.PORT}

@@ -9,7 +9,7 @@ from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects.names import shortened
-from kubeboot.preflight.model import Finding, PreflightContext, read_each
+from kubeboot.preflight.model import Finding, PreflightContext, on_member, read_each
 
 CLUSTER_API = "ClusterAPI"
 _MACHINE = "cluster.x-k8s.io/machine"
@@ -83,6 +83,7 @@ def _marked(nodes: Iterable[Object], field: str, key: str) -> list[str]:
     return [node["metadata"]["name"] for node in nodes if key in (node["metadata"].get(field) or {})]
 
 
+@on_member("only")
 def renewal_timer(context: PreflightContext) -> Iterator[Finding]:
     """Report the timer of kubespray and KubeKey, which bypasses the guard by calling kubeadm's full path."""
     timer = context.host.unit(_RENEWAL_TIMER)
