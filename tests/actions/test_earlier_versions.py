@@ -100,6 +100,7 @@ CHANGED = {
     "runtime/config": "change /etc/containerd/config.toml",
     "runtime/inputs": "change /etc/systemd/system/containerd.service.d/10-kubeboot-inputs.conf",
     "runtime/service": "restart containerd.service: its inputs have changed",
+    "renewal/expiry-script": "create /usr/local/lib/kubeboot/certificate-expiry",
     "renewal/script": "create /usr/local/lib/kubeboot/renew-certificates",
     "renewal/service": "create /etc/systemd/system/kubeboot-certificates.service",
     "renewal/timer": "start kubeboot-certificates.timer",

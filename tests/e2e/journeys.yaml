@@ -28,6 +28,7 @@ open_firewalls: {minutes: 4, paths: [kubeboot/components/network/firewall.py, ku
 prepare_machines: {minutes: 6, paths: [kubeboot/preflight/, kubeboot/actions/setup/packages.py, kubeboot/fleet/up/packages.py, kubeboot/host/packages.py, kubeboot/steps/packages.py, kubeboot/components/other_software/]}
 programs: {minutes: 3, paths: [kubeboot/actions/charts/, kubeboot/kube/bootstrap/, kubeboot/config/kubeadm/, templates/etcd/defragment.sh.j2, .ci/package]}
 publish_site: {minutes: 15, paths: [docs/addons.md, templates/addons/cert-manager/, templates/addons/gateway/, templates/addons/metallb/]}
+receive_alerts: {minutes: 18, paths: [templates/addons/victoria-metrics/, templates/certificates/expiry.sh]}
 recover_etcd: {minutes: 11, paths: [kubeboot/actions/etcd/, kubeboot/components/etcd/, kubeboot/kube/etcd/, kubeboot/plans/etcd_plans.py, templates/etcd/data.sh]}
 renew_credentials: {minutes: 8, paths: [kubeboot/components/credentials/, kubeboot/kube/bootstrap/, kubeboot/pki/, templates/certificates/]}
 rent_servers: {minutes: 7, paths: [docs/rented-servers.md, templates/addons/gateway/]}

@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
+import dataclasses
+from collections.abc import Sequence
+
 from kubeboot import render
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.step import Step
-from kubeboot.steps import units
+from kubeboot.engine.step import Step, View
+from kubeboot.engine.undo import RemovePath, Undo
+from kubeboot.steps import files, units
 from kubeboot.steps.node_service import NodeService
 
 SCRIPT = "/usr/local/lib/kubeboot/renew-certificates"
 TIMER = "kubeboot-certificates.timer"
 SERVICE = "kubeboot-certificates.service"
+_EXPIRY_SCRIPT = "/usr/local/lib/kubeboot/certificate-expiry"
+_METRICS = "/run/kubeboot-certificates.prom"
+"""The expiry dates after the timer's last run, which the monitoring addon's node-exporter reads."""
 _RENEWAL = NodeService(
     purpose="renews certificates",
     script=SCRIPT,
@@ -28,9 +35,33 @@ OVERDUE = 0.27
 script renews a certificate when a third remains, or up to a tenth of that later."""
 
 
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureExpiryScript(files.EnsureFile):
+    """Installs the script that exports expiry dates. Its undo also removes the script's output."""
+
+    def undo(self, view: View) -> Sequence[Undo]:
+        return (RemovePath(_METRICS), *super().undo(view))
+
+
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """Return the steps for the script and its units. The timer starts once the certificates exist."""
+    """Return the steps for the scripts and their units. The timer starts once the certificates exist."""
     days = spec.certificates.validity_days
     script = render.template("certificates/renew.sh")
-    values = {"validity": days * _DAY, "hours": min(24, 2 * days)}
-    return _RENEWAL.triggered_steps(node.name, script, values, requires={"pki/"}, kind=units.EnsureTimer)
+    expiry = EnsureExpiryScript(
+        id="renewal/expiry-script",
+        title="Install the script that exports the certificates' expiry dates",
+        on=node.name,
+        requires=frozenset({"trees/"}),
+        path=_EXPIRY_SCRIPT,
+        data=render.read("certificates/expiry.sh").encode(),
+        mode=0o755,
+    )
+    values = {
+        "validity": days * _DAY,
+        "hours": min(24, 2 * days),
+        "expiry_script": _EXPIRY_SCRIPT,
+        "metrics": _METRICS,
+    }
+    requires = {"pki/", expiry.id}
+    renewal = _RENEWAL.triggered_steps(node.name, script, values, requires=requires, kind=units.EnsureTimer)
+    return (expiry, *renewal)

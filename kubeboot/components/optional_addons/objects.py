@@ -34,6 +34,7 @@ def template_values(addon: Addon, spec: ClusterSpec, images: Mapping[str, str]) 
             "podSubnet": spec.networking.pod_subnet,
             "serviceSubnet": spec.networking.service_subnet,
             "virtualIP": endpoint.virtual_ip(spec),
+            "externalEtcd": spec.etcd.external is not None,
             "snapshotSeconds": _longest_pause(spec.etcd.snapshots.schedule),
         },
         "bytes": _bytes,

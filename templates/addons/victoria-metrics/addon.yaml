@@ -22,6 +22,10 @@ options:
   alertmanager:
     title: URL of an Alertmanager that sends notifications; without it, alerts are only displayed
     default: ""
+  rules:
+    title: your own alerting and recording rules, in Prometheus' format
+    type: list
+    default: []
 needs: [local-path]
 alias: monitoring
 page: /api/v1/namespaces/monitoring/services/victoria-metrics:8428/proxy/vmui/#/dashboards

@@ -68,14 +68,15 @@ def same_objects(cp: Machine, before: set[str] | None = None) -> Iterator[None]:
     assert cluster_objects(cp) == before
 
 
+def count_series(cp: Machine, query: str) -> int:
+    """Return how many series the monitoring addon finds for a query."""
+    return len(json.loads(kubectl(cp, "get", "--raw", _METRICS + quote(query)))["data"]["result"])
+
+
 def await_scrapes(cp: Machine, machines: int) -> None:
     """Wait until monitoring reaches the node exporters of this many machines, and all its other targets."""
-
-    def series(query: str) -> int:
-        return len(json.loads(kubectl(cp, "get", "--raw", _METRICS + quote(query)))["data"]["result"])
-
-    eventually("all machines", 180, lambda: series('up{job=~".*node-exporter.*"} == 1') == machines)
-    eventually("all targets", 120, lambda: series("up == 0") == 0)
+    eventually("all machines", 180, lambda: count_series(cp, 'up{job=~".*node-exporter.*"} == 1') == machines)
+    eventually("all targets", 120, lambda: count_series(cp, "up == 0") == 0)
 
 
 @dataclasses.dataclass(frozen=True)

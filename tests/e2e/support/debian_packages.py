@@ -8,7 +8,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from lablib import build_debian, lock, tools
+from lablib import build_debian, cache, lock, tools
 
 from tests.e2e.support.harness import Machine
 
@@ -61,6 +61,18 @@ def download(directory: Path, *names: str) -> None:
         build_debian.configure_apt(locked.releases[RELEASE], locked.arch, Path(home))
         for argv in (("update",), ("download", *names)):
             tools.run(("apt-get", "-q", *argv), cwd=directory, env={"APT_CONFIG": f"{home}/apt.conf"})
+
+
+def unpacked(name: str) -> Path:
+    """Return the cached files of one package. Nothing is installed, so none of its services starts."""
+
+    def make(target: Path) -> None:
+        download(target, name)
+        [package] = target.glob("*.deb")
+        tools.run(("dpkg-deb", "--extract", str(package), str(target)))
+        package.unlink()
+
+    return cache.cached(f"debian-{name}", cache.key_of(RELEASE, lock.load().arch), make)
 
 
 RELEASE = "bookworm"
