@@ -52,8 +52,11 @@ networking:
 apiServer:
   certSANs: [k8s.example.org]
   extraArgs:
-  - name: oidc-issuer-url
-    value: https://login.example.org
+  - name: event-ttl
+    value: 2h
+oidc:
+- issuerURL: https://login.example.org
+  audiences: [kubernetes]
 featureGates:
   PodLevelResources: true
 kubelet:                       # any field of KubeletConfiguration

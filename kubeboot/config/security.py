@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from kubeboot import render
-from kubeboot.config import versions
+from kubeboot.config import oidc, versions
 from kubeboot.config.spec import Admission, ClusterSpec, Component
 
 Flags = tuple[tuple[str, str], ...]
@@ -53,7 +53,6 @@ _EVENT_LIMITS = (
     {"type": "User", "qps": 50, "burst": 100, "cacheSize": 2000},
 )
 _AUDIT_FLAGS = frozenset({"audit-policy-file", "audit-log-path"})
-_AUTHENTICATION_FLAGS = frozenset({"authentication-config", "anonymous-auth"})
 _AUTHENTICATION_V1 = 34
 """The minor version from which the AuthenticationConfiguration has version v1."""
 
@@ -98,19 +97,21 @@ def _default_audit_policy() -> Mapping[str, Any]:
 
 
 def authentication_config(spec: ClusterSpec) -> Mapping[str, Any]:
-    """Return the AuthenticationConfiguration, which allows anonymous requests for only a few paths.
+    """Return the AuthenticationConfiguration: OIDC issuers, and the profile's limit on anonymous requests.
 
-    It is empty if the user sets OIDC flags, which the API server does not accept together with it.
+    The API server refuses the whole file together with OIDC flags, and the limit with `--anonymous-auth`.
     """
     flags = _flag_names(spec.api_server)
-    if not is_on(spec) or flags & _AUTHENTICATION_FLAGS or any(name.startswith("oidc-") for name in flags):
+    if "authentication-config" in flags or any(name.startswith(oidc.FLAG_PREFIX) for name in flags):
         return {}
+    sections: dict[str, Any] = {}
+    if is_on(spec) and "anonymous-auth" not in flags:
+        sections["anonymous"] = {"enabled": True, "conditions": [{"path": path} for path in ANONYMOUS_PATHS]}
+    if spec.oidc:
+        sections["jwt"] = [oidc.authenticator(issuer) for issuer in spec.oidc]
     version = "v1beta1" if versions.is_before(spec.kubernetes_version, _AUTHENTICATION_V1) else "v1"
-    return {
-        "apiVersion": f"apiserver.config.k8s.io/{version}",
-        "kind": "AuthenticationConfiguration",
-        "anonymous": {"enabled": True, "conditions": [{"path": path} for path in ANONYMOUS_PATHS]},
-    }
+    head = {"apiVersion": f"apiserver.config.k8s.io/{version}", "kind": "AuthenticationConfiguration"}
+    return {**head, **sections} if sections else {}
 
 
 def admission_config(spec: ClusterSpec) -> Mapping[str, Any]:

@@ -171,6 +171,20 @@ class Admission(Model):
     config_file: str | None = None
 
 
+class OidcIssuer(Model):
+    """An OpenID Connect issuer whose ID tokens the API servers accept."""
+
+    issuer_url: str = Field(alias="issuerURL")
+    audiences: tuple[str, ...]
+    username_claim: str = "sub"
+    username_prefix: str = "oidc:"
+    groups_claim: str = "groups"
+    groups_prefix: str = "oidc:"
+    required_claims: dict[str, str] = {}
+    certificate_authority: str = ""
+    discovery_url: str = Field(default="", alias="discoveryURL")
+
+
 # Machines: the local machine, and the machines of a fleet.
 
 
@@ -457,6 +471,7 @@ class ClusterSpec(Model):
     network_policies: NetworkPolicies = NetworkPolicies()
     audit: Audit = Audit()
     admission: Admission = Admission()
+    oidc: tuple[OidcIssuer, ...] = Field(default=(), exclude_if=lambda issuers: not issuers)
     containerd: Containerd = Containerd()
     patches: Patches = Patches()
     addons: dict[str, ComponentDocument] = {}

@@ -98,6 +98,7 @@ VALUES: Mapping[str, Any] = {
         "kind": "AdmissionConfiguration",
         "plugins": [{"name": "ResourceQuota", "configuration": _QUOTA}],
     },
+    "oidc": [{"issuerURL": "https://login.example.org", "audiences": ["kubernetes"]}],
     "containerd.httpProxy": "http://proxy.example.org:3128",
     "containerd.httpsProxy": "http://proxy.example.org:3128",
     "containerd.noProxy": ["example.org"],

@@ -22,6 +22,8 @@ _SETTINGS = (
     {"apiServer": {"encryptSecrets": True}},
     {"etcd": {"extraArgs": [{"name": "snapshot-count", "value": "5000"}]}},
     {"profile": "hardened"},
+    {"oidc": [{"issuerURL": "https://login.example.org", "audiences": ["kubernetes"]}]},
+    {"oidc": None},
     *({"networking": {"restrictPorts": value}} for value in (True, False)),
     *({"addons": {"gateway": {"nodeAddresses": value}}} for value in (True, False)),
 )

@@ -81,7 +81,8 @@ def list_readers(host: HostView, spec: ClusterSpec, node: NodeSettings) -> Itera
     settings = (*kubelet_service.ENVIRONMENT_FILES, *_drop_ins(host, kubelet_service.CONFIG_DIR, ".conf"))
     yield from _unit(host, kubelet_service.UNIT, (*settings, *named))
     inputs = [(each.component, each.path) for each in paths]
-    if any(_CALLS_OTHER_SERVERS.fullmatch(argument.name) for argument in spec.api_server.extra_args):
+    calls_others = any(_CALLS_OTHER_SERVERS.fullmatch(each.name) for each in spec.api_server.extra_args)
+    if calls_others or any(not issuer.certificate_authority for issuer in spec.oidc):
         inputs += [("kube-apiserver", path) for path in CA_STORES]
     # The uid of a static pod has no separators, unlike that of a workload which runs the same program.
     for process in (p for p in processes if p.cmdline and re.search(r"pod[0-9a-f]{32}", p.cgroup)):

@@ -19,6 +19,7 @@ from kubeboot.config.rules.kubelet_and_proxy import KUBELET_AND_PROXY_RULES
 from kubeboot.config.rules.load_balancer import LOAD_BALANCER_RULES
 from kubeboot.config.rules.networking import NETWORK_RULES
 from kubeboot.config.rules.node import NODE_RULES, outside_subnets
+from kubeboot.config.rules.oidc import OIDC_RULES
 from kubeboot.config.rules.ports import PORT_RULES
 from kubeboot.config.rules.snapshots import SNAPSHOT_RULES
 from kubeboot.config.spec import ClusterSpec
@@ -110,6 +111,7 @@ _RULES: tuple[Rule, ...] = (
     *NODE_RULES,
     *KUBELET_AND_PROXY_RULES,
     *FEATURE_RULES,
+    *OIDC_RULES,
     *FLAG_RULES,
     *ETCD_RULES,
     *SNAPSHOT_RULES,
