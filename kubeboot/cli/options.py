@@ -197,6 +197,18 @@ virtual_ip_option = spec_option(
     metavar="IP",
     help="a virtual IP address that fails over between control planes using VRRP",
 )
+pod_subnet_option = spec_option(
+    "--pod-network-cidr",
+    field="networking.podSubnet",
+    metavar="CIDR",
+    help="the pod address range; default 10.244.0.0/16; dual-stack: 10.244.0.0/16,fd00:244::/56",
+)
+service_subnet_option = spec_option(
+    "--service-cidr",
+    field="networking.serviceSubnet",
+    metavar="CIDR",
+    help="the Service address range; default 10.96.0.0/12; dual-stack: 10.96.0.0/12,fd00:96::/112",
+)
 open_firewall_option = spec_option(
     "--open-firewall",
     field="openFirewall",

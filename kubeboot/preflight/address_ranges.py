@@ -59,7 +59,7 @@ def routes(context: PreflightContext) -> Iterable[Finding]:
                 yield Finding(
                     "RouteOverlap",
                     f"the {kind} subnet {subnet} overlaps with the route to {destination} through {device}",
-                    _fix(context, kind, removal) + ("" if _is_in_use(context) else f"; or {removal}"),
+                    _fix(context, kind, removal) + ("" if _has_fixed_subnets(context) else f"; or {removal}"),
                 )
 
 
@@ -147,8 +147,12 @@ def _is_in_use(context: PreflightContext) -> bool:
     return context.is_managed and context.facts.joined
 
 
+def _has_fixed_subnets(context: PreflightContext) -> bool:
+    return _is_in_use(context) or context.cluster is not None
+
+
 def _fix(context: PreflightContext, kind: str, on_machine: str) -> str:
-    if _is_in_use(context):
+    if _has_fixed_subnets(context):
         return f"the subnets of a running cluster cannot change, so change the machine: {on_machine}"
     return f"choose another subnet with --{'pod-network' if kind == 'pod' else 'service'}-cidr"
 

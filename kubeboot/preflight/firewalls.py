@@ -90,7 +90,7 @@ def _firewall_finding(context: PreflightContext, name: str, problem: str) -> Fin
     return Finding(
         name,
         f"{problem}; the cluster needs TCP {ports}{for_pods}",
-        "add your own rules that accept these packets, or run init or join with --open-firewall, "
+        "add your own rules that accept these packets, or run init, join or up with --open-firewall, "
         f"which opens {exposed} to every source address",
         "warning",
     )

@@ -29,13 +29,13 @@ def hostname(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "Hostname",
             f"the Node would be called {name}, which is not unique",
-            "hostnamectl set-hostname NAME, or --node-name NAME",
+            "hostnamectl set-hostname NAME; or set --node-name NAME",
         )
     if len(name) > 63:
         yield Finding(
             "HostnameLength",
             f"the Node's name has {len(name)} characters; the label kubernetes.io/hostname allows 63",
-            f"--node-name {name[:63].split('.')[0]}",
+            f"set a shorter name with --node-name {name[:63].split('.')[0]}",
         )
 
 
@@ -46,7 +46,8 @@ def localhost(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "Localhost",
             f"/etc/hosts maps localhost to {', '.join(sorted(addresses)) or 'no address'}",
-            "echo '127.0.0.1 localhost' >> /etc/hosts, and remove other lines with that name",
+            r"sed -i.bak -E '/^\s*::1\s/!s/\slocalhost(\s|#|$)/\1/g' /etc/hosts && "
+            r"printf '\n127.0.0.1 localhost\n' >> /etc/hosts",
             "warning",
         )
 

@@ -84,7 +84,8 @@ def left_mounts(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "Mounts-var-lib-kubelet",
             f"{len(points)} volumes of another cluster's pods are still mounted, such as {points[0]}",
-            "if that cluster is no longer needed, unmount these volumes; they may still hold data",
+            "if that cluster is no longer needed, unmount these volumes, which may still hold data: "
+            "findmnt -rno TARGET | grep ^/var/lib/kubelet/ | sort -r | xargs umount",
         )
 
 

@@ -76,14 +76,23 @@ def _suggest_port(context: PreflightContext, component: str, used: frozenset[int
 
 
 def _port_finding(listener: Listener, component: str, alternative: str) -> Finding:
-    pid, stop = listener.pid, f"stop the process that `ss -ltnp sport = :{listener.port}` shows"
-    if pid:
-        stop = f"find its unit with `systemctl status {pid}`; systemctl disable --now UNIT; or kill {pid}"
+    pid = listener.pid
     return Finding(
         f"Port-{listener.port}",
         f"{component} needs port {listener.port}, which {listener.process or 'another process'}"
         f"{f' (pid {pid})' if pid else ''} uses on {listener.address}",
-        f"{stop}{alternative}",
+        f"{_stop_hint(listener)}{alternative}",
+    )
+
+
+def _stop_hint(listener: Listener) -> str:
+    if not listener.pid:
+        return f"stop the process that `ss -ltnp sport = :{listener.port}` shows"
+    if listener.pid == 1:
+        return "disable the socket that `systemctl list-sockets` shows: systemctl disable --now UNIT"
+    return (
+        f"if that process is not needed: kill {listener.pid}; or, if `systemctl status {listener.pid}` shows "
+        "that it is a service: systemctl disable --now UNIT"
     )
 
 
@@ -100,7 +109,9 @@ def vxlan_port(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             f"Port-{listener.port}",
             f"flannel needs UDP port {listener.port}, which {listener.process or 'another VXLAN link'} uses",
-            "list the links with `ip -d link show type vxlan`, and delete the leftover: ip link delete LINK",
+            _stop_hint(listener)
+            if listener.pid
+            else "delete the leftover link that `ip -d link show type vxlan` lists: ip link delete LINK",
         )
 
 
@@ -294,13 +305,17 @@ MAX_SEARCH_DOMAINS, MAX_SEARCH_CHARACTERS = 32, 2048
 
 
 _RESOLVED_STUB = "127.0.0.53"
+_ADD_NAME_SERVER = (
+    r"add a name server that pods can reach: printf '\nnameserver ADDRESS\n' >> /etc/resolv.conf "
+    "(also add it to the network configuration)"
+)
 
 
 @on_member("same")
 def resolver(context: PreflightContext) -> Iterable[Finding]:
     yield from _check_usable(context)
     yield from _check_addresses(context.facts.nameservers)
-    yield from _check_count(context.facts.nameservers)
+    yield from _check_count(context)
 
 
 def _check_usable(context: PreflightContext) -> Iterable[Finding]:
@@ -309,7 +324,7 @@ def _check_usable(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "ResolverEmpty",
             "/etc/resolv.conf has no name server, so pods can only resolve cluster-internal names",
-            "add a name server that pods can reach to /etc/resolv.conf",
+            _ADD_NAME_SERVER,
             "warning",
         )
     elif not any(map(is_reachable_by_pods, servers)) and context.node.nameservers:
@@ -319,7 +334,7 @@ def _check_usable(context: PreflightContext) -> Iterable[Finding]:
             "resolve cluster-internal names",
             "set DNS= in /etc/systemd/resolved.conf, then: systemctl restart systemd-resolved"
             if _RESOLVED_STUB in servers
-            else "add a name server that pods can reach to /etc/resolv.conf",
+            else _ADD_NAME_SERVER,
             "warning",
         )
 
@@ -335,12 +350,18 @@ def _check_addresses(servers: Sequence[str]) -> Iterable[Finding]:
         )
 
 
-def _check_count(servers: Sequence[str]) -> Iterable[Finding]:
+def _check_count(context: PreflightContext) -> Iterable[Finding]:
+    servers = context.facts.nameservers
     if len(servers) > MAX_NAME_SERVERS:
+        lines = enumerate(context.text("/etc/resolv.conf").splitlines(), 1)
+        unused = [number for number, line in lines if line.startswith("nameserver")][MAX_NAME_SERVERS:]
         yield Finding(
             "ResolverLimit",
             f"/etc/resolv.conf has {len(servers)} name servers; pods get only the first {MAX_NAME_SERVERS}",
-            f"keep only {MAX_NAME_SERVERS} name servers",
+            f"sed -i.bak --follow-symlinks '{unused[0]},$s/^nameserver/#&/' /etc/resolv.conf "
+            "(also remove them from the network configuration)"
+            if unused
+            else f"keep only {MAX_NAME_SERVERS} name servers in the network configuration",
             "warning",
         )
 

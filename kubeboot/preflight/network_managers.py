@@ -49,7 +49,8 @@ def nm(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "NMCloudSetup",
             "nm-cloud-setup is active or starts at boot: it deletes the pods' routes every few minutes",
-            "systemctl disable --now nm-cloud-setup.timer nm-cloud-setup.service; reboot",
+            "systemctl disable --now nm-cloud-setup.timer nm-cloud-setup.service "
+            "(then reboot to remove its routing rules)",
         )
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterable
 from urllib.parse import urlsplit
 
@@ -31,7 +32,7 @@ OTHER_DISTRIBUTIONS = {
     "snap.k8s.kubelet.service": "snap remove --purge k8s",
     "snap.k8s.containerd.service": "snap remove --purge k8s",
     "snap.kubelet.daemon.service": "snap remove --purge kubelet",
-    "microshift.service": "systemctl disable --now microshift, and dnf remove microshift",
+    "microshift.service": "dnf remove microshift",
     "edgecore.service": "keadm reset",
     "crio.service": "systemctl disable --now crio",
     "cri-o.service": "systemctl disable --now cri-o",
@@ -117,7 +118,8 @@ def others(context: PreflightContext) -> Iterable[Finding]:
                 use = (
                     f"use it with --cri-socket {socket} or the field criSocket; " if unit in _RUNTIMES else ""
                 )
-                yield Finding(name, message, f"{use}if it is not needed, remove it: {removal}", level)
+                retire = f" && {_retire(context, unit)}" if removal.startswith("systemctl disable") else ""
+                yield Finding(name, message, f"{use}if it is not needed, remove it: {removal}{retire}", level)
     if context.node.cri_socket:
         return
     docker = next((unit for unit in DOCKER if unit in active | enabled), "")
@@ -137,6 +139,13 @@ def others(context: PreflightContext) -> Iterable[Finding]:
             f"if Docker is not needed: {DOCKER[docker]}",
             "warning",
         )
+
+
+def _retire(context: PreflightContext, unit: str) -> str:
+    """Return the command that keeps a disabled unit from starting. A unit file in /etc cannot be masked."""
+    path = f"{config_dirs.ADMIN_UNIT_DIR}/{unit}"
+    stat = context.host.stat(path)
+    return f"mv {path} /root/" if stat and stat.kind == "file" else f"systemctl mask {unit}"
 
 
 def _describe_state(unit: str, active: frozenset[str], enabled: frozenset[str]) -> str:
@@ -301,10 +310,12 @@ def etcd_data(context: PreflightContext) -> Iterable[Finding]:
     names = file_steps.list_content(context.host, path)
     if context.runs_etcd and names:
         content = "the data of another etcd member" if "member" in names else f"{min(names)}"
+        # The directory may be a mount point, which cannot be renamed.
+        entries = shlex.join(f"{path}/{name}" for name in names)
         yield Finding(
             f"DirAvailable-{path.replace('/', '-')}",
             f"{path} must be empty, but it contains {content}",
-            f"if this data is not needed, rename the directory: mv {path} {path}.old",
+            f"if this data is not needed, move it away: mkdir -m 700 {path}.old && mv {entries} {path}.old",
         )
 
 

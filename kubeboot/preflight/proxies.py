@@ -128,7 +128,8 @@ def drop_ins(context: PreflightContext) -> Iterable[Finding]:
             yield Finding(
                 "ProxyUnit",
                 f"{path} sets a proxy, which also applies to requests to the cluster",
-                f"add NO_PROXY={bypass(context)} to {path}",
+                f"printf '\\n[Service]\\nEnvironment=NO_PROXY={bypass(context)}\\n' >> {path}; "
+                "systemctl daemon-reload (then restart the service if it is running)",
             )
         elif (unit in UNITS and not context.is_managed) or re.search(r"^ExecStart=", text, re.MULTILINE):
             yield Finding(

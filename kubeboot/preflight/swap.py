@@ -67,7 +67,7 @@ def zram(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "SwapReturns-zram",
             f"{config or ', '.join(units)} enables swap in compressed memory at boot",
-            f"swapoff -a; {override}systemctl mask --now {' '.join(units) or ZRAM_UNIT}",
+            f"{override}systemctl mask --now {' '.join(units) or ZRAM_UNIT}",
         )
 
 

@@ -1,8 +1,8 @@
 """An operator receives machines that are not as kubeboot expects them.
 
-Preflight finds every fault on cp-3. cp-2 has a strict umask and either iptables backend. The other machines
-lack nftables, kmod and openssl, and form a cluster after kubeboot has installed these packages. Later, the
-operator installs containerd and Docker on the workers, and then removes the cluster.
+Preflight finds every fault on cp-3, and its fixes work. cp-2 has a strict umask and either iptables backend.
+The other machines lack nftables, kmod and openssl, and form a cluster after kubeboot has installed these
+packages. Later, the operator installs containerd and Docker on the workers, and then removes the cluster.
 """
 
 from __future__ import annotations
@@ -20,10 +20,11 @@ from tests.e2e.support.harness import Lab, Machine, await_health, difference, ev
 from tests.e2e.support.kube import kubectl, nodes
 from tests.e2e.support.minimal_image import HOLD_LOCK, IS_WAITING, REMOVED, REPOSITORY, SOURCE, installed
 from tests.e2e.support.on_machine import join_command
-from tests.e2e.support.preflight_faults import FUNCTIONS, USUAL, faults, findings
+from tests.e2e.support.preflight_faults import DETACH_FILES, NOT_RUN, USUAL, Fault, faults, findings
 from tests.e2e.support.restoring import write_inventory
 from tests.e2e.support.workloads import run_pod
 from tests.e2e.support.workstation import kubeboot
+from tests.every import every
 
 pytestmark = [
     pytest.mark.cluster,
@@ -44,21 +45,32 @@ def picture(machine: Machine) -> dict[str, str]:
     return {**snapshot(machine), "rules": EMPTY_CHAIN.sub("", rules)}
 
 
-def test_preflight_passes_a_clean_machine_and_finds_sixty_faults(lab: Lab) -> None:
+def test_preflight_passes_a_clean_machine(lab: Lab) -> None:
     machine = lab["cp-3"]
     before = snapshot(machine)
-    assert findings(machine) <= USUAL
+    assert set(findings(machine)) <= USUAL
     assert difference(before, snapshot(machine)) == []
+
+
+def test_preflight_finds_each_fault_and_its_printed_fix_removes_it(lab: Lab, tmp_path: Path) -> None:
+    machine = lab["cp-3"]
+    machine.run("sh", "-ec", DETACH_FILES)
+    minimal_image.add_repository(tmp_path, machine)
     seeded = faults()
-    assert len({name for name, *_ in seeded}) == len(seeded) >= 60
-    missed = []
-    for name, seed, back, more in seeded:
-        machine.run("sh", "-c", FUNCTIONS + seed)
-        if name not in findings(machine, *more.split()):
-            missed.append(name)
-        machine.run("sh", "-c", FUNCTIONS + back)
-    assert missed == []
-    assert findings(machine) <= USUAL, "every fault was taken back"
+    assert len({fault.finding for fault in seeded}) == len(seeded) >= 60
+
+    @every("fault", seeded, ids=lambda fault: fault.finding)
+    def follow(fault: Fault) -> None:
+        with fault.seeded_on(machine):
+            found = findings(machine, *fault.arguments)
+            assert fault.finding in found
+            if fault.finding not in NOT_RUN:
+                left = fault.follow(found[fault.finding]["hint"], machine)
+                assert fault.finding not in left
+                assert {name for name in left if left[name]["level"] == "error"} <= {*found, *USUAL}
+
+    follow()
+    assert set(findings(machine)) <= USUAL, "every fault was taken back"
 
 
 @pytest.mark.parametrize(("umask", "iptables"), [("077", "nft"), ("027", "legacy")])

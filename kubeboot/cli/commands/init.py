@@ -84,18 +84,8 @@ def _key_algorithm(ctx: click.Context, _param: click.Parameter, text: str | None
     "(`external`)",
 )
 @options.virtual_ip_option
-@options.spec_option(
-    "--pod-network-cidr",
-    field="networking.podSubnet",
-    metavar="CIDR",
-    help="the pod address range; default 10.244.0.0/16; dual-stack: 10.244.0.0/16,fd00:244::/56",
-)
-@options.spec_option(
-    "--service-cidr",
-    field="networking.serviceSubnet",
-    metavar="CIDR",
-    help="the Service address range; default 10.96.0.0/12; dual-stack: 10.96.0.0/12,fd00:96::/112",
-)
+@options.pod_subnet_option
+@options.service_subnet_option
 @options.spec_option(
     "--service-dns-domain",
     field="networking.dnsDomain",

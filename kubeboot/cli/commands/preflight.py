@@ -22,6 +22,11 @@ _EXIT_CODE = 3
 @options.advertise_address_option
 @options.node_name_option
 @options.cri_socket_option
+@options.pod_subnet_option
+@options.service_subnet_option
+@options.spec_option(
+    "--open-firewall", field="openFirewall", is_flag=True, help="assume that kubeboot will open the firewalls"
+)
 @options.make_bundle_option("check the machine against what this bundle installs")
 @options.config_option
 @options.ignore_preflight_errors_option

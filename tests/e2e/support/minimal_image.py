@@ -30,16 +30,22 @@ IS_WAITING = (
 
 
 def strip(directory: Path, *machines: Machine) -> None:
-    """Remove the packages and the package lists. The test host downloads the packages into `directory`."""
+    """Remove the packages and the package lists."""
+    add_repository(directory, *machines)
+    for machine in machines:
+        machine.run("nft", "add", "table", "inet", "canary")
+        machine.run("apt-get", "-qq", "--yes", "purge", *REMOVED)
+        machine.put("/etc/apt/apt.conf.d/99-starts-service", STARTS_SERVICE.encode())
+
+
+def add_repository(directory: Path, *machines: Machine) -> None:
+    """Replace apt's sources with a local repository. The test host downloads its packages to `directory`."""
     debian_packages.download(directory, *REMOVED, "iproute2", *LIBRARIES)
     packages = [path.rename(path.with_name(path.name.replace("%", "_"))) for path in directory.glob("*.deb")]
     index = "\n".join(map(index_entry, packages))
     for machine in machines:
-        machine.run("nft", "add", "table", "inet", "canary")
-        machine.run("apt-get", "-qq", "--yes", "purge", *REMOVED)
         machine.run("sh", "-c", "rm -rf /etc/apt/sources.list.d/* /var/lib/apt/lists/*")
         machine.put("/etc/apt/sources.list", SOURCE.encode())
-        machine.put("/etc/apt/apt.conf.d/99-starts-service", STARTS_SERVICE.encode())
         machine.put(f"{REPOSITORY}/Packages", index.encode())
         for package in packages:
             machine.put(f"{REPOSITORY}/{package.name}", package.read_bytes())
