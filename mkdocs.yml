@@ -56,6 +56,7 @@ nav:
   - Repair:
       - troubleshooting.md
       - doctor.md
+      - alerts.md
       - errors.md
   - Extend:
       - addons.md

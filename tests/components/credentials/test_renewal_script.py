@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import base64
 import datetime
 import fcntl
+import re
 import subprocess
 from pathlib import Path
 
@@ -356,3 +358,22 @@ def test_nothing_is_renewed_while_kubeboot_holds_the_machine_lock(machine: Machi
         done = machine.run()
     assert "kubeboot is changing this machine" in done.stdout
     assert machine.problems("apiserver") != ()
+
+
+@pytest.mark.needs("shellcheck")
+def test_the_expiry_dates_of_readable_certificates_are_exported(tmp_path: Path) -> None:
+    machine, script, metrics = Machine(tmp_path), SCRIPT.with_name("expiry.sh"), tmp_path / "metrics"
+    data = base64.b64encode(machine.leaf("apiserver", 355).certificate).decode()
+    (tmp_path / "admin.conf").write_text(f"    client-certificate-data: {data}\n")
+    (machine.pki / "front-proxy-ca.crt").write_text("damaged")
+    subprocess.run(("shellcheck", script), check=True)
+    subprocess.run(("/bin/sh", script, tmp_path, metrics), check=True, umask=0o077)
+
+    def days(metric: str, since: float = 0) -> dict[str, int]:
+        found = re.findall(rf'{metric}_seconds{{path="{tmp_path}/(.+)"}} (\d+)', metrics.read_text())
+        return {path: round((int(value) - since) / 86400) for path, value in found}
+
+    left = {"admin.conf": 10, "pki/apiserver.crt": 10, "pki/ca.crt": 3150, "pki/etcd/ca.crt": 3150}
+    assert days("expiry_timestamp", machine.now.timestamp()) == left
+    assert days("lifetime")["admin.conf"] == 365
+    assert metrics.stat().st_mode & 0o777 == 0o644

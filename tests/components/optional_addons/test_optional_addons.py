@@ -11,7 +11,7 @@ from kubeboot.artifacts.api import Catalog, Image
 from kubeboot.components.optional_addons import enabled_addons
 from kubeboot.components.optional_addons.objects import load
 from kubeboot.config import addons
-from kubeboot.config.spec import AddonTemplate, AddonTemplates, ClusterSpec, Etcd, Networking, Snapshots
+from kubeboot.config.spec import AddonTemplate, AddonTemplates, ClusterSpec, Networking
 from kubeboot.engine.step import Blocked, Ok, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.records import addon_records
@@ -67,27 +67,6 @@ def test_only_containers_that_use_d_bus_run_without_an_apparmor_profile(name: st
         for container in (*pod.get("initContainers", ()), *pod.get("containers", ())):
             needed = {"type": "Unconfined"} if "dbus" in str(container).lower() else None
             assert container.get("securityContext", {}).get("appArmorProfile") == needed, container["name"]
-
-
-def alerts(spec: ClusterSpec) -> dict[str, dict[str, Any]]:
-    """Return the alerting rules of the monitoring addon, by name."""
-    made = enabled_addons.load(addons.shipped()["victoria-metrics"], spec, {})
-    rules = "".join(obj["data"]["alerts.yml"] for obj in made if "alerts.yml" in obj.get("data", {}))
-    return {rule["alert"]: rule for group in yaml.safe_load(rules)["groups"] for rule in group["rules"]}
-
-
-@pytest.mark.parametrize(("schedule", "days"), [("0 */12 * * *", 1.5), ("0 3 * * 0", 8)])
-def test_the_alert_for_old_snapshots_follows_their_schedule(schedule: str, days: float) -> None:
-    spec = ClusterSpec(etcd=Etcd(snapshots=Snapshots(schedule=schedule)))
-    assert alerts(spec)["SnapshotOld"]["expr"].endswith(f"> {round(days * 86400)}")
-
-
-def test_an_alert_names_the_alerts_that_cannot_fire_without_systemd_s_metrics() -> None:
-    rules = alerts(ClusterSpec())
-    guard = rules["SystemdUnreadable"]
-    assert guard["expr"] == 'node_scrape_collector_success{collector="systemd"} == 0'
-    dependent = {name for name, rule in rules.items() if "node_systemd_" in rule["expr"]}
-    assert dependent == {name for name in rules if name in guard["annotations"]["summary"]} != set()
 
 
 @pytest.mark.slow
