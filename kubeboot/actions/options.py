@@ -68,6 +68,8 @@ class InitResult(RunResult):
     control_plane_join_command: Secret[str] | None = None
     load_balancer_join_command: Secret[str] | None = None
     lacks_pod_network: bool = False
+    endpoint_problem: str = ""
+    """Why the control plane endpoint does not work, if it was tested."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -97,6 +99,8 @@ class JoinResult(RunResult):
     voters: int = 0
     role: Role = "worker"
     lacks_pod_network: bool = False
+    endpoint_problem: str = ""
+    """Why the control plane endpoint does not work, if it was tested."""
 
 
 @dataclasses.dataclass(frozen=True)

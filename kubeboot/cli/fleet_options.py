@@ -252,9 +252,12 @@ def _ipv6_prompt(runtime: Runtime, *, yes: bool) -> Callable[[str], bool]:
 
 def print_result(runtime: Runtime, kind: str, result: FleetResult, **fields: str) -> int:
     """Print which machines did not finish, and return the exit code. `fields` are added to the JSON."""
+    from kubeboot.cli.output import results
+
     if runtime.settings.json:
         hosts = [dataclasses.asdict(host) for host in result.hosts]
         data = {"seconds": round(result.seconds, 3), "hosts": hosts, **fields}
+        data |= results.endpoint_data(result.endpoint_problem)
         command_output.print_output(
             runtime, kind, {**data, "kept": result.kept} if result.kept else data, str
         )
@@ -264,6 +267,8 @@ def print_result(runtime: Runtime, kind: str, result: FleetResult, **fields: str
     if result.failed:
         names = ", ".join(host.host for host in result.failed)
         runtime.say(f"not finished: {names}; fix the cause, then run the same command again")
+    elif result.endpoint_problem:
+        runtime.say(f"the machines are set up, but {results.DEAD_ENDPOINT}")
     return 1 if result.failed else 0
 
 

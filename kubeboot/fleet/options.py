@@ -85,6 +85,8 @@ class FleetResult:
     seconds: float
     kept: Mapping[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
     """The items that `down` left on each machine because other software owns or uses them."""
+    endpoint_problem: str = ""
+    """Why the control plane endpoint does not work, if it was tested."""
 
     @property
     def failed(self) -> tuple[HostFinished, ...]:

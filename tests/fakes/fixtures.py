@@ -9,7 +9,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot.actions.machine import affiliation
+from kubeboot.actions.machine import affiliation, endpoint_check
 from kubeboot.artifacts.cache import Cache
 from kubeboot.artifacts.http import HttpClient
 from kubeboot.host.ssh.host import SshHost
@@ -76,6 +76,8 @@ def acts() -> Iterator[Actions]:
     with contextlib.ExitStack() as stack:
         stack.enter_context(replaced("administrator"))
         stack.enter_context(mock.patch.object(affiliation, "has_cluster_files", return_value=True))
+        for name in ("check_join_command", "check_kubeconfig"):
+            stack.enter_context(mock.patch.object(endpoint_check, name))
         for name in found.answers:
             stack.enter_context(replaced(name, found.stand_in(name)))
         yield found

@@ -15,6 +15,7 @@ from typing import Any, NoReturn
 import pytest
 
 from kubeboot import errors
+from kubeboot.actions.machine import endpoint_check
 from kubeboot.actions.machine.affiliation import KnownCluster
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.config.node import NodeSettings, Role
@@ -321,6 +322,7 @@ def noted(monkeypatch: pytest.MonkeyPatch) -> World:
         (discover, "first_ready_api", made.answering),
         (discover, "GRACE", 0.05),
         (discover, "MAX_WAIT", 0.5),
+        (endpoint_check, "check", lambda *_, **__: ""),
         (workers, "GRACE", 0.05),
         (remove, "find_removed", lambda *_: ()),
         (health, "wait_until_healthy", lambda run, cluster, dead=None, moved=(): made.judged(dead or {})),

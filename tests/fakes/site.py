@@ -12,7 +12,7 @@ from unittest import mock
 from kubeboot import render
 from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.etcd import member as etcd_member
-from kubeboot.actions.machine import cluster_access
+from kubeboot.actions.machine import cluster_access, endpoint_check
 from kubeboot.actions.options import EtcdMachineOptions, InitOptions, JoinOptions
 from kubeboot.actions.setup import init, join, preflight
 from kubeboot.components.kubelet import config, kubeconfig, kubelet_service, serving
@@ -199,6 +199,7 @@ class Site:
                 (ArtifactSources, "source", lambda *_: FakeSource()),
                 (health, "wait_until_healthy", lambda *_: None),
                 (haproxy.ApiServerAnswers, "unmet_reason", lambda *_: None),
+                (endpoint_check, "check", lambda *_, **__: ""),
                 (serving, "problems", lambda *_: {}),
                 (checks, "CHECKS", self.checks),
             ):

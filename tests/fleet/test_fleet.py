@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from kubeboot import errors, render
+from kubeboot.actions.machine import endpoint_check
 from kubeboot.config.spec import ApiServer, ClusterSpec, Etcd, ExternalEtcd, LoadBalancer, Networking
 from kubeboot.engine.events import Event, HostFinished
 from kubeboot.fleet.access import connect, exec, kubeconfig, login
@@ -208,6 +209,12 @@ def test_a_context_or_user_of_another_cluster_is_not_overwritten(context: str, u
         kubeconfig.with_context(there, config(), "lab", "x")
 
 
+@pytest.fixture
+def working_server(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(endpoint_check, "find_problem", lambda *_: None)
+
+
+@pytest.mark.usefixtures("working_server")
 def test_a_new_kubeconfig_is_accessible_only_to_its_owner(tmp_path: Path) -> None:
     source, to = tmp_path / "admin.conf", tmp_path / "home" / "config"
     source.write_bytes(encode(config()))
@@ -216,6 +223,7 @@ def test_a_new_kubeconfig_is_accessible_only_to_its_owner(tmp_path: Path) -> Non
     assert render.load(to.read_bytes())["current-context"] == "lab"
 
 
+@pytest.mark.usefixtures("working_server")
 def test_an_existing_kubeconfig_keeps_its_symlink_and_group_permissions(tmp_path: Path) -> None:
     source, real, to = tmp_path / "admin.conf", tmp_path / "dotfiles", tmp_path / "config"
     source.write_bytes(encode(config()))
@@ -227,6 +235,7 @@ def test_an_existing_kubeconfig_keeps_its_symlink_and_group_permissions(tmp_path
     assert stat.S_IMODE(real.stat().st_mode) == 0o640
 
 
+@pytest.mark.usefixtures("working_server")
 def test_a_kubeconfig_that_cannot_be_written_is_reported(tmp_path: Path) -> None:
     source = tmp_path / "admin.conf"
     source.write_bytes(encode(config()))

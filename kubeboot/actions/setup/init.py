@@ -8,7 +8,14 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from kubeboot import errors
 from kubeboot.actions.etcd import local as etcd_local
-from kubeboot.actions.machine import affiliation, artifact_source, cluster_access, membership, stored_version
+from kubeboot.actions.machine import (
+    affiliation,
+    artifact_source,
+    cluster_access,
+    endpoint_check,
+    membership,
+    stored_version,
+)
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import ADMIN_CONF, InitOptions, InitResult
 from kubeboot.actions.setup import (
@@ -78,7 +85,10 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
         kubeboot_version.record(api)
     if options.certificate_key is not None:
         cluster_access.upload_shared_files(api, target, options.certificate_key.reveal())
-    return _result(options, node, outcome, api)
+    # Dedicated load balancers can only join after this command.
+    waits = outcome.changed > 0 and not endpoint.runs_haproxy(spec, "load_balancer")
+    problem = endpoint_check.check(api, host, spec, emit, waits=waits)
+    return dataclasses.replace(_result(options, node, outcome, api), endpoint_problem=problem)
 
 
 def _cluster_id(host: LocalView, server: str) -> str:

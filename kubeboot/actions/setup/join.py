@@ -9,7 +9,14 @@ from collections.abc import Mapping
 
 from kubeboot import errors
 from kubeboot.actions.etcd import member as etcd_member
-from kubeboot.actions.machine import affiliation, artifact_source, cluster_access, membership, stored_version
+from kubeboot.actions.machine import (
+    affiliation,
+    artifact_source,
+    cluster_access,
+    endpoint_check,
+    membership,
+    stored_version,
+)
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import ADMIN_CONF, JoinOptions, JoinResult
 from kubeboot.actions.setup import existing_settings, moved_machine, packages, preflight, rejoining_worker
@@ -76,8 +83,11 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
         outcome = run_plan(permitted, target, local_api, emit, timeout_scale=scale, cluster=access)
     if outcome.changed and options.role == "control_plane":
         kubeboot_version.record(local_api)
-    if options.role == "worker":
+    problem = ""
+    if options.role == "worker":  # its Node is Ready, so its own path to the API works
         moved_machine.warn_of_recorded_address(machine.api, machine.node, emit)
+    else:
+        problem = endpoint_check.check(local_api, machine.host, machine.spec, emit, waits=outcome.changed > 0)
     advice = ": join one more control plane"
     voters = etcd_member.warn_if_even(access.etcd, emit, advice) if machine.runs_etcd else 0
     has_node = options.role != "load_balancer"
@@ -90,6 +100,7 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
         voters,
         role=options.role,
         lacks_pod_network=has_node and other_pod_network.is_missing(machine.api, machine.spec, name),
+        endpoint_problem=problem,
     )
 
 

@@ -50,12 +50,14 @@ def kubeconfig(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - c
     if _names_machines(ctx, params):
         runtime.console.print_data(_fetch(ctx, params, server))
         return 0
-    from kubeboot.actions.machine import cluster_access
+    from kubeboot.actions.machine import cluster_access, endpoint_check
     from kubeboot.actions.options import ADMIN_CONF
     from kubeboot.components.cluster import drill_machine
 
     path = drill_machine.local_kubeconfig(ADMIN_CONF)
-    runtime.console.print_data(cluster_access.read_kubeconfig(path, server).reveal())
+    text = cluster_access.read_kubeconfig(path, server).reveal()
+    endpoint_check.check_kubeconfig(text, lambda problem: runtime.say(f"warning: {problem}"))
+    runtime.console.print_data(text)
     return 0
 
 

@@ -103,12 +103,15 @@ def _on_this_machine(fleet: FleetOptions, *, install_packages: bool) -> FleetOpt
 
 
 def _print_result(runtime: Runtime, result: RestoreResult) -> int:
+    from kubeboot.cli.output import results
+
     if runtime.settings.json:
         data = {
             "seconds": round(result.fleet.seconds, 3),
             "hosts": [dataclasses.asdict(host) for host in result.fleet.hosts],
             "endpoint": result.endpoint or None,
             "absentWorkers": result.absent_workers,
+            **results.endpoint_data(result.fleet.endpoint_problem),
         }
         command_output.print_output(runtime, "RestoreResult", data, str)
         return 1 if result.fleet.failed else 0

@@ -79,14 +79,20 @@ def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
         join_command=params["print_join_command"],
         certificate_key=key,
     )
-    from kubeboot.actions.machine import cluster_access
+    from kubeboot.actions.machine import cluster_access, endpoint_check
     from kubeboot.cli.cluster_selection import Selection
 
     runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
-    api = Selection(ctx).connect()
+    selection = Selection(ctx)
+    remote = selection.remote()
+    api = remote.api if remote else cluster_access.connect_with_kubeconfig(selection.kubeconfig)
     if params["dry_run"]:
         return command_output.print_preview(runtime, [_preview_creation(api, token_options)])
     result = cluster_access.create_token(api, token_options)
+    if result.join_command:
+        endpoint_check.check_join_command(
+            api, remote.host if remote else None, lambda problem: runtime.say(f"warning: {problem}")
+        )
     if result.expires is not None:
         left = result.expires - datetime.datetime.now(datetime.UTC)
         runtime.say(

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from kubeboot.kube.objects.serving_requests import ServingRequest
     from kubeboot.preflight.model import Finding
 
+DEAD_ENDPOINT = "the control plane endpoint does not work yet; see the warning above"
 _INSTALL_NETWORK = "install your pod network now: the Node will then become Ready"
 _PRINT_JOIN_COMMAND = "sudo kubeboot token create --print-join-command"
 
@@ -23,6 +24,8 @@ _PRINT_JOIN_COMMAND = "sudo kubeboot token create --print-join-command"
 def format_init_result(result: InitResult, terminal: Terminal, now: datetime.datetime) -> str:
     """Format the next steps after init. The join commands follow on stdout."""
     headline = "the cluster needs a pod network" if result.lacks_pod_network else "the cluster is ready"
+    if result.endpoint_problem:
+        headline = f"the cluster is set up, but its endpoint {result.endpoint} does not work yet"
     lines = [
         "",
         terminal.paint("bold", headline),
@@ -41,7 +44,11 @@ def format_init_result(result: InitResult, terminal: Terminal, now: datetime.dat
     if result.load_balancer_join_command is not None:
         lines += ["the last command below joins a machine as a load balancer; workers connect through",
           f"{result.endpoint}, so join a load balancer before any workers", ""]  # fmt: skip
-    lines += ["to add a machine, run this on it as root", f"(the token is secret; {_expiry(result, now)}):"]
+    when = " once the endpoint works" if result.endpoint_problem else ""
+    lines += [
+        f"to add a machine{when}, run this on it as root",
+        f"(the token is secret; {_expiry(result, now)}):",
+    ]
     return "\n".join(lines)
 
 
@@ -77,7 +84,13 @@ def init_data(result: InitResult) -> dict[str, Any]:
         ),
         "tokenExpires": to_rfc3339(result.token_expires),
         "lacksPodNetwork": result.lacks_pod_network,
+        **endpoint_data(result.endpoint_problem),
     }
+
+
+def endpoint_data(problem: str) -> dict[str, str]:
+    """Return the JSON field for a control plane endpoint that does not work."""
+    return {"endpointProblem": problem} if problem else {}
 
 
 def to_rfc3339(when: datetime.datetime | None) -> str | None:
@@ -88,6 +101,8 @@ def to_rfc3339(when: datetime.datetime | None) -> str | None:
 def format_join_result(result: JoinResult, terminal: Terminal) -> str:
     """Format the new role of this machine, and the next step."""
     name, cluster = result.node or "this machine", result.cluster or "the cluster"
+    if result.endpoint_problem:
+        return "\n" + terminal.paint("bold", f"{name} has joined {cluster}, but {DEAD_ENDPOINT}")
     if result.role == "load_balancer":
         return "\n".join(
             ["", terminal.paint("bold", f"{name} now balances requests to {cluster}'s API servers")]
@@ -111,6 +126,7 @@ def join_data(result: JoinResult) -> dict[str, Any]:
         "cluster": result.cluster,
         "etcdMembers": result.voters or None,
         "lacksPodNetwork": result.lacks_pod_network,
+        **endpoint_data(result.endpoint_problem),
     }
 
 

@@ -2,24 +2,18 @@
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
-import socket
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import urlsplit
 
-from kubeboot import errors
+from kubeboot.actions.machine import endpoint_check
 from kubeboot.actions.setup import existing_settings
 from kubeboot.config.spec import LoadBalancer
 from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.host.ssh.host import SshHost
-from kubeboot.kube.clients import client, http
-from kubeboot.kube.objects import cluster
-from kubeboot.pki import addresses, kubeconfig, profiles
+from kubeboot.pki import addresses, profiles
 from kubeboot.pki.kubeconfig import Kubeconfig
-
-_DIAL_TIMEOUT = 3.5
 
 
 @dataclasses.dataclass(frozen=True)
@@ -43,7 +37,7 @@ def choose(
 ) -> AdminAccess:
     """Use `server`, or else the first address that works: the stored one, or a control plane's SSH host."""
     preferred = dataclasses.replace(stored, server=server or stored.server)
-    if (problem := find_problem(preferred, cluster_id)) is None:
+    if (problem := endpoint_check.find_problem(preferred, cluster_id)) is None:
         return AdminAccess(preferred, cluster_id, stored.server)
     urls = [server] if server else [url for url in _ssh_urls(stored, planes) if url != stored.server]
     # Every API server's certificate has this name, but not necessarily a public address.
@@ -52,7 +46,7 @@ def choose(
         for url in dict.fromkeys(urls)
     ]
     with ThreadPoolExecutor(len(others) or 1) as pool:
-        problems = list(pool.map(lambda config: find_problem(config, cluster_id), others))
+        problems = list(pool.map(lambda config: endpoint_check.find_problem(config, cluster_id), others))
     if None not in problems:
         failures = tuple(dict.fromkeys(filter(None, (problem, *problems))))
         return AdminAccess(others[0] if server else stored, cluster_id, stored.server, failures)
@@ -76,26 +70,3 @@ def ssh_host(machine: ConnectedMachine) -> str:
     if isinstance(machine.host, SshHost):
         return machine.host.connection.login.settings().host
     return machine.entry.access.host or machine.name
-
-
-def find_problem(config: Kubeconfig, cluster_id: str) -> str | None:
-    """Return why this computer cannot read from the cluster with this kubeconfig, or None if it can."""
-    try:
-        found = read_cluster_id(config)
-    except errors.KubebootError as error:
-        return error.message
-    return (
-        f"{config.server} belongs to another cluster"
-        if cluster_id and found not in ("", cluster_id)
-        else None
-    )
-
-
-def read_cluster_id(config: Kubeconfig) -> str:
-    """Return the ID of the cluster at this server, which may have none. The request needs credentials."""
-
-    def dial(host: str, port: int, timeout: float) -> socket.socket:
-        return http.dial_directly(host, port, min(timeout, _DIAL_TIMEOUT))
-
-    with contextlib.closing(client.from_kubeconfig(kubeconfig.encode(config), dial)) as api:
-        return cluster.read_identity(api)

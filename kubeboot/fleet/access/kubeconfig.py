@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from kubeboot import errors, render, user_files
-from kubeboot.actions.machine import cluster_access
+from kubeboot.actions.machine import cluster_access, endpoint_check
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.components.cluster import drill_machine, identity
 from kubeboot.config.derived import value_at
@@ -63,7 +63,7 @@ def merge(
 def _ask_for_id(config: kubeconfig.Kubeconfig) -> str | None:
     """Return the ID of the cluster at this server, which may have none. Return None without a response."""
     try:
-        return api_address.read_cluster_id(config)
+        return endpoint_check.read_cluster_id(config)
     except errors.KubebootError:
         return None
 
@@ -190,10 +190,11 @@ def _write(path: Path, text: str, *, dry_run: bool) -> None:
 
 
 def read_access(options: MergeOptions, opener: login.OpenHost, warn: Callable[[str], None]) -> AdminAccess:
-    """Read admin.conf from this machine, or over SSH. In that case, warn unless it works from here."""
+    """Read admin.conf from this machine or over SSH, and warn unless it works from here."""
     if options.inventory is None:
         path = drill_machine.local_kubeconfig(options.path)
         text = cluster_access.read_kubeconfig(path, options.server).reveal()
+        endpoint_check.check_kubeconfig(text, warn)
         cluster_id = identity.read(LocalView()) if os.access(identity.PATH, os.R_OK) else ""
         return AdminAccess(_decode(text.encode(), path), cluster_id)
     access = fetch(options.inventory, opener, server=options.server, warn=warn)

@@ -37,5 +37,6 @@ def adopt(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open
             record = Adoption(*started_now())
         adoption = ClusterAdoption(run, found, dataclasses.replace(record, undone=False))
         adoption.run(adoption.stages(), locks)
+        run.check_endpoint()
 
     return staged_run.change_cluster(begin.ADOPTION, options, emit, opener, change)

@@ -91,6 +91,7 @@ def restore(options: RestoreOptions, emit: Emit, opener: login.OpenHost = login.
                 cluster.replace_kubelets()
                 cluster.wait_for_addons()
                 cluster.finish()
+                run.check_endpoint()
         result = run.finish(start)
     if run.cluster is None:
         return RestoreResult(result)

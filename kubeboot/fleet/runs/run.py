@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 
 from kubeboot import errors
-from kubeboot.actions.machine import affiliation, stored_version
+from kubeboot.actions.machine import affiliation, endpoint_check, stored_version
 from kubeboot.actions.setup import existing_settings, kubelet_verification, packages, preflight
 from kubeboot.artifacts import sources
 from kubeboot.components.load_balancer import haproxy
@@ -227,6 +227,7 @@ class FleetRun:
 
     def __post_init__(self) -> None:
         self.results = MachineResults(self.runner.emit)
+        self._endpoint_problem = ""
         self.arrivals = NewMachines()
         self._installations: dict[str, tuple[Step, Cluster | None]] = {}
         """The step that installs each machine's missing packages, and the cluster used for that check."""
@@ -260,9 +261,20 @@ class FleetRun:
         """Return the outcome of each machine in inventory order, followed by the removed machines."""
         return (*self.results.in_order(machine.name for machine in self.machines), *self.removal_results)
 
+    def check_endpoint(self) -> None:
+        """Test the control plane endpoint from the primary control plane, for the result of `finish`."""
+        if self.cluster is None or self.runner.stop.is_set() or not self.results.is_good(self.lead.name):
+            return
+        waits = any(each.changed for each in self.results.in_order(each.name for each in self.machines))
+        self._endpoint_problem = endpoint_check.check(
+            self.cluster.api, self.lead.host, self.factory.spec, self.runner.emit, waits=waits
+        )
+
     def finish(self, start: float) -> FleetResult:
         """Report the result of a run that began at `start`, and record its version if it changed anything."""
-        result = FleetResult(self.final_results(), time.monotonic() - start)
+        result = FleetResult(
+            self.final_results(), time.monotonic() - start, endpoint_problem=self._endpoint_problem
+        )
         if self.cluster is not None and any(host.state != "drift" and host.changed for host in result.hosts):
             kubeboot_version.record(self.cluster.api)
         self.runner.emit(run_finished(result, interrupted=self.runner.stop.is_set()))

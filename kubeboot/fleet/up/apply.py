@@ -88,6 +88,7 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
                     update.update_server_lists()
                     update.save_inventory()
             health.report_missing_network(run)
+            run.check_endpoint()
         return run.finish(start)
 
 

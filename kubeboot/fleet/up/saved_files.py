@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from kubeboot import errors, render, user_files
+from kubeboot.actions.machine import endpoint_check
 from kubeboot.actions.machine.cluster_access import MAX_KUBECONFIG
 from kubeboot.config import layers, loader
 from kubeboot.config.schema import KIND
@@ -98,7 +99,7 @@ def _works(path: Path, access: api_address.AdminAccess) -> bool:
         config = kubeconfig.decode(user_files.read(path, MAX_KUBECONFIG))
     except (OSError, ValueError):
         return False
-    return config.authority == access.config.authority and not api_address.find_problem(
+    return config.authority == access.config.authority and not endpoint_check.find_problem(
         config, access.cluster_id
     )
 

@@ -164,12 +164,16 @@ def signature_problem(api: ApiView, token: BootstrapToken) -> str | None:
 def _require_cluster_info(api: ApiView) -> Object:
     info = api.get("v1", "ConfigMap", configmaps.CLUSTER_INFO, rbac.KUBE_PUBLIC)
     if info is None:
-        raise errors.KubebootError(
-            "ConfigMap kube-public/cluster-info does not exist",
-            hint="run `sudo kubeboot init` on a control plane to recreate the ConfigMap",
-            reason="KB_NO_CLUSTER_INFO",
-        )
+        raise _no_cluster_info("does not exist")
     return info
+
+
+def _no_cluster_info(problem: str) -> errors.KubebootError:
+    return errors.KubebootError(
+        f"ConfigMap kube-public/cluster-info {problem}",
+        hint="run `sudo kubeboot init` on a control plane to recreate the ConfigMap",
+        reason="KB_NO_CLUSTER_INFO",
+    )
 
 
 def wait_until_signed(
@@ -191,6 +195,15 @@ def wait_until_signed(
         pause(0.1)
 
 
+def read_published(api: ApiView) -> kubeconfig.Kubeconfig:
+    """Return the endpoint and the CA that the cluster publishes for joining machines."""
+    data = _require_cluster_info(api).get("data") or {}
+    try:
+        return kubeconfig.decode(data.get(configmaps.CLUSTER_INFO_KEY, ""))
+    except ValueError as error:
+        raise _no_cluster_info(f"is damaged: {error}") from None
+
+
 def join_command(
     api: ApiView, token: BootstrapToken, certificate_key: str = "", control_plane_address: str = ""
 ) -> tuple[str, ...]:
@@ -198,8 +211,7 @@ def join_command(
 
     `control_plane_address`: for a load balancer, which joins through this control plane.
     """
-    info = _require_cluster_info(api)
-    config = kubeconfig.decode(info["data"][configmaps.CLUSTER_INFO_KEY])
+    config = read_published(api)
     address = control_plane_address or config.server.removeprefix("https://")
     pin = tokens.pin(config.authority)
     control_plane_options = (

@@ -9,9 +9,10 @@ from unittest import mock
 import pytest
 
 from kubeboot import errors
+from kubeboot.actions.machine import endpoint_check
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.components.cluster import identity
-from kubeboot.fleet.access import api_address, kubeconfig
+from kubeboot.fleet.access import kubeconfig
 from kubeboot.fleet.options import MergeOptions
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.pki import build
@@ -33,7 +34,7 @@ def merge(
     inventory = Inventory("hosts.ini", (Machine("cp-1", frozenset({"control_plane"})),))
     with (
         mock.patch.object(kubeconfig, "_ask_for_id", return_value=reply),
-        mock.patch.object(api_address, "find_problem", return_value=None),
+        mock.patch.object(endpoint_check, "find_problem", return_value=None),
     ):
         kubeconfig.merge(MergeOptions(str(file), inventory), lambda machine: host, warn=warnings.append)
     merged = decode(file.read_bytes())

@@ -1,0 +1,91 @@
+"""No command reports success without testing the address that it hands to the user."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from tests.fakes.datacentre import kubeadm
+from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, roles
+
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
+
+NAME = "api.site.test"
+DEAD = "does not work"
+
+
+@pytest.fixture(scope="module")
+def created() -> DataCentre:
+    centre = DataCentre()
+    centre.names[NAME] = centre["cp-1"].address
+    result = centre.run(f"init --control-plane-endpoint {NAME}", on="cp-1").require_success()
+    assert "the cluster is ready" in result.err and DEAD not in result.err
+    return centre
+
+
+@pytest.fixture
+def centre(created: DataCentre) -> DataCentre:
+    return created.fork()
+
+
+@pytest.mark.parametrize("address", ["192.0.2.99:6443", "192.0.2.11:9443"])
+def test_init_reports_a_dead_endpoint_and_its_advice_repairs_it(address: str) -> None:
+    centre = DataCentre()
+    result = centre.run(f"init --control-plane-endpoint {address}", on="cp-1").require_success()
+    assert f"its endpoint {address} {DEAD} yet" in result.err and "the cluster is ready" not in result.err
+    assert f"kubeboot join {address}" in result.out
+    (fix,) = re.findall(r"`sudo kubeboot (init [^`]+)`", result.err)
+    assert "the cluster is ready" in centre.run(fix, on="cp-1").require_success().err
+
+
+@pytest.mark.parametrize(
+    ("line", "on"),
+    [
+        ("init", "cp-1"),
+        ("kubeconfig", "cp-1"),
+        ("kubeconfig --merge", "cp-1"),
+        ("up --config FILE", "workstation"),
+        ("token create --print-join-command --config FILE", "workstation"),
+    ],
+)
+def test_a_command_warns_only_while_the_endpoint_is_dead(centre: DataCentre, line: str, on: str) -> None:
+    line = line.replace("FILE", centre.config("cp-1"))
+    assert DEAD not in centre.run(line, on=on).require_success().text
+    del centre.names[NAME]
+    assert re.search(f"warning.*{DEAD}.*{NAME}", centre.run(line, on=on).require_success().err)
+
+
+def test_an_endpoint_that_leads_to_another_cluster_is_reported_in_json(centre: DataCentre) -> None:
+    centre.run("init", on="other-cp-1").require_success()
+    centre.names[NAME] = centre["other-cp-1"].address
+    assert NAME in centre.run("init -o json", on="cp-1").require_success().events[-1]["endpointProblem"]
+
+
+def test_a_control_plane_that_joins_by_another_address_tests_the_endpoint(centre: DataCentre) -> None:
+    line = centre.run("init --upload-certs", on="cp-1").out.splitlines()[1].removeprefix("kubeboot ")
+    result = centre.run(line.replace(NAME, centre.names.pop(NAME)), on="cp-2").require_success()
+    assert DEAD in result.err.splitlines()[-1] and f"getent hosts {NAME}" in result.err
+
+
+def test_a_restore_reports_a_name_that_still_leads_to_the_lost_machine(centre: DataCentre) -> None:
+    centre.run(f"backup create saved {PASSPHRASE}", on="cp-1").require_success()
+    centre["cp-1"].power_off()
+    result = centre.run(f"restore saved {PASSPHRASE} --config {centre.config('cp-2')}").require_success()
+    assert DEAD in result.err.splitlines()[-1]
+
+
+def test_an_adoption_reports_a_new_endpoint_that_is_dead() -> None:
+    centre = DataCentre()
+    kubeadm.create(centre, roles("cp-1"), "v1.36.8", "")
+    file = centre.config("cp-1", controlPlaneEndpoint=f"{NAME}:6443")
+    assert DEAD in centre.run(f"adopt --yes --config {file}").require_success().err.splitlines()[-1]
+
+
+def test_the_endpoint_works_once_a_dedicated_load_balancer_has_joined() -> None:
+    centre = DataCentre()
+    line = f"init --load-balancer machines --control-plane-endpoint {centre['lb-1'].address}"
+    result = centre.run(line, on="cp-1").require_success()
+    assert "has joined as a load balancer" in result.err and "the cluster is ready" not in result.err
+    joined = centre.run(result.out.splitlines()[-1].removeprefix("kubeboot "), on="lb-1").require_success()
+    assert "now balances" in joined.err
