@@ -50,6 +50,7 @@ nav:
       - changing.md
       - upgrade.md
       - os.md
+      - access.md
       - certificates.md
       - backup.md
       - drill.md

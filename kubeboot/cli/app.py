@@ -61,6 +61,7 @@ COMMANDS = {
         f"{_COMMANDS}.kubeconfig:kubeconfig",
         "print the administrator's kubeconfig, or add it to your own",
     ),
+    "access": (f"{_COMMANDS}.access:access", "issue, list and revoke personal kubeconfigs"),
     "config": (f"{_COMMANDS}.config:config", "print, validate and describe the configuration"),
     "addon": (f"{_COMMANDS}.addon:addon", "manage addons such as metrics, storage and logging"),
     "open": (f"{_COMMANDS}.open:open_", "open an addon's web page in the browser, until you press Ctrl-C"),

@@ -1,4 +1,4 @@
-"""The options that select the cluster of `status`, `doctor`, `support`, `addon`, `token` and `open`."""
+"""The options that select the cluster of commands that use its API, such as `status` and `addon`."""
 
 from __future__ import annotations
 

@@ -50,6 +50,8 @@ class Remote:
 
     api: Client
     host: HostView | None = None
+    over_ssh: tuple[Inventory, LoginPrompter] | None = None
+    """The machines and their logins, if the client connects through one of them."""
 
 
 class Selection:
@@ -206,7 +208,7 @@ class Selection:
 
         machine, api = self._ctx.with_resource(admin_api.connected(inventory, prompter))
         self._runtime.say(f"using the control plane {machine.name} over SSH")
-        return Remote(api, machine.host)
+        return Remote(api, machine.host, (inventory, prompter))
 
     def _stored_machines(self, found: UserKubeconfig) -> tuple[Inventory, LoginPrompter]:
         """Read the machines from the cluster or, if its API is down, from the file that `up` saved."""

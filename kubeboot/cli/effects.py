@@ -21,7 +21,7 @@ _COMMANDS = {
         "upgrade apply", "upgrade abort", "upgrade node", "os upgrade", "os reboot",
         "token create", "token delete", "certs rotate-ca", "certs upload", "certs renew",
         "etcd init", "etcd join", "etcd remove", "etcd snapshot restore", "etcd recover",
-        "addon enable", "addon disable",
+        "addon enable", "addon disable", "access issue", "access revoke",
     ),
     Effect.SESSION: ("exec", "ssh", "cp", "open"),
     Effect.FILES: (
@@ -33,7 +33,7 @@ _COMMANDS = {
         "backup show", "backup verify", "token list", "token generate", "certs status",
         "certs certificate-key", "etcd status", "etcd snapshot list", "etcd snapshot status",
         "config print", "config migrate", "config validate", "config schema",
-        "addon list", "addon show", "artifacts list", "bundle verify", "bundle show",
+        "addon list", "addon show", "artifacts list", "bundle verify", "bundle show", "access list",
     ),
 }  # fmt: skip
 

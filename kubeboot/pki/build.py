@@ -67,7 +67,7 @@ def authority(common_name: str, key: pem.PrivateKey, *, days: int, at: datetime.
 
 
 def certificate(
-    profile: Profile, public_key: pem.PublicKey, signer: KeyPair, *, days: int, at: datetime.datetime
+    profile: Profile, public_key: pem.PublicKey, signer: KeyPair, *, days: float, at: datetime.datetime
 ) -> bytes:
     """Create a certificate that `signer` signs. It expires no later than the CA."""
     authority_certificate = pem.certificates(signer.certificate)[0]
@@ -195,7 +195,7 @@ def _key_usage(*, signs: bool) -> x509.KeyUsage:
     )
 
 
-def _expiry(at: datetime.datetime, days: int) -> datetime.datetime:
+def _expiry(at: datetime.datetime, days: float) -> datetime.datetime:
     return at + datetime.timedelta(days=days)
 
 

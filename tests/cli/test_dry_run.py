@@ -91,6 +91,10 @@ IN_A_DATA_CENTRE = (
         "cp-1$ token create --ttl 2h --print-join-command", "create a random token, which expires in 2h", UP
     ),
     Case("cp-1$ token delete abcdef", "delete the token abcdef", WITH_TOKEN),
+    Case(
+        "access issue alice --role view --config small", "720h, with the role view in the whole cluster", UP
+    ),
+    Case("cp-1$ access revoke alice", "revoke alice:", (*UP, "cp-1$ access issue alice --role view")),
     Case("cp-1$ certs upload", "replace the previous upload", (*UP, "cp-1$ certs upload")),
     Case("cp-1$ certs renew", "apiserver", UP),
     Case("certs rotate-ca sa --config small --until trust", "runs on cp-1, w-1", UP),
@@ -298,6 +302,8 @@ def test_importing_a_chart(here: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     [
         f"token create {TOKEN}",
         "token delete zzzzzz",
+        "access issue alice --role missing",
+        "access revoke nobody",
         "upgrade abort",
         "upgrade apply 1.35",
         "adopt --undo",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 
 import pytest
@@ -59,6 +60,41 @@ def test_the_cluster_refuses_other_certificates_of_the_company(
     for url in (f"https://{cp.address}:6443/api/v1/nodes", f"https://{cp.address}:{PORT}/pods"):
         argv = ("--cacert", f"{PKI}/ca.crt", "--cert", "/root/client.pem", "-w", "%{http_code}", url)
         assert cp.run("curl", "-so", "/dev/null", *argv).out == "401", url
+
+
+def issue_access(cp: Machine, file: str, *arguments: str) -> str:
+    """Save a personal kubeconfig on the machine, and return the command's messages."""
+    issued = cp.run("kubeboot", "access", "issue", *arguments)
+    put(cp, file, issued.out.encode())
+    return issued.err
+
+
+def may_list(cp: Machine, file: str, *what: str) -> bool:
+    listed = cp.run("kubectl", "--kubeconfig", file, "get", *what, check=False)
+    assert listed.code == 0 or "Forbidden" in listed.err, listed.err
+    return listed.code == 0
+
+
+def test_a_personal_kubeconfig_has_its_role_until_it_is_revoked(cp: Machine) -> None:
+    name, old, new = "Alice@example.org", "/root/old.conf", "/root/new.conf"
+    assert "warning" not in issue_access(cp, old, name, "--role", "edit", "--namespace", "kube-public")
+    assert may_list(cp, old, "secrets") and not may_list(cp, old, "pods", "-n", "default")
+    [listed] = json.loads(cp.run("kubeboot", "access", "list", "-o", "json").out)["access"]
+    assert (listed["name"], listed["state"]) == (name, "valid")
+    kubectl(cp, "create", "rolebinding", "further", "--clusterrole=view", f"--user={listed['user']}")
+    assert may_list(cp, old, "pods", "-n", "default")
+    cp.run("kubeboot", "etcd", "snapshot", "save", "/root/access.db")
+
+    cp.run("kubeboot", "access", "revoke", name)
+    eventually("the revocation", 5, lambda: not may_list(cp, old, "secrets"))
+    assert "the signer limits it" in issue_access(cp, new, name, "--role", "view", "--ttl", "400d")
+    assert may_list(cp, new, "pods", "-A") and not may_list(cp, new, "secrets")
+    assert not may_list(cp, old, "pods") and not may_list(cp, old, "pods", "-n", "default")
+
+    preview = cp.run("kubeboot", "etcd", "snapshot", "restore", "/root/access.db", "--dry-run", "-o", "json")
+    assert f"kubeboot access revoke {listed['id']}" in preview.out
+    refused = cp.run("kubeboot", "access", "issue", "system:admin", "--role", "view", check=False)
+    assert refused.code == 2 and "reserved" in refused.err
 
 
 def test_without_a_policy_all_pods_reach_the_server(cp: Machine) -> None:

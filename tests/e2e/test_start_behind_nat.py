@@ -73,6 +73,14 @@ def test_kubectl_lists_the_nodes_at_their_own_addresses(lab: Lab, user: User) ->
     user.run("unset KUBECONFIG; kubeboot kubeconfig --merge --config cluster.yaml && kubectl get nodes")
 
 
+def test_a_personal_kubeconfig_works_from_the_workstation(user: User) -> None:
+    for cluster in ("", "--config cluster.yaml"):
+        user.run(f"kubeboot access issue alice --role view {cluster} > alice.conf")
+        user.run("kubectl --kubeconfig alice.conf get pods -A")
+        user.run(f"kubeboot access revoke alice {cluster}")
+        assert "Forbidden" in user.run("kubectl --kubeconfig alice.conf get pods -A", 1).err
+
+
 def test_the_same_command_changes_nothing(lab: Lab, user: User) -> None:
     before = user.run("sha256sum cluster.yaml kubeconfig*").out
     result = json.loads(user.run(f"{up(lab)} -o json").out.splitlines()[-1])

@@ -54,6 +54,8 @@ class Cluster:
     """The last one is current."""
     backups: list[str] = dataclasses.field(default_factory=list)
     snapshots: list[str] = dataclasses.field(default_factory=list)
+    revoked: set[str] = dataclasses.field(default_factory=set)
+    """The user names of the revoked personal kubeconfigs."""
     balancer: str = ""
     by_kubeadm: bool = False
     is_managed: bool = True

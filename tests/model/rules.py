@@ -40,6 +40,8 @@ _LENGTHS = {
     "etcd join": 150,
     "certs rotate-ca": 100,
     "upgrade abort": 100,
+    "access issue": 4,
+    "access revoke": 2,
 }
 """Roughly how many changes the longer commands make, so that they are killed in any phase."""
 
@@ -393,6 +395,18 @@ class Operator(RuleBasedStateMachine):
         elif self.local("addon enable local-path", cluster, is_partial=True) and self.one_in(2):
             inventory = self.estate.config(cluster, cluster.machines)
             self.type(f"addon disable local-path {inventory}", cluster, is_partial=True)
+
+    @runs("access issue", "access revoke")
+    def change_access(self, cluster: Cluster) -> None:
+        """Issue a kubeconfig, and often revoke it after a backup, so that a restore can bring it back."""
+        name, run = self.pick(("alice", "bob")), self.pick((self.local, self.fleet))
+        run(f"access issue {name} --role edit{self.pick(('', ' --namespace default'))}", cluster)
+        if self.one_in(2):
+            self._back_up(cluster)
+            self._save_snapshot(cluster)
+        if not self.one_in(3):
+            # After a kill, the second run may find nothing to revoke.
+            run(f"access revoke {name}", cluster, is_mistake=True)
 
     # --- accidents and backups ---
 

@@ -12,6 +12,7 @@ from pathlib import Path
 from kubeboot.cli.effects import EFFECTS
 from kubeboot.engine.journal import STATE_DIR
 from tests.fakes.datacentre import kubeadm
+from tests.fakes.datacentre.api_server import ApiServer
 from tests.fakes.datacentre.centre import KILLED, KillPoint, Result
 from tests.model import invariants, network
 from tests.model.estate import CONTROL_PLANE, Cluster, Estate, Inventory
@@ -101,6 +102,7 @@ class Session:
             self.log.append(f"    the dry run had failed: {invariants.pending(preview)[:1]}")
         self.require_none(witness.harm(result))
         self.require_none(invariants.nested_runs(result))
+        self.require_none(self._revived_access(command, preview, result))
         # A run first starts the server that a killed run had paused. Until then, nothing can be checked.
         is_resumed = "that an earlier run stopped" in result.out
         if not is_resumed:
@@ -115,6 +117,20 @@ class Session:
         else:
             self.require_none(witness.lost_quorum())
         return result, witness
+
+    def _revived_access(self, command: Command, preview: Result, result: Result) -> Iterable[str]:
+        """A revoked user has no binding, unless a restore and its dry run have announced that."""
+        revoked = command.cluster.revoked
+        if command.name == "access revoke" and result.code == 0:
+            revoked |= {each["user"] for each in result.events[-1]["revoked"]}
+        if result.changes and all("brings revoked access back" in each.out for each in (preview, result)):
+            revoked.clear()
+        planes = (self.centre[name] for name, owner in self.estate.owners.items() if owner is command.cluster)
+        servers = (server for machine in planes for server in machine.running(ApiServer)) if revoked else ()
+        for store in {server.store for server in servers} - {None}:
+            for binding in (*store.list("clusterrolebindings"), *store.list("rolebindings")):
+                users = {each["name"] for each in binding.get("subjects", ())}
+                yield from (f"the revoked user {user} has a binding" for user in users & revoked)
 
     def _record(self, command: Command, result: Result) -> None:
         failure = "failed" if invariants.effective_changes(result) else "refused"

@@ -8,6 +8,7 @@ import pytest
 
 from kubeboot.actions.machine import affiliation
 from kubeboot.components.load_balancer import haproxy
+from kubeboot.kube.objects import personal_access
 from tests.fakes.datacentre import controllers
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, Disruptions, Result
 from tests.model.estate import CONTROL_PLANE, Inventory, starting_state
@@ -39,6 +40,18 @@ def test_the_invariants_notice_a_broken_guard(monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setattr(affiliation, "classify", lambda *_: affiliation.Affiliation.MEMBER)
     with pytest.raises(AssertionError, match="another cluster was changed"):
         script.fleet("down", script.cluster.machines | {"b-w-1": "worker"})
+
+
+def test_the_invariants_notice_a_restore_that_silently_revives_access(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    script, restore = Script("small"), "etcd snapshot restore ./saved.db"
+    script.fleet("access issue alice --role view").require_success()
+    for line in ("etcd snapshot save ./saved.db", "access revoke alice", restore, "access revoke alice"):
+        script.local("a-cp-1", line).require_success()
+    monkeypatch.setattr(personal_access, "restore_warnings", lambda *_: ())
+    with pytest.raises(AssertionError, match="the revoked user kubeboot:alice"):
+        script.local("a-cp-1", restore)
 
 
 def test_a_ca_rotation_does_not_leave_both_dns_pods_on_one_node() -> None:

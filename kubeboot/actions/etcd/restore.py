@@ -33,6 +33,7 @@ from kubeboot.kube.clients.api import ApiView, NoApi
 from kubeboot.kube.etcd.etcd_api import Member
 from kubeboot.kube.etcd.stored_objects import StoredCluster
 from kubeboot.kube.objects import cluster as kube_cluster
+from kubeboot.kube.objects import personal_access
 from kubeboot.pki import pem, profiles, stored_secret
 from kubeboot.plans import etcd_plans, settings
 from kubeboot.plans.etcd_plans import RestoredControlPlane
@@ -81,6 +82,10 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
         publish = dataclasses.replace(publish, after=frozenset({f"{CLUSTER}:restore/"}))  # the same ConfigMap
         plan = dataclasses.replace(plan, steps=(*plan.steps, publish))
     for warning in () if member.control_plane else remote_control_planes.check(stored, current, etcd):
+        emit(Notice("warning", warning))
+    # Without a leader, this member may have missed a revocation.
+    is_current = has_leader and unfinished is None and current.uid == stored.uid
+    for warning in personal_access.restore_warnings(stored.holders, current.holders if is_current else None):
         emit(Notice("warning", warning))
     access = ClusterAccess(api, etcd)
     if options.dry_run:

@@ -24,6 +24,7 @@ from kubeboot.cli.runtime import current_runtime
         "mkdir -p ~/.kube && sudo kubeboot kubeconfig > ~/.kube/config",
         "sudo kubeboot kubeconfig --server https://k8s.example.org:8443",
     ),
+    epilog="for other people, `kubeboot access issue` prints a kubeconfig that you can revoke",
 )
 @click.option("--server", metavar="URL", help="use this API server address in the kubeconfig")
 @click.option(
@@ -38,7 +39,7 @@ from kubeboot.cli.runtime import current_runtime
 def kubeconfig(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Write the kubeconfig only to stdout or to one file, because it gives full access to the cluster."""
     runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
-    server = _server_url(params["server"])
+    server = server_url(params["server"])
     if params["merge"]:
         file = user_kubeconfig(runtime.environ.get("KUBECONFIG", ""))
         context = _merge(ctx, params, file, server)
@@ -106,7 +107,7 @@ def user_kubeconfig(variable: str) -> str:
     return next((path for path in files if Path(path).exists()), files[-1] if files else "~/.kube/config")
 
 
-def _server_url(text: str | None) -> str | None:
+def server_url(text: str | None) -> str | None:
     """Return --server without a trailing slash. Raise UsageProblem if it is not an https URL."""
     if text is None:
         return None

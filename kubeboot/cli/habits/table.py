@@ -82,7 +82,7 @@ KUBEADM_COMMANDS: Mapping[str, Alias | Refuse] = {
     "join phase": Refuse(_RESUMES.format("`kubeboot join`")),
     "join phase preflight": Refuse("add --dry-run to the complete `kubeboot join` command"),
     "kubeconfig user": Refuse(
-        "kubeboot issues no user certificates, which cannot be revoked; use OIDC or `kubectl create token`"
+        "run `kubeboot access issue NAME --role ROLE`, whose kubeconfig can be revoked"
     ),
     "reset phase": Refuse("a reset cannot be partial; `kubeboot reset --dry-run` shows what it removes"),
     "reset phase remove-etcd-member": Refuse(

@@ -165,15 +165,22 @@ def request_name(profile: profiles.Profile, key: pem.PrivateKey) -> str:
 
 def signing_request(profile: profiles.Profile, key: pem.PrivateKey, days: int) -> dict[str, Any]:
     """Return the CertificateSigningRequest, which kube-controller-manager approves automatically."""
+    return client_request(request_name(profile, key), SIGNER, profile, key, days * 86400)
+
+
+def client_request(
+    name: str, signer: str, profile: profiles.Profile, key: pem.PrivateKey, seconds: int
+) -> dict[str, Any]:
+    """Return a CertificateSigningRequest for a client certificate."""
     return {
         "apiVersion": API[0],
         "kind": API[1],
-        "metadata": {"name": request_name(profile, key)},
+        "metadata": {"name": name},
         "spec": {
             "request": base64.b64encode(build.request(profile, key)).decode(),
-            "signerName": SIGNER,
+            "signerName": signer,
             "usages": list(USAGES),
-            "expirationSeconds": min(days * 86400, LONGEST),
+            "expirationSeconds": min(seconds, LONGEST),
         },
     }
 

@@ -124,7 +124,7 @@ _NOTES = {
     rotation_steps.ETCD: (),
     rotation_steps.CA: (
         "users' kubeconfigs and client certificates are rejected after the last stage; stop before that"
-        " stage with --until sign, and hand out new ones",
+        " stage with --until sign, and hand out new ones; `kubeboot access list` shows the personal ones",
         "earlier join commands stop working after the rotation; print new ones",
         "restart your own pods that use the API within a few months, and before a control plane joins,"
         " because most programs read the cluster's CA only when they start",

@@ -109,13 +109,13 @@ def objects() -> tuple[Object, ...]:
     """Return all objects. The first one makes the user of admin.conf an administrator."""
     return (
         *(
-            _binding("ClusterRoleBinding", name, "ClusterRole", role, (subject,))
+            binding("ClusterRoleBinding", name, "ClusterRole", role, (subject,))
             for name, role, subject in _CLUSTER_ROLE_BINDINGS
         ),
         *(_role("ClusterRole", name, rule) for name, rule in _CLUSTER_ROLES.items()),
         *(_role("Role", name, rule, namespace) for namespace, name, rule, _ in _ROLES),
         *(
-            _binding("RoleBinding", name, "Role", name, subject, namespace)
+            binding("RoleBinding", name, "Role", name, subject, namespace)
             for namespace, name, _, subject in _ROLES
         ),
     )
@@ -137,9 +137,9 @@ def load_balancer_objects() -> tuple[Object, ...]:
             "automountServiceAccountToken": False,
         },
         _role("Role", endpoints, _get_rule("endpointslices", "kubernetes", "discovery.k8s.io"), "default"),
-        _binding("RoleBinding", endpoints, "Role", endpoints, (user,), "default"),
+        binding("RoleBinding", endpoints, "Role", endpoints, (user,), "default"),
         _role("Role", tokens, token_request, KUBE_SYSTEM),
-        _binding("RoleBinding", tokens, "Role", tokens, (BOOTSTRAPPERS, user), KUBE_SYSTEM),
+        binding("RoleBinding", tokens, "Role", tokens, (BOOTSTRAPPERS, user), KUBE_SYSTEM),
     )
 
 
@@ -157,13 +157,13 @@ def reader_role(
     name: str, resource: str, object_name: str, subjects: tuple[Subject, ...]
 ) -> tuple[Object, Object]:
     """Return a Role in kube-system that allows reading one object, and its RoleBinding."""
-    binding = _binding("RoleBinding", name, "Role", name, subjects, KUBE_SYSTEM)
-    return _role("Role", name, _get_rule(resource, object_name), KUBE_SYSTEM), binding
+    role = _role("Role", name, _get_rule(resource, object_name), KUBE_SYSTEM)
+    return role, binding("RoleBinding", name, "Role", name, subjects, KUBE_SYSTEM)
 
 
 def cluster_role(name: str, rule: Rule, subjects: tuple[Subject, ...]) -> tuple[Object, Object]:
     """Return a ClusterRole with one rule, and its ClusterRoleBinding."""
-    return _role("ClusterRole", name, rule), _binding(
+    return _role("ClusterRole", name, rule), binding(
         "ClusterRoleBinding", name, "ClusterRole", name, subjects
     )
 
@@ -172,9 +172,10 @@ def _role(kind: str, name: str, rule: Rule, namespace: str | None = None) -> Obj
     return {**_metadata(kind, name, namespace), "rules": [dict(rule)]}
 
 
-def _binding(
+def binding(
     kind: str, name: str, role_kind: str, role: str, subjects: Iterable[Subject], namespace: str | None = None
 ) -> Object:
+    """Return a RoleBinding or ClusterRoleBinding."""
     return {
         **_metadata(kind, name, namespace),
         "roleRef": {"apiGroup": API_GROUP, "kind": role_kind, "name": role},

@@ -58,6 +58,11 @@ class Client:
         """The server's URL."""
         return self._session.endpoint.server
 
+    @property
+    def tls_server_name(self) -> str:
+        """The name that the server's certificate must have, if it is not the host of the URL."""
+        return self._session.endpoint.tls_server_name
+
     def close(self) -> None:
         """Drop every connection; the next request makes new ones."""
         self._session.close()
@@ -180,9 +185,16 @@ class Client:
         return self._decode(self._retries.call(send))
 
     def patch_merge(
-        self, api_version: str, kind: str, name: str, patch: Object, namespace: str | None = None
+        self,
+        api_version: str,
+        kind: str,
+        name: str,
+        patch: Object,
+        namespace: str | None = None,
+        *,
+        subresource: str = "",
     ) -> Object:
-        path = self._resource(api_version, kind).path(namespace, name)
+        path = self._resource(api_version, kind).path(namespace, name) + (subresource and f"/{subresource}")
         query = {"fieldManager": FIELD_MANAGER}
         return self._decode(self._request("PATCH", path, query=query, data=patch, content=MERGE))
 

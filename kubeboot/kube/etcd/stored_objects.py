@@ -7,15 +7,19 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import re
 from collections.abc import Iterable, Iterator, Mapping
 
 from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
-from kubeboot.kube.objects import configmaps
-from kubeboot.pki import kubeconfig
+from kubeboot.kube.objects import configmaps, personal_access
+from kubeboot.kube.objects.personal_access import Holder
+from kubeboot.pki import build, kubeconfig
 
 NODES = "minions/"
 NAMESPACE = f"namespaces/{KUBE_SYSTEM}"
 """The Namespace whose UID identifies a cluster."""
+BINDINGS = ("clusterrolebindings/", "rolebindings/")
+PERSONAL_BINDING = re.compile(rf"/(?:clusterrolebindings|rolebindings/[^/]+)/{personal_access.USER.pattern}$")
 _MARK = b"k8s\0"
 _ENCRYPTED = b"k8s:enc:"
 _CLUSTER_INFO = f"configmaps/{KUBE_PUBLIC}/{configmaps.CLUSTER_INFO}"
@@ -39,13 +43,18 @@ class StoredCluster:
     """The stored Nodes by their names."""
     encrypted: tuple[bytes, ...] = dataclasses.field(default=(), repr=False)
     """One sample value for each encryption key that is in use."""
+    holders: frozenset[Holder] = frozenset()
+    """The personal kubeconfigs that have a binding, and are not known to have expired."""
 
 
 def read_cluster(values: Iterable[tuple[str, bytes]]) -> StoredCluster:
     """Read the facts about a cluster from its keys and values. Most keys are skipped."""
     objects: dict[str, bytes] = {}
     encrypted: dict[bytes, bytes] = {}
+    holders: set[Holder] = set()
     for key, value in values:
+        if (binding := PERSONAL_BINDING.search(key)) and not _has_expired(value):
+            holders.add(Holder(*binding.groups()))
         if name := encryption_key(value):
             encrypted.setdefault(name, value)
         elif key.endswith(_SINGLE) or f"/{NODES}" in key:
@@ -59,7 +68,16 @@ def read_cluster(values: Iterable[tuple[str, bytes]]) -> StoredCluster:
         config_map_text(objects.get(f"{prefix}{_SETTINGS}", b""), configmaps.KUBEBOOT_KEY),
         {key.removeprefix(nodes): value for key, value in objects.items() if key.startswith(nodes)},
         tuple(encrypted.values()),
+        frozenset(holders),
     )
+
+
+def _has_expired(binding: bytes) -> bool:
+    annotations = {field(each, 1): field(each, 2) for each in repeated_field(field(unwrap(binding), 1), 12)}
+    chain = personal_access.parse_certificates(
+        annotations.get(personal_access.CERTIFICATE.encode(), b"").decode()
+    )
+    return bool(chain) and chain[0].not_valid_after_utc < build.utc_now()
 
 
 def encryption_key(value: bytes) -> bytes:

@@ -45,6 +45,8 @@ ALLOWED_DURING: Mapping[str, tuple[ChangeKind, ...]] = {
     "certs renew": _ANY,
     "token create": _ANY,
     "token delete": _ANY,
+    "access issue": _ANY,
+    "access revoke": _ANY,
     "addon enable": _ANY,
     "addon disable": _ANY,
     "backup create": _ANY,

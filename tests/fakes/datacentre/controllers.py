@@ -53,6 +53,8 @@ def _publish_api_servers(store: Store, servers: list[ApiServer]) -> None:
         for name in ("cluster-admin", "system:kube-controller-manager", "system:kube-scheduler"):
             for kind in ("ClusterRole", "ClusterRoleBinding"):
                 store.ensure("rbac.authorization.k8s.io/v1", kind, {"name": name})
+        for name in ("view", "edit", "admin"):
+            store.ensure("rbac.authorization.k8s.io/v1", "ClusterRole", {"name": name})
     addresses = sorted(each.flags.get("advertise-address", each.machine.address) for each in servers)
     store.ensure(
         "discovery.k8s.io/v1",
@@ -124,12 +126,18 @@ class ControllerManager(Program):
 
     def _sign_requests(self, store: Store) -> None:
         for found in store.list("certificatesigningrequests"):
-            if "status" not in found and self.signer.key:
+            is_kubelet = "kubelet" in found["spec"]["signerName"]
+            is_approved = is_kubelet or "status" in found
+            if is_approved and "certificate" not in found.get("status", {}) and self.signer.key:
                 asked = x509.load_pem_x509_csr(base64.b64decode(found["spec"]["request"]))
                 name = asked.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)[0].value
                 profile = profiles.kubelet_profile(name.removeprefix("system:node:"))
+                days = 365
+                if not is_kubelet:
+                    profile = profiles.Profile(name)
+                    days = min(days, found["spec"]["expirationSeconds"] / 86400)
                 made = build.certificate(
-                    profile, asked.public_key(), self.signer, days=365, at=build.utc_now()
+                    profile, asked.public_key(), self.signer, days=days, at=build.utc_now()
                 )
                 status = {
                     "conditions": [{"type": "Approved", "status": "True"}],

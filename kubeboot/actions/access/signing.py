@@ -1,0 +1,79 @@
+"""Obtains a user's client certificate from the cluster's signer, or signs it with an offline CA key."""
+
+from __future__ import annotations
+
+import contextlib
+import datetime
+import time
+from pathlib import Path
+
+from kubeboot import errors, user_files
+from kubeboot.components.kubelet import certificate as requests
+from kubeboot.kube.clients import timeouts
+from kubeboot.kube.clients.client import Client
+from kubeboot.pki import build, inspect, pem
+from kubeboot.pki.profiles import Profile
+
+SHORTEST = datetime.timedelta(minutes=10)
+"""The API rejects requests for a shorter lifetime."""
+_SIGNER = "kubernetes.io/kube-apiserver-client"
+_TIMEOUT = 30.0
+"""Seconds, which are enough for another controller manager to become the leader."""
+_MAX_KEY = 1 << 16
+
+
+def by_cluster(api: Client, user: str, key: pem.PrivateKey, ttl: datetime.timedelta) -> bytes:
+    """Create and approve a CertificateSigningRequest, and return its certificate."""
+    request = requests.client_request(user, _SIGNER, Profile(user), key, int(ttl.total_seconds()))
+    approved = {"type": "Approved", "status": "True", "reason": "KubebootAccessIssue"}
+    api.create(request)
+    try:
+        api.patch_merge(*requests.API, user, {"status": {"conditions": [approved]}}, subresource="approval")
+        return _wait_for_certificate(api, user)
+    finally:
+        with contextlib.suppress(errors.KubebootError):  # the controller manager also deletes old requests
+            api.delete(*requests.API, user)
+
+
+def _wait_for_certificate(api: Client, name: str) -> bytes:
+    limit = _TIMEOUT * timeouts.scale()
+    end = time.monotonic() + limit
+    while time.monotonic() < end:
+        request = api.get(*requests.API, name) or {}
+        if certificate := requests.issued_certificate(request):
+            return certificate
+        if reason := requests.refusal_reason(request):
+            raise errors.KubebootError(
+                f"the cluster refused to sign the certificate, so no access was granted: {reason}",
+                hint=f"check the signer {_SIGNER}, or sign with the CA's key by passing --ca-keys DIR",
+                reason="KB_CSR_REFUSED",
+            )
+        time.sleep(0.1)
+    raise errors.TimedOut(
+        f"the cluster did not sign the certificate within {limit:.0f}s, so no access was granted",
+        hint="check kube-controller-manager with `kubeboot doctor`; if you keep ca.key outside the cluster, "
+        "pass its directory with --ca-keys DIR",
+        reason="KB_CSR",
+    )
+
+
+def read_signer(directory: str, authorities: bytes) -> build.KeyPair:
+    """Return the cluster's CA with the key in this directory."""
+    path = Path(directory, "ca.key")
+    try:
+        key = user_files.read(path, _MAX_KEY)
+    except OSError as error:
+        problem = f"cannot be read: {error.strerror}"
+    else:
+        for authority in pem.certificates(authorities):
+            if inspect.matches_key(authority, key):
+                return build.KeyPair(pem.encode_certificate(authority), key)
+        problem = "is not the unencrypted key of this cluster's CA"
+    hint = "pass the directory with the current ca.key, or omit --ca-keys to let the cluster sign"
+    raise errors.ConfigInvalid(f"{path} {problem}", hint=hint, reason="KB_PKI")
+
+
+def with_key(signer: build.KeyPair, user: str, key: pem.PrivateKey, ttl: datetime.timedelta) -> bytes:
+    """Sign the certificate on this computer."""
+    days = ttl / datetime.timedelta(days=1)
+    return build.certificate(Profile(user), key.public_key(), signer, days=days, at=build.utc_now())
