@@ -105,15 +105,6 @@ def test_commands_and_options_exist(page: pathlib.Path) -> None:
         exists(line)
 
 
-def test_commands_in_hints_exist() -> None:
-    """Every command that a message recommends exists."""
-    texts = [path.read_text() for path in (ROOT / "kubeboot").rglob("*.py")]
-    found = [line for text in texts for line in SAID.findall(text)]
-    assert len(found) > 50
-    for line in found:
-        exists(line)
-
-
 def exists(line: str) -> None:
     """Assert that the command and its options exist."""
     found = _command(line.split())

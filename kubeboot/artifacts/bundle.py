@@ -353,7 +353,7 @@ class BundleReader:
 
     def error(self, why: str) -> errors.ConfigInvalid:
         """Return the error for an invalid bundle."""
-        hint = "copy or create the bundle again, and check its path in --bundle or `artifacts.bundle`"
+        hint = "copy or create the bundle again, and check its path"
         return errors.ConfigInvalid(f"bundle {self.path}: {why}", hint=hint, reason="KB_ARTIFACT")
 
 

@@ -15,7 +15,7 @@ import kubeboot
 from kubeboot import errors
 from kubeboot.cli.command import ENVIRONMENT_PREFIX, Group, guess
 from kubeboot.cli.console import Terminal
-from kubeboot.cli.habits import table, translate
+from kubeboot.cli.habits import translate
 from kubeboot.cli.runtime import Runtime
 
 _COMMANDS = "kubeboot.cli.commands"
@@ -179,8 +179,10 @@ def _report_error(error: errors.KubebootError, runtime: Runtime) -> int:
     """Print an error on stderr, and with `-o json` also on stdout. Return its exit code."""
     log = str(runtime.log.path) if runtime.log is not None and runtime.log.path else None
     clean = runtime.redactor.redact
-    if equivalents := table.explain_host_flags(runtime.command, f"{error.hint} {error.output}"):
-        error.hint = "; ".join(filter(None, (error.hint, *equivalents)))
+    error.hint = error.hint and runtime.advice.adapt(error.hint)
+    if error.output:
+        lists_problems = isinstance(error, errors.ConfigInvalid)
+        error.output = (runtime.advice.adapt if lists_problems else runtime.advice.adapt_fixes)(error.output)
     runtime.console.say(format_error(error, log, runtime.stderr, clean))
     if runtime.settings.json:
         from kubeboot.cli.output import json_lines

@@ -12,6 +12,7 @@ from click.core import ParameterSource
 
 from kubeboot import errors
 from kubeboot.cli import node_commands
+from kubeboot.cli.advice import Advice
 from kubeboot.cli.effects import EFFECTS, Effect
 from kubeboot.cli.runtime import current_runtime
 
@@ -185,6 +186,7 @@ class Command(_WithHelp):
 
     def invoke(self, ctx: click.Context) -> object:
         node_commands.require_supported(ctx.command_path.partition(" ")[2])
+        current_runtime(ctx).advice = Advice(flag for param in self.params for flag in param.opts)
         return super().invoke(ctx)
 
 

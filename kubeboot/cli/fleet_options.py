@@ -26,8 +26,9 @@ if TYPE_CHECKING:
     from kubeboot.config.loader import LoadedConfig
     from kubeboot.fleet.access.login import LoginPrompter
     from kubeboot.fleet.options import FleetOptions, FleetResult
+    from kubeboot.host.model import Facts
     from kubeboot.host.ssh.errors import UnknownHostKey
-    from kubeboot.inventory.model import Inventory
+    from kubeboot.inventory.model import Inventory, Machine
 
     ReadInventory = Callable[[], Inventory]
 
@@ -312,9 +313,15 @@ def _login_prompter(ctx: click.Context, params: Mapping[str, Any]) -> LoginPromp
         _HostKeyPrompt(runtime, bool(params.get("accept_new_host_keys"))),
         lambda question: _ask_secret(runtime, question) or None if prompt.is_interactive(runtime) else None,
         **answers,
-        on_connected=lambda facts: runtime.console.sudo_paths.note_distribution(facts.os_ids),
+        on_connected=lambda machine, facts: _note_machine(runtime, machine, facts),
         timeout_scale=params.get("timeout_scale", 1.0),
     )
+
+
+def _note_machine(runtime: Runtime, machine: Machine, facts: Facts) -> None:
+    runtime.console.sudo_paths.note_distribution(facts.os_ids)
+    if not machine.access.local:
+        runtime.advice.note_remote_machine(has_kubeboot="kubeboot" in facts.commands)
 
 
 def cluster_prompter(ctx: click.Context, params: Mapping[str, Any], cluster: str) -> LoginPrompter:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Literal
 
 import click
 
+from kubeboot.cli.advice import Advice
 from kubeboot.cli.console import ColorChoice, Console, Terminal
 
 if TYPE_CHECKING:
@@ -45,6 +46,7 @@ class Runtime:
         self.settings = Settings()
         self.console = Console(self.environ)
         self.command = "kubeboot"
+        self.advice = Advice()
         self.log: Log | None = None
         self.pause_output: Callable[[], AbstractContextManager[None]] = contextlib.nullcontext
         self._redactor: Redactor | None = None

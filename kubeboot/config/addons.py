@@ -30,8 +30,8 @@ _REFERENCE = re.compile(
     r"(:(?!latest\Z)[\w.-]+(@sha256:[0-9a-f]{64})?|@sha256:[0-9a-f]{64})"
 )
 _UNLIKE_HELM = (
-    "because the result could differ from Helm's; to use this value, run `kubeboot addon import --replace`"
-    " with the value in --values, and without its --option"
+    "because the result could differ from Helm's; to use this value, run `kubeboot addon import --replace"
+    " --values FILE` with the value in that file, and do not make it an option"
 )
 
 _NamespacedName = Annotated[str, Field(pattern="^$|^[^/]+/[^/]+$")]
@@ -271,7 +271,7 @@ def find(spec: ClusterSpec, name: str) -> Addon:
         raise errors.UsageProblem(
             f"there is no addon `{name}`",
             hint=did_you_mean(name, list(known))
-            or "`kubeboot addon list` shows all addons; --templates DIR adds your own from a directory",
+            or "`kubeboot addon list` shows all addons; `addon enable --templates DIR` adds your own",
             reason="KB_ADDON",
         )
     return known[name]

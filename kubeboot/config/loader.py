@@ -264,7 +264,7 @@ def _parse(source: str, text: bytes, unwanted: frozenset[str]) -> _Content:
 
 
 def _inventory_problem(source: str) -> Problem:
-    fix = "pass it with -i (--inventory) instead of --config, to a command such as `up` or `plan`"
+    fix = "pass it with -i instead of --config, as in `kubeboot up --inventory FILE`"
     return Problem((), "is an Ansible inventory, not a cluster configuration", fix, Origin(source))
 
 

@@ -28,20 +28,24 @@ def suggest_flags(run: RunSettings) -> list[str]:
     ttl = syntax.format_duration(run.token_ttl) if run.token_ttl else "0"
     wait = syntax.format_duration(run.discovery_timeout) if run.discovery_timeout else "0"
     table: tuple[tuple[str, object, str], ...] = (
-        ("the bootstrap token", run.token, "use --token-file"),
-        ("the token's lifetime", run.token_ttl, f"use --token-ttl {ttl}"),
-        ("skipPhases", run.skip_phases, f"use --skip-phases {','.join(run.skip_phases)}"),
+        ("the bootstrap token", run.token, "run init or join with --token-file"),
+        ("the token's lifetime", run.token_ttl, f"run init with --token-ttl {ttl}"),
+        ("skipPhases", run.skip_phases, f"run init or join with --skip-phases {','.join(run.skip_phases)}"),
         (
             "ignorePreflightErrors",
             run.ignore_preflight_errors,
-            f"use --ignore-preflight-errors {','.join(run.ignore_preflight_errors)}",
+            f"run init or join with --ignore-preflight-errors {','.join(run.ignore_preflight_errors)}",
         ),
-        ("dryRun", run.dry_run, "use --dry-run"),
+        ("dryRun", run.dry_run, "run init or join with --dry-run"),
         ("the API server's address", run.endpoint, f"use `kubeboot join {run.endpoint}`"),
-        ("caCertHashes", run.ca_pins, f"use --discovery-token-ca-cert-hash {','.join(run.ca_pins)}"),
-        ("the discovery timeout", run.discovery_timeout, f"use --wait {wait}"),
-        ("controlPlane", run.control_plane, "use --control-plane"),
-        ("certificateKey", run.certificate_key, "use --certificate-key-file"),
+        (
+            "caCertHashes",
+            run.ca_pins,
+            f"run join with --discovery-token-ca-cert-hash {','.join(run.ca_pins)}",
+        ),
+        ("the discovery timeout", run.discovery_timeout, f"run join with --wait {wait}"),
+        ("controlPlane", run.control_plane, "run join with --control-plane"),
+        ("certificateKey", run.certificate_key, "run init or join with --certificate-key-file"),
     )
     return [
         f"{name} is not part of a Cluster document: {fix}"

@@ -54,7 +54,7 @@ if [ -e /etc/systemd/system/kubelet.service.d/10-kubeboot-standalone.conf ]; the
 fi
 for name in sh systemctl journalctl modprobe ip nft mount umount flock sha256sum openssl conntrack ethtool iptables socat tc \
     swapoff tar ctr containerd runc crictl docker dockerd kubelet kubeadm kubectl firewall-cmd ufw apt-get dnf yum zypper \
-    rpm-ostree transactional-update awk find cmp findmnt gzip age curl wget restorecon; do
+    rpm-ostree transactional-update awk find cmp findmnt gzip age curl wget kubeboot restorecon; do
     command -v "$name" >/dev/null 2>&1 && printf 'command=%s\n' "$name"
 done
 printf 'arch=%s\n' "$(uname -m)"

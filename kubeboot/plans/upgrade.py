@@ -223,7 +223,7 @@ def plan_etcd_machine(plan: Plan, node: NodeSettings, *, restarts_pods: bool = T
 
 def plan_drain(host: str, node: str, seconds: float) -> Plan:
     """Cordon the Node, and move its pods."""
-    bypass = "use --no-drain with `kubeboot upgrade` to replace kubelets without evicting their pods"
+    bypass = "run `kubeboot upgrade apply` or `upgrade node` with --no-drain to keep the pods in place"
     steps = drain.steps(PHASE, node, seconds, mark=CORDONED, bypass=bypass)
     return Plan("upgrade", f"{node}: drain it", steps, {host: "control_plane"})
 

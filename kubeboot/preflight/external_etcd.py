@@ -19,7 +19,7 @@ from kubeboot.steps import restarts
 MIN_VERSION = (3, 5, 24)
 """The same minimum version that kubeadm requires."""
 _FIX_CREDENTIALS = (
-    "copy the etcd client certificate to that path, or use `--external-etcd FILE` with a file from "
+    "copy the etcd client certificate to that path, or use --external-etcd with a file from "
     "`kubeboot etcd export`"
 )
 
@@ -35,7 +35,7 @@ def placement(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             "EtcdPlacement",
             f"this cluster's data is in {current} etcd, but the configuration specifies {configured} etcd",
-            "set the same etcd.external (or --external-etcd) as before"
+            "set the same etcd.external as before, or pass the same --external-etcd"
             if is_external
             else "remove etcd.external; to move the data, take a snapshot and restore it into the new etcd",
         )

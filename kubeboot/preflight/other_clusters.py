@@ -115,9 +115,7 @@ def others(context: PreflightContext) -> Iterable[Finding]:
             else:
                 level: Level = "error" if unit in active | enabled else "warning"
                 socket = cri.DOCKER_ENDPOINT if "docker" in unit else cri.CRIO_ENDPOINT
-                use = (
-                    f"use it with --cri-socket {socket} or the field criSocket; " if unit in _RUNTIMES else ""
-                )
+                use = f"use it with --cri-socket {socket}; " if unit in _RUNTIMES else ""
                 retire = f" && {_retire(context, unit)}" if removal.startswith("systemctl disable") else ""
                 yield Finding(name, message, f"{use}if it is not needed, remove it: {removal}{retire}", level)
     if context.node.cri_socket:

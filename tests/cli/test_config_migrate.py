@@ -45,10 +45,10 @@ def test_per_run_settings_are_reported_with_their_flags() -> None:
     ran = run("config", "migrate", str(EXAMPLES / "full-init-supported.yaml"))
     assert ran.code == 0
     for words in (
-        "the bootstrap token is not part of a Cluster document: use --token-file",
-        "use --skip-phases preflight\n",
-        "use --ignore-preflight-errors IsPrivilegedUser",
-        "certificateKey is not part of a Cluster document: use --certificate-key-file",
+        "the bootstrap token is not part of a Cluster document: run init or join with --token-file",
+        "run init or join with --skip-phases preflight\n",
+        "run init or join with --ignore-preflight-errors IsPrivilegedUser",
+        "certificateKey is not part of a Cluster document: run init or join with --certificate-key-file",
         "etcd.local.imageTag has no effect: ",
     ):
         assert words in ran.err

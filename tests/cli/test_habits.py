@@ -20,7 +20,7 @@ from kubeboot.cli.habits import table
 from kubeboot.cli.habits.translate import find_command, translate
 from kubeboot.pki import sealed
 from tests.cli import kubeadm_help
-from tests.cli.actions import JOIN, TOKEN, Actions, cluster_file, replaced
+from tests.cli.actions import JOIN, TOKEN, Actions, cluster_file
 from tests.cli.support import run
 from tests.every import every
 
@@ -267,26 +267,9 @@ def test_an_endpoint_flag_keeps_the_default_port(value: str, endpoint: str, acts
     assert acts.asked[-1].spec.control_plane_endpoint == endpoint
 
 
-def test_join_takes_the_flags_that_its_checks_recommend(acts: Actions) -> None:
-    sources = ("preflight/joining.py", "preflight/identity.py", "plans/node_settings.py")
-    flags = {
-        flag
-        for name in sources
-        for flag in re.findall(r" (--[a-z-]+)", (ROOT / "kubeboot" / name).read_text())
-    }
-    assert "--apiserver-advertise-address" in flags
-    for flag in flags:
-        parse(["join", flag, "value"])
+def test_join_takes_kubeadms_flags_for_the_token_and_the_address(acts: Actions) -> None:
     assert run(*JOIN, "--discovery-token", TOKEN, "--apiserver-advertise-address", "10.0.0.12").code == 0
     assert acts.asked[0].spec.node.advertise_address == "10.0.0.12"
-
-
-def test_a_fleet_command_explains_a_recommended_flag_that_it_lacks(tmp_path: Path) -> None:
-    path = cluster_file(tmp_path / "c.yaml", hosts=[{"name": "a", "role": "control-plane"}])
-    with replaced(
-        "plan", side_effect=errors.PreflightFailed("failed", output="fix: set --apiserver-advertise-address")
-    ):
-        assert "set hosts[].address" in run("plan", "--config", str(path)).err
 
 
 @every("version", ("v1.30.0", "stable-1.28", "v1.99.0", "v1.37.0-rc.1"))

@@ -95,7 +95,7 @@ def enable(options: AddonOptions, emit: Emit) -> AddonResult:
         emit(Notice("info", remark))
     if _OPTIONS_IN_ANNOTATIONS in addon.template:
         message = f"{addon.name} was imported by an earlier kubeboot, so pod annotations expose its options"
-        emit(Notice("warning", f"{message}: if an option is secret, import the chart again with --replace"))
+        emit(Notice("warning", f"{message}: if an option is secret, run `kubeboot addon import --replace`"))
     result = _run(plan, options, host, api, emit)
     if options.dry_run:
         return result

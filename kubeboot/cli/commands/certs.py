@@ -64,7 +64,7 @@ def upload(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
         if api.get("v1", "Secret", uploaded_certs.NAME, rbac.KUBE_SYSTEM):
             changes.append("replace the previous upload, so that only this command's key works")
         return command_output.print_preview(runtime, changes)
-    runtime.say("use this key to join with --control-plane; keep it secret, it is valid for two hours")
+    runtime.say("use this key for `join --control-plane`; keep it secret, it is valid for two hours")
     command_output.print_output(runtime, "CertificateKey", {"certificateKey": key.reveal()}, key.reveal)
     return 0
 

@@ -186,6 +186,7 @@ def abort(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 @options.drain_timeout_option
 @options.dry_run_option
 @options.timeout_scale_option
+@options.ignore_preflight_errors_option
 @click.pass_context
 def node(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Upgrade this control plane or worker. The exit code is 1 if it did not finish."""
@@ -193,7 +194,7 @@ def node(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 
     version = upgrade_node.control_plane_version()
     if version is not None:
-        defaults = {"inventory": None, "from": None, "max_unavailable": "1", "ignore_preflight_errors": ()}
+        defaults = {"inventory": None, "from": None, "max_unavailable": "1"}
         return _apply(ctx, {**params, **defaults, "version": version})
     from kubeboot.cli import config_flags
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import dataclasses
-import re
 from collections.abc import Mapping
+
+from kubeboot.cli.advice import HOST_FIELDS
 
 
 @dataclasses.dataclass(frozen=True)
@@ -136,7 +137,7 @@ KUBEADM_FLAGS = (
     Flags(
         "--ignore-preflight-errors=",
         Ignore("this command cannot ignore single checks"),
-        ("reset", "upgrade node"),
+        ("reset",),
     ),
     Flags(
         "--skip-phases=",
@@ -359,22 +360,8 @@ FIELD_HINTS = {
     "join": "{} is a setting of the cluster, which a joining machine inherits",
 }
 """The responses of other commands to a flag with which `init` sets a field."""
-_HOST_FIELDS = {
-    "--apiserver-advertise-address": "hosts[].address",
-    "--node-name": "hosts[].name",
-    "--cri-socket": "hosts[].criSocket",
-}
-
-
-def explain_host_flags(command: str, advice: str) -> list[str]:
-    """Return the equivalents of the single-machine flags that an error of a fleet command recommends."""
-    return [
-        f"instead of {flag}, set {field} in the Cluster file"
-        for flag, field in _HOST_FIELDS.items()
-        if command in _FLEET_COMMANDS and re.search(rf"{flag}(?![\w=-])", advice)
-    ]
 
 
 def field_hint(command: str, flag: str, field: str) -> str:
     """Return how to set a field with a command that has no flag for it."""
-    return FIELD_HINTS[command].format(_HOST_FIELDS.get(flag, field))
+    return FIELD_HINTS[command].format(HOST_FIELDS.get(flag, field))

@@ -36,13 +36,16 @@ def open_log(ctx: click.Context, *, dry_run: bool = False) -> Runtime:
 
 
 def print_output(runtime: Runtime, kind: str, data: Mapping[str, Any], text: Callable[[], str]) -> None:
-    """Print the requested data on stdout, as JSON or as text."""
+    """Print the requested data on stdout, as JSON or as text. The fixes of `findings` are adapted."""
+    if findings := data.get("findings"):
+        adapted = [{**finding, "hint": runtime.advice.adapt(finding["hint"])} for finding in findings]
+        data = {**data, "findings": adapted}
     if runtime.settings.json:
         from kubeboot.cli.output import json_lines
 
         runtime.console.print_data(json_lines.to_json_line(kind, data))
     elif printed := text():
-        runtime.console.print_data(printed)
+        runtime.console.print_data(runtime.advice.adapt_fixes(printed) if findings else printed)
 
 
 def print_preview(runtime: Runtime, changes: Iterable[str]) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import logging
 import threading
 from collections.abc import Callable, Iterator
@@ -11,7 +12,7 @@ from typing import Protocol
 from kubeboot.cli.output import text
 from kubeboot.cli.output.shared_warnings import WarningGrouper
 from kubeboot.cli.runtime import Runtime
-from kubeboot.engine.events import Event
+from kubeboot.engine.events import Event, HostFinished, Notice, StepFinished
 from kubeboot.log import escape_control_characters
 
 _log = logging.getLogger("kubeboot.events")
@@ -37,18 +38,28 @@ class SilentReporter:
 class EventFeed:
     """Receives the engine's events from any thread, logs them and passes them to a reporter.
 
-    `clean` is applied to the text of each event before it is shown.
+    `clean` is applied to the text of each event before it is shown, and `adapt` to its advice.
     """
 
-    def __init__(self, reporter: Reporter, clean: Callable[[str], str] = str) -> None:
+    def __init__(
+        self, reporter: Reporter, clean: Callable[[str], str] = str, adapt: Callable[[str], str] = str
+    ) -> None:
         self._reporter = reporter
         self._clean = clean
+        self._adapt = adapt
         self._lock = threading.RLock()  # a signal handler may emit an event while its thread does
 
     def __call__(self, event: Event) -> None:
         with self._lock:
             _log.debug("%s", event)
-            self._reporter.show(text.map_sentences(event, self._clean))
+            self._reporter.show(text.map_sentences(self._with_adapted_advice(event), self._clean))
+
+    def _with_adapted_advice(self, event: Event) -> Event:
+        if isinstance(event, Notice):
+            return dataclasses.replace(event, message=self._adapt(event.message))
+        if isinstance(event, StepFinished | HostFinished) and event.hint:
+            return dataclasses.replace(event, hint=self._adapt(event.hint))
+        return event
 
     @contextlib.contextmanager
     def pause(self) -> Iterator[None]:
@@ -64,7 +75,7 @@ def open_feed(runtime: Runtime, *, dry_run: bool = False) -> Iterator[EventFeed]
     reporter = choose_reporter(runtime, dry_run=dry_run)
     if not runtime.settings.json:
         reporter = WarningGrouper(reporter, is_plan=dry_run)
-    opened = EventFeed(reporter, _cleaner(runtime))
+    opened = EventFeed(reporter, _cleaner(runtime), runtime.advice.adapt)
     runtime.pause_output = opened.pause
     try:
         yield opened
@@ -114,4 +125,4 @@ def open_preview(runtime: Runtime) -> Iterator[EventFeed]:
 
     plan = plain.PlanReporter(runtime.console.say, runtime.stderr, diffs=runtime.settings.verbose > 0)
     with contextlib.closing(WarningGrouper(plan, is_plan=True)) as reporter:
-        yield EventFeed(reporter, _cleaner(runtime))
+        yield EventFeed(reporter, _cleaner(runtime), runtime.advice.adapt)

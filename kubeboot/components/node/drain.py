@@ -31,7 +31,7 @@ _KILLED_WITHIN = 30.0
 BY_REMOVAL = "kubeboot.io/cordoned-by-removal"
 MARKED = "true"
 """The value of the annotation that marks a cordon."""
-_FORCE = "use --force to continue without draining"
+_FORCE = "run `kubeboot node remove` or `reset` with --force to continue without draining"
 
 
 def steps(
@@ -274,7 +274,7 @@ class VolumesDetached:
     def explain(self, view: View) -> str:
         return (
             "the kubelet unmounts volumes, and kube-controller-manager and the CSI driver detach them: "
-            "see their logs, or use --force to continue without detaching"
+            "see their logs, or run `kubeboot node remove` or `reset` with --force to skip detaching"
         )
 
 

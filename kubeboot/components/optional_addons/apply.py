@@ -82,7 +82,8 @@ class RequireApplicable(Step):
             hint = (
                 "first enable the addon with its CustomResourceDefinition, or list both in one Cluster file"
                 if built_in_kinds.is_custom(kind.api_version)
-                else "`kubectl api-resources` lists the kinds; import a chart with --kubernetes-version"
+                else "`kubectl api-resources` lists the kinds; for a chart, run `kubeboot addon import` "
+                "with --kubernetes-version"
             )
         elif not resource["namespaced"] or key.namespace in (*self.expected_namespaces, *_SYSTEM_NAMESPACES):
             return None

@@ -58,7 +58,7 @@ class AddonWorks:
     def explain(self, view: View) -> str:
         return (
             f"see `kubectl get pods -A -o wide -l {LABEL}={self.name}`, and the logs of these pods;"
-            " if they need a manual step to become Ready, enable the addon with --no-wait"
+            " if they need a manual step to become Ready, run `kubeboot addon enable` with --no-wait"
         )
 
 

@@ -106,7 +106,7 @@ class Leftovers:
         if users := [name for name, objects in self._other_addons.items() if key in objects]:
             return f"it is also part of {', '.join(users)}"
         if key.kind == CLAIM[1] and not self.volumes:
-            return "it holds data; use --delete-volumes to delete it"
+            return "it holds data; `kubectl delete pvc` or `addon disable --delete-volumes` deletes it"
         if key.kind == CRD[1]:
             return _list(custom_objects(self.api, live, self.record.name), "it is still used by {}")
         if key.kind == "Namespace" and "deletionTimestamp" not in live["metadata"]:

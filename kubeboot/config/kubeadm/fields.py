@@ -53,7 +53,7 @@ Action = CopyTo | Ignore | Refuse | ConvertField | ConvertSection
 Table = Mapping[str, Action]
 
 _IMAGES = "kubeboot uses the image from its lock file or bundle"
-_TIME_LIMITS = "kubeboot has its own timeouts; --timeout-scale extends them"
+_TIME_LIMITS = "kubeboot has its own timeouts; to extend them, run init or join with --timeout-scale"
 _RUNTIME = "kubeboot pulls missing images, several at a time"
 
 

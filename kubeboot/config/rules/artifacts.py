@@ -52,7 +52,7 @@ def _delivery(spec: ClusterSpec) -> Iterator[Problem]:
     if artifacts.delivery == "fetch" and artifacts.is_offline:
         yield Problem(path, "is `fetch`, but a bundle or directory is set", "remove one of the two settings")
     if artifacts.delivery == "bundle" and not artifacts.bundle:
-        yield Problem(path, "is `bundle`, but no bundle is set", "set artifacts.bundle, or pass --bundle")
+        yield Problem(path, "is `bundle`, but no bundle is set", "set artifacts.bundle")
 
 
 def _registries(spec: ClusterSpec) -> Iterator[Problem]:

@@ -51,7 +51,7 @@ _OTHERS = (
     ("/etc/kubernetes/kubeboot-config.yaml", "pass your settings to `init` or `up` with --config"),
     ("/usr/local/lib/kubeboot/etcd-defrag", _fields("etcd.defragmentation")),
     ("/usr/local/lib/kubeboot/etcd-snapshot", _fields("etcd.snapshots")),
-    ("/*/bin/*", "install your version under another name, or pin it in the lock file (--lock)"),
+    ("/*/bin/*", "install your version under another name, or pin it in artifacts.lockFile"),
     ("ConfigMap kube-system/coredns", _fields("dns")),
     ("Deployment kube-system/coredns", _fields("dns.replicas", "patches")),
     ("ConfigMap kube-system/kube-proxy", _fields("kubeProxy")),

@@ -156,7 +156,7 @@ class Connector:
     def _connect(self, machine: Machine) -> ConnectedMachine:
         connected = self._connect_with_prompts(machine)
         if isinstance(self.opener, LoginPrompter):
-            self.opener.on_connected(connected.facts)
+            self.opener.on_connected(machine, connected.facts)
         prepared = self._latest[machine.name] = self._prepare(connected)
         return prepared
 

@@ -132,11 +132,11 @@ class LoginPrompter:
         passphrase: str | None = None,
         sudo_password: str | None = None,
         timeout_scale: float = 1.0,
-        on_connected: Callable[[Facts], None] = lambda facts: None,
+        on_connected: Callable[[Machine, Facts], None] = lambda machine, facts: None,
     ) -> None:
         """`ask_host_key` is given the key and the file for it; `ask_secret` asks for a named password.
 
-        `on_connected` gets the facts of each machine after its login.
+        `on_connected` gets each machine and its facts after the login.
         """
         self.on_connected = on_connected
         self._ask_host_key, self._ask_secret = ask_host_key, ask_secret

@@ -51,7 +51,7 @@ def find_problems(host: HostView, plan: Plan, spec: ClusterSpec) -> Iterator[Fin
                     "ContainerdVersion",
                     f"containerd {running} will be upgraded to {installed.binary.version}, but containerd "
                     f"supports that upgrade only from {_OLDEST_SUPPORTED}",
-                    f"do not use --no-drain, or install containerd {_OLDEST_SUPPORTED} first",
+                    f"install containerd {_OLDEST_SUPPORTED} first, or do not use --no-drain",
                     "warning",
                 )
 
