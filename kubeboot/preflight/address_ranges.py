@@ -79,7 +79,7 @@ def _routes(context: PreflightContext) -> Iterable[tuple[str, Network]]:
 @on_member("adapt")
 def resolvers(context: PreflightContext) -> Iterable[Finding]:
     """Check the name servers. A cluster member may use the cluster DNS, as kubespray's machines do."""
-    own = coredns.service_address(context.spec) if _is_in_use(context) else ""
+    own = coredns.service_address(context.spec) if context.is_member else ""
     servers = (server for server in context.facts.nameservers if server != own)
     for server, (kind, subnet) in itertools.product(servers, _subnets(context)):
         if _contains(subnet, server):
@@ -90,7 +90,7 @@ def resolvers(context: PreflightContext) -> Iterable[Finding]:
             )
 
 
-@on_member("adapt")
+@on_member("same")
 def node_address(context: PreflightContext) -> Iterable[Finding]:
     for kind, subnet in _subnets(context):
         for host, port in context.cluster.control_planes if context.cluster else ():
@@ -98,8 +98,7 @@ def node_address(context: PreflightContext) -> Iterable[Finding]:
                 yield Finding(
                     "PeerOverlap",
                     f"the control plane {addresses.join(host, port)} is in the {kind} subnet {subnet}",
-                    "choose subnets that do not overlap with the machines' networks when you create the "
-                    "cluster",
+                    _fix(context, kind, "give that control plane an address outside the subnet"),
                 )
 
 
@@ -112,6 +111,8 @@ def capacity(context: PreflightContext) -> Iterable[Finding]:
         node_cidrs.max_nodes(context.spec, net) for kind, net in _subnets(context) if kind == "pod"
     )
     others = {peer.name for peer in context.cluster.peers} - {context.node.name} if context.cluster else ()
+    # A member is warned only when no further Node fits.
+    wanted = len(others) + 2 if context.is_member else max(MIN_NODES, 2 * context.planned_nodes)
     if context.cluster is not None and len(others) >= max_nodes:
         yield Finding(
             "CIDRFull",
@@ -119,13 +120,14 @@ def capacity(context: PreflightContext) -> Iterable[Finding]:
             f"{len(others)} already",
             "remove Nodes whose machines no longer exist: kubectl delete node NAME",
         )
-    elif max_nodes < max(MIN_NODES, 2 * context.planned_nodes) and not context.spec.single:
+    elif max_nodes < wanted and not context.spec.single:
         planned = f"; {context.planned_nodes} are planned" if context.planned_nodes > 1 else ""
         yield Finding(
             "CIDRCapacity",
             f"the pod subnet {subnet} is large enough for only {max_nodes} nodes{planned}",
             "choose a larger subnet with --pod-network-cidr, such as 10.244.0.0/16",
             "warning" if max_nodes >= context.planned_nodes else "error",
+            member_hint="the pod subnet of a running cluster cannot grow, so plan for no further Nodes",
         )
 
 
@@ -143,12 +145,8 @@ def _contains(subnet: Network, address: str) -> bool:
         return False
 
 
-def _is_in_use(context: PreflightContext) -> bool:
-    return context.is_managed and context.facts.joined
-
-
 def _has_fixed_subnets(context: PreflightContext) -> bool:
-    return _is_in_use(context) or context.cluster is not None
+    return context.is_member or context.cluster is not None
 
 
 def _fix(context: PreflightContext, kind: str, on_machine: str) -> str:

@@ -128,6 +128,8 @@ def data(context: PreflightContext) -> Iterable[Finding]:
             "ExternalEtcdData",
             f"etcd holds another cluster's data under the prefix {prefix(context.spec)}",
             _fix_used_prefix(prefix(context.spec)),
+            member_hint="set etcd.external.endpoints and the API server's etcd-prefix back to this cluster's "
+            f"values; if they are unchanged, check that {profiles.PKI_DIRECTORY}/ca.crt is this cluster's CA",
         )
 
 

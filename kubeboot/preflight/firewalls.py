@@ -8,7 +8,7 @@ from collections.abc import Iterable
 
 from kubeboot.components.network import firewall, restricted_ports
 from kubeboot.host.model import Chain, Rule
-from kubeboot.preflight import config_dirs
+from kubeboot.preflight import config_dirs, other_clusters
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 
 UFW_CONFIG = "/etc/ufw/ufw.conf"
@@ -35,7 +35,7 @@ def firewalls(context: PreflightContext) -> Iterable[Finding]:
     if closed and not units:
         problem = f"the default policy of nftables is `drop` in {', '.join(closed)}"
         yield _firewall_finding(context, "Firewall-policy", problem)
-    if units or context.is_managed:
+    if units or is_opened:
         return
     rules = [rule for rule in context.host.nft_blocking_rules() if _drops_cluster_packets(context, rule)]
     if rules:
@@ -63,6 +63,9 @@ def _running_or_enabled(context: PreflightContext) -> frozenset[str]:
 def _drops_cluster_packets(context: PreflightContext, rule: Rule) -> bool:
     """Return whether a rule matches every packet, or a port that the cluster needs."""
     if firewall.is_cluster_table(rule.table):
+        return False
+    is_from_pods = rule.table in other_clusters.TABLES or rule.chain.startswith(other_clusters.CHAINS)
+    if context.is_managed and is_from_pods:
         return False
     match = _PORTS.search(rule.text)
     if match is None:

@@ -78,6 +78,7 @@ def virtual_place(context: PreflightContext) -> Iterable[Finding]:
             f"{own} is not in loadBalancer.virtualIP.peers ({', '.join(settings.peers)}), so this machine "
             "would miss VRRP messages, and two machines would hold the virtual IP",
             "list all machines before you create the cluster, or no peers if the network supports multicast",
+            member_hint=f"add {own} to loadBalancer.virtualIP.peers, and run `kubeboot up`",
         )
 
 

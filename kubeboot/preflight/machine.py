@@ -27,6 +27,8 @@ MIN_CPUS = {"control_plane": 2, "worker": 1, "etcd": 1, "load_balancer": 1}
 ARCHITECTURES = ("amd64", "arm64")
 FAPOLICYD = "fapolicyd.service"
 FAPOLICYD_DIR = "/etc/fapolicyd"
+APPARMOR_DIR = "/etc/apparmor.d"
+APPARMOR_PROFILES = "/sys/kernel/security/apparmor/profiles"
 PROGRAMS = ("/usr/local/bin/", "/opt/cni/bin/")
 """The directories in which kubeboot installs programs."""
 TIME_UNITS = frozenset(
@@ -158,6 +160,30 @@ def apparmor(context: PreflightContext) -> Iterable[Finding]:
 
 
 @on_member("same")
+def confined_curl(context: PreflightContext) -> Iterable[Finding]:
+    """AppArmor 5 has a profile for curl. An administrator who has added rules to it is not warned."""
+    snapshots = context.spec.etcd.snapshots
+    uses = {
+        "connect to the container runtime": context.node.cri_socket,
+        "save downloads": context.downloads_artifacts,
+        "upload etcd snapshots": context.runs_etcd and snapshots.enabled and snapshots.s3,
+    }
+    blocked = [use for use, is_used in uses.items() if is_used]
+    if not (blocked and context.facts.apparmor and "curl" in context.facts.commands):
+        return
+    is_enforced = "curl (enforce)" in context.text(APPARMOR_PROFILES).splitlines()
+    profile, own_rules = f"{APPARMOR_DIR}/curl", f"{APPARMOR_DIR}/local/curl"
+    if is_enforced and not re.search(r"^\s*[^#\s]", context.text(own_rules), re.MULTILINE):
+        yield Finding(
+            "AppArmorCurl",
+            f"AppArmor limits curl to home and temporary directories, so it cannot {' or '.join(blocked)}",
+            f"allow the paths in {own_rules}, or disable the profile: apparmor_parser -R {profile} && "
+            f"mkdir -p {APPARMOR_DIR}/disable && ln -sf {profile} {APPARMOR_DIR}/disable/",
+            "warning",
+        )
+
+
+@on_member("same")
 def time_sync(context: PreflightContext) -> Iterable[Finding]:
     """Check for a time service, except in a container, which uses the clock of its host."""
     if context.host.stat("/run/systemd/container") is None and not context.host.active_units() & TIME_UNITS:
@@ -172,5 +198,5 @@ def time_sync(context: PreflightContext) -> Iterable[Finding]:
 
 CHECKS: tuple[Check, ...] = (
     privileged, init_system, architecture, cpus, memory, processes, fapolicyd, apparmor, clock.clock,
-    time_sync,
+    time_sync, confined_curl,
 )  # fmt: skip

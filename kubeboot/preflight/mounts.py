@@ -99,6 +99,8 @@ def links(context: PreflightContext) -> Iterable[Finding]:
                 f"{path} is a symbolic link to {stat.target}, so mounts below it appear under another path",
                 f"rm {path}; mkdir {path}; mount --bind {stat.target} {path} (also add it to /etc/fstab)",
                 "warning",
+                member_hint="drain the Node, stop the kubelet and containerd, replace the link with a bind "
+                f"mount of {stat.target} in /etc/fstab, and start both",
             )
 
 
@@ -113,6 +115,9 @@ def folders(context: PreflightContext) -> Iterable[Finding]:
                 f"NotADirectory-{path_to_name(path)}",
                 f"{path} must be a directory, but it is {'a dangling link' if is_dangling else 'a file'}",
                 f"mv {path} {path}.old",
+                member_hint=f"mount or restore {target}, which holds this machine's data"
+                if is_dangling
+                else f"move the file away, and put the original directory back at {path}",
             )
 
 

@@ -69,7 +69,7 @@ def _configured_port(context: PreflightContext, default: int) -> int:
 def _suggest_port(context: PreflightContext, component: str, used: frozenset[int]) -> str:
     """Suggest another port for the component, unless the cluster exists and its ports cannot change."""
     free = next((port for port in ALTERNATIVE_PORTS if not {port, port + 1} & used), None)
-    if context.cluster is not None or free is None or component not in PORT_SETTINGS:
+    if context.is_member or context.cluster is not None or free is None or component not in PORT_SETTINGS:
         return ""
     setting = PORT_SETTINGS[component].format(free)
     return f"; or leave it running, and set another port for {component} in the configuration: {setting}"
@@ -139,7 +139,7 @@ def wireguard_ports(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(f"Port-{device.port}", f"flannel needs UDP port {device.port}, which {user} uses", hint)
 
 
-@on_member("adapt")
+@on_member("same")
 def address(context: PreflightContext) -> Iterable[Finding]:
     if not context.node.interface:
         yield Finding(
@@ -260,6 +260,7 @@ def mtu(context: PreflightContext) -> Iterable[Finding]:
             f"IPv6 pods need an MTU of {MIN_MTU} and {backend.title} adds {backend.ipv6.overhead} bytes, but "
             f"{own.name} has an MTU of {own.mtu}",
             f"raise the MTU of {own.name} to {MIN_MTU + backend.ipv6.overhead}, or use only IPv4 for pods",
+            member_hint=f"raise the MTU of {own.name} to {MIN_MTU + backend.ipv6.overhead}",
         )
     if own.mtu < MIN_MTU:
         pods = f"pods get {backend.overhead} bytes less, and " if backend else ""
@@ -289,6 +290,7 @@ def ipv6(context: PreflightContext) -> Iterable[Finding]:
             "IP families, which prevents the API server from starting",
             "choose an address of the same family with --apiserver-advertise-address, or other subnets with "
             "--service-cidr and --pod-network-cidr",
+            member_hint="choose an address of the same family with --apiserver-advertise-address",
         )
 
 

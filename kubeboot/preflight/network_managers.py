@@ -16,7 +16,6 @@ NM_CONFIG_DIRS = (
     "/run/NetworkManager/conf.d",
     "/usr/lib/NetworkManager/conf.d",
 )
-CLOUD_SETUP = frozenset({"nm-cloud-setup.timer", "nm-cloud-setup.service"})
 NETWORKD_UNIT = "systemd-networkd.service"
 NETWORKD_DIRS = (
     "/etc/systemd/network",
@@ -35,22 +34,16 @@ _SECTION = re.compile(r"^\[(\w+)\]")
 
 @on_member("same")
 def nm(context: PreflightContext) -> Iterable[Finding]:
-    """NetworkManager takes over unknown links and removes their addresses."""
+    """NetworkManager leaves these links alone when it starts or reloads, but not when it deactivates all."""
     active, has_flannel = context.host.active_units(), context.spec.networking.has_flannel
     if NM_UNIT in active and has_flannel and not _nm_ignores_pod_links(context):
         yield Finding(
             "NetworkManager",
-            "NetworkManager would manage the links of the pod network (cni0, flannel*, veth*)",
-            f"printf '[keyfile]\\nunmanaged-devices=interface-name:cni*;interface-name:flannel*;"
-            f"interface-name:veth*\\n' > {NM_CONFIG_DIRS[0]}/kubeboot.conf; systemctl reload NetworkManager",
+            "NetworkManager does not ignore the links of the pod network (cni0, flannel*), so they would "
+            "lose their addresses and routes with `nmcli networking off`",
+            f"printf '[keyfile]\\nunmanaged-devices+=interface-name:cni*;interface-name:flannel*\\n' "
+            f"> {NM_CONFIG_DIRS[0]}/kubeboot.conf; systemctl reload NetworkManager",
             "warning",
-        )
-    if (active | config_dirs.enabled_units(context)) & CLOUD_SETUP:
-        yield Finding(
-            "NMCloudSetup",
-            "nm-cloud-setup is active or starts at boot: it deletes the pods' routes every few minutes",
-            "systemctl disable --now nm-cloud-setup.timer nm-cloud-setup.service "
-            "(then reboot to remove its routing rules)",
         )
 
 

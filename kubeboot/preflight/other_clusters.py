@@ -110,14 +110,17 @@ def others(context: PreflightContext) -> Iterable[Finding]:
         if unit in (active | installed | enabled) - expected:
             name = f"Service-{unit.split('.')[0]}"
             message = f"{unit} {_describe_state(unit, active, enabled)} this machine"
+            # Uninstallers also delete /var/lib/kubelet and the links of the pod network.
+            disable = f"if it is not needed: systemctl disable --now {unit} && {_retire(context, unit)}"
             if unit in (active | enabled) - _RUNTIMES:
-                yield MachineInUse(name, message, foreign_cluster.OTHER_MACHINES)
+                yield MachineInUse(name, message, foreign_cluster.OTHER_MACHINES, member_hint=disable)
             else:
                 level: Level = "error" if unit in active | enabled else "warning"
                 socket = cri.DOCKER_ENDPOINT if "docker" in unit else cri.CRIO_ENDPOINT
                 use = f"use it with --cri-socket {socket}; " if unit in _RUNTIMES else ""
                 retire = f" && {_retire(context, unit)}" if removal.startswith("systemctl disable") else ""
-                yield Finding(name, message, f"{use}if it is not needed, remove it: {removal}{retire}", level)
+                hint = f"{use}if it is not needed, remove it: {removal}{retire}"
+                yield Finding(name, message, hint, level, member_hint=disable)
     if context.node.cri_socket:
         return
     docker = next((unit for unit in DOCKER if unit in active | enabled), "")
@@ -126,7 +129,7 @@ def others(context: PreflightContext) -> Iterable[Finding]:
             "Service-docker",
             f"{docker} {_describe_state(docker, active, enabled)} this machine: Docker can share containerd "
             "with the kubelet, and can set the forwarding policy to DROP",
-            f"`kubeboot reset` keeps the files that Docker needs; if Docker is not needed: {DOCKER[docker]}",
+            f"if Docker is not needed: {DOCKER[docker]}",
             "warning",
         )
     elif docker:
@@ -381,6 +384,7 @@ def subnet(context: PreflightContext) -> Iterable[Finding]:
             f"{SUBNET_FILE} is from a cluster with the pod subnet {','.join(networks)}; this one has "
             f"{', '.join(pod_subnets)}",
             f"rm {SUBNET_FILE}",
+            member_hint=f"remove {SUBNET_FILE}, then delete this Node's flannel pod, which writes it again",
         )
     bridge = next((link for link in context.host.links() if link.name == "cni0"), None)
     addresses = [address for address in bridge.addresses if "." in address] if bridge else []

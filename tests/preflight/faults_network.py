@@ -109,7 +109,6 @@ FAULTS = (
         ),
     ),
     Fault("55", "Dhcpcd", "warning", f"{UNITS}, /etc/dhcpcd.conf", run("dhcpcd.service")),
-    Fault("56", "NMCloudSetup", "error", UNITS, run("nm-cloud-setup.timer")),
     Fault("63", "Resolver", "warning", "/etc/resolv.conf", facts(nameservers=("127.0.0.53",))),
     Fault("63", "ResolverEmpty", "warning", "/etc/resolv.conf", facts(nameservers=())),
     Fault(

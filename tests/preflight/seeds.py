@@ -75,13 +75,18 @@ class Stage:
     environ: Mapping[str, str] = dataclasses.field(default_factory=dict)
     cluster: ClusterToJoin | None = None
     touched: bool = False
+    is_diagnosis: bool = False
+    downloads: bool = False
 
-    def findings(self, ignored: frozenset[str] = frozenset()) -> tuple[Finding, ...]:
+    def context(self) -> PreflightContext:
         settings = node_settings.derive(self.spec, self.facts, self.role)
         scene = PreflightContext(
             self.spec, settings, self.facts, self.host, self.touched, self.environ, self.cluster
         )
-        return checks.run_checks(scene, checks.CHECKS, ignored)
+        return dataclasses.replace(scene, is_diagnosis=self.is_diagnosis, downloads_artifacts=self.downloads)
+
+    def findings(self, ignored: frozenset[str] = frozenset()) -> tuple[Finding, ...]:
+        return checks.run_checks(self.context(), checks.CHECKS, ignored)
 
 
 Seed = Callable[[Stage], None]

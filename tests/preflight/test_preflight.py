@@ -103,9 +103,9 @@ def _on_the_page(finding: str, documented: set[tuple[str, str]]) -> str:
 def test_all_faults_are_reported_at_once() -> None:
     stage = Stage(seeds.fit())
     for fault in FAULTS:
-        if fault.finding in ("Swap", "Port-6443", "NMCloudSetup", "CNIState"):
+        if fault.finding in ("Swap", "Port-6443", "NetworkManager", "CNIState"):
             fault.seed(stage)
-    assert {"Swap", "Port-6443", "NMCloudSetup", "CNIState"} == {f.name for f in stage.findings()}
+    assert {"Swap", "Port-6443", "NetworkManager", "CNIState"} == {f.name for f in stage.findings()}
 
 
 def test_no_finding_is_reported_twice() -> None:

@@ -91,7 +91,6 @@ FOUND: tuple[tuple[str, str, Seed], ...] = (
             put("/etc/NetworkManager/conf.d/k.conf", "#unmanaged-devices=interface-name:cni*\n"),
         ),
     ),
-    ("enabled", "NMCloudSetup", wanted("nm-cloud-setup.timer")),
     ("dash", IP_FORWARD, put(SYSCTL, "-net.ipv4.ip_forward=0\n")),
     ("first-word", IP_FORWARD, put(SYSCTL, "net.ipv4.ip_forward = 0 # hardened\n")),
     ("shell", "ModuleDisabled-overlay", put(MODPROBE, "install overlay /bin/sh -c 'exit 1'\n")),

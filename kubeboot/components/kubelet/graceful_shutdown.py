@@ -33,10 +33,16 @@ class ClaimLogindDropIn(Step):
         return files.undo_path(view, LOGIND_DROP_IN)
 
 
+def period(config: Mapping[str, Any]) -> float:
+    """Return the seconds for which a kubelet with this configuration delays a shutdown."""
+    groups = config.get("shutdownGracePeriodByPodPriority") or ()
+    by_priority = sum(group.get("shutdownGracePeriodSeconds", 0) for group in groups)
+    return by_priority or syntax.parse_go_duration(str(config.get("shutdownGracePeriod"))) or 0.0
+
+
 def steps(node: NodeSettings, config: Mapping[str, Any]) -> tuple[Step, ...]:
     """Return the step if this KubeletConfiguration has a shutdown grace period."""
-    period = syntax.parse_go_duration(config.get("shutdownGracePeriod") or "0s")
-    if not period and not config.get("shutdownGracePeriodByPodPriority"):
+    if not period(config):
         return ()
     title = "Record the kubelet's drop-in for systemd-logind"
     return (
