@@ -17,6 +17,7 @@ from kubeboot.preflight.model import Finding
 from tests.cli.actions import cluster_file, replaced
 from tests.cli.support import run
 from tests.every import every
+from tests.fakes.datacentre.centre import DataCentre
 
 HINT, ADAPTED = "set --service-cidr", "set networking.serviceSubnet in the Cluster file"
 
@@ -85,3 +86,12 @@ def test_events_and_findings_are_adapted(settings: Settings, capsys: pytest.Capt
     data = {"findings": [results.finding_data(finding)]}
     command_output.print_output(runtime, "Diagnosis", data, lambda: results.format_findings([finding], 1))
     assert "".join(capsys.readouterr()).count(ADAPTED) == 3
+
+
+@pytest.mark.sim
+@pytest.mark.slow
+def test_a_command_over_ssh_notices_that_the_machines_have_no_kubeboot() -> None:
+    centre = DataCentre()
+    centre.run(f"up --config {centre.config('cp-1 w-1')}").require_success()
+    done = centre.run(f"doctor --config {centre.config('cp-1')}")
+    assert "`sudo kubeboot doctor` on it (if that machine has no kubeboot, copy kubeboot.pyz" in done.text
