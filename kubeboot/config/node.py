@@ -51,6 +51,8 @@ class NodeSettings:
     """SELinux is enforcing or permissive."""
     can_lower_oom_score: bool = True
     labels: tuple[tuple[str, str], ...] = ()
+    inherited_labels: frozenset[str] = frozenset()
+    """The names of the `labels` that only the kubelet's flags specify. They apply when a Node registers."""
     former_labels: tuple[str, ...] = ()
     """The names of labels that the configuration removes from an existing Node."""
     taints: tuple[tuple[str, str, str], ...] = ()
@@ -83,6 +85,11 @@ class NodeSettings:
     """The factor by which the startup timeouts of static pods are extended."""
     keeps_timeouts: bool = False
     """The machine is already part of a running cluster, so `timeout_scale` changes no existing file."""
+
+    @property
+    def requested_labels(self) -> tuple[tuple[str, str], ...]:
+        """The labels that this run sets on the Node, whatever it has now."""
+        return tuple(label for label in self.labels if label[0] not in self.inherited_labels)
 
     @property
     def runtime_endpoint(self) -> str:

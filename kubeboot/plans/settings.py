@@ -161,7 +161,7 @@ def resolve_machine(
 
     `spec` is the result of `resolve_cluster`. `stored`: the cluster's settings, if this run may change them.
     """
-    existing, keeps_taints = machine.node, False
+    existing, keeps_taints, requested_labels = machine.node, False, spec.node.labels
     former_taints: tuple[tuple[str, str, str], ...] = ()
     if existing is not None:
         options = existing.options or NodeOptions()
@@ -185,6 +185,7 @@ def resolve_machine(
         keeps_taints=keeps_taints,
         was_single=any(each.single for each in (stored, applied) if each) and not spec.single,
         former_taints=former_taints,
+        inherited_labels=frozenset(spec.node.labels.keys() - requested_labels.keys()),
         former_labels=tuple(sorted(labels)),
         former_sans=_removed_sans(applied, spec) if applied else (),
         keeps_timeouts=machine.is_running,

@@ -110,7 +110,7 @@ def _address_step(node: NodeSettings) -> Step:
 
 
 def _label_steps(node: NodeSettings) -> tuple[Step, ...]:
-    labels = (*config.load_balancer_labels(node), *node.labels)
+    labels = (*config.load_balancer_labels(node), *node.requested_labels)
     if not (labels or node.taints or node.former_taints or node.former_labels):
         return ()
     step = node_registration.MarkNode(

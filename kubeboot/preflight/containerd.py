@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import fnmatch
 import re
-import tomllib
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from kubeboot.components.effective.containerd import find_values, read_config, read_list
 from kubeboot.components.runtime.containerd import CERTS
 from kubeboot.config import containerd
 from kubeboot.config.versions import OLDEST_CONTAINERD
@@ -58,7 +57,7 @@ def config(context: PreflightContext) -> Iterable[Finding]:
             "warning",
         )
         return
-    disabled = [name for name in _read_list(settings, "disabled_plugins") if name in REQUIRED_PLUGINS]
+    disabled = [name for name in read_list(settings, "disabled_plugins") if name in REQUIRED_PLUGINS]
     if disabled:
         yield Finding(
             "CRIDisabled",
@@ -67,7 +66,7 @@ def config(context: PreflightContext) -> Iterable[Finding]:
             f"remove the plugin from disabled_plugins in {containerd.CONFIG}",
             "warning",
         )
-    uses_systemd = set(_find_values(settings, "SystemdCgroup"))
+    uses_systemd = set(find_values(settings, "SystemdCgroup"))
     if False in uses_systemd and True not in uses_systemd:
         yield Finding(
             "CgroupDriver",
@@ -82,7 +81,7 @@ def kept_config(context: PreflightContext) -> Iterable[Finding]:
     """Check that an adopted machine's user-managed config.toml refers to kubeboot's registry settings."""
     if not (context.node.keeps_containerd_config and context.spec.registries):
         return
-    paths = ":".join(map(str, _find_values(_effective_config(context), "config_path"))).split(":")
+    paths = ":".join(map(str, find_values(_effective_config(context), "config_path"))).split(":")
     if CERTS not in paths:
         yield Finding(
             "ContainerdRegistries",
@@ -94,48 +93,13 @@ def kept_config(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _effective_config(context: PreflightContext) -> Mapping[str, Any] | None:
-    """Return the configuration from `containerd config dump` or the files, or None if it is invalid.
+    """Return containerd's configuration, or None if it is invalid.
 
     kubeboot's own file is not checked: a step corrects it.
     """
     if context.is_managed and "containerd" not in context.facts.commands:
         return {}
-    try:
-        dumped = context.host.runtime_config() if "containerd" in context.facts.commands else ""
-        return tomllib.loads(dumped) if dumped else _merged_files(context)
-    except tomllib.TOMLDecodeError:
-        return None
-
-
-def _merged_files(context: PreflightContext) -> Mapping[str, Any]:
-    main = tomllib.loads(context.text(containerd.CONFIG))
-    merged = dict(main)
-    for pattern in _read_list(main, "imports"):
-        directory, _, names = pattern.rpartition("/")
-        for name in fnmatch.filter(context.host.listdir(directory), names):
-            imported = tomllib.loads(context.text(f"{directory}/{name}"))
-            disabled = [*_read_list(merged, "disabled_plugins"), *_read_list(imported, "disabled_plugins")]
-            merged |= {**imported, "plugins": [merged.get("plugins"), imported.get("plugins")]}
-            merged["disabled_plugins"] = disabled
-    return merged
-
-
-def _read_list(settings: Mapping[str, Any], key: str) -> list[str]:
-    """Return the list, or an empty list if the value has another type, which containerd itself reports."""
-    value = settings.get(key)
-    return [str(item) for item in value] if isinstance(value, list) else []
-
-
-def _find_values(settings: object, key: str) -> Iterable[object]:
-    """Yield the values of a key at any depth."""
-    if isinstance(settings, dict):
-        for name, value in settings.items():
-            if name == key:
-                yield value
-            yield from _find_values(value, key)
-    elif isinstance(settings, list):
-        for value in settings:
-            yield from _find_values(value, key)
+    return read_config(context.host, is_installed="containerd" in context.facts.commands)
 
 
 @on_member("adapt")

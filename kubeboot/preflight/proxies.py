@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import functools
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from kubeboot.artifacts import http
+from kubeboot.components.effective.services import read_service
 from kubeboot.components.kubelet.kubelet_service import ENVIRONMENT_FILES, effective_environment_file
-from kubeboot.config import containerd
+from kubeboot.config import containerd, cri, endpoint
+from kubeboot.host import batch_reads
+from kubeboot.pki import addresses
 from kubeboot.preflight import config_dirs
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 
@@ -19,6 +23,12 @@ OUR_DROP_INS = (
     "11-adopted.conf",
 )
 UNITS = (containerd.UNIT, "kubelet.service")
+_RUNTIME_UNITS = {
+    "": containerd.UNIT,
+    cri.CRIO_ENDPOINT: "crio.service",
+    cri.DOCKER_ENDPOINT: "docker.service",
+}
+"""The service that pulls images, by the endpoint of the external runtime."""
 PROXY_VARIABLES = ("HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy")
 ENVIRONMENT_FILE = "/etc/environment"
 PROFILE_DIR = "/etc/profile.d"
@@ -32,25 +42,109 @@ _LIMIT = re.compile(r"^DefaultLimitNOFILE=(?:\d+:)?(\d+)\s*$", re.MULTILINE)
 
 @on_member("same")
 def command(context: PreflightContext) -> Iterable[Finding]:
-    """Check the proxy in kubeboot's own environment, which applies to kubeboot's requests."""
-    name = next((name for name in PROXY_VARIABLES if context.environ.get(name)), "")
-    no_proxy = http.proxy_variable(context.environ, "no_proxy")
-    missing = [part for part in bypass(context).split(",") if not http.is_exempt(no_proxy, part)]
+    """Check the proxy in kubeboot's own environment. kubectl prefers NO_PROXY, and curl prefers no_proxy."""
+    name = _proxy_name(context.environ)
+    if not name:
+        return
+    upper = http.proxy_variable(context.environ, "no_proxy")
+    lower = context.environ.get("no_proxy") or upper
     ranges = (*context.spec.networking.pod_ranges, *context.spec.networking.service_ranges)
-    if name and any(part in missing for part in ranges):
-        current = filter(None, re.split(r"[,\s]+", no_proxy))
+    lacks_ranges = not all(http.is_exempt(upper, part) for part in ranges)
+    if lacks_ranges or not all(http.is_exempt(each, _endpoint_host(context)) for each in (upper, lower)):
+        parts = filter(None, re.split(r"[,\s]+", f"{upper},{lower},{bypass(context)}"))
+        value = ",".join(dict.fromkeys(parts))
         yield Finding(
             "ProxyBypass",
             f"{name} is set, so requests to the cluster's own addresses would go through that proxy",
-            f"export NO_PROXY={','.join(dict.fromkeys((*current, *missing)))}",
+            f"export NO_PROXY={value} no_proxy={value}",
+            "error" if lacks_ranges else "warning",
         )
+
+
+def _proxy_name(environment: Mapping[str, str]) -> str:
+    return next((name for name in PROXY_VARIABLES if environment.get(name)), "")
+
+
+@on_member("same")
+def runtime(context: PreflightContext) -> Iterable[Finding]:
+    """Check that the container runtime has a proxy if this machine uses one. A mirror replaces it."""
+    node, name = context.node, _proxy_name(context.environ)
+    files = [path for path, text in _login_files(context).items() if _SHELL_PROXY.search(text)]
+    unit, is_ours = _RUNTIME_UNITS.get(node.cri_socket), not (node.cri_socket or node.keeps_containerd)
+    if not (name or files) or not unit or node.role not in ("control_plane", "worker"):
+        return
+    has_mirror = any(each.mirrors or each.server for each in context.spec.registries)
+    if has_mirror or (is_ours and context.spec.containerd.https_proxy) or _has_https_proxy(context, unit):
+        return
+    yield Finding(
+        "ProxyRuntime",
+        f"{f'{name} is set' if name else f'{files[0]} sets a proxy'}, but {unit} has no HTTPS proxy, so it "
+        "pulls the images of your pods directly",
+        "if registries need the proxy, "
+        + (
+            "set containerd.httpsProxy in the cluster's configuration, and apply it to every machine"
+            if is_ours
+            else f"set HTTPS_PROXY and NO_PROXY with `systemctl edit {unit}`, and restart that service"
+        ),
+        "warning",
+    )
+
+
+def _has_https_proxy(context: PreflightContext, unit: str) -> bool:
+    """Docker can also have its proxy in a file. A stopped service will inherit systemd's defaults."""
+    service = read_service(context.host, unit)
+    if any(
+        http.proxy_variable(each.environment, "https_proxy") for each in (service, service.after_restart())
+    ):
+        return True
+    if unit == "docker.service" and "https-proxy" in context.text("/etc/docker/daemon.json"):
+        return True
+    defaults = () if service.pid else config_dirs.read_manager_config(context)
+    return any(_UNIT_PROXY.search(text) for _, text in defaults)
+
+
+@on_member("same")
+def units(context: PreflightContext) -> Iterable[Finding]:
+    """Check that containerd and the kubelet do not send requests for the cluster to a proxy."""
+    names = [unit for unit in UNITS if unit != containerd.UNIT or not context.node.cri_socket]
+    found = batch_reads.read_together(functools.partial(read_service, context.host, unit) for unit in names)
+    findings = []
+    for unit, service in zip(names, found, strict=True):
+        if name := _unlimited_proxy(service.after_restart().environment):
+            path = service.unit.environment[name].path
+            is_unit_file = path in service.unit.paths
+            prefix = "[Service]\\nEnvironment=" if is_unit_file else ""
+            message = f"{path} sets a proxy, which also applies to requests to the cluster"
+            hint = (
+                f"printf '\\n{prefix}NO_PROXY={bypass(context)}\\n' >> {path}; "
+                "systemctl daemon-reload (then restart the service if it is running)"
+            )
+            is_drop_in = is_unit_file and path.endswith(".conf")
+            findings.append(Finding("ProxyUnit", message, hint, "error" if is_drop_in else "warning"))
+        elif context.is_managed and (name := _unlimited_proxy(service.environment)):
+            message = f"{unit} runs with {name}, which also applies to requests to the cluster"
+            hint = (
+                f"systemctl daemon-reload && systemctl restart {unit} (if `systemctl show-environment` "
+                "lists the proxy, first add NO_PROXY where it is set)"
+            )
+            findings.append(Finding("ProxyUnit", message, hint, "warning"))
+    return dict.fromkeys(findings)
+
+
+def _unlimited_proxy(environment: Mapping[str, str]) -> str:
+    """Return the name of a proxy variable that applies to all requests, or an empty string."""
+    return "" if http.proxy_variable(environment, "no_proxy") else _proxy_name(environment)
+
+
+def _login_files(context: PreflightContext) -> dict[str, str]:
+    names = (name for name in context.host.listdir(PROFILE_DIR) if name.endswith(".sh"))
+    return context.texts((ENVIRONMENT_FILE, *(f"{PROFILE_DIR}/{name}" for name in names)))
 
 
 @on_member("same")
 def logins(context: PreflightContext) -> Iterable[Finding]:
     """Check for proxies in the environment of login shells, which kubectl uses."""
-    names = (name for name in context.host.listdir(PROFILE_DIR) if name.endswith(".sh"))
-    texts = context.texts((ENVIRONMENT_FILE, *(f"{PROFILE_DIR}/{name}" for name in names)))
+    texts = _login_files(context)
     if any(map(_SHELL_NO_PROXY.search, texts.values())):
         return
     for path in (path for path, text in texts.items() if _SHELL_PROXY.search(text)):
@@ -124,14 +218,8 @@ def arguments(context: PreflightContext) -> Iterable[Finding]:
 def drop_ins(context: PreflightContext) -> Iterable[Finding]:
     """Check for drop-ins that other software or the user has added to the cluster's units."""
     for unit, path, text in _foreign_drop_ins(context):
-        if _UNIT_PROXY.search(text) and not _UNIT_NO_PROXY.search(text):
-            yield Finding(
-                "ProxyUnit",
-                f"{path} sets a proxy, which also applies to requests to the cluster",
-                f"printf '\\n[Service]\\nEnvironment=NO_PROXY={bypass(context)}\\n' >> {path}; "
-                "systemctl daemon-reload (then restart the service if it is running)",
-            )
-        elif (unit in UNITS and not context.is_managed) or re.search(r"^ExecStart=", text, re.MULTILINE):
+        is_unexpected = unit in UNITS and not context.is_managed and not _UNIT_PROXY.search(text)
+        if is_unexpected or re.search(r"^ExecStart=", text, re.MULTILINE):
             yield Finding(
                 f"DropIn-{path.rpartition('/')[2]}",
                 f"{path} changes the settings of a unit that kubeboot installs",
@@ -154,13 +242,18 @@ def _foreign_drop_ins(context: PreflightContext) -> Iterable[tuple[str, str, str
 def bypass(context: PreflightContext) -> str:
     """Return the value of NO_PROXY for this cluster."""
     networking = context.spec.networking
-    addresses = (address for nic in context.facts.nics for address in nic.addresses)
-    own_network = next((a for a in addresses if a.startswith(f"{context.node.address}/")), "")
+    assigned = (address for nic in context.facts.nics for address in nic.addresses)
+    own_network = next((a for a in assigned if a.startswith(f"{context.node.address}/")), "")
     subnets = filter(None, (networking.pod_subnet, networking.service_subnet))
     own = own_network or context.node.address
-    return ",".join(("127.0.0.1", "localhost", *subnets, own, f".{networking.dns_domain}", ".svc"))
+    names = (_endpoint_host(context), f".{networking.dns_domain}", ".svc")
+    return ",".join(dict.fromkeys(("127.0.0.1", "localhost", *subnets, own, *names)))
+
+
+def _endpoint_host(context: PreflightContext) -> str:
+    return addresses.host_of(endpoint.control_plane_endpoint(context.spec, context.node.address))
 
 
 CHECKS: tuple[Check, ...] = (
-    command, logins, services, open_files, arguments, drop_ins,
+    command, runtime, units, logins, services, open_files, arguments, drop_ins,
 )  # fmt: skip

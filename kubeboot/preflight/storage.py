@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from kubeboot.components.kubelet.kubelet_service import CONFIG_DIR
+from kubeboot.components.effective.kubelet import read_next_value
 from kubeboot.config import containerd
 from kubeboot.host.commands import EVICTION_THRESHOLDS, is_low_on_bytes, is_low_on_inodes
 from kubeboot.host.model import Mount
@@ -46,11 +46,9 @@ def space(context: PreflightContext) -> Iterable[Finding]:
 
 @on_member("same")
 def pressure(context: PreflightContext) -> Iterable[Finding]:
-    if _has_own_thresholds(context):
-        return
     for path, disk in read_each(context.host.space, EVICTION_THRESHOLDS).items():
         threshold = EVICTION_THRESHOLDS[path]
-        if is_low_on_bytes(disk, threshold):
+        if is_low_on_bytes(disk, threshold) and not _has_own_thresholds(context):
             yield Finding(
                 f"DiskPressure-{path_to_name(path)}",
                 f"{path} is {disk.free / disk.size:.0%} free; the kubelet evicts pods below {threshold:.0%}",
@@ -59,9 +57,9 @@ def pressure(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _has_own_thresholds(context: PreflightContext) -> bool:
-    """Return whether the configuration or a local drop-in sets the kubelet's eviction thresholds."""
-    drop_ins = context.texts(f"{CONFIG_DIR}/{name}" for name in context.host.listdir(CONFIG_DIR))
-    return "evictionHard" in context.spec.kubelet or any("evictionHard" in text for text in drop_ins.values())
+    """Return whether a setting or flag replaces the kubelet's default eviction thresholds."""
+    own = read_next_value(context.host, context.spec, "evictionHard", is_managed=context.is_managed)
+    return own is not None
 
 
 @on_member("same")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.effective.kubelet import read_next_value
 from kubeboot.preflight import config_dirs
 from kubeboot.preflight.model import Check, Find, Finding, PreflightContext, on_member
 
@@ -22,8 +22,6 @@ _ZRAM_UNITS = re.compile(
 SWAP_UNITS = ("dphys-swapfile.service", "swapspace.service")
 """Services that create swap files."""
 _SWAPON = re.compile(r"^[^#\n]*\bswapon\b", re.MULTILINE)
-_ALLOWED = re.compile(r"^[^#\n]*(failSwapOn: false|--fail-swap-on=false)", re.MULTILINE)
-_KUBELET_FILES = (kubelet_service.ADOPTED_CONFIG, kubelet_service.CONFIG)
 GENERATOR_DIR = "/run/systemd/generator.late"
 """Contains units for the swap partitions that systemd finds at boot by their GPT type."""
 
@@ -128,14 +126,8 @@ def _swap_units(context: PreflightContext, directory: str) -> list[str]:
 
 
 def _is_allowed(context: PreflightContext) -> bool:
-    """Return whether the cluster configuration or an adopted machine's own settings allow swap."""
-    if context.spec.kubelet.get("failSwapOn") is False:
-        return True
-    if not context.is_managed:
-        return False
-    texts = context.texts((*_KUBELET_FILES, *kubelet_service.ENVIRONMENT_FILES))
-    paths = filter(None, (*_KUBELET_FILES, kubelet_service.effective_environment_file(texts)))
-    return any(_ALLOWED.search(texts[path]) for path in paths)
+    """Return whether the kubelet will start with swap the next time."""
+    return read_next_value(context.host, context.spec, "failSwapOn", is_managed=context.is_managed) is False
 
 
 def _unless_allowed(check: Find) -> Check:

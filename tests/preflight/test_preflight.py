@@ -56,6 +56,9 @@ def test_an_injected_fault_causes_only_its_own_finding(fault: Fault) -> None:
     related = {
         "DiskSpace": {"DiskPressure"},
         "CgroupController": {"CgroupController"},
+        "ProxyBypass": {"ProxyRuntime"},
+        "ProxyEnvironment": {"ProxyRuntime"},
+        "KubeletOverride": {"KubeletExtraArgs"},
         "CIDRFull": {"CIDRFull"},
         "NodeAddressLost": {"PublicPorts"},
     }
@@ -211,7 +214,8 @@ def test_kernel_modules_and_time_sync_are_not_checked_in_a_container() -> None:
 
 def test_a_proxy_that_exempts_the_cluster_subnets_causes_no_finding() -> None:
     stage = Stage(seeds.fit())
-    stage.environ = {"HTTPS_PROXY": "http://proxy:3128", "NO_PROXY": "10.96.0.0/12,10.244.0.0/16"}
+    seeds.spec(containerd={"httpsProxy": "http://proxy:3128"})(stage)
+    stage.environ = {"HTTPS_PROXY": "http://proxy:3128", "NO_PROXY": "10.96.0.0/12,10.244.0.0/16,192.0.2.11"}
     assert names(stage) == []
     stage.environ = {"HTTPS_PROXY": "http://proxy:3128", "NO_PROXY": "*"}
     assert names(stage) == []

@@ -208,7 +208,9 @@ NO_FAULT: tuple[tuple[str, Seed], ...] = (
     ("the kernel's range", host(
         lambda h: h.sysctls.update({"net.ipv4.ip_local_port_range": "32768\t60999"}))),
     ("a disk of etcd's own", put("/var/lib/etcd/lost+found/.keep")),
-    ("a proxy that spares the cluster", put("/etc/environment", "HTTPS_PROXY=http://p\nNO_PROXY=.svc\n")),
+    ("a proxy that spares the cluster", all_of(
+        put("/etc/environment", "HTTPS_PROXY=http://p\nNO_PROXY=.svc\n"),
+        seeds.spec(containerd={"httpsProxy": "http://p"}))),
     ("containerd as its package has it", put(CONTAINERD, "version = 3\nroot = '/var/lib/containerd'\n")),
     ("what Fedora ships", put(
         f"{UNITS}/service.d/10-timeout.conf", "[Service]\nTimeoutStopSec=9\n")),

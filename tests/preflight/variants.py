@@ -151,7 +151,10 @@ NO_FAULT: tuple[tuple[str, Seed], ...] = (
     ("a module with options", put(MODPROBE, "install overlay /sbin/modprobe --ignore-install overlay\n")),
     (
         "a proxy that spares wider networks",
-        environ(https_proxy="http://p:1", NO_PROXY=_networks("10.0.0.0/8", "192.0.2.0/24")),
+        all_of(
+            environ(https_proxy="http://p:1", NO_PROXY=_networks("10.0.0.0/8", "192.0.2.0/24")),
+            spec(containerd={"httpsProxy": "http://p:1"}),
+        ),
     ),
     ("the name that Debian's installer gives", facts(hostname="debian")),
     ("a guest of VirtualBox", _keeps_time("vboxadd-service.service")),

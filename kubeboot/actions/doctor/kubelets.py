@@ -7,6 +7,7 @@ from collections.abc import Iterable
 
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.components.credentials import certificate_approver
+from kubeboot.components.effective import static_pods as effective_pods
 from kubeboot.components.kubelet import serving
 from kubeboot.components.kubelet.config import ADDRESS
 from kubeboot.config import derived
@@ -44,7 +45,8 @@ def certificates(context: DoctorContext) -> Iterable[Finding]:
     ready = {node["metadata"]["name"] for node in context.nodes if waits.is_ready(node)}
     nodes = [node for node in cluster.list_nodes(context.api) if node.name in ready] if ready else []
     problems = serving.problems(context.host, nodes, authority)
-    if context.spec.api_server.verify_kubelets:
+    flags = effective_pods.read_flags(context.host, "kube-apiserver") if problems else {}
+    if flags.get("kubelet-certificate-authority") if flags else context.spec.api_server.verify_kubelets:
         for name, problem in sorted(problems.items()):
             yield Finding(
                 f"KubeletCertificate-{name}",

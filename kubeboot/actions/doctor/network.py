@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterable, Mapping
 
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.effective import kubelet as effective_kubelet
 from kubeboot.components.load_balancer.haproxy import CONFIG, UNNAMED_SERVERS, health_port
 from kubeboot.components.network import flannel_backends, flannel_routes, packet_rules, pod_addresses
 from kubeboot.components.network import network_policies as policies
@@ -24,7 +24,6 @@ from kubeboot.pki import addresses, profiles
 from kubeboot.pki.addresses import loopback
 from kubeboot.preflight.model import Finding
 
-_NODE_IP = re.compile(rb"--node-ip=([^\s,\"]+)")
 VTEP = "flannel.alpha.coreos.com/backend-data"
 """The Node annotation with the MAC address of flannel's VXLAN device."""
 _SEPARATE = 5
@@ -33,9 +32,9 @@ _SEPARATE = 5
 
 def former_address(context: DoctorContext) -> Iterable[Finding]:
     """Check that this machine still has the address that the cluster knows it by."""
-    flag = _NODE_IP.search(context.host.read(kubelet_service.FLAGS) or b"")
+    used = effective_kubelet.read_running(context.host, context.spec.kubernetes_version).addresses
     own = {address.partition("/")[0] for link in context.host.links() for address in link.addresses}
-    if flag and (known := flag[1].decode()) not in own:
+    if used and (known := used[0]) not in own:
         yield Finding(
             "Address",
             f"the cluster knows this machine as {known}, but no interface has that address, so its kubelet "

@@ -8,13 +8,13 @@ from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot.actions.doctor.context import DoctorContext
+from kubeboot.components.effective import kubelet as effective_kubelet
 from kubeboot.components.network import coredns
 from kubeboot.config.node import RESOLVED_RESOLV_CONF
 from kubeboot.host.datagrams import SendsDatagrams
 from kubeboot.kube.clients import dns
 from kubeboot.pki.addresses import is_ip
 from kubeboot.plans import node_settings
-from kubeboot.preflight import kubelet_settings
 from kubeboot.preflight.model import Finding
 from kubeboot.preflight.network import MAX_NAME_SERVERS
 
@@ -89,9 +89,15 @@ def _read_servers(context: DoctorContext, path: str) -> tuple[str, ...]:
     return tuple(dict.fromkeys(filter(is_ip, _NAME_SERVER.findall(text))))[:MAX_NAME_SERVERS]
 
 
+def _resolv_conf(context: DoctorContext) -> str:
+    """Return the resolv.conf that the kubelet passes to pods, or "" if no file or flag specifies one."""
+    settings = effective_kubelet.read_settings(context.host, context.spec.kubernetes_version)
+    return str(settings.value("resolvConf") or "")
+
+
 def _current_servers(context: DoctorContext) -> tuple[str, ...]:
     """Return the name servers that a new CoreDNS pod should get; none if pods can reach none of them."""
-    configured = kubelet_settings.read_resolv_conf_path(context.host)
+    configured = _resolv_conf(context)
     automatic = ("/etc/resolv.conf", RESOLVED_RESOLV_CONF, node_settings.OWN_RESOLV_CONF)
     if configured and (configured not in automatic or "resolvConf" in context.spec.kubelet):
         return _read_servers(context, configured)
@@ -100,6 +106,6 @@ def _current_servers(context: DoctorContext) -> tuple[str, ...]:
 
 
 def _restart_hint(context: DoctorContext) -> str:
-    path = kubelet_settings.read_resolv_conf_path(context.host)
+    path = _resolv_conf(context)
     is_current = path and _read_servers(context, path) == _current_servers(context)
     return _RESTART if is_current else f"{context.rerun_command}; then: {_RESTART}"

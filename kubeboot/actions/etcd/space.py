@@ -6,6 +6,7 @@ import dataclasses
 import json
 
 from kubeboot.actions.machine import membership
+from kubeboot.components.effective import static_pods as effective_pods
 from kubeboot.components.etcd import local_member, snapshots
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostView
@@ -81,9 +82,7 @@ def advise(host: HostView, address: str, members: int) -> RoomAdvice:
 
 def read_quota(host: HostView) -> int:
     """Return the quota that the local member is started with; 0 if it uses etcd's default."""
-    value = local_member.manifest_flags(local_member.read_manifest(host, local_member.ETCD)).get(
-        QUOTA_FLAG, ""
-    )
+    value = effective_pods.read_flags(host, local_member.ETCD).get(QUOTA_FLAG, "")
     return int(value) if value.isdecimal() else 0
 
 

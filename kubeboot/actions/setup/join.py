@@ -85,7 +85,7 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
         kubeboot_version.record(local_api)
     problem = ""
     if options.role == "worker":  # its Node is Ready, so its own path to the API works
-        moved_machine.warn_of_recorded_address(machine.api, machine.node, emit)
+        moved_machine.warn_of_recorded_address(machine.api, machine.host, machine.node, emit)
     else:
         problem = endpoint_check.check(local_api, machine.host, machine.spec, emit, waits=outcome.changed > 0)
     advice = ": join one more control plane"
@@ -171,6 +171,8 @@ def _read_machine(
         )
     membership.require_same_name(member, options.spec.node.name)
     facts = preflight.require_ip(spec, options.role, facts, host, options, emit)
+    if options.role == "worker":  # on a control plane, a kubelet flag must not move etcd and the API server
+        spec = moved_machine.with_kubelet_address(spec, host, facts)
     surroundings = preflight.load_join_context(api, cluster)
     existing = existing_settings.read_node(host, member, surroundings.peers)
     has_node = existing is not None and any(peer.name == existing.name for peer in surroundings.peers)

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 from collections.abc import Iterable
 
 from kubeboot import errors
+from kubeboot.components.effective import kubelet as effective_kubelet
 from kubeboot.components.kubelet import serving
-from kubeboot.components.kubelet.config import ADDRESS
+from kubeboot.components.kubelet.config import address_labels
 from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.host.api import HostView
+from kubeboot.host.model import Facts, machine_addresses
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.clients.http import Endpoint, tls_context
 from kubeboot.pki import addresses
@@ -50,13 +54,25 @@ def _runs_at(host: HostView, url: str, node: str, authority: bytes) -> bool:
         return False
 
 
-def warn_of_recorded_address(api: ApiView, node: NodeSettings, emit: Emit) -> None:
+def with_kubelet_address(spec: ClusterSpec, host: HostView, facts: Facts) -> ClusterSpec:
+    """Use the address in the user's own --node-ip flag, unless the configuration specifies one."""
+    if spec.node.advertise_address or facts.uid != 0:
+        return spec
+    kubelet = effective_kubelet.read_planned(host, spec.kubernetes_version)
+    address = next(iter(kubelet.addresses), "")
+    if kubelet.origin("--node-ip") in effective_kubelet.OWN_FILES or address not in machine_addresses(facts):
+        return spec
+    return spec.model_copy(update={"node": spec.node.model_copy(update={"advertise_address": address})})
+
+
+def warn_of_recorded_address(api: ApiView, host: HostView, node: NodeSettings, emit: Emit) -> None:
     """Explain how a worker gets a certificate for its new address. A join token cannot change the label."""
     labels = ((api.get("v1", "Node", node.name) or {}).get("metadata") or {}).get("labels") or {}
-    recorded = labels.get(ADDRESS, node.address)
-    if recorded != node.address:
+    used = next(iter(effective_kubelet.read_running(host).addresses), node.address)
+    current = address_labels(dataclasses.replace(node, address=used))
+    if outdated := [f"{name}={value}" for name, value in current if labels.get(name, value) != value]:
         text = (
             f"`kubectl logs` and `exec` fail on {node.name} until a control plane accepts its new address: "
-            f"kubectl label node {node.name} {ADDRESS}={node.address} --overwrite"
+            f"kubectl label node {node.name} {' '.join(outdated)} --overwrite"
         )
         emit(Notice("warning", text))

@@ -183,7 +183,7 @@ def steps(
         on=node.name,
         requires=frozenset({"node/registered"}),
         node=node.name,
-        labels=(*_role_labels(node), *config.load_balancer_labels(node), *node.labels),
+        labels=(*_role_labels(node), *config.load_balancer_labels(node), *node.requested_labels),
         initial_labels=((NO_EXTERNAL_BALANCER, ""),),
         taints=node.taints,
         keeps_taints=node.keeps_taints,

@@ -6,6 +6,7 @@ import dataclasses
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from kubeboot import render
+from kubeboot.components.effective import kubelet as effective_kubelet
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config.rules import all_rules
 from kubeboot.config.spec import Argument, ClusterSpec, Dns, Patch
@@ -14,7 +15,6 @@ from kubeboot.fleet.adopt.comparison import (
     documents,
     file_owners,
     intended,
-    kubelet_unit,
     objects,
     requested,
     static_pods,
@@ -177,7 +177,7 @@ def _read_shareable(host: HostView, version: str) -> set[tuple[str, str]]:
 
     Flags from a file that will no longer be read are left to the comparison, which reports the right file.
     """
-    kubelet = kubelet_unit.read_running(host, version)
+    kubelet = effective_kubelet.read_running(host, version)
     files = batch_reads.fetch_and_read(host, lambda: read_each(host.read, kubelet_service.ENVIRONMENT_FILES))
     texts = {path: (data or b"").decode(errors="replace") for path, data in files.items()}
     overruled = texts.keys() - {kubelet_service.effective_environment_file(texts)}
@@ -190,5 +190,5 @@ def _read_shareable(host: HostView, version: str) -> set[tuple[str, str]]:
         and not value.startswith("/")
         and kubelet.types.get(name) != "stringSlice"
         and stored.get(name) == value
-        and kubelet_unit.origin(f"--{name}", kubelet) not in overruled
+        and kubelet.origin(f"--{name}") not in overruled
     }

@@ -8,20 +8,20 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from kubeboot.actions.setup import existing_settings
 from kubeboot.components.adoption.adopted_machine import KeptKubelet
 from kubeboot.components.cluster import foreign_cluster
-from kubeboot.components.etcd import local_member
+from kubeboot.components.effective import kubelet as effective_kubelet
+from kubeboot.components.effective import static_pods as effective_pods
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.network import pod_network
-from kubeboot.config import command_line, component_schema, containerd, cri, endpoint
+from kubeboot.config import containerd, cri, endpoint
 from kubeboot.fleet.adopt import settings
 from kubeboot.fleet.adopt.installers import recognition
 from kubeboot.kube.clients.api import Object
 from kubeboot.preflight import checks, static_pods
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
-from kubeboot.steps.restarts import API_SERVER, MANIFEST_DIR
+from kubeboot.steps.restarts import MANIFEST_DIR
 
 _OWN_PODS = ("haproxy", "keepalived")
 """kubeboot's static pods that kubeadm does not create, but that a user may have added."""
@@ -71,7 +71,7 @@ def _kubelet_settings(context: PreflightContext, own: Mapping[str, Any]) -> Iter
             f"{name} in {kubelet_service.CONFIG} cannot be kept: {refused[name]}",
             "remove the setting from that file, then run: systemctl restart kubelet",
         )
-    if "cgroupDriver" in refused or _kubelet_flags(context).get("--cgroup-driver") == "cgroupfs":
+    if "cgroupDriver" in refused or _running(context).value("cgroupDriver") == "cgroupfs":
         yield Finding(
             "CgroupDriver",
             "the kubelet uses the cgroupfs cgroup driver; switching to systemd would terminate all its pods",
@@ -99,19 +99,13 @@ def _kubelet_unit(drop_in: str) -> Iterator[Finding]:
         )
 
 
-def _kubelet_flags(context: PreflightContext) -> dict[str, str]:
-    """Return the running kubelet's flags. A flag that is given twice has its last value."""
-    host, types = context.host, component_schema.for_version(context.spec.kubernetes_version).flags["kubelet"]
-    pid = host.unit(kubelet_service.UNIT).pid
-    words = next((each.cmdline[1:] for each in host.processes() if each.pid == pid), ())
-    return {f"--{name}": value for name, value in command_line.read_flags(words, types)}
+def _running(context: PreflightContext) -> effective_kubelet.Settings:
+    return effective_kubelet.read_settings(context.host, context.spec.kubernetes_version)
 
 
 @on_member("only")
 def runtime(context: PreflightContext) -> Iterator[Finding]:
-    flags = _kubelet_flags(context)
-    config = existing_settings.read_fields(context.host.read(flags.get("--config", kubelet_service.CONFIG)))
-    socket = flags.get("--container-runtime-endpoint") or config.get("containerRuntimeEndpoint")
+    socket = _running(context).value("containerRuntimeEndpoint")
     if socket and not cri.is_endpoint(str(socket)):
         yield Finding(
             "ContainerRuntime",
@@ -131,8 +125,7 @@ def image_collection(context: PreflightContext) -> Iterator[Finding]:
     directory = "/var/lib" if is_external else containerd.DATA_DIR
     runtime = "the container runtime" if is_external else f"containerd {installed}"
     upgrade = "" if is_external else ", or install containerd 1.6.22 or 1.7.3, or a later one"
-    config = existing_settings.read_fields(context.host.read(kubelet_service.CONFIG))
-    limit, space = config.get("imageGCHighThresholdPercent", 85), context.host.space(directory)
+    limit, space = _running(context).value("imageGCHighThresholdPercent") or 85, context.host.space(directory)
     if limit < 100 and space.free - _NEW_FILES < space.size * (100 - limit) / 100:
         yield Finding(
             "ImageCollection",
@@ -183,7 +176,7 @@ def haproxy_open_files(context: PreflightContext) -> Iterator[Finding]:
 @on_member("only")
 def address(context: PreflightContext) -> Iterator[Finding]:
     """Check that the machine has one address for its Node, its API server and its etcd member."""
-    announced = local_member.manifest_flags(context.host.read(API_SERVER)).get("advertise-address")
+    announced = effective_pods.read_flags(context.host, "kube-apiserver").get("advertise-address")
     if announced and announced != context.node.address:
         yield Finding(
             "AdvertiseAddress",

@@ -14,10 +14,17 @@ from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.objects.cluster import without_images
 from kubeboot.kube.objects.names import shortened
 from kubeboot.pki import addresses
-from kubeboot.preflight import address_ranges, network
+from kubeboot.preflight import address_ranges, kubelet_overrides, network
 from kubeboot.preflight.model import Finding
 
-CHECKS = (network.ipv6, network.second_address, network.mtu, network.wireguard_ports, *address_ranges.CHECKS)
+CHECKS = (
+    network.ipv6,
+    network.second_address,
+    network.mtu,
+    network.wireguard_ports,
+    kubelet_overrides.node_address,
+    *address_ranges.CHECKS,
+)
 OPEN = "open ICMPv6 and the cluster's ports for IPv6 between all machines"
 _SECONDS = 3.0
 

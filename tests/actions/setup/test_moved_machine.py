@@ -61,7 +61,9 @@ def test_a_worker_is_warned_if_its_recorded_address_differs(recorded: str | None
     labels = {ADDRESS: recorded} if recorded else {}
     api = FakeApi({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "worker-1", "labels": labels}})
     told: list[Event] = []
-    moved_machine.warn_of_recorded_address(api, NodeSettings("worker-1", NEW, "worker"), told.append)
+    moved_machine.warn_of_recorded_address(
+        api, FakeHost(), NodeSettings("worker-1", NEW, "worker"), told.append
+    )
     assert [
         f"{ADDRESS}={NEW} --overwrite" in event.message for event in told if isinstance(event, Notice)
     ] == ([True] * count)

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from kubeboot.actions.setup import existing_settings
+from kubeboot.components.effective.kubelet import Kubelet, find_files
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config import component_schema, derived
 from kubeboot.config.patches import json_patch
@@ -15,7 +16,6 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.adopt.comparison import component_config, intended
 from kubeboot.fleet.adopt.comparison.component_config import value_at
 from kubeboot.fleet.adopt.comparison.differences import Difference, Rule, Subject, between, find_rule
-from kubeboot.fleet.adopt.comparison.kubelet_unit import Kubelet
 from kubeboot.fleet.adopt.installers import certificate_directory
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
@@ -48,27 +48,6 @@ group is preserved.
 
 A cloud provider gives a Node addresses that kubeboot has no record of and signs no certificates for.
 """
-
-
-def find_files(host: HostView, kubelet: Kubelet, planned: Iterable[str] = ()) -> list[str]:
-    """Return the file that --config specifies, followed by the drop-ins under --config-dir in order."""
-    flags = kubelet.flags
-    directory = flags.get("--config-dir", "").rstrip("/")
-    drop_ins = set()
-    if directory:
-        drop_ins = {*batch_reads.fetch_and_read(host, lambda: list(_walk(host, directory)))}
-        drop_ins |= {path for path in planned if path.startswith(f"{directory}/")}
-    return [flags.get("--config", "/dev/null"), *sorted(drop_ins, key=lambda path: path.split("/"))]
-
-
-def _walk(host: HostView, directory: str) -> Iterator[str]:
-    for path, stat in read_each(
-        host.stat, (f"{directory}/{name}" for name in host.listdir(directory))
-    ).items():
-        if stat and stat.kind == "dir":
-            yield from _walk(host, path)
-        elif path.endswith(".conf"):
-            yield path
 
 
 def read(host: HostView, kubelet: Kubelet, version: str, planned: Mapping[str, bytes]) -> dict[str, Any]:

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-import dataclasses
 import json
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
+from kubeboot.components.effective.kubelet import Kubelet
 from kubeboot.components.kubelet import kubelet_service
-from kubeboot.config import command_line, component_schema
 from kubeboot.fleet.adopt.comparison import intended
 from kubeboot.fleet.adopt.comparison.differences import Difference, Rule, Subject, between, find_rule
 from kubeboot.host import unit_files
-from kubeboot.host.api import HostView
 from kubeboot.host.unit_files import UnitSettings
 
 _UNIT = Subject(
@@ -22,53 +20,6 @@ _UNIT = Subject(
 _NOT_COMPARED = ("Description", "Documentation", "Environment", "EnvironmentFile", "ExecStart")
 """The last three are compared by their effect: the variables and the flags."""
 _SPECIFIER = re.compile(r"%[a-zA-Z]")
-
-
-@dataclasses.dataclass(frozen=True)
-class Kubelet:
-    """A kubelet's unit, and the arguments of its process. `types`: the type of each flag's value."""
-
-    unit: UnitSettings
-    arguments: Sequence[str]
-    types: Mapping[str, str]
-
-    @property
-    def pairs(self) -> list[tuple[str, str]]:
-        """The name and the value of each flag, in their order."""
-        return list(command_line.read_flags(self.arguments, self.types))
-
-    @property
-    def flags(self) -> dict[str, Any]:
-        """The effective flag values. A repeated flag adds to a map or list, and replaces any other value."""
-        flags: dict[str, Any] = {}
-        for name, value in self.pairs:
-            kind, items = self.types.get(name, ""), [item for item in value.split(",") if item]
-            if kind.startswith("mapString"):
-                entries = (item.replace("<", "=", 1).partition("=")[::2] for item in items)
-                flags.setdefault(f"--{name}", {}).update(entries)
-            elif kind == "stringSlice":
-                flags[f"--{name}"] = list(dict.fromkeys((*flags.get(f"--{name}", ()), *items)))
-            else:
-                flags[f"--{name}"] = value
-        return flags
-
-    def after_restart(self) -> Kubelet:
-        """Return the kubelet that the unit's files would start."""
-        return dataclasses.replace(self, arguments=self.unit.command[1:])
-
-
-def read_planned(host: HostView, version: str, planned: Mapping[str, bytes]) -> Kubelet:
-    """Return the kubelet that systemd will start once these files are written."""
-    unit = unit_files.read_unit(host, kubelet_service.UNIT, planned)
-    return Kubelet(unit, unit.command[1:], component_schema.for_version(version).flags["kubelet"])
-
-
-def read_running(host: HostView, version: str) -> Kubelet:
-    """Return the kubelet with the arguments of its process, or with those of its files if it is stopped."""
-    kubelet = read_planned(host, version, {})
-    pid = host.unit(kubelet_service.UNIT).pid
-    process = next((each for each in host.processes() if each.pid == pid), None)
-    return dataclasses.replace(kubelet, arguments=process.cmdline[1:]) if process else kubelet
 
 
 def compare(before: Kubelet, after: Kubelet) -> Iterator[Difference]:
@@ -93,14 +44,8 @@ def compare(before: Kubelet, after: Kubelet) -> Iterator[Difference]:
 
 def _where_flags_belong(flag: str, after: Kubelet) -> str:
     extra = after.unit.environment.get(kubelet_service.EXTRA_FLAGS_VARIABLE)
-    path = origin(flag, after) or (extra.path if extra else kubelet_service.ENVIRONMENT_FILES[0])
+    path = after.origin(flag) or (extra.path if extra else kubelet_service.ENVIRONMENT_FILES[0])
     return f"write the current flags as --NAME=VALUE into {path}, which is the file used after the adoption"
-
-
-def origin(flag: str, kubelet: Kubelet) -> str | None:
-    """Return the last file that passes this flag to the kubelet."""
-    paths = [word.path for word in kubelet.unit.command_words() if word.value.partition("=")[0] == flag]
-    return paths[-1] if paths else None
 
 
 def _argument_variables(unit: UnitSettings) -> list[str]:
@@ -140,7 +85,7 @@ def _from_replaced_files(before: Kubelet, after: Kubelet, rules: Sequence[Rule])
     moved = {
         flag: value
         for flag, value in before.flags.items()
-        if origin(flag, after) == kubelet_service.FLAGS != origin(flag, before)
+        if after.origin(flag) == kubelet_service.FLAGS != before.origin(flag)
     }
     missing = between(Subject(intended.KUBELET_FLAGS, "", ""), moved, {})
     return {each.path[0] for each in missing if not find_rule(each, rules)}
@@ -159,7 +104,7 @@ def _environment_lines(unit: UnitSettings, variables: set[str]) -> Iterator[str]
 
 def _command_lines(before: Kubelet, after: Kubelet, flags: Iterable[str]) -> Iterator[str]:
     """Yield the ExecStart lines. Flags in the user's flags file are not copied, so that edits still apply."""
-    kept = {flag for flag in flags if origin(flag, before) not in (None, *kubelet_service.ENVIRONMENT_FILES)}
+    kept = {flag for flag in flags if before.origin(flag) not in (None, *kubelet_service.ENVIRONMENT_FILES)}
     words = [f"--{name}={value}" for name, value in before.pairs if f"--{name}" in kept]
     command, extra, _ = "".join(after.unit.values("Service", "ExecStart")[-1:]).partition(
         f" ${kubelet_service.EXTRA_FLAGS_VARIABLE}"

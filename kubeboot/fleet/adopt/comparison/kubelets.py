@@ -9,13 +9,13 @@ from typing import Any
 
 from kubeboot.components.adoption import adopted_machine
 from kubeboot.components.adoption.adopted_machine import KeptKubelet
+from kubeboot.components.effective.kubelet import Kubelet, find_files, read_planned, read_running
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config import containerd
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step
 from kubeboot.fleet.adopt.comparison import intended, kubelet_config, kubelet_unit
 from kubeboot.fleet.adopt.comparison.differences import Difference, Rule
-from kubeboot.fleet.adopt.comparison.kubelet_unit import Kubelet
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
@@ -50,7 +50,7 @@ def read(
     unit = host.read(kubelet_service.UNIT_FILE)
     if unit == files.get(kubelet_service.UNIT_FILE):
         return KubeletChange()  # An interrupted run has written the drop-ins, and begun to replace the files.
-    before, plain = kubelet_unit.read_running(host, version), kubelet_unit.read_planned(host, version, files)
+    before, plain = read_running(host, version), read_planned(host, version, files)
     old = kubelet_config.read(host, before, version, {})
     changed = kubelet_config.compare(old, kubelet_config.read(host, plain, version, files), version)
     kept = KeptKubelet(
@@ -58,7 +58,7 @@ def read(
         kubelet_unit.keeping_drop_in(before, plain, (*requested, *intended.CHANGES)),
     )
     files |= _files(adopted_machine.file_steps(task.on, kept, has_kubeadm=False))
-    after = kubelet_unit.read_planned(host, version, files)
+    after = read_planned(host, version, files)
     new = kubelet_config.read(host, after, version, files)
     edited = _find_edited(host, before)
     harmless = set() if edited else kubelet_config.find_invalid(old, before, spec)
@@ -73,7 +73,7 @@ def read(
 
 def read_runtime_endpoint(host: HostView, version: str) -> str:
     """The endpoint of the container runtime that the running kubelet uses."""
-    kubelet = kubelet_unit.read_running(host, version)
+    kubelet = read_running(host, version)
     configured = kubelet_config.read(host, kubelet, version, {}).get("containerRuntimeEndpoint")
     return str(kubelet.flags.get("--container-runtime-endpoint") or configured or containerd.ENDPOINT)
 
@@ -84,7 +84,7 @@ def _files(steps: Iterable[Step]) -> dict[str, bytes]:
 
 def _find_edited(host: HostView, kubelet: Kubelet) -> tuple[str, ...]:
     """Return the configuration files that have changed since the running kubelet read them."""
-    paths = tuple(kubelet_config.find_files(host, kubelet))
+    paths = tuple(find_files(host, kubelet))
     pid = host.unit(kubelet_service.UNIT).pid
     return batch_reads.fetch_and_read(host, lambda: host.changed_since_start(pid, paths)) if pid else ()
 
@@ -110,7 +110,7 @@ def _check_command(before: Kubelet, after: Kubelet) -> Iterator[Finding]:
             value = kubelet.flags.get(flag, path if kubelet is before else "")
             if value.rstrip("/") != path:
                 has = f"has {flag}={value}" if value else f"would lack {flag}"
-                where = kubelet_unit.origin(flag if value else "--config", kubelet) or "its unit"
+                where = kubelet.origin(flag if value else "--config") or "its unit"
                 yield Finding(
                     "KubeletPath",
                     f"the kubelet {has}, but kubeboot requires {path}",
