@@ -49,20 +49,21 @@ def config(context: PreflightContext) -> Iterable[Finding]:
     if context.node.cri_socket:
         return
     settings = _effective_config(context)
+    replaced = "" if context.is_member else f": {_REPLACED}"
     if settings is None:
         yield Finding(
             "ContainerdConfig",
-            f"{containerd.CONFIG} is not valid TOML, so containerd does not start: {_REPLACED}",
+            f"{containerd.CONFIG} is not valid TOML, so containerd does not start{replaced}",
             f"fix the file, or rename it: mv {containerd.CONFIG} {containerd.CONFIG}.old",
             "warning",
+            member_hint="correct the error that `containerd config dump` shows",
         )
         return
     disabled = [name for name in read_list(settings, "disabled_plugins") if name in REQUIRED_PLUGINS]
     if disabled:
         yield Finding(
             "CRIDisabled",
-            f"containerd's configuration disables {', '.join(disabled)}, which the kubelet needs: "
-            f"{_REPLACED}",
+            f"containerd's configuration disables {', '.join(disabled)}, which the kubelet needs{replaced}",
             f"remove the plugin from disabled_plugins in {containerd.CONFIG}",
             "warning",
         )
@@ -70,7 +71,7 @@ def config(context: PreflightContext) -> Iterable[Finding]:
     if False in uses_systemd and True not in uses_systemd:
         yield Finding(
             "CgroupDriver",
-            f"containerd uses the cgroupfs cgroup driver, but the kubelet uses systemd: {_REPLACED}",
+            f"containerd uses the cgroupfs cgroup driver, but the kubelet uses systemd{replaced}",
             f"set SystemdCgroup = true for runc in {containerd.CONFIG}",
             "warning",
         )
@@ -111,6 +112,7 @@ def running_cgroups(context: PreflightContext) -> Iterable[Finding]:
             "CgroupDriverRunning",
             f"running pods use the cgroupfs cgroup driver, such as {pods[0].name} in {pods[0].cgroup}",
             "if these pods are not needed, disable the service that starts them, and reboot",
+            member_hint="set the systemd cgroup driver for the kubelet and the container runtime, and reboot",
         )
 
 

@@ -225,6 +225,8 @@ def drop_ins(context: PreflightContext) -> Iterable[Finding]:
                 f"{path} changes the settings of a unit that kubeboot installs",
                 f"rm {path}; systemctl daemon-reload",
                 "warning",
+                member_hint=f"unless the service depends on it, remove ExecStart= from {path}, "
+                "then: systemctl daemon-reload",
             )
 
 

@@ -3,45 +3,87 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import NamedTuple
 
 from kubeboot.components.effective.kubelet import read_next_value
-from kubeboot.config import containerd
+from kubeboot.config import containerd, derived
 from kubeboot.host.commands import EVICTION_THRESHOLDS, is_low_on_bytes, is_low_on_inodes
-from kubeboot.host.model import Mount
+from kubeboot.host.model import FileSystemSpace, Mount
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member, read_each
 from kubeboot.preflight.mounts import find_mount, path_to_name
 
-GIB = 1 << 30
+MIB = 1 << 20
+
+
+class MinFree(NamedTuple):
+    """The MiB that a path needs for the installation, and afterwards to keep working."""
+
+    new: int
+    member: int
+
+
 MIN_FREE = {
-    "/var/lib": 5 * GIB,
-    containerd.DATA_DIR: 3 * GIB,
-    "/opt": GIB // 4,
-    "/usr/local/bin": GIB // 2,
-    "/var/log": GIB // 4,
-    "/etc": GIB // 64,
-    "/run": GIB // 64,
+    "/var/lib": MinFree(5120, 256),
+    containerd.DATA_DIR: MinFree(3072, 256),
+    "/var/lib/kubelet": MinFree(0, 16),
+    "/opt": MinFree(256, 1),
+    "/usr/local/bin": MinFree(512, 1),
+    "/var/log": MinFree(256, 16),
+    "/var/log/pods": MinFree(0, 16),
+    "/etc": MinFree(16, 1),
+    "/run": MinFree(16, 4),
 }
-MIN_FREE_ETCD = GIB
+MIN_FREE_ETCD = MinFree(1024, 256)
+"""etcd allocates its write-ahead log in files of 64 MB, and stops if it cannot."""
+MIN_FREE_SNAPSHOTS, MIN_FREE_AUDIT = MinFree(0, 64), MinFree(0, 16)
 WARN_SYNC_SECONDS, MAX_SYNC_SECONDS = 0.010, 0.100
 _NETWORK_FILE_SYSTEMS = {"nfs", "nfs4", "cifs", "smb3", "9p", "glusterfs", "ceph"}
 NO_OVERLAY = frozenset(
     {*_NETWORK_FILE_SYSTEMS, "overlay", "vfat", "exfat", "ntfs3", "ecryptfs", "fuseblk", "aufs"}
 )
 NO_ETCD = frozenset({*_NETWORK_FILE_SYSTEMS, "tmpfs", "ramfs"})
+_FIND_FILES = "find the directory with the most files: du --inodes -xS {path} | sort -n | tail"
 FUSE_PREFIX = "fuse."
 """As in fuse.glusterfs or fuse.sshfs."""
 
 
-@on_member("skip")
+@on_member("report")
 def space(context: PreflightContext) -> Iterable[Finding]:
-    required = MIN_FREE | ({context.spec.etcd.data_dir: MIN_FREE_ETCD} if context.runs_etcd else {})
+    """Check every file system that the cluster writes to. A member gets one finding for each."""
+    required, mounts = _required_space(context), context.host.mounts()
+    findings: dict[object, Finding] = {}
     for path, disk in read_each(context.host.space, required).items():
-        if disk.free < required[path]:
-            yield Finding(
-                f"DiskSpace-{path_to_name(path)}",
-                f"{path} has {disk.free >> 20} MiB of free space, but needs {required[path] >> 20} MiB",
-                f"free disk space: du -xh {path} | sort -h | tail",
-            )
+        if finding := _lack_of_space(context, path, disk, required[path]):
+            file_system = (find_mount(mounts, path), disk.size)  # A link may lead to another one.
+            findings.setdefault(file_system if context.is_managed else path, finding)
+    return findings.values()
+
+
+def _required_space(context: PreflightContext) -> dict[str, int]:
+    spec, limits = context.spec, dict(MIN_FREE)
+    if context.runs_etcd:
+        limits[spec.etcd.data_dir] = MIN_FREE_ETCD
+    if context.runs_etcd and spec.etcd.snapshots.enabled:
+        limits.setdefault(spec.etcd.snapshots.directory, MIN_FREE_SNAPSHOTS)
+    if context.node.role == "control_plane" and (audit := derived.audit_directory(spec)):
+        limits.setdefault(audit, MIN_FREE_AUDIT)
+    required = {path: limit.member if context.is_managed else limit.new for path, limit in limits.items()}
+    return {path: mebibytes for path, mebibytes in required.items() if mebibytes}
+
+
+def _lack_of_space(
+    context: PreflightContext, path: str, disk: FileSystemSpace, required: int
+) -> Finding | None:
+    if disk.free < required * MIB:
+        problem = f"has {disk.free // MIB} MiB of free space, but needs {required} MiB"
+        hint = f"free disk space: du -xh {path} | sort -h | tail"
+    elif context.is_managed and disk.inodes and not disk.free_inodes:
+        problem, hint = "has no free inodes, so no file can be created there", _FIND_FILES.format(path=path)
+    else:
+        return None
+    for_etcd = f"enlarge the disk or free space on it, but keep all of {path}/member, which is etcd's data"
+    member_hint = for_etcd if path == context.spec.etcd.data_dir else ""
+    return Finding(f"DiskSpace-{path_to_name(path)}", f"{path} {problem}", hint, member_hint=member_hint)
 
 
 @on_member("same")
@@ -71,26 +113,34 @@ def inodes(context: PreflightContext) -> Iterable[Finding]:
             yield Finding(
                 "Inodes",
                 f"{path} has {disk.free_inodes} of {disk.inodes} inodes free, so the kubelet evicts pods",
-                f"find the directory with the most files: du --inodes -xS {path} | sort -n | tail",
+                _FIND_FILES.format(path=path),
             )
             return
 
 
-@on_member("skip")
+@on_member("adapt")
 def speed(context: PreflightContext) -> Iterable[Finding]:
-    """Measure the disk of a new machine. On other machines, etcd's own writes would distort the result."""
-    if not context.runs_etcd:
+    """Measure the disk of etcd. A member's own writes distort the result, so its limit is higher."""
+    if not context.runs_etcd or (context.is_managed and not context.is_diagnosis):
         return
     seconds = _sync_seconds(context)
-    if seconds is not None and seconds > WARN_SYNC_SECONDS:
+    if seconds is not None and seconds > (MAX_SYNC_SECONDS if context.is_managed else WARN_SYNC_SECONDS):
         yield Finding(
             "EtcdDisk",
             f"a synced write to {context.spec.etcd.data_dir} takes {seconds * 1000:.0f} ms; etcd needs at "
             f"most {WARN_SYNC_SECONDS * 1000:.0f} ms, and loses its leader at "
             f"{MAX_SYNC_SECONDS * 1000:.0f} ms",
             "use a dedicated SSD for etcd (etcd.dataDir)",
-            "error" if seconds > MAX_SYNC_SECONDS else "warning",
+            "error" if seconds > MAX_SYNC_SECONDS and not context.is_managed else "warning",
+            member_hint=f"stop other heavy writers to this disk, or {_move_etcd(context, 'a dedicated SSD')}",
         )
+
+
+def _move_etcd(context: PreflightContext, disk: str) -> str:
+    return (
+        f"take an etcd snapshot, stop the kubelet and etcd, copy the content of {context.spec.etcd.data_dir} "
+        f"to {disk}, mount it at that path, and start the kubelet"
+    )
 
 
 def _sync_seconds(context: PreflightContext) -> float | None:
@@ -111,6 +161,8 @@ def snapshots(context: PreflightContext) -> Iterable[Finding]:
             f"Filesystem-{path_to_name(containerd.DATA_DIR)}",
             f"{containerd.DATA_DIR} is on {mount.fstype}, which does not support overlayfs",
             f"mount ext4 or xfs (ftype=1) at {containerd.DATA_DIR}; in a container, use a volume",
+            member_hint="drain the Node, stop the kubelet and containerd, copy the content of "
+            f"{containerd.DATA_DIR} to an ext4 or xfs (ftype=1) disk, mount it at that path, and start both",
         )
 
 
@@ -127,6 +179,7 @@ def etcd(context: PreflightContext) -> Iterable[Finding]:
             f"Filesystem-{path_to_name(path)}",
             f"{path} is on {mount.fstype}, but etcd needs a local, persistent disk",
             f"mount a local ext4 or xfs at {path}",
+            member_hint=_move_etcd(context, "a local ext4 or xfs disk"),
         )
 
 
