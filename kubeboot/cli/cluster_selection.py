@@ -32,7 +32,7 @@ from kubeboot.host.local import LocalView
 from kubeboot.host.model import Listener, machine_addresses
 from kubeboot.inventory import model
 from kubeboot.inventory.model import Inventory
-from kubeboot.kube.clients.api import ApiError
+from kubeboot.kube.clients.api import Api, ApiError
 from kubeboot.kube.clients.client import Client
 from kubeboot.log import escape_control_characters
 from kubeboot.pki import profiles
@@ -115,6 +115,21 @@ class Selection:
             return None
         is_own = self._is_member and not self._given and self._is_root()
         return Remote(self._connect(found), self.host if is_own else None)
+
+    def local_api(self) -> Api:
+        """Return a client for a command that examines this machine, which may be a worker."""
+        from kubeboot.actions.health import status
+
+        paths = status.kubeconfig_paths(self.host, self.kubeconfig)
+        return self.plugin_api() or cluster_access.lazy_api(self.host, paths)
+
+    def plugin_api(self) -> Client | None:
+        """Return a client if --kubeconfig has `exec`, which is refused in a machine's files."""
+        try:
+            found = self._user_kubeconfig() if "kubeconfig" in self._given else None
+        except errors.ConfigInvalid:
+            return None  # the command reports it when it reads the file
+        return self._connect(found) if found and found.has_plugin else None
 
     def machines(self) -> tuple[Inventory, LoginPrompter] | None:
         """Return the machines to examine over SSH, or None if the command is about this machine."""

@@ -11,8 +11,14 @@ from kubeboot import render
 from kubeboot.pki import pem
 
 _NOTHING = "nothing"
-_UNSUPPORTED = ("exec", "auth-provider", "username")
-"""Credentials that need another program, or that API servers no longer accept."""
+_UNSUPPORTED = ("auth-provider", "username")
+"""Credentials that `exec` has replaced, or that API servers no longer accept."""
+_STATIC_CREDENTIALS = ("token", "tokenFile", "client-certificate", "client-certificate-data")
+"""As in client-go, these take precedence over `exec`."""
+_EXEC_GROUP = "client.authentication.k8s.io"
+_EXEC_VERSIONS = {f"{_EXEC_GROUP}/v1": None, f"{_EXEC_GROUP}/v1beta1": "IfAvailable"}
+"""The versions of the plugin protocol, with their default interactiveMode."""
+_INTERACTIVE_MODES = ("Never", "IfAvailable", "Always")
 _PRINT_KUBECONFIG = (
     "print a kubeconfig with a client certificate by running `sudo kubeboot kubeconfig` on a control plane,"
     " and pass it with --kubeconfig"
@@ -40,6 +46,20 @@ class Impersonation:
 
 
 @dataclasses.dataclass(frozen=True)
+class ExecConfig:
+    """A credential plugin. `cluster_config` is the cluster's extension for plugins."""
+
+    api_version: str
+    command: str
+    args: tuple[str, ...] = dataclasses.field(repr=False)
+    env: tuple[tuple[str, str], ...] = dataclasses.field(repr=False)
+    interactive_mode: str
+    install_hint: str
+    provides_cluster_info: bool
+    cluster_config: object = dataclasses.field(repr=False)
+
+
+@dataclasses.dataclass(frozen=True)
 class Kubeconfig:
     """The current context of a kubeconfig; certificates and keys in PEM.
 
@@ -62,6 +82,8 @@ class Kubeconfig:
     insecure: bool = False
     proxy: str = dataclasses.field(default="", repr=False)
     impersonation: Impersonation | None = None
+    plugin: ExecConfig | None = None
+    """`encode` never writes it."""
 
     @property
     def context(self) -> str:
@@ -84,13 +106,19 @@ def encode(config: Kubeconfig) -> bytes:
     return render.dump(data).encode()
 
 
-def decode(data: bytes | str | Mapping[str, Any]) -> Kubeconfig:
-    """Parse the current context, or the only cluster if there are no contexts. Raise ValueError otherwise."""
+def decode(data: bytes | str | Mapping[str, Any], *, is_users_own: bool = False) -> Kubeconfig:
+    """Parse the current context, or the only cluster if there are no contexts. Raise ValueError otherwise.
+
+    Only the user's own file may have `exec`. Otherwise a machine or a backup could run commands here.
+    """
     try:
         document = data if isinstance(data, Mapping) else render.load_untrusted(data)
         context = _current_context(document)
         cluster = _find_entry(document, "cluster", context.get("cluster"))
         user = _find_entry(document, "user", context["user"]) if context.get("user") else {}
+        if user.get("exec") and not is_users_own:
+            text = "a kubeconfig with `exec`, which kubeboot runs only from your own kubeconfig"
+            raise UnusableKubeconfig(text, _PRINT_KUBECONFIG)
         _require_supported(cluster, user)
         return _kubeconfig(context, cluster, user)
     except UnusableKubeconfig:
@@ -172,6 +200,40 @@ def _kubeconfig(
         insecure=cluster.get("insecure-skip-tls-verify") is True,
         proxy=str(cluster.get("proxy-url") or ""),
         impersonation=_impersonation(user),
+        plugin=_plugin(cluster, user),
+    )
+
+
+def _plugin(cluster: Mapping[str, Any], user: Mapping[str, Any]) -> ExecConfig | None:
+    fields = user.get("exec")
+    if not fields or any(map(user.get, _STATIC_CREDENTIALS)):
+        return None
+    try:
+        return _exec_config(fields, cluster.get("extensions") or ())
+    except (KeyError, TypeError, AttributeError):
+        raise UnusableKubeconfig("a kubeconfig whose `exec` is malformed") from None
+
+
+def _exec_config(fields: Mapping[str, Any], extensions: Sequence[Mapping[str, Any]]) -> ExecConfig:
+    version, args = fields.get("apiVersion", ""), fields.get("args") or []
+    mode = fields.get("interactiveMode") or _EXEC_VERSIONS.get(version)
+    for is_valid, needed in (
+        (fields.get("command"), "a command"),
+        (version in _EXEC_VERSIONS, f"the apiVersion {' or '.join(_EXEC_VERSIONS)}"),
+        (mode in _INTERACTIVE_MODES, f"an interactiveMode, one of {', '.join(_INTERACTIVE_MODES)}"),
+        (isinstance(args, list), "a list as its args"),
+    ):
+        if not is_valid:
+            raise UnusableKubeconfig(f"a kubeconfig whose `exec` needs {needed}")
+    return ExecConfig(
+        api_version=version,
+        command=str(fields["command"]),
+        args=tuple(map(str, args)),
+        env=tuple((str(each["name"]), str(each.get("value") or "")) for each in fields.get("env") or ()),
+        interactive_mode=str(mode),
+        install_hint=str(fields.get("installHint") or ""),
+        provides_cluster_info=fields.get("provideClusterInfo") is True,
+        cluster_config={row["name"]: row.get("extension") for row in extensions}.get(f"{_EXEC_GROUP}/exec"),
     )
 
 

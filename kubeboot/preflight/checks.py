@@ -29,6 +29,7 @@ from kubeboot.preflight import (
     mounts,
     network,
     network_managers,
+    oidc,
     other_clusters,
     packages,
     proxies,
@@ -63,6 +64,7 @@ CHECKS: tuple[Check, ...] = (
     *configured_paths.CHECKS,
     *joining.CHECKS,
     *external_etcd.CHECKS,
+    *oidc.CHECKS,
     *load_balancer.CHECKS,
 )
 PACKAGE_CHECKS = (*packages.CHECKS, kernel.modules, kernel.network_policies)

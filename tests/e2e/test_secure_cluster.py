@@ -9,7 +9,7 @@ import pytest
 
 from kubeboot.components.kubelet.serving import PORT
 from kubeboot.pki import build, pem, profiles
-from tests.e2e.support import bare, benchmark, shop
+from tests.e2e.support import bare, benchmark, oidc, shop
 from tests.e2e.support.benchmark import PKI
 from tests.e2e.support.harness import (
     TOP,
@@ -95,6 +95,53 @@ def test_a_personal_kubeconfig_has_its_role_until_it_is_revoked(cp: Machine) -> 
     assert f"kubeboot access revoke {listed['id']}" in preview.out
     refused = cp.run("kubeboot", "access", "issue", "system:admin", "--role", "view", check=False)
     assert refused.code == 2 and "reserved" in refused.err
+
+
+@pytest.fixture(scope="module")
+def issuer(cp: Machine) -> oidc.Issuer:
+    started = oidc.Issuer(cp)
+    started.start()
+    return started
+
+
+def test_a_user_logs_in_through_oidc_and_gets_the_rights_of_their_group(
+    cp: Machine, issuer: oidc.Issuer
+) -> None:
+    done = cp.run(
+        "kubeboot", "init", "--config", "-", stdin=issuer.cluster_file(usernamePrefix="", groupsPrefix="")
+    )
+    assert "OIDC" not in done.out + done.err
+    for group, role in (("on-call", "cluster-admin"), ("readers", "view")):
+        kubectl(cp, "create", "clusterrolebinding", group, f"--clusterrole={role}", f"--group={group}")
+    ann, ben = issuer.login("ann", groups=["on-call"]), issuer.login("ben", groups=["readers"])
+    eventually("the login", 60, lambda: cp.run("kubeboot", "status", ann, check=False).code == 0)
+    assert "checks" in cp.run("kubeboot", "doctor", "-o", "json", ann, check=False).out
+    cp.run("kubectl", ben, "get", "pods", "--all-namespaces")
+    cp.run("kubeboot", "addon", "list", ben)
+    assert 'User "ben" cannot list resource "nodes"' in cp.run("kubeboot", "status", ben, check=False).err
+    assert (
+        'User "guest" cannot' in cp.run("kubeboot", "addon", "list", issuer.login("guest"), check=False).err
+    )
+    anonymous = ("--cacert", f"{PKI}/ca.crt", "-w", "%{http_code}", f"https://{cp.address}:6443/version")
+    assert cp.run("curl", "-so", "/dev/null", *anonymous).out == "401"
+
+
+def test_oidc_tokens_with_reserved_names_or_wrong_claims_are_refused(
+    cp: Machine, issuer: oidc.Issuer
+) -> None:
+    for claim, value in (
+        ("sub", "system:kube-controller-manager"),
+        ("sub", "kubeboot:alice:3f9c2a1b"),
+        ("groups", ["readers", "system:masters"]),
+        ("groups", "kubeadm:cluster-admins"),
+        ("aud", "another-client"),
+        ("exp", 1),
+    ):
+        done = cp.run("kubeboot", "status", issuer.login("refused", **{claim: value}), check=False)
+        assert "from your kubeconfig's plugin (401)" in done.err, value
+    # The switch to the hardened profile then shows that an API server starts while its issuer is down.
+    cp.run("systemctl", "stop", oidc.UNIT)
+    assert "[WARNING OIDCIssuer]" in cp.run("kubeboot", "doctor", check=False).out
 
 
 def test_without_a_policy_all_pods_reach_the_server(cp: Machine) -> None:

@@ -25,7 +25,7 @@ from kubeboot.config.addons import Addon
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients import port_forward
-from kubeboot.kube.clients.api import Api
+from kubeboot.kube.clients.api import Api, ApiAccessDenied
 from kubeboot.kube.clients.client import Client
 from kubeboot.kube.clients.http import Stream
 from kubeboot.kube.records import addon_records
@@ -254,7 +254,19 @@ def preview(name: str, spec: ClusterSpec, api: Client, port: int = 0) -> tuple[s
 
 def _find_in_cluster(name: str, spec: ClusterSpec, api: Client) -> Addon:
     enabled = {record.name for record in addon_records.read_all(api) if record.enabled}
-    return find_page(addons.available(addon_records.with_enabled(spec, api)), enabled, name)
+    addon = find_page(addons.available(addon_records.with_enabled(spec, api)), enabled, name)
+    if not addon.description.login:
+        _require_permission(api, addon.description.page)
+    return addon
+
+
+def _require_permission(api: Client, path: str) -> None:
+    """Raise ApiAccessDenied if the user may not open the page. The browser shows any other problem."""
+    try:
+        api.ask(path)
+    except errors.KubebootError as error:
+        if isinstance(error, ApiAccessDenied) and error.is_personal:
+            raise
 
 
 def _new_token(api: Api, account: str) -> str:

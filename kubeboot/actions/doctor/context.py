@@ -15,6 +15,7 @@ from kubeboot.engine import diagnosis
 from kubeboot.engine.diagnosis import Failure
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object, whole
+from kubeboot.kube.clients.client import Client
 from kubeboot.kube.objects.cluster import without_images
 from kubeboot.kube.records.network_switch_record import NetworkSwitch
 
@@ -47,6 +48,8 @@ class MachineAccess:
     """The seconds by which the machine's clock is ahead of this computer's."""
     fleet_nodes: Sequence[Object] = ()
     """All Nodes, as the workstation has read them. A worker may read only its own."""
+    api: Client | None = None
+    """The user's own client, which replaces a kubeconfig on the machine."""
 
     def view(self) -> HostView:
         """Return the fastest view for a single thread."""
@@ -92,7 +95,9 @@ class DoctorContext:
         """List objects. The list is empty if the API is down or this machine may not list them."""
         try:
             return self.api.list(api_version, kind, namespace, labels, keep=keep) if self.api_ready else ()
-        except ApiAccessDenied:
+        except ApiAccessDenied as error:
+            if error.is_personal:
+                raise
             return ()
 
     def read_failures(self, namespace: str) -> Sequence[Failure]:

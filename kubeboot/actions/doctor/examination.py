@@ -27,6 +27,7 @@ from kubeboot.host.local import LocalView
 from kubeboot.host.model import Facts
 from kubeboot.kube.clients import client
 from kubeboot.kube.clients import kubeconfig as kube_kubeconfig
+from kubeboot.kube.clients.api import ApiAccessDenied
 from kubeboot.kube.clients.client import Client
 from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.kube.objects.cluster import ClusterFacts
@@ -106,11 +107,13 @@ def _read_machine(
     local_spec: ClusterSpec, host: HostView, kubeconfig: str, access: MachineAccess | None = None
 ) -> _Machine:
     """Read the machine, and the cluster's configuration, from its API or from this control plane."""
-    facts, api = host.facts(), _api(host, kubeconfig)
+    facts, api = host.facts(), (access.api if access else None) or _api(host, kubeconfig)
     authority = host.read(f"{profiles.PKI_DIRECTORY}/ca.crt") or b""
     try:
         cluster = kube_cluster.read_facts(api, authority)
-    except errors.KubebootError:
+    except errors.KubebootError as error:
+        if isinstance(error, ApiAccessDenied) and error.is_personal:
+            raise
         cluster = None
     member = membership.find(host) if facts.uid == 0 else None
     has_api_server = any(map(host.stat, _API_SERVER_FILES))

@@ -12,18 +12,13 @@ from collections.abc import Iterable, Iterator
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.node import machine_paths
+from kubeboot.components.node.machine_paths import CA_STORES
 from kubeboot.config import containerd
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostView
 from kubeboot.preflight.model import Finding
 
-CA_STORES = (
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/ca-bundle.pem",
-)
-"""The system's CA certificates on Debian, RHEL and SUSE. A Go program loads them once."""
 _OWN_DROP_INS = ("10-kubeboot", "10-kubeadm.", "10-standalone.")
 _CALLS_OTHER_SERVERS = re.compile(r"oidc-issuer-url|authentication-config|.*webhook-config-file")
 _MOVES_DATA = re.compile(

@@ -197,8 +197,8 @@ def _read_cluster(host: HostView | None, api: ApiView, at: datetime.datetime) ->
         namespaces = _system_namespaces(api, settings)
         found = (pod for namespace in namespaces for pod in api.list("v1", "Pod", namespace, keep=read_pod))
         pods = tuple(pod for pod in found if pod is not None)
-    except ApiAccessDenied:
-        if host is None:
+    except ApiAccessDenied as error:
+        if host is None or error.is_personal:
             raise
         own_node = api.get("v1", "Node", inspect.node_name(host.read(_KUBELET) or b"") or host.name)
         own = (_node(own_node),) if own_node else ()

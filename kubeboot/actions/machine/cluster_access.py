@@ -38,12 +38,8 @@ def connect_with_kubeconfig(path: str, server: str | None = None) -> client.Clie
     """Return an API client with a kubeconfig's credentials, for the kubeconfig's server or for `server`."""
     data = read_file(path)
     with kube_kubeconfig.errors_with_path(path):
-        return client.from_kubeconfig(
-            data,
-            read=kube_kubeconfig.relative_to(path, read_credential),
-            server=server,
-            retry_connection=True,
-        )
+        read = kube_kubeconfig.relative_to(path, read_credential)
+        return client.connect_as_user(kube_kubeconfig.to_own_endpoint(data, read, lambda user: path, server))
 
 
 def read_credential(path: str) -> bytes:

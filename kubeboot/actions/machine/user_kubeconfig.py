@@ -28,15 +28,27 @@ class UserKubeconfig:
 
     source: str
     document: Mapping[str, Any] = dataclasses.field(repr=False)
+    user_paths: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    """The file from which each entry of `users` was taken."""
 
     @property
     def context(self) -> str:
         return str(self.document["current-context"])
 
+    @property
+    def has_plugin(self) -> bool:
+        """Whether the user of the current context has `exec`."""
+        try:
+            return bool(
+                _entry(self.document, "user", _entry(self.document, "context", self.context)["user"])["exec"]
+            )
+        except (KeyError, TypeError):
+            return False
+
     def connect(self) -> client.Client:
         """Return a client for the current context."""
         with kubeconfig.errors_with_path(self.source):
-            return client.connect(self._endpoint(), retry_connection=True)
+            return client.connect_as_user(self._endpoint())
 
     def trusts(self, authority: bytes) -> bool:
         """Return whether the current context verifies its server with this CA."""
@@ -57,7 +69,9 @@ class UserKubeconfig:
             return None
 
     def _endpoint(self) -> Endpoint:
-        return kubeconfig.to_endpoint(self.document, cluster_access.read_credential)
+        return kubeconfig.to_own_endpoint(
+            self.document, cluster_access.read_credential, self.user_paths.__getitem__
+        )
 
 
 def _entry(parent: Mapping[str, Any], kind: str, name: str) -> Mapping[str, Any]:
@@ -81,6 +95,7 @@ def find(environ: Mapping[str, str], context: str | None = None) -> UserKubeconf
 def load(*paths: str, context: str | None = None) -> UserKubeconfig:
     """Merge the files. The first one that sets the current context, or has an entry of some name, wins."""
     entries: dict[str, dict[str, Any]] = {kind: {} for kind in _FILE_FIELDS}
+    user_paths: dict[str, str] = {}
     for path in paths:
         try:
             document = render.load_untrusted(cluster_access.read_file(path)) or {}
@@ -88,6 +103,7 @@ def load(*paths: str, context: str | None = None) -> UserKubeconfig:
             for kind, rows in entries.items():
                 for row in document.get(f"{kind}s") or ():
                     rows.setdefault(row.get("name", ""), _with_absolute_paths(row, kind, path))
+            user_paths = dict.fromkeys(map(str, entries["user"]), path) | user_paths
         except (ValueError, TypeError, AttributeError):
             raise errors.ConfigInvalid(
                 f"{path}: not a kubeconfig",
@@ -95,7 +111,7 @@ def load(*paths: str, context: str | None = None) -> UserKubeconfig:
                 reason="KB_KUBECONFIG",
             ) from None
     tables = {f"{kind}s": list(rows.values()) for kind, rows in entries.items()}
-    return UserKubeconfig(os.pathsep.join(paths), {"current-context": context or "", **tables})
+    return UserKubeconfig(os.pathsep.join(paths), {"current-context": context or "", **tables}, user_paths)
 
 
 def _with_absolute_paths(row: Mapping[str, Any], kind: str, path: str) -> Mapping[str, Any]:

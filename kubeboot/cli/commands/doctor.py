@@ -32,6 +32,7 @@ from kubeboot.cli.output import command_output
 def doctor(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print all findings. The exit code is 1 if any of them is an error."""
     from kubeboot.actions.doctor import examination
+    from kubeboot.actions.doctor.context import MachineAccess
     from kubeboot.cli.cluster_selection import Selection
     from kubeboot.cli.output import results
 
@@ -49,7 +50,9 @@ def doctor(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
         runtime.say(f"examined over SSH: {', '.join(diagnosis.machines) or 'no machine'}")
     else:
         selection.require_member()
-        diagnosis = examination.examine(spec, selection.kubeconfig)
+        diagnosis = examination.examine(
+            spec, selection.kubeconfig, MachineAccess(selection.host, api=selection.plugin_api())
+        )
     data = {
         "healthy": diagnosis.healthy,
         "checks": diagnosis.checks,

@@ -46,7 +46,6 @@ def status(ctx: click.Context, /, **_: object) -> int:
 def _read(selection: Selection) -> tuple[Status, str]:
     """Return the status, and the machine whose files it includes. A missing cluster counts as unhealthy."""
     from kubeboot.actions.health import status as status_action
-    from kubeboot.actions.machine import cluster_access
     from kubeboot.cli.cluster_selection import NoCluster
 
     now = datetime.datetime.now(datetime.UTC)
@@ -58,9 +57,7 @@ def _read(selection: Selection) -> tuple[Status, str]:
         return status_action.read_status(
             remote.host, remote.api, now
         ), remote.host.name if remote.host else ""
-    host = selection.host
-    api = cluster_access.lazy_api(host, status_action.kubeconfig_paths(host, selection.kubeconfig))
-    return status_action.read_status(host, api, now), "this machine"
+    return status_action.read_status(selection.host, selection.local_api(), now), "this machine"
 
 
 def _data(cluster: Status) -> dict[str, Any]:

@@ -31,8 +31,6 @@ def support(
     ctx: click.Context, /, file: str | None, limit: tuple[str, ...], dry_run: bool, **_: object
 ) -> int:
     """Write the archive, and print only its name on stdout."""
-    from kubeboot.actions.health import status
-    from kubeboot.actions.machine import cluster_access
     from kubeboot.actions.support import archive
     from kubeboot.cli.cluster_selection import Selection
 
@@ -51,8 +49,7 @@ def support(
             "no cluster was found, and a local support archive needs Linux",
             "set KUBECONFIG, or pass --kubeconfig FILE, --config FILE or -i INVENTORY",
         )
-        host = selection.host
-        api = cluster_access.lazy_api(host, status.kubeconfig_paths(host, selection.kubeconfig))
+        host, api = selection.host, selection.local_api()
         path = file or archive.default_file_name(host.name, time)
         packed = archive.pack(host, api, time, path, dry_run=dry_run)
     for problem in packed.problems:

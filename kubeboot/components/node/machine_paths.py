@@ -48,6 +48,12 @@ _VOLUME_KINDS: Mapping[str, Kind] = {
     "BlockDevice": "other",
 }  # fmt: skip
 """The types of hostPath volumes that the kubelet does not create."""
+CA_STORES = (
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+)
+"""The system's CA certificates on Debian, RHEL and SUSE. A Go program loads them once."""
 
 
 @dataclasses.dataclass(frozen=True)

@@ -121,6 +121,10 @@ def _api_server(spec: ClusterSpec) -> Iterator[Problem]:
                 f"`{argument.name}` cannot be used together with `oidc`",
                 "set apiServer.extraArgs to a list without this flag, which may be [], or set `oidc: null`",
             )
+    for n, volume in enumerate(spec.api_server.extra_volumes):
+        if volume.name == "authentication-config" or volume.mount_path == derived.AUTHENTICATION_CONFIG:
+            message = "replaces the volume `authentication-config`, which `oidc` needs"
+            yield Problem(("apiServer", "extraVolumes", n), message, "set apiServer.extraVolumes without it")
     for n, patch in enumerate(spec.patches.inline):
         if patch.target == "kube-apiserver" and (flag := _EXCLUDED_FLAG.search(patch.patch)):
             message = f"`{flag[1]}` cannot be used together with `oidc`"

@@ -6,7 +6,7 @@ import json
 
 from kubeboot import errors
 from kubeboot.kube.bootstrap.rbac import ADMINISTRATORS
-from kubeboot.kube.clients.api import ApiAccessDenied, ApiError, ApiUnavailable
+from kubeboot.kube.clients.api import REFUSED_PERSON, ApiAccessDenied, ApiError, ApiUnavailable
 from kubeboot.kube.clients.http import Response
 from kubeboot.kube.objects.names import shortened
 
@@ -28,6 +28,10 @@ _RENEW_CREDENTIALS = (
 )
 _USE_ADMINISTRATOR = (
     "run this command with sudo on a control plane, or pass an administrator's kubeconfig with --kubeconfig"
+)
+_ASK_ADMINISTRATOR = (
+    "your roles lack this permission, or your access was revoked; `kubectl auth can-i --list` shows what you "
+    "may do; ask for another role, or pass an administrator's kubeconfig with --kubeconfig"
 )
 _ADMINISTRATOR_REFUSED = 'User "kubernetes-admin" cannot '
 _RESTORE_BINDING = (
@@ -62,9 +66,21 @@ def response_error(server: str, answer: Response) -> errors.KubebootError:
     return ApiError(text, status=answer.status, hint=_FREE_SPACE if _QUOTA_EXCEEDED in reason else None)
 
 
+def refused_login(server: str) -> ApiAccessDenied:
+    """Return the error for a 401 that answers the credentials of a plugin."""
+    return ApiAccessDenied(
+        f"{server} does not accept the credentials from your kubeconfig's plugin (401)",
+        status=401,
+        hint="log in again; if that fails, an administrator finds the reason in kube-apiserver's log, "
+        'after "Unable to authenticate the request"',
+    )
+
+
 def _forbidden_hint(reason: str) -> str:
     if _denied_by_admission(reason):
         return _CHANGE_ADMISSION
+    if REFUSED_PERSON.search(reason):
+        return _ASK_ADMINISTRATOR
     return _RESTORE_BINDING if _ADMINISTRATOR_REFUSED in reason else _USE_ADMINISTRATOR
 
 
@@ -126,5 +142,6 @@ def readyz_failure(url: str, status: int, body: bytes) -> str:
     """
     lines = body.decode(errors="replace").splitlines()
     failed = [line[3:].split()[0] for line in lines if line.startswith("[-]")]
-    why = shortened(failed, 3) or ("it is starting: RBAC is not loaded yet" if status == 403 else "")
+    meanings = {401: "it does not accept these credentials", 403: "it is starting: RBAC is not loaded yet"}
+    why = shortened(failed, 3) or meanings.get(status, "")
     return f"{url} responds with status {status}{f': {why}' if why else ''}"

@@ -6,6 +6,7 @@ A missing object is None. A server that does not answer, or refuses the credenti
 from __future__ import annotations
 
 import abc
+import re
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol, TypeVar, overload
@@ -18,6 +19,10 @@ Object = Mapping[str, Any]
 """A Kubernetes object with apiVersion, kind and metadata."""
 
 FIELD_MANAGER = "kubeboot"
+REFUSED_PERSON = re.compile(
+    r'User "(?!system:(?!serviceaccount:)|system:serviceaccount:kube-|kubernetes-admin")[^"]+" cannot '
+)
+"""Matches an authorizer's refusal, unless it concerns a machine, a component or admin.conf."""
 
 
 def whole(obj: Object) -> Object:
@@ -57,6 +62,11 @@ class ApiAccessDenied(ApiUnavailable):
     def __init__(self, message: str, *, status: int, hint: str | None = None) -> None:
         super().__init__(message, hint=hint)
         self.status = status
+
+    @property
+    def is_personal(self) -> bool:
+        """Whether a person lacks a permission. Unlike a kubelet's limits, that must not pass silently."""
+        return REFUSED_PERSON.search(self.message) is not None
 
 
 class ApiError(errors.KubebootError):

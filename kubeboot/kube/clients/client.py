@@ -20,9 +20,10 @@ from kubeboot.kube.clients.answers import (
     message_with_causes,
     not_kubernetes,
     readyz_failure,
+    refused_login,
     response_error,
 )
-from kubeboot.kube.clients.api import FIELD_MANAGER, AnswerTooLarge, ApiError, Object, whole
+from kubeboot.kube.clients.api import FIELD_MANAGER, AnswerTooLarge, ApiError, ApiUnavailable, Object, whole
 from kubeboot.kube.clients.http import Endpoint, Response, Session
 from kubeboot.kube.clients.port_forward import PodPort
 from kubeboot.kube.clients.retries import RetryPolicy
@@ -66,6 +67,18 @@ class Client:
     def close(self) -> None:
         """Drop every connection; the next request makes new ones."""
         self._session.close()
+
+    def log_in(self) -> None:
+        """Run the credential plugin, if there is one, so that a failed login is not taken for an outage."""
+        if self._session.endpoint.plugin is None:
+            return
+        try:
+            answer = self._session.request("GET", "/version", timeout=READYZ_TIMEOUT)
+        except ApiUnavailable:
+            return  # each command reports an outage in its own way
+        if answer.status == 401:
+            self.close()
+            raise refused_login(self.server)
 
     def readiness_problem(self, path: str = "/readyz") -> str | None:
         try:
@@ -298,6 +311,8 @@ class Client:
         return self._session.request(method, target, body, headers, timeout)
 
     def _decode(self, answer: Response) -> dict[str, Any]:
+        if answer.status == 401 and self._session.endpoint.plugin:
+            raise refused_login(self.server)
         if answer.status >= 400:
             raise response_error(self.server, answer)
         body = http.json_object(answer.body)
@@ -344,6 +359,13 @@ def connect(
 ) -> Client:
     """A client, which connects with its first request. `retry_connection`: the server exists, wait for it."""
     return Client(Session(endpoint, dialler), RetryPolicy(retry_connection, scale=timeouts.scale()))
+
+
+def connect_as_user(endpoint: Endpoint) -> Client:
+    """Return a client for the endpoint of the user's own kubeconfig, which is logged in."""
+    api = connect(endpoint, retry_connection=True)
+    api.log_in()
+    return api
 
 
 def readiness_problem(

@@ -15,8 +15,7 @@ import ssl
 import tempfile
 import threading
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import AbstractContextManager
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from urllib.parse import unquote, urlsplit
 
 from kubeboot import errors, tls
@@ -121,13 +120,16 @@ class Stream:
 class Session:
     """Sends requests to one endpoint. The first request opens the connection."""
 
-    def __init__(self, endpoint: Endpoint, dialler: Dialler = dial_directly) -> None:
+    def __init__(
+        self, endpoint: Endpoint, dialler: Dialler = dial_directly, *, connect_timeout: float | None = None
+    ) -> None:
         self.endpoint = endpoint
         self._dialler = via_proxy(endpoint.proxy, dialler) if endpoint.proxy else dialler
         self._scale = timeouts.scale()
+        self._connect_timeout = (connect_timeout or CONNECT) * self._scale
         self._has_responded = False
         self._lock = threading.Lock()
-        self._pools: dict[int | None, httpcore2.ConnectionPool] = {}
+        self._pools: dict[tuple[int | None, bytes], httpcore2.ConnectionPool] = {}
 
     def request(
         self,
@@ -203,6 +205,7 @@ class Session:
                 pool.close()
             self._pools = {}
 
+    @contextlib.contextmanager
     def _open(
         self,
         method: str,
@@ -211,29 +214,38 @@ class Session:
         headers: Mapping[str, str],
         limits: AnswerLimits,
         connections: int | None,
-    ) -> AbstractContextManager[httpcore2.Response]:
+    ) -> Iterator[httpcore2.Response]:
         """Send a request through a pool of at most `connections` connections.
 
         There is no timeout for a free connection: that wait is caused by this session, not by the server.
         """
         server_name = {"sni_hostname": self.endpoint.tls_server_name} if self.endpoint.tls_server_name else {}
-        token = {"Authorization": f"Bearer {self.endpoint.token}"} if self.endpoint.token else {}
+        credentials = self.endpoint.credentials()
+        token = {"Authorization": f"Bearer {credentials.token}"} if credentials.token else {}
         defaults = {"Accept": "application/json", "User-Agent": "kubeboot", **token}
-        connect = max(CONNECT * self._scale, limits.seconds if self._has_responded else 0.0)
+        connect = max(self._connect_timeout, limits.seconds if self._has_responded else 0.0)
         seconds = {"connect": connect, "read": limits, "write": limits.seconds}
-        return self._pool(connections).stream(
+        with self._pool(connections, credentials).stream(
             method,
             self.endpoint.server + path,
             headers=[*self.endpoint.headers, *{**defaults, **headers}.items()],
             content=body,
             extensions={"timeout": seconds, **server_name},
-        )
+        ) as answer:
+            if answer.status == 401 and self.endpoint.plugin:
+                self.endpoint.plugin.discard(credentials)
+            yield answer
 
-    def _pool(self, connections: int | None) -> httpcore2.ConnectionPool:
+    def _pool(self, connections: int | None, credentials: Credentials) -> httpcore2.ConnectionPool:
+        """A renewed client certificate needs new connections."""
+        which = (connections, credentials.certificate)
         with self._lock:
-            if connections not in self._pools:
-                self._pools[connections] = _new_pool(self.endpoint, self._dialler, connections)
-            return self._pools[connections]
+            if which not in self._pools:
+                endpoint = dataclasses.replace(
+                    self.endpoint, certificate=credentials.certificate, key=credentials.key
+                )
+                self._pools[which] = _new_pool(endpoint, self._dialler, connections)
+            return self._pools[which]
 
 
 def _new_pool(endpoint: Endpoint, dialler: Dialler, connections: int | None) -> httpcore2.ConnectionPool:
@@ -291,6 +303,22 @@ def _parse_retry_after(headers: list[tuple[bytes, bytes]]) -> float | None:
 
 
 @dataclasses.dataclass(frozen=True)
+class Credentials:
+    """A token, a client certificate and its key in PEM, or both."""
+
+    token: str = dataclasses.field(repr=False)
+    certificate: bytes
+    key: bytes = dataclasses.field(repr=False)
+
+
+class CredentialPlugin(Protocol):
+    """Provides credentials, and renews them when they expire or after the server has refused them."""
+
+    def current(self) -> Credentials: ...
+    def discard(self, refused: Credentials) -> None: ...
+
+
+@dataclasses.dataclass(frozen=True)
 class Endpoint:
     """A server, the CA that verifies it, and the client's credentials: certificate and key, or token.
 
@@ -308,6 +336,11 @@ class Endpoint:
     insecure: bool = False
     proxy: str = dataclasses.field(default="", repr=False)
     headers: tuple[tuple[str, str], ...] = ()
+    plugin: CredentialPlugin | None = None
+
+    def credentials(self) -> Credentials:
+        """Return the credentials for the next request."""
+        return self.plugin.current() if self.plugin else Credentials(self.token, self.certificate, self.key)
 
 
 def tls_context(endpoint: Endpoint) -> ssl.SSLContext:

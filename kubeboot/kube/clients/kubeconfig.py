@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import posixpath
 from collections.abc import Callable, Iterator, Mapping
 from urllib.parse import quote
 
 from kubeboot import errors
 from kubeboot.config import syntax
+from kubeboot.kube.clients.exec_plugin import Plugin
 from kubeboot.kube.clients.http import Endpoint
 from kubeboot.pki import kubeconfig
 
@@ -39,7 +41,27 @@ def to_endpoint(data: bytes | Mapping[str, object], read: ReadFile, server: str 
 
     `read` reads certificates and keys that the kubeconfig names as files, as a kubelet's does.
     """
-    config = _decode(data)
+    return _endpoint(_decode(data), read, server)
+
+
+def to_own_endpoint(
+    data: bytes | Mapping[str, object],
+    read: ReadFile,
+    path_of: Callable[[str], str],
+    server: str | None = None,
+) -> Endpoint:
+    """Like `to_endpoint`, for a kubeconfig that the user has selected on this computer. It may have `exec`.
+
+    `path_of` returns the file that defines an entry of `users`.
+    """
+    config = _decode(data, is_users_own=True)
+    endpoint = _endpoint(config, read, server)
+    if config.plugin is None:
+        return endpoint
+    return dataclasses.replace(endpoint, plugin=Plugin(config.plugin, path_of(config.user), endpoint))
+
+
+def _endpoint(config: kubeconfig.Kubeconfig, read: ReadFile, server: str | None) -> Endpoint:
     if server is None:
         _require_url(config.server)
     if config.tls_server_name and (problem := syntax.check_host(config.tls_server_name)):
@@ -108,9 +130,9 @@ def _impersonation_headers(identity: kubeconfig.Impersonation) -> Iterator[tuple
             yield f"Impersonate-Extra-{quote(name, safe=_HEADER_CHARACTERS)}", _header_value(value)
 
 
-def _decode(data: bytes | Mapping[str, object]) -> kubeconfig.Kubeconfig:
+def _decode(data: bytes | Mapping[str, object], *, is_users_own: bool = False) -> kubeconfig.Kubeconfig:
     try:
-        return kubeconfig.decode(data)
+        return kubeconfig.decode(data, is_users_own=is_users_own)
     except kubeconfig.UnusableKubeconfig as error:
         raise errors.ConfigInvalid(str(error), hint=error.hint, reason="KB_KUBECONFIG") from None
     except ValueError as error:

@@ -205,10 +205,12 @@ def read(api: ApiView, name: str) -> Record | None:
 
 
 def read_all(api: ApiView) -> tuple[Record, ...]:
-    """Return the records of all addons in the cluster; none if these credentials may not read them."""
+    """Return the records of all addons in the cluster; none on a machine that may not read them."""
     try:
         found = api.list("v1", "ConfigMap", KUBE_SYSTEM, LABEL)
-    except ApiAccessDenied:
+    except ApiAccessDenied as error:
+        if error.is_personal or error.status == 401:
+            raise
         return ()
     # The ConfigMaps that an addon itself has in this namespace have the label too.
     return tuple(_with_secret(api, each) for each in found if each["metadata"]["name"].startswith(_PREFIX))

@@ -11,6 +11,7 @@ from kubeboot.actions.doctor import network, packets, resolver, stale_inputs
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.network import pod_addresses
+from kubeboot.components.node.machine_paths import CA_STORES
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ApiServer, Argument, ClusterSpec, Dns
 from kubeboot.engine.step import Target
@@ -125,7 +126,7 @@ def test_leaked_addresses_are_counted_and_only_they_are_freed(leaked: int, level
         ("containerd", "/etc/containerd/conf.d/gpu.toml", "error"),
         ("containerd", "/etc/containerd/conf.d/gpu.toml.bak", None),
         ("containerd", "/etc/systemd/system/containerd.service.d/proxy.conf", "error"),
-        *(("containerd", path, "warning") for path in stale_inputs.CA_STORES),
+        *(("containerd", path, "warning") for path in CA_STORES),
         ("kubelet", "/etc/default/kubelet", "error"),
         ("kubelet", f"{kubelet_service.CONFIG_DIR}/50-own.conf", "error"),
         ("kubelet", kubelet_service.NODE_CONFIG, None),
