@@ -5,7 +5,9 @@ Every stage leaves a healthy cluster behind.
 
 from __future__ import annotations
 
+import ipaddress
 import json
+import re
 from typing import Any
 
 import pytest
@@ -40,3 +42,39 @@ def test_a_stopped_service_is_the_only_error(cp: Machine, unit: str) -> None:
     cp.run("systemctl", "stop", unit)
     cp.run("sh", "-c", only_error(cp, f"Unit-{unit}")["hint"])
     await_health(cp)
+
+
+def test_init_reports_a_dead_endpoint_and_prints_the_repair(cp: Machine) -> None:
+    printed = cp.run("kubeboot", "init", "--control-plane-endpoint", f"{cp.address}:9443").err
+    assert "does not work yet" in printed and "the cluster is ready" not in printed
+    (fix,) = re.findall(r"`sudo (kubeboot init --control-plane-endpoint \S+)`", printed)
+    assert "the cluster is ready" in cp.run(*fix.split()).err
+
+
+def test_containerd_lacks_the_proxy_of_the_shell_and_curl_works_after_the_fix(cp: Machine) -> None:
+    proxy = ("env", "https_proxy=http://127.0.0.1:3128", "no_proxy=localhost")
+    report = json.loads(cp.run(*proxy, "kubeboot", "preflight", "-o", "json", check=False).out)
+    hints = {each["name"]: each["hint"] for each in report["findings"]}
+    assert "containerd.httpsProxy" in hints["ProxyRuntime"]
+    request = f"{hints['ProxyBypass']}; curl -fsSk https://{cp.address}:8443/readyz"
+    assert cp.run(*proxy, "sh", "-c", request).out == "ok"
+
+
+def test_doctor_reports_a_node_ip_flag_and_join_follows_it(cp: Machine, worker: Machine) -> None:
+    second = str(ipaddress.ip_address(worker.address) + 100)
+    link = worker.run("ip", "-o", "address", "show", "to", worker.address).out.split()[1]
+    worker.run("ip", "address", "add", f"{second}/24", "dev", link)
+    worker.run("tee", "/etc/default/kubelet", stdin=f"KUBELET_EXTRA_ARGS=--node-ip={second}\n".encode())
+    worker.run("systemctl", "restart", "kubelet")
+    assert "node.advertiseAddress" in only_error(worker, "KubeletOverride-node-ip")["hint"]
+
+    def join_and_approve(address: str) -> None:
+        (fix,) = re.findall(r"kubectl label .* --overwrite", worker.run(*join_command(cp)).err)
+        assert f"={address} " in fix
+        cp.run(*fix.split(), "--kubeconfig", "/etc/kubernetes/admin.conf")
+        await_health(cp, worker)
+
+    join_and_approve(second)
+    worker.run("rm", "/etc/default/kubelet")
+    worker.run("ip", "address", "delete", f"{second}/24", "dev", link)
+    join_and_approve(worker.address)
