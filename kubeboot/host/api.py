@@ -126,6 +126,10 @@ class HostView(Protocol):
         """Return why the machine needs a reboot."""
         ...
 
+    def sshd_problem(self) -> str:
+        """Return why the running SSH server could not start again; empty if it could."""
+        ...
+
     def is_shutting_down(self) -> bool:
         """Return whether systemd is stopping the machine."""
         ...
@@ -238,10 +242,8 @@ class HostTarget(HostView, Protocol):
         """Install packages non-interactively, and start none of their services."""
         ...
 
-    def upgrade_packages(
-        self, manager: PackageManager, names: tuple[str, ...], proxy: Mapping[str, str]
-    ) -> None:
-        """Install the available updates non-interactively, and restart no service."""
+    def upgrade_packages(self, manager: PackageManager, proxy: Mapping[str, str]) -> None:
+        """Install the available updates non-interactively, and restart no service except sshd."""
         ...
 
     def reboot(self) -> None:

@@ -19,6 +19,7 @@ from kubeboot.host import (
     routing,
     scripts,
     selinux,
+    sshd,
 )
 from kubeboot.host.command import Command, Query, Result, Runner
 from kubeboot.host.cri import commands as cri_commands
@@ -182,6 +183,10 @@ class CommandView(abc.ABC):
         """Return why the machine needs a reboot."""
         return self._query(os_updates.reboot_reasons())
 
+    def sshd_problem(self) -> str:
+        """Return why the running SSH server could not start again; empty if it could."""
+        return self._query(sshd.find_problem())
+
     def is_shutting_down(self) -> bool:
         """Return whether systemd is stopping the machine."""
         return self._query(os_updates.is_shutting_down())
@@ -255,11 +260,9 @@ class CommandTarget(CommandView):
         """Refresh the package lists and install packages; waits for another program's lock."""
         self._execute(packages.install(manager, names), (packages.proxy_input(proxy),))
 
-    def upgrade_packages(
-        self, manager: PackageManager, names: tuple[str, ...], proxy: Mapping[str, str]
-    ) -> None:
-        """Install the available updates non-interactively, and restart no service."""
-        self._execute(os_updates.upgrade(manager, names), (packages.proxy_input(proxy),))
+    def upgrade_packages(self, manager: PackageManager, proxy: Mapping[str, str]) -> None:
+        """Install the available updates non-interactively, and restart no service except sshd."""
+        self._execute(os_updates.upgrade(manager), (packages.proxy_input(proxy),))
 
     def reboot(self) -> None:
         """Begin a reboot, if one was requested since the machine booted."""

@@ -125,8 +125,20 @@ def modules_package(facts: Facts) -> str | None:
     Debian's kernels have all their modules in one package. SUSE's small kernel can only be replaced.
     """
     if family(facts) == "rhel":
-        return f"{'kernel-uek' if 'uek' in facts.kernel else 'kernel'}-modules-extra-{facts.kernel}"
+        return f"{_rhel_kernel(facts)}-modules-extra-{facts.kernel}"
     return f"linux-modules-extra-{facts.kernel}" if "ubuntu" in facts.os_ids else None
+
+
+def _rhel_kernel(facts: Facts) -> str:
+    return "kernel-uek" if "uek" in facts.kernel else "kernel"
+
+
+def current_kernel_hint(facts: Facts) -> str:
+    """Return what to do if the repositories lack `modules_package`, as Rocky's do after a minor release."""
+    if family(facts) != "rhel":
+        return "install the distribution's current kernel, and reboot"
+    kernel = _rhel_kernel(facts)
+    return f"run `{install_command(facts, f'{kernel} {kernel}-modules-extra')}`, and reboot"
 
 
 def install_hint(facts: Facts, name: str) -> str:
@@ -140,7 +152,9 @@ def install_hint(facts: Facts, name: str) -> str:
 def modules_hint(facts: Facts) -> str:
     """Return how to get a module that the running kernel lacks."""
     if package := modules_package(facts):
-        return install_command(facts, package)
+        may_be_gone = family(facts) == "rhel" and package_manager(facts)
+        otherwise = f" (if there is no match, {current_kernel_hint(facts)})" if may_be_gone else ""
+        return install_command(facts, package) + otherwise
     if family(facts) == "suse" and package_manager(facts):
         return (
             "zypper install --force-resolution kernel-default (it replaces kernel-default-base), and reboot"

@@ -256,6 +256,10 @@ class PackageUpdates:
     problem: str = ""
     withheld: tuple[str, ...] = ()
     """The packages of a container runtime or of etcd that have an update, which is not installed."""
+    kept_back: tuple[str, ...] = ()
+    """Other packages whose update the solver leaves out, although they are neither held nor phased."""
+    unprotected: tuple[str, ...] = ()
+    """Protected packages that would change, because the package manager's settings override kubeboot's."""
 
 
 @dataclasses.dataclass(frozen=True)

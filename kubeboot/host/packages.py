@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 
+from kubeboot.host import sshd
 from kubeboot.host.command import Command, Query
 from kubeboot.host.commands import sh
 from kubeboot.host.distributions import PackageManager
@@ -13,7 +14,13 @@ from kubeboot.host.model import PackagedFile
 LOCK_SECONDS = 600
 """How long to wait for another program's lock, such as that of unattended-upgrades after the first boot."""
 
-PREAMBLE = """\
+PROBLEM = (
+    "^(E: |W: Failed to fetch|dpkg: error|Error[: ]|Failed to|No match for|No provider of| ?Problem"
+    "|.*Skipping repository|.*scriptlet failed|.*management is locked|.* : (Pre)?Depends: )"
+)
+"""The lines in which apt, dnf and zypper say what went wrong, for both grep and Python."""
+
+_ENVIRONMENT = """\
 export http_proxy="${http_proxy:-$HTTP_PROXY}" https_proxy="${https_proxy:-$HTTPS_PROXY}"
 export no_proxy="${no_proxy:-$NO_PROXY}"
 if [ "$http_proxy$https_proxy" ]; then cat >/dev/null; fi
@@ -34,6 +41,23 @@ unlocked() { # COMMAND...: run it, and again while another program holds the loc
 }
 """
 """The environment of a package manager, and a function that waits for its lock until the time `$end`."""
+_RESULTS = rf"""
+printed() {{ printf '%s\n' "$output" | grep -Eq "$1"; }}
+accepted() {{ # COMMAND...: like unlocked, with zypper's other statuses of success
+    unlocked "$@" && return
+    case $status in 102 | 103 | 106) ! printed 'scriptlet failed' ;; *) false ;; esac
+}}
+fail() {{
+    printf '%s\n' "$output" | head -n -15 | grep -E -A 2 --no-group-separator '{PROBLEM}' | head -n 5 >&2
+    printf '%s\n' "$output" | tail -n 15 >&2
+    exit 1
+}}
+"""
+"""102 and 103 ask for a restart. 106 means a skipped repository, and hides the 107 of a failed script.
+
+In a long transaction, the cause of a failure is far from the end of the output.
+"""
+PREAMBLE = _ENVIRONMENT + _RESULTS + sshd.FUNCTIONS
 
 _INSTALL = (
     PREAMBLE
@@ -45,10 +69,13 @@ while [ "$at" -le "$count" ]; do refresh="$refresh \\"\\${$at}\\"" at=$((at + 1)
 eval "unlocked $refresh"
 refreshed=$output
 shift "$count"
-unlocked "$@" && exit
-printf '%s\\n' "$refreshed" | tail -n 5 >&2
-printf '%s\\n' "$output" | tail -n 15 >&2
-exit "$status"
+remember_sshd
+accepted "$@"
+result=$?
+keep_sshd_usable || fail
+[ "$result" = 0 ] && exit
+output=$(printf '%s\\n' "$refreshed" "$output")
+fail
 """
 )
 """SECONDS COUNT REFRESH... INSTALL...: refresh the package lists with COUNT words, then install.

@@ -10,10 +10,11 @@ from typing import Literal
 from kubeboot import errors
 from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.host import distributions
+from kubeboot.host import distributions, sshd
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.distributions import PackageManager
 from kubeboot.host.model import Facts
+from kubeboot.host.packages import PROBLEM
 
 STEP = "packages/install"
 REASON = "KB_PACKAGES"
@@ -24,12 +25,10 @@ CONTAINER_POLICY_FILES = (
     "/usr/share/selinux/packages/container.pp.bz2",
     "/usr/share/selinux/packages/targeted/container.pp.bz2",
 )
-_PROBLEM = re.compile(
-    r"^(E: |W: Failed to fetch|dpkg: error|"
-    r"Error|Failed to|No match for|No provider of|Problem|.*management is locked).*",
-    re.MULTILINE,
-)
-"""The lines in which apt, dnf and zypper say what went wrong."""
+_PROBLEM = re.compile(rf"{PROBLEM}.*(\n *- .*|(?<=:)\n (?!Problem).*)*", re.MULTILINE)
+"""A problem with its details, which follow as a list or after a colon."""
+_NOT_OFFERED = re.compile(r"(?:No match for argument:|No package|Unable to locate package) (\S+)")
+_UNREACHABLE = re.compile("Failed to (download|fetch)|Curl error|Status code")
 
 
 def lists_module(modules_dep: str, name: str) -> bool:
@@ -109,8 +108,7 @@ class InstallPackages(Step):
         except CommandFailed as error:
             raise errors.KubebootError(
                 f"{self.manager.program} could not install {' '.join(names)}: {summarize_failure(error)}",
-                hint="check the machine's package repositories and its proxy, or install the packages by "
-                "hand; then run the same command again",
+                hint=f"{_install_hint(target.host.facts(), error)}; then run the same command again",
                 reason=REASON,
                 output=error.output,
             ) from error
@@ -123,10 +121,26 @@ class InstallPackages(Step):
         return tuple(sorted({self.packages[requirement] for requirement in requirements}))
 
 
+def _install_hint(facts: Facts, error: CommandFailed) -> str:
+    output, modules = error.output or "", distributions.modules_package(facts)
+    if modules in _NOT_OFFERED.findall(output) and not _UNREACHABLE.search(output):
+        return f"the repositories have no modules for this kernel: {distributions.current_kernel_hint(facts)}"
+    otherwise = "check the machine's package repositories and its proxy, or install the packages by hand"
+    return sshd_hint(error) or otherwise
+
+
+def sshd_hint(error: CommandFailed) -> str | None:
+    """Return what to do if new packages have broken the SSH server."""
+    if sshd.FAILURE not in (error.output or ""):
+        return None
+    return "correct what `sshd -t` reports and restart sshd, on the machine's console if SSH fails"
+
+
 def summarize_failure(error: CommandFailed) -> str:
     """The first problem, which is usually the cause, and the last one: a fleet's result has no output."""
     output = error.output or error.message
-    problems = [match[0].strip() for match in _PROBLEM.finditer(output)] or output.splitlines()[-1:]
+    found = (" ".join(match[0].split()) for match in _PROBLEM.finditer(output))
+    problems = [problem for problem in found if not problem.endswith(":")] or output.splitlines()[-1:]
     return "; ".join(dict.fromkeys((problems[0], problems[-1])))
 
 

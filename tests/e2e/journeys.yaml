@@ -23,6 +23,7 @@ init_and_join: {minutes: 3, default: true, paths: [kubeboot/actions/setup/, kube
 lifecycle: {minutes: 11, default: true, paths: [kubeboot/fleet/]}
 make_release: {minutes: 2, paths: [.ci/release, .ci/packagelib/release.py, .ci/init-single, .ci/as-root]}
 manage_fleet: {minutes: 5, default: true, paths: [kubeboot/fleet/up/, kubeboot/fleet/runs/, kubeboot/fleet/discovery/, kubeboot/inventory/, kubeboot/host/, kubeboot/components/etcd/]}
+manage_packages: {minutes: 5, paths: [kubeboot/host/package_managers/, kubeboot/host/os_updates.py, kubeboot/host/packages.py, kubeboot/host/distributions.py, kubeboot/steps/packages.py]}
 move_machines: {minutes: 19, paths: [kubeboot/fleet/address_changes/, kubeboot/actions/setup/moved_machine.py, kubeboot/components/etcd/moved_members.py, kubeboot/plans/moved_members.py]}
 open_firewalls: {minutes: 4, paths: [kubeboot/components/network/firewall.py, kubeboot/components/load_balancer/haproxy_machine.py, kubeboot/preflight/firewalls.py, templates/firewall/]}
 prepare_machines: {minutes: 6, paths: [kubeboot/preflight/, kubeboot/actions/setup/packages.py, kubeboot/fleet/up/packages.py, kubeboot/host/packages.py, kubeboot/steps/packages.py, kubeboot/components/other_software/]}
@@ -40,7 +41,7 @@ run_dedicated_etcd: {minutes: 5, paths: [kubeboot/actions/etcd/member.py, kubebo
 secure_cluster: {minutes: 3, paths: [kubeboot/actions/access/, kubeboot/components/network/network_policies.py, kubeboot/pki/, templates/network-policies/, templates/security/]}
 start_behind_nat: {minutes: 5, paths: [kubeboot/cli/address_run.py, kubeboot/fleet/access/api_address.py, kubeboot/fleet/discovery/from_addresses.py]}
 survive_failures: {minutes: 9, paths: [kubeboot/actions/removal/, kubeboot/components/load_balancer/, kubeboot/components/node/leave.py, kubeboot/components/etcd/learner.py, templates/haproxy/, templates/static-pods/]}
-update_os: {minutes: 8, paths: [kubeboot/fleet/maintenance/, kubeboot/plans/maintenance.py, kubeboot/host/os_updates.py, templates/os/]}
+update_os: {minutes: 8, paths: [kubeboot/fleet/maintenance/, kubeboot/plans/maintenance.py, kubeboot/host/os_updates.py, kubeboot/host/sshd.py, templates/os/]}
 upgrade_and_restore: {minutes: 5, paths: [kubeboot/fleet/upgrade/, kubeboot/components/node/drain.py, kubeboot/preflight/evictions.py]}
 upgrade_dedicated_machines: {minutes: 4, paths: [kubeboot/fleet/upgrade/stages.py, kubeboot/components/etcd/etcd_version.py]}
 upgrade_from_oldest: {minutes: 35, paths: [kubeboot/fleet/upgrade/kubelet_stops.py, kubeboot/config/etcd_flags.py, kubeboot/components/adoption/held_endpoints.py]}

@@ -1,7 +1,7 @@
 """An operator updates the packages of a highly available cluster while it is in use.
 
-The first update is killed three times, and leaves out worker-2, which sends the requests. The second one
-stops at a broken canary. Finally, worker-2 does not come back from its reboot.
+A failed update replaces sshd on one machine. The next update is killed three times, and leaves out worker-2,
+which sends the requests. Another stops at a broken canary. Finally, worker-2 does not return from its reboot.
 """
 
 from __future__ import annotations
@@ -23,8 +23,20 @@ from tests.e2e.support.workstation import kubeboot, running_until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3, workers=2)]
 
-UPDATES = f"""rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*
-{REPOSITORY}
+ONLY_OWN_REPOSITORY = f"rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*{REPOSITORY}"
+NEW_SSHD = rf"""{ONLY_OWN_REPOSITORY}
+mkdir -p /opt/openssh new-sshd-2/DEBIAN
+cp /usr/sbin/sshd /opt/openssh/sshd
+printf '%s\n' '#!/bin/sh' 'case $* in *-R*) exit 1 ;; esac' 'exec /opt/openssh/sshd "$@"' >/usr/sbin/sshd.new
+printf '%s\n' '#!/bin/sh' '! mv /usr/sbin/sshd.new /usr/sbin/sshd' >new-sshd-2/DEBIAN/postinst
+chmod 755 /usr/sbin/sshd.new new-sshd-2/DEBIAN/postinst
+package new-sshd 1 /opt/new-sshd
+package new-sshd 2 /opt/new-sshd
+dpkg --install new-sshd-1.deb
+rm new-sshd-1.deb
+"""
+"""Like OpenSSH 9.9, the new sshd refuses an older listener's option -R. The package's script fails once."""
+UPDATES = f"""{ONLY_OWN_REPOSITORY}
 for name in kubelet kubeadm held cri-o; do package $name 1 /opt/$name; package $name 2 /opt/$name; done
 package tool 1 /etc/tool.conf
 package tool 2 /etc/tool.conf 'Depends: image'
@@ -44,8 +56,21 @@ def cordoned(cp: Machine) -> list[str]:
     return kubectl(cp, "get", "nodes", "--field-selector=spec.unschedulable=true", "-o", "name").split()
 
 
-def test_the_plan_lists_the_updates_but_no_held_package(lab: Lab, cp: Machine) -> None:
+def test_ssh_still_works_after_a_failed_update_has_replaced_sshd(lab: Lab, cp: Machine) -> None:
     kubeboot(lab, "up")
+    worker, mistake = lab["worker-1"], "/etc/ssh/sshd_config.d/mistake.conf"
+    upgrade = ("os", "upgrade", "--limit", "worker-1", "--reboot", "never")
+    worker.run("sh", "-euc", NEW_SSHD)
+    worker.put(mistake, b"NoSuchOption yes\n")
+    assert "SshServer" in kubeboot(lab, *upgrade, code=3).err and cordoned(cp) == []
+    worker.run("rm", mistake)
+    assert "error processing package new-sshd" in kubeboot(lab, *upgrade, code=1).err
+    kubeboot(lab, *upgrade)
+    assert cordoned(cp) == []
+    worker.run("rm", "-f", "/run/kubeboot-reboot-required")  # an open session may still run the old sshd
+
+
+def test_the_plan_lists_the_updates_but_no_held_package(lab: Lab, cp: Machine) -> None:
     apply(cp, WEB)
     for machine in lab.machines:
         machine.run("sh", "-euc", UPDATES)

@@ -37,12 +37,6 @@ from tests.fakes.entries import MODULE_SYSCTLS, Change, Dir, Fault, File, below,
 from tests.fakes.systemd import full_name
 from tests.fakes.view import FakeView
 
-UNKNOWN_PACKAGE = {
-    "debian": "Reading package lists...\nE: Unable to locate package {0}",
-    "rhel": "No match for argument: {0}\nError: Unable to find a match: {0}",
-    "suse": "'{0}' not found in package names. Trying capabilities.\nNo provider of '{0}' found.",
-}
-
 
 class FakeHost(FakeView):
     """An in-memory HostTarget."""
@@ -193,9 +187,7 @@ class FakeHost(FakeView):
         with self._change("restore_labels", " ".join(paths)):
             self.wrong_labels -= set(paths)
 
-    def upgrade_packages(
-        self, manager: PackageManager, names: tuple[str, ...], proxy: Mapping[str, str]
-    ) -> None:
+    def upgrade_packages(self, manager: PackageManager, proxy: Mapping[str, str]) -> None:
         with self._change("upgrade_packages", manager.program):
             if "kernel" in self.outdated:
                 self.files[self._parents(REBOOT_REQUEST)] = File(b"the kernel was updated\n", 0o644)
@@ -213,7 +205,7 @@ class FakeHost(FakeView):
             assert manager.program in self.known_facts.commands, f"{manager.program} is not installed"
             for name in names:
                 if name not in self.repository:
-                    output = UNKNOWN_PACKAGE[manager.family].format(name)
+                    output = f"the repository lacks {name}"
                     raise CommandFailed("`install packages` failed", host=self._name, output=output)
             self.package_proxy = proxy
             for name in names:

@@ -296,6 +296,10 @@ class FakeView:
     def reboot_reasons(self) -> tuple[str, ...]:
         return tuple((self.read(REBOOT_REQUEST) or b"").decode().splitlines())
 
+    def sshd_problem(self) -> str:
+        self._reach()
+        return ""
+
     def is_shutting_down(self) -> bool:
         self._reach()
         return False

@@ -1,4 +1,7 @@
-"""The scripts for updates and reboots, run by sh with fake package managers."""
+"""The scripts for updates and reboots, run by sh with fake services.
+
+tests/e2e/test_manage_packages.py has the cases with real package managers.
+"""
 
 from __future__ import annotations
 
@@ -8,33 +11,21 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot.host import os_updates
-from kubeboot.host.api import CommandFailed
+from kubeboot.host import os_updates, packages, sshd
 from kubeboot.host.command import Result
 from tests.components.load_balancer.test_haproxy_backends_script import A, Machine
 from tests.host.test_packages import BY_NAME
 
 pytestmark = pytest.mark.needs("linux")
 
-LISTS = {
-    "apt-get": """echo 'Inst libc6 [2.36-9] (2.36-9+deb12u1 Debian:12 [amd64])
-Conf libc6 (2.36-9+deb12u1 Debian:12 [amd64])
-Conf python3.11 (3.11.2-6 Debian:12 [amd64])'""",
-    "dnf": """echo '
-libc6.x86_64          2.34-100.el9     baseos
-python3.11.x86_64
-                      1:3.11.7-1.el9   appstream
-Obsoleting Packages
-    old.noarch        1-1.el9          @baseos'; exit 100""",
-    "zypper": """for name in libc6 kubelet python3.11; do
-echo "<solvable type=\\"package\\" name=\\"$name\\" edition=\\"2-1\\"/>"; done""",
-}
+UPGRADE = os_updates.upgrade(BY_NAME["dnf"]).argv
+INSTALL = packages.install(BY_NAME["dnf"], ("openssl",)).argv
 
 
-def run(directory: Path, argv: tuple[str, ...], program: str = "dnf", behaviour: str = "") -> Result:
+def run(directory: Path, argv: tuple[str, ...], **behaviours: str) -> Result:
     """Run the script with its files redirected to `directory`, where the fake programs log their calls."""
-    programs = dict.fromkeys(("systemctl", "dpkg"), "") | {"apt-config": f"echo lists={directory}/lists"}
-    for name, text in (programs | {program: behaviour}).items():
+    programs = {"dnf": "", "sshd": "", "systemctl": "case $* in show*sshd.service) echo 9 ;; esac"}
+    for name, text in (programs | behaviours).items():
         (directory / name).write_text(f'#!/bin/sh\necho "{name} $*" >>{directory}/calls\n{text}\n')
         (directory / name).chmod(0o755)
     for path in ("/run/", "/var/tmp/", "/proc/"):
@@ -43,49 +34,40 @@ def run(directory: Path, argv: tuple[str, ...], program: str = "dnf", behaviour:
     return Result(done.returncode, done.stdout, done.stderr)
 
 
-@pytest.mark.parametrize("program", LISTS)
-def test_updates_are_listed_and_a_failure_is_not_an_empty_list(tmp_path: Path, program: str) -> None:
-    query = os_updates.list_updates(BY_NAME[program], {})
-    assert query.parse_result(run(tmp_path, query.argv, program, LISTS[program]), "").names == (
-        "libc6",
-        "python3.11",
-    )
-    with pytest.raises(CommandFailed, match="no mirror"):
-        query.parse_result(run(tmp_path, query.argv, program, "echo no mirror; exit 1"), "")
-    assert not list(tmp_path.glob("kubeboot-packages.*"))
+def start_sshd(directory: Path) -> str:
+    """Create the /proc entry of a listener, and return the command that marks its executable as replaced."""
+    (directory / "9").mkdir()
+    (directory / "9/exe").symlink_to(directory / "sshd")
+    (directory / "9/cmdline").write_text("sshd: /usr/sbin/sshd -D -f /etc/own [listener] 0 of 10-100\0")
+    return f"ln -sf '{directory}/sshd (deleted)' {directory}/9/exe"
 
 
-@pytest.mark.parametrize("program", LISTS)
-def test_updates_of_runtimes_and_etcd_are_reported_but_not_selected(tmp_path: Path, program: str) -> None:
-    query = os_updates.list_updates(BY_NAME[program], {})
-    assert {"kubelet", "kubeadm", "kubectl", "kubernetes-cni", "cri-tools"} <= {*os_updates.PROTECTED}
-    for name in ("containerd.io", "docker-ce", "cri-o", "etcd-server"):
-        found = query.parse_result(
-            run(tmp_path, query.argv, program, LISTS[program].replace("libc6", name)), ""
-        )
-        assert (found.names, found.withheld) == (("python3.11",), (name,))
+@pytest.mark.parametrize("argv", [UPGRADE, INSTALL], ids=["upgrade", "install"])
+@pytest.mark.parametrize("status", [0, 1])
+def test_only_a_replaced_sshd_is_restarted_and_also_after_a_failure(
+    tmp_path: Path, argv: tuple[str, ...], status: int
+) -> None:
+    replace = start_sshd(tmp_path)
+    for change in ("true", replace):
+        assert run(tmp_path, argv, dnf=f"{change}; exit {status}").status == status
+        assert ("restart sshd.service" in (tmp_path / "calls").read_text()) is (change == replace)
 
 
-def test_apt_fetch_failures_are_detected_although_apt_exits_with_0(tmp_path: Path) -> None:
-    query, warns = os_updates.list_updates(BY_NAME["apt-get"], {}), "echo 'W: Failed to fetch http://a'"
-    assert run(tmp_path, query.argv, "apt-get", warns).status == 1
-    some = run(tmp_path, query.argv, "apt-get", f"echo Hit:1 http://b; {warns}")
-    assert query.parse_result(some, "").problem == "Failed to fetch http://a"
+@pytest.mark.parametrize("is_replaced", [False, True])
+def test_an_update_that_breaks_sshd_fails_and_keeps_the_listener(tmp_path: Path, is_replaced: bool) -> None:
+    replace = start_sshd(tmp_path)
+    update = f"echo 'echo Bad option; exit 255' >>{tmp_path}/sshd; {replace if is_replaced else ''}"
+    result = run(tmp_path, UPGRADE, dnf=update)
+    assert (result.status, result.err.decode().strip()) == (1, f"{sshd.FAILURE}: Bad option")
+    assert "restart" not in (tmp_path / "calls").read_text()
 
 
-@pytest.mark.parametrize(
-    ("program", "status", "call"),
-    [
-        ("apt-get", 0, "--force-confold upgrade\n"),
-        ("dnf", 0, f"--exclude={','.join(os_updates.PROTECTED)} upgrade\n"),
-        ("zypper", 102, "update --auto-agree-with-licenses libc6\n"),
-    ],
-)
-def test_updates_are_installed(tmp_path: Path, program: str, status: int, call: str) -> None:
-    argv = os_updates.upgrade(BY_NAME[program], ("libc6",)).argv
-    assert run(tmp_path, argv, program, f"exit {status}").status == 0
-    assert call in (tmp_path / "calls").read_text()
-    assert run(tmp_path, argv, program, "echo disk full; exit 8") == Result(1, b"", b"disk full\n")
+def test_sshd_is_tested_with_the_configuration_file_of_its_listener(tmp_path: Path) -> None:
+    query, refuse = sshd.find_problem(), 'echo "$3: Bad option"; exit 255'
+    assert query.parse_result(run(tmp_path, query.argv, sshd=refuse), "") == "", "no sshd runs"
+    start_sshd(tmp_path)
+    assert query.parse_result(run(tmp_path, query.argv, sshd="echo Deprecated option"), "") == ""
+    assert query.parse_result(run(tmp_path, query.argv, sshd=refuse), "") == "/etc/own: Bad option"
 
 
 @pytest.mark.parametrize(
@@ -102,7 +84,7 @@ def test_a_service_with_a_replaced_file_needs_a_reboot(
     (tmp_path / "7").mkdir()
     (tmp_path / "7/maps").write_text(f"7f00-7f10 r-xp 0 fe:01 12   {file} (deleted)\n")
     (tmp_path / "7/cgroup").write_text(f"0::/{cgroup}\n")
-    assert run(tmp_path, os_updates.upgrade(BY_NAME["dnf"], ()).argv).status == 0
+    assert run(tmp_path, UPGRADE).status == 0
     assert (tmp_path / "kubeboot-reboot-required").exists() is reboots
 
 

@@ -17,14 +17,14 @@ from lablib.progress import say
 
 @dataclasses.dataclass(frozen=True)
 class Variant:
-    """The extra packages (beyond PACKAGES), mmdebstrap options and apt sources of a Debian release."""
+    """The extra packages, mmdebstrap options and apt sources of a Debian release."""
 
     packages: tuple[str, ...] = ()
     options: tuple[str, ...] = ()
     other_suites: tuple[str, ...] = ()
 
 
-_ANY_AGE = '--aptopt=Acquire::Check-Valid-Until "false"'
+ANY_AGE = '--aptopt=Acquire::Check-Valid-Until "false"'
 """The package list of testing expires after a week, and a mirror's may be older. It must still be signed."""
 _SYSTEMD_OF_TRIXIE = r"""
 printf 'Package: src:systemd\nPin: release n=trixie\nPin-Priority: 1001\n' >"$1"/etc/apt/preferences.d/systemd
@@ -45,7 +45,7 @@ SUITES: Mapping[str, Variant] = {
     "trixie": Variant(),
     "testing": Variant(
         ("rust-coreutils", "sudo-rs"),
-        (_ANY_AGE, f"--setup-hook={_SYSTEMD_OF_TRIXIE}", f"--customize-hook={_RUST_TOOLS}"),
+        (ANY_AGE, f"--setup-hook={_SYSTEMD_OF_TRIXIE}", f"--customize-hook={_RUST_TOOLS}"),
         ("trixie",),
     ),
 }
@@ -111,27 +111,34 @@ def python_version(suite: str) -> str:
 def _bootstrap(suite: str, arch: str, into: Path) -> None:
     started = time.monotonic()
     say(f"building the Debian {suite} base system (first run only, about 30 s)")
-    mirror, variant = debian_mirror.archive(suite), SUITES[suite]
+    variant = SUITES[suite]
+    note_python = f'--customize-hook=readlink "$1"/usr/bin/python3 >{shlex.quote(str(into / _PYTHON))}'
+    complete = Variant((*PACKAGES, *variant.packages), (*variant.options, note_python), variant.other_suites)
+    install_debian(suite, complete, into / "root.tar", arch)
+    say(f"built the Debian {suite} base system in {time.monotonic() - started:.0f} s")
+
+
+def install_debian(suite: str, variant: Variant, target: Path, arch: str = "") -> None:
+    """Install a minimal Debian with the variant's packages into a directory or a tar archive."""
+    mirror = debian_mirror.archive(suite)
     left_out = " ".join(f'"$1"/usr/share/{each}/*' for each in LEFT_OUT)
     options = [
         "--variant=minbase",
         f"--keyring={build_debian.KEYRING}",
         *([f"--architectures={arch}", "--skip=check/qemu"] if arch else []),
         *variant.options,
-        f"--include={','.join((*PACKAGES, *variant.packages))}",
+        f"--include={','.join(variant.packages)}",
         f"--customize-hook=rm -rf {left_out}",
-        f'--customize-hook=readlink "$1"/usr/bin/python3 >{shlex.quote(str(into / _PYTHON))}',
     ]
     sources = [f"deb {mirror} {each} main" for each in (suite, *variant.other_suites)]
     try:
         bootstrap = (*machine_vm_arch.emulating(arch), "mmdebstrap", *options)
-        tools.run(as_root(*bootstrap, suite, str(into / "root.tar"), *sources))
+        tools.run(as_root(*bootstrap, suite, str(target), *sources))
     except errors.KubebootError as error:
         raise errors.KubebootError(
             f"cannot install Debian from {mirror}: {error.message}",
             hint=f"set {debian_mirror.OVERRIDE} to use another mirror",
         ) from None
-    say(f"built the Debian {suite} base system in {time.monotonic() - started:.0f} s")
 
 
 def _base_key(suite: str, arch: str) -> str:

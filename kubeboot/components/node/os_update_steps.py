@@ -44,17 +44,20 @@ class UpgradePackages(Step):
 
     def apply(self, target: Target, values: Values) -> None:
         try:
-            target.host.upgrade_packages(self.manager, self.names, self.proxy)
+            target.host.upgrade_packages(self.manager, self.proxy)
         except CommandFailed as error:
             raise package_error(f"{self.manager.program} could not install the updates", error) from error
 
 
 def package_error(what: str, error: CommandFailed) -> errors.KubebootError:
     """Return the error for a failed package manager, with the cause that it printed."""
+    fix = packages.sshd_hint(error) or (
+        "run the package manager on the machine (`kubeboot ssh --sudo` opens a shell there), and correct"
+        " what it reports"
+    )
     return errors.KubebootError(
         f"{what}: {packages.summarize_failure(error)}",
-        hint="run the package manager on the machine (`kubeboot ssh --sudo` opens a shell there), and correct"
-        " what it reports; then run the same command again",
+        hint=f"{fix}; then run the same command again",
         reason=packages.REASON,
         output=error.output,
     )

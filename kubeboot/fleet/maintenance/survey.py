@@ -54,6 +54,7 @@ class Needs:
     """Whether another Node can take the pods. Otherwise they keep running during package updates."""
     is_interrupted: bool
     has_unmanaged_etcd: bool
+    sshd_problem: str
 
     @property
     def has_work(self) -> bool:
@@ -100,6 +101,7 @@ def read_needs(run: FleetRun, options: MaintenanceOptions, record: Maintenance) 
             can_move_pods=task.on in movable,
             is_interrupted=machine.name in record.current,
             has_unmanaged_etcd=unmanaged_etcd.has_member(run, machine),
+            sshd_problem=machine.host.sshd_problem(),
         )
 
     run.connect_pending()
@@ -188,9 +190,17 @@ def _list_updates(
     machine: ConnectedMachine, manager: PackageManager, proxy: Mapping[str, str]
 ) -> PackageUpdates:
     try:
-        return machine.host.package_updates(manager, proxy)
+        updates = machine.host.package_updates(manager, proxy)
     except CommandFailed as error:
         raise os_update_steps.package_error(f"{manager.program} could not list the updates", error) from error
+    if updates.unprotected:
+        raise errors.KubebootError(
+            f"{manager.program} would change {shortened(updates.unprotected)} despite kubeboot's exclusions",
+            hint="remove the setting that overrides them, such as dnf's disable_excludes or zypper's"
+            " locksfile.path; or update the machine yourself, and then run `kubeboot os reboot`",
+            reason="KB_PACKAGES",
+        )
+    return updates
 
 
 class _DrainContext(UpgradeContext):
@@ -206,7 +216,7 @@ def find_problems(
 ) -> tuple[Finding, ...]:
     """Return the findings. Ignored errors become warnings, as do those that an interrupted run causes."""
     work = [each for each in needs.values() if each.has_work]
-    found = [*_find_drain_problems(run, options, work), *_find_package_problems(needs)]
+    found = [*_find_drain_problems(run, options, work), *_find_package_problems(needs), *_find_lockouts(work)]
     if work and options.reboot != "never":
         found += _find_reboot_problems(run, work)
     if work and (problem := health.find_problem(run, require_cluster(run))):
@@ -229,11 +239,27 @@ def _find_drain_problems(run: FleetRun, options: MaintenanceOptions, work: list[
         yield Finding("NodeNotReady", message, "pods that still run there are not moved first", "warning")
 
 
+def _find_lockouts(work: list[Needs]) -> Iterator[Finding]:
+    for each in work:
+        if each.sshd_problem:
+            message = f"sshd would not start again after an update or a reboot: {each.sshd_problem}"
+            yield Finding("SshServer", message, "correct what `sshd -t` reports", host=each.task.name)
+
+
 def _find_package_problems(needs: Mapping[str, Needs]) -> Iterator[Finding]:
     for name, each in needs.items():
         if each.updates.problem:
             message = f"updates may be missing: {each.updates.problem}"
             yield Finding("Repository", message, "fix the package repository", "warning", host=name)
+        if each.manager and each.updates.kept_back:
+            yield Finding(
+                "KeptBack",
+                f"{each.manager.program} leaves out the updates of {shortened(each.updates.kept_back)}",
+                "they may need a removal, another vendor, or a missing or protected package; to see which,"
+                " simulate their installation with the package manager",
+                "warning",
+                host=name,
+            )
     if machines := [name for name, each in needs.items() if each.updates.withheld]:
         packages = sorted({package for each in needs.values() for package in each.updates.withheld})
         yield Finding(

@@ -23,7 +23,7 @@ from kubeboot.fleet.maintenance.options import MaintenanceOptions
 from kubeboot.fleet.runs import health
 from kubeboot.fleet.runs.results import failure
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.host.model import Image, Listener
+from kubeboot.host.model import Image, Listener, PackageUpdates
 from kubeboot.kube.clients.api import ApiError
 from kubeboot.kube.etcd import etcd_client
 from kubeboot.kube.objects import configmaps
@@ -169,6 +169,31 @@ def test_a_failed_update_of_the_canary_reaches_no_other_machine() -> None:
     site.hosts["w-1"].fail_at("zypper")
     assert [host.reason for host in site.maintain().hosts if host.state == "failed"] == ["KB_PACKAGES"]
     assert site.cordoned == {"w-1"} and all(host.outdated for host in site.hosts.values())
+
+
+def test_updates_that_are_left_out_are_reported_and_drain_no_node() -> None:
+    site, updates = Site(), PackageUpdates(problem="no mirror", withheld=("runc",), kept_back=("vim",))
+    with mock.patch.object(site.hosts["w-1"], "package_updates", return_value=updates):
+        assert {"Repository", "ProtectedPackages", "KeptBack"} <= site.findings().keys()
+        assert not site.preview("w-1").drained
+
+
+def test_nothing_changes_if_the_container_runtime_would_be_replaced() -> None:
+    site, updates = Site(), PackageUpdates(("containerd",), unprotected=("containerd",))
+    with mock.patch.object(site.hosts["w-3"], "package_updates", return_value=updates):
+        (failed,) = (host for host in site.maintain().hosts if host.state == "failed")
+    assert failed.reason == "KB_PACKAGES" and "would change containerd" in failed.message and site.work == []
+
+
+@pytest.mark.parametrize("options", [{}, REBOOT])
+def test_nothing_changes_if_sshd_would_not_start_again(options: dict[str, Any]) -> None:
+    site = Site()
+    with (
+        mock.patch.object(site.hosts["w-3"], "sshd_problem", return_value="Bad option"),
+        pytest.raises(errors.PreflightFailed) as refused,
+    ):
+        site.maintain(**options)
+    assert "SshServer" in f"{refused.value.message}{refused.value.output}" and site.work == []
 
 
 def test_nothing_changes_without_consent_or_with_an_unreachable_machine() -> None:
