@@ -24,7 +24,8 @@ def is_temporary(answer: Response) -> bool:
 
 _RENEW_CREDENTIALS = (
     "the credentials have expired or belong to another cluster; `sudo kubeboot init` on a control plane "
-    "renews that machine's /etc/kubernetes/admin.conf"
+    "renews that machine's /etc/kubernetes/admin.conf, and an administrator replaces a personal kubeconfig "
+    "with `kubeboot access issue NAME --role ROLE`"
 )
 _USE_ADMINISTRATOR = (
     "run this command with sudo on a control plane, or pass an administrator's kubeconfig with --kubeconfig"

@@ -167,6 +167,13 @@ def test_only_a_kubeconfig_from_after_the_stage_sign_survives_a_ca_rotation(cent
     assert trust.is_trusted(leaf, kubeconfig.decode(late["kubeconfig"]).authority)
 
 
+def test_a_kubeconfig_has_the_current_ca_after_a_snapshot_from_before_a_rotation(centre: DataCentre) -> None:
+    run(centre, "etcd snapshot save etcd.db")
+    run(centre, "certs rotate-ca ca --config small", "workstation")
+    run(centre, "etcd snapshot restore etcd.db --yes")
+    assert kubeconfig.decode(run(centre, ALICE)["kubeconfig"]).authority == ca_file(centre, "ca.crt")
+
+
 def test_a_snapshot_restore_prints_the_command_that_revokes_the_same_access(centre: DataCentre) -> None:
     revoked = sorted(run(centre, ALICE + flags)["id"] for flags in ("", " -n default"))
     kept = run(centre, "access issue bob --role view")["id"]

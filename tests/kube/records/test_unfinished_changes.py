@@ -60,7 +60,7 @@ RECORDS: dict[ChangeKind, tuple[ChangeRecord, str, str]] = {
 """For each kind of change: a record, its reason id, and the command that resumes the change."""
 CELLS = list(itertools.product(ALLOWED_DURING, get_args(ChangeKind)))
 CHANGES_NO_CLUSTER = {
-    "backup show", "backup verify", "backup extract", "cloud-init", "certs certificate-key",
+    "backup show", "backup verify", "backup extract", "cloud-init", "certs certificate-key", "access list",
     "status", "doctor", "preflight", "support", "kubeconfig", "open", "completion", "version", "token list",
     "token generate", "certs status", "etcd status", "etcd export", "etcd snapshot list",
     "etcd snapshot status", "addon list", "addon show", "addon import", "config", "artifacts", "bundle",
