@@ -11,6 +11,7 @@ from typing import TypeVar
 
 from kubeboot import errors, log
 from kubeboot.actions.doctor import examination
+from kubeboot.actions.doctor.causes import NeverCause
 from kubeboot.actions.doctor.context import RERUN_COMMANDS, MachineAccess
 from kubeboot.actions.doctor.examination import Diagnosis
 from kubeboot.actions.health.status import KUBELET_CONF
@@ -58,11 +59,27 @@ def diagnose(
     for name, error in failed.items():
         message = f"the machine cannot be examined: {error.message.removeprefix(f'{name}: ')}"
         hint = error.hint or "check that it is running and accepts your SSH login"
-        findings.append(Finding("NotExamined", message, hint, host=name))
+        kind = Finding if error.reason == errors.Unreachable.reason else NeverCause
+        findings.append(kind("NotExamined", message, hint, host=name))
     examined = tuple(name for diagnosis in done.values() for name in diagnosis.machines)
     if not limit:
         findings += _unlisted(nodes, {*examined, *map(remove.node_name, machines)})
-    return Diagnosis(tuple(findings), sum(diagnosis.checks for diagnosis in done.values()), examined)
+    checks = sum(diagnosis.checks for diagnosis in done.values())
+    reaches_api = any(diagnosis.reaches_api for diagnosis in done.values())
+    return Diagnosis(tuple(findings), checks, examined, _names(machines, done.values()), reaches_api)
+
+
+def _names(machines: Iterable[Machine], diagnoses: Iterable[Diagnosis]) -> dict[str, str]:
+    """Map the addresses and inventory names of the machines to their Node names."""
+    names = {
+        alias: remove.node_name(machine)
+        for machine in machines
+        for alias in (machine.name, machine.address or machine.access.host)
+        if alias
+    }
+    for diagnosis in diagnoses:
+        names.update(diagnosis.names)
+    return names
 
 
 def _read_cluster(

@@ -6,6 +6,7 @@ import base64
 import datetime
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import urlsplit
 
 from kubeboot.components.etcd import external_etcd
 from kubeboot.config import versions
@@ -87,6 +88,7 @@ def members(context: PreflightContext) -> Iterable[Finding]:
             "check that this is etcd's client URL, that its port is open from this machine, and that its "
             "certificate is signed by etcd.external.caFile",
             "warning" if len(down) * 2 < len(probed) else "error",
+            about=urlsplit(member.server).hostname or "",
         )
     for member in probed:
         version = versions.parse(member.version)

@@ -54,6 +54,7 @@ def reachable(context: PreflightContext) -> Iterable[Finding]:
                 f"{context.node.name} → {pki_addresses.join(host, port)}: {problem}",
                 f"open TCP {port} between the machines, and check the route: ip route get {host}",
                 "error" if not alive or (port in ETCD_PORTS and host in alive) else "warning",
+                about=host,
             )
 
 

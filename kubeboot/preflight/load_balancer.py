@@ -36,6 +36,7 @@ def leads(context: PreflightContext) -> Iterable[Finding]:
             if is_unresolved
             else f"check that the load balancer at {address} is running and its TCP port is open",
             level,
+            about=host,
         )
 
 

@@ -44,6 +44,10 @@ class Finding:
     host: str = ""
     member_hint: str = dataclasses.field(default="", kw_only=True, compare=False)
     """Replaces a `hint` that would harm a member of a cluster, or that a member cannot follow."""
+    about: str = dataclasses.field(default="", kw_only=True, compare=False)
+    """The name or address of the machine that has the problem, if that may be another than `host`."""
+    consequences: tuple[Finding, ...] = dataclasses.field(default=(), kw_only=True, compare=False)
+    """The findings that `doctor` attributes to this one."""
 
     def __str__(self) -> str:
         return f"[{self.level.upper()} {self.name}] {self.message}"

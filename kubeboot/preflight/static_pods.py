@@ -6,9 +6,7 @@ import ipaddress
 import re
 from collections.abc import Iterable
 
-from kubeboot.components.control_plane import control_plane_pods, static_pod, static_pod_edits
-from kubeboot.components.control_plane.static_pod import StaticPod
-from kubeboot.components.etcd import stacked_etcd
+from kubeboot.components.control_plane import static_pod_edits
 from kubeboot.config import own_address
 from kubeboot.host import batch_reads, model
 from kubeboot.pki import addresses
@@ -20,7 +18,8 @@ def edited(context: PreflightContext) -> Iterable[Finding]:
     """Warn about manual edits, because every run writes the manifests from the configuration."""
     if context.node.role != "control_plane":
         return
-    finders = (lambda pod=pod: static_pod_edits.find_edits(pod, context.host) for pod in _pods(context))
+    pods = static_pod_edits.configured_pods(context.spec, context.node)
+    finders = (lambda pod=pod: static_pod_edits.find_edits(pod, context.host) for pod in pods)
     for edits in batch_reads.read_together(finders):
         if edits is not None:
             line = edits.configuration(context.spec)
@@ -54,18 +53,6 @@ def listen_addresses(context: PreflightContext) -> Iterable[Finding]:
                         f"replace it with `{own_address.PLACEHOLDER}` in the configuration",
                         "warning",
                     )
-
-
-def _pods(context: PreflightContext) -> Iterable[StaticPod]:
-    spec, node = context.spec, context.node
-    pods = (
-        control_plane_pods.api_server_pod(spec, node, ""),
-        control_plane_pods.controller_manager_pod(spec, ""),
-        control_plane_pods.scheduler_pod(spec, ""),
-    )
-    yield from (static_pod.with_patches(pod, spec, node.address) for pod in pods)
-    if spec.etcd.external is None:
-        yield stacked_etcd.pod(spec, node, "")
 
 
 CHECKS: tuple[Check, ...] = (edited, listen_addresses)

@@ -6,7 +6,7 @@ import json
 from collections.abc import Callable
 from typing import Any
 
-from kubeboot.actions.doctor import cluster_checks, control_plane, network
+from kubeboot.actions.doctor import api_path, cluster_checks, control_plane, network
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.actions.health.status import CertificateStatus, NodeStatus, PodStatus, Status
 from kubeboot.config.spec import ClusterSpec
@@ -79,7 +79,9 @@ def well() -> DoctorContext:
 
 
 QUIET = tuple(
-    check for check in cluster_checks.CHECKS if check not in (cluster_checks.names, control_plane.etcd)
+    check
+    for check in cluster_checks.CHECKS
+    if check not in (cluster_checks.names, control_plane.etcd, api_path.api_server)
 )
 
 

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable
 
 from kubeboot.actions.doctor import (
     addons,
+    api_path,
     control_plane,
     extensions,
     kubelets,
@@ -17,6 +18,7 @@ from kubeboot.actions.doctor import (
     stale_inputs,
     tunnel,
 )
+from kubeboot.actions.doctor.causes import NeverCause, NeverConsequence
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.actions.health.status import CertificateStatus
 from kubeboot.components.credentials import certificate_approver, certificate_timer
@@ -27,6 +29,7 @@ from kubeboot.engine.step import View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
+from kubeboot.kube.clients.api import Object
 from kubeboot.kube.records.upgrade_record import held_until
 from kubeboot.pki import addresses
 from kubeboot.preflight import clock
@@ -61,7 +64,8 @@ def inactive_units(host: HostView, names: Iterable[str]) -> Iterable[Finding]:
     for name in names:
         unit = host.unit(name)
         if unit.active != "active" and not (name == containerd.UNIT and host.cri_socket()):
-            yield Finding(
+            kind = NeverConsequence if unit.active == "inactive" else Finding
+            yield kind(
                 f"Unit-{name.split('.')[0]}",
                 f"{name} is {unit.active} ({unit.result})",
                 f"journalctl -u {name}; systemctl restart {name}",
@@ -95,7 +99,8 @@ def certificates(context: DoctorContext) -> Iterable[Finding]:
                 if is_renewing:
                     reason = ", and will be renewed automatically a few minutes after boot"
                     hint = f"wait, or renew it now: sudo systemctl start {certificate_timer.SERVICE}"
-            yield Finding(name, f"{path} {expiry}{reason}", hint, certificate.level)
+            kind = NeverCause if days >= 0 else Finding
+            yield kind(name, f"{path} {expiry}{reason}", hint, certificate.level)
 
 
 def _is_renewing(host: HostView) -> bool:
@@ -160,16 +165,6 @@ def certificate_renewal(context: DoctorContext) -> Iterable[Finding]:
         )
 
 
-def api(context: DoctorContext) -> Iterable[Finding]:
-    """Check that the API server is ready."""
-    if context.status.problem is not None:
-        yield Finding(
-            "API",
-            f"cannot reach the Kubernetes API: {context.status.problem}",
-            "see /var/log/pods/kube-system_kube-apiserver-* on the control planes",
-        )
-
-
 def unfinished_change(context: DoctorContext) -> Iterable[Finding]:
     """Report an upgrade or a CA rotation that is still in progress."""
     change = context.status.change
@@ -184,11 +179,7 @@ def nodes(context: DoctorContext) -> Iterable[Finding]:
         name = node["metadata"]["name"]
         conditions = {c["type"]: c for c in node.get("status", {}).get("conditions", ())}
         if conditions.get("Ready", {}).get("status") != "True":
-            message = conditions.get("Ready", {}).get("message", "its kubelet has not reported a status")
-            hint = f"on {name}: journalctl -u kubelet"
-            if waits.lacks_network(node) and not context.spec.networking.has_flannel:
-                hint = f"{other_pod_network.INSTALL}; or check why its pod on {name} is not running"
-            yield Finding(f"NodeReady-{name}", f"{name} is not Ready: {message}", hint)
+            yield _not_ready(context, node)
         if name in behind:
             held = "; it accepts no pods until it is upgraded" if held_until(node) else ""
             message = f"{name} runs {behind[name].version}, but the cluster runs {behind[name].behind}{held}"
@@ -201,7 +192,24 @@ def nodes(context: DoctorContext) -> Iterable[Finding]:
         for kind in PRESSURES:
             if conditions.get(kind, {}).get("status") == "True":
                 message = conditions[kind].get("message", "")
-                yield Finding(f"{kind}-{name}", f"{name}: {kind}: {message}", f"kubectl describe node {name}")
+                hint = f"kubectl describe node {name}"
+                yield Finding(f"{kind}-{name}", f"{name}: {kind}: {message}", hint, about=name)
+
+
+def _not_ready(context: DoctorContext, node: Object) -> Finding:
+    name, kind = node["metadata"]["name"], Finding
+    message = waits.condition_message(node, "Ready") or "its kubelet has not reported a status"
+    hint = f"on {name}: journalctl -u kubelet"
+    if waits.lacks_network(node) and context.spec.networking.has_flannel:
+        kind = NeverCause  # The Node waits for flannel's pod, and not the reverse.
+    elif waits.lacks_network(node):
+        hint = f"{other_pod_network.INSTALL}; or check why its pod on {name} is not running"
+    elif name != context.name:
+        hint = (
+            f"check that {name} is running, and run `sudo kubeboot doctor` there; if the machine is gone: "
+            f"{context.remove_command} {name}"
+        )
+    return kind(f"NodeReady-{name}", f"{name} is not Ready: {message}", hint, about=name)
 
 
 def pods(context: DoctorContext) -> Iterable[Finding]:
@@ -212,19 +220,20 @@ def pods(context: DoctorContext) -> Iterable[Finding]:
         )
         subject = f"{pod.namespace}/{pod.name} on {pod.node or 'no node'}"
         if pod.starting:
-            yield Finding(f"Pod-{pod.name}", f"{subject} is starting: {pod.detail}", hint, "warning")
+            message = f"{subject} is starting: {pod.detail}"
+            yield Finding(f"Pod-{pod.name}", message, hint, "warning", about=pod.node)
         elif not pod.ready:
-            yield Finding(f"Pod-{pod.name}", f"{subject} is not ready: {pod.detail or 'unknown'}", hint)
+            message = f"{subject} is not ready: {pod.detail or 'unknown'}"
+            yield Finding(f"Pod-{pod.name}", message, hint, about=pod.node)
         elif pod.restarts >= RESTARTS:
-            yield Finding(
-                f"Restarts-{pod.name}", f"{subject} was restarted {pod.restarts} times", hint, "warning"
-            )
+            message = f"{subject} was restarted {pod.restarts} times"
+            yield Finding(f"Restarts-{pod.name}", message, hint, "warning", about=pod.node)
 
 
 def missing_parts(context: DoctorContext) -> Iterable[Finding]:
     """Report objects and static pods that the configuration describes but that do not exist."""
     for part in context.status.missing:
-        yield Finding(f"Missing-{part.kind}-{part.name}", part.problem, part.hint)
+        yield Finding(f"Missing-{part.kind}-{part.name}", part.problem, part.hint, about=part.node)
 
 
 def refused_pods(context: DoctorContext) -> Iterable[Finding]:
@@ -274,11 +283,15 @@ def names(context: DoctorContext) -> Iterable[Finding]:
         details = "".join(f"; {coredns.describe_pod(pod)}" for pod in pods)
         causes = (part.hint for part in context.status.missing if part.name in _NEEDED_FOR_DNS)
         logs = "kubectl -n kube-system logs -l k8s-app=kube-dns; kubectl -n kube-system get pods -o wide"
-        yield Finding("DNS", f"cluster DNS does not respond: {problem}{details}", next(causes, logs))
+        is_down = pods and not any(map(waits.is_ready, pods))
+        about = pods[0].get("spec", {}).get("nodeName", "") if is_down else ""
+        message = f"cluster DNS does not respond: {problem}{details}"
+        yield Finding("DNS", message, next(causes, logs), about=about)
 
 
 CHECKS: tuple[Callable[[DoctorContext], Iterable[Finding]], ...] = (
-    units, images, certificates, certificate_renewal, api, unfinished_change, kubelets.requests,
+    units, images, certificates, certificate_renewal, api_path.api_server, unfinished_change,
+    kubelets.requests,
     kubelets.certificates, control_plane.etcd, control_plane.snapshots, nodes, pods, refused_pods,
     network.former_address, network.balancer, network.virtual_address, names, network.flannel,
     network.overlay, network.across, network.removed_packet_rules, network.network_policies, skew,

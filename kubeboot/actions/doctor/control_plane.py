@@ -76,8 +76,11 @@ def etcd_findings(
     local: MemberClient, members: Sequence[Member], advice: RoomAdvice, remove_command: str
 ) -> Iterable[Finding]:
     """Yield the findings that follow from a member's responses."""
-    status, alarms = local.own_status(), local.alarms()
-    yield from _leader(status)
+    status = local.own_status()
+    if leaderless := tuple(_leader(status)):
+        yield from leaderless
+        return  # Reading the alarms needs a quorum.
+    alarms = local.alarms()
     if any(alarm.kind == "NOSPACE" for alarm in alarms):
         usage = advice.read_usage(local.ask)
         message = f"etcd accepts no writes (alarm NOSPACE): {space.describe(usage)}"

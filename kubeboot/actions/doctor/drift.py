@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fnmatch
 from collections.abc import Callable, Iterator
 
 from kubeboot import errors
@@ -27,8 +26,8 @@ _IGNORED_STEPS = (
 )
 """Steps whose drift is not reported: join tokens expire, a source is verified during installation, and
 the kubelet may remove images that are not pinned. Leaked pod addresses have a separate finding."""
-_OPTIONAL_FILES = ("/etc/kubernetes/super-admin.conf", "/etc/kubernetes/etcd-data/*")
-"""An administrator may move super-admin.conf off the machine, and a script moves the other files."""
+_OPTIONAL_FILE = "/etc/kubernetes/super-admin.conf"
+"""An administrator may move this file off the machine."""
 
 
 def by_plan(
@@ -67,8 +66,9 @@ def by_journal(host: HostView, rerun: str) -> Iterator[Finding]:
     if host.facts().uid != 0 or data.find_missing(host) is not None:
         return
     for path, versions in sorted(journal.read_written(host).items()):
-        is_optional = any(fnmatch.fnmatchcase(path, pattern) for pattern in _OPTIONAL_FILES)
-        if is_optional or not (path.startswith("/") and versions):
+        if path == _OPTIONAL_FILE or not (
+            path.startswith("/") and versions and fingerprints.is_tracked(path)
+        ):
             continue
         name, stat = f"File{path.replace('/', '-')}", host.stat(path)
         had_content = versions[-1].fingerprint != fingerprints.of_content(path, b"")

@@ -6,20 +6,28 @@ import contextlib
 import dataclasses
 import datetime
 import functools
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot import errors
-from kubeboot.actions.doctor import cluster_checks, drift, etcd_machine, load_balancer_machine
+from kubeboot.actions.doctor import (
+    api_path,
+    cluster_checks,
+    drift,
+    etcd_machine,
+    explanation,
+    load_balancer_machine,
+)
 from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext, MachineAccess
 from kubeboot.actions.health import status
 from kubeboot.actions.machine import artifact_source, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess
+from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import existing_settings, joined_control_plane, preflight
 from kubeboot.components.cluster import drill_machine
 from kubeboot.config import existing_cluster
 from kubeboot.config.node import NodeSettings, Role
-from kubeboot.config.spec import ClusterSpec
+from kubeboot.config.spec import ClusterSpec, LoadBalancer
 from kubeboot.engine import journal
 from kubeboot.engine.plan import Plan
 from kubeboot.host.api import HostView
@@ -31,13 +39,22 @@ from kubeboot.kube.clients.api import ApiAccessDenied
 from kubeboot.kube.clients.client import Client
 from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.kube.objects.cluster import ClusterFacts
-from kubeboot.pki import profiles
+from kubeboot.pki import addresses, profiles
 from kubeboot.plans import init, join, settings
 from kubeboot.preflight import checks
 from kubeboot.preflight.model import ClusterToJoin, Finding
 
 _API_SERVER_FILES = (f"{profiles.PKI_DIRECTORY}/apiserver.crt", f"{profiles.PKI_DIRECTORY}/apiserver.key")
 _DEFAULT_HINT = "see `kubectl get nodes,pods -A -o wide`; `kubeboot support` collects the logs"
+_NEED_CONFIGURATION = (
+    "DNS",
+    "RestrictedPorts",
+    "PublicPorts",
+    "CIDROverlap",
+    "RouteOverlap",
+    "ResolverOverlap",
+)
+"""Findings that would be guesses without the cluster's configuration. A worker has no copy of it."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -47,6 +64,14 @@ class Diagnosis:
     findings: tuple[Finding, ...]
     checks: int
     machines: tuple[str, ...] = ()
+    names: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    """The name of the machine at each known address."""
+    reaches_api: bool = False
+
+    @property
+    def causes(self) -> tuple[Finding, ...]:
+        """Return the findings to report, each with its consequences."""
+        return explanation.explain(self.findings, self.names, reaches_api=self.reaches_api)
 
     @property
     def healthy(self) -> bool:
@@ -60,12 +85,17 @@ class _Machine:
 
     host: HostView
     facts: Facts
-    api: Client
+    path: api_path.ApiPath
     spec: ClusterSpec
     node: NodeSettings
     cluster: ClusterFacts | None
     command: str
     access: MachineAccess
+    has_configuration: bool
+
+    @property
+    def api(self) -> Client:
+        return self.path.api
 
     @property
     def rerun_command(self) -> str:
@@ -94,8 +124,22 @@ def examine(spec: ClusterSpec, kubeconfig: str, access: MachineAccess | None = N
         results = [
             finding for found in pool.map(lambda check: tuple(check(machine)), groups) for finding in found
         ]
-    count = len(checks.CHECKS) + len(cluster_checks.CHECKS) + 1
-    return _diagnosis(results, machine.node.name, count)
+    known = (each for each in results if machine.has_configuration or each.name not in _NEED_CONFIGURATION)
+    count = len(checks.CHECKS) + len(cluster_checks.CHECKS) + 2
+    peers = machine.surroundings.peers if machine.surroundings else ()
+    names = {address: peer.name for peer in peers for address in peer.addresses}
+    return dataclasses.replace(
+        _diagnosis(known, machine.node.name, count),
+        names=names | dict.fromkeys(_own_addresses(machine), machine.node.name),
+        reaches_api=machine.cluster is not None,
+    )
+
+
+def _own_addresses(machine: _Machine) -> Iterable[str]:
+    """Yield the Node's address, and that of its API server, which differs after the machine has moved."""
+    yield machine.node.address
+    if server := existing_settings.local_api_server(machine.host):
+        yield addresses.host_of(server.removeprefix("https://"))
 
 
 def _diagnosis(results: Iterable[Finding], host: str, count: int) -> Diagnosis:
@@ -107,7 +151,11 @@ def _read_machine(
     local_spec: ClusterSpec, host: HostView, kubeconfig: str, access: MachineAccess | None = None
 ) -> _Machine:
     """Read the machine, and the cluster's configuration, from its API or from this control plane."""
-    facts, api = host.facts(), (access.api if access else None) or _api(host, kubeconfig)
+    access = access or MachineAccess(host)
+    path = api_path.ApiPath(access.api or _api(host, kubeconfig))
+    if kubeconfig == ADMIN_CONF and not access.api:  # Any other may belong to a different cluster.
+        path = api_path.find(host, path.api, functools.partial(_api, host, kubeconfig))
+    facts, api = host.facts(), path.api
     authority = host.read(f"{profiles.PKI_DIRECTORY}/ca.crt") or b""
     try:
         cluster = kube_cluster.read_facts(api, authority)
@@ -121,6 +169,8 @@ def _read_machine(
     can_read = facts.uid == 0 and role == "control_plane"
     existing = cluster.spec if cluster else _recorded_spec(host, api) if can_read else None
     spec = existing_cluster.joining_spec(existing, local_spec) if existing else local_spec
+    if existing is None and role == "worker" and path.endpoint:
+        spec = _with_endpoint(spec, path.endpoint.removeprefix("https://"))
     address = None
     if role == "worker" and cluster and cluster.control_planes:
         address = host.route_source(cluster.control_planes[0][0])
@@ -128,7 +178,16 @@ def _read_machine(
     spec, node = settings.resolve_machine(spec, machine)
     runs = {entry.get("run") for entry in journal.read_entries(host)}
     command = next((name for name in ("init", "join") if name in runs), "")
-    return _Machine(host, facts, api, spec, node, cluster, command, access or MachineAccess(host))
+    return _Machine(host, facts, path, spec, node, cluster, command, access, existing is not None)
+
+
+def _with_endpoint(spec: ClusterSpec, endpoint: str) -> ClusterSpec:
+    """Return the spec with the load balancer that a worker's kubelet uses."""
+    address, port = addresses.split(endpoint, 443)
+    if address == addresses.loopback(address):
+        return spec.model_copy(update={"load_balancer": LoadBalancer(port=port)})
+    external = LoadBalancer(mode="external")
+    return spec.model_copy(update={"load_balancer": external, "control_plane_endpoint": endpoint})
 
 
 def _recorded_spec(host: HostView, api: Client) -> ClusterSpec | None:
@@ -139,12 +198,13 @@ def _recorded_spec(host: HostView, api: Client) -> ClusterSpec | None:
     return None
 
 
-def _api(host: HostView, kubeconfig: str) -> Client:
+def _api(host: HostView, kubeconfig: str, server: str | None = None) -> Client:
     for path in status.kubeconfig_paths(host, kubeconfig):
         data = host.read(path)
         if data is not None:
             with kube_kubeconfig.errors_with_path(path):
-                return client.from_kubeconfig(data, host.dial, kube_kubeconfig.relative_to(path, host.read))
+                read = kube_kubeconfig.relative_to(path, host.read)
+                return client.from_kubeconfig(data, host.dial, read, server)
     drill_machine.refuse_early(host)
     raise errors.ConfigInvalid(
         f"there is neither {kubeconfig} nor {status.KUBELET_CONF} on this machine",
@@ -174,7 +234,7 @@ def _check_cluster(machine: _Machine) -> Iterable[Finding]:
     )
     with ThreadPoolExecutor(8, thread_name_prefix="checkup") as pool:
         results = pool.map(lambda check: _run_check(check, context), cluster_checks.CHECKS)
-        return [finding for found in results for finding in found]
+        return [*api_path.findings(machine.path, context), *(each for found in results for each in found)]
 
 
 def _run_check(

@@ -31,10 +31,12 @@ def requests(context: DoctorContext) -> Iterable[Finding]:
                 f"the kubelet of {request.node} was refused a serving certificate: {request.refusal}",
                 f"if its address has changed: kubectl label node {request.node} {ADDRESS}-; if the request "
                 f"is legitimate: kubectl certificate approve {request.name}",
+                about=request.node,
             )
         elif request.created is None or now - request.created > PATIENCE:
             hint = f"{_LOG}; systemctl restart {certificate_approver.UNIT}"
-            yield Finding(name, f"the kubelet of {request.node} is waiting for its serving certificate", hint)
+            message = f"the kubelet of {request.node} is waiting for its serving certificate"
+            yield Finding(name, message, hint, about=request.node)
 
 
 def certificates(context: DoctorContext) -> Iterable[Finding]:
@@ -52,6 +54,7 @@ def certificates(context: DoctorContext) -> Iterable[Finding]:
                 f"KubeletCertificate-{name}",
                 f"kubectl logs and exec fail on {name}: the API server cannot verify its kubelet: {problem}",
                 f"on {name}: journalctl -u kubelet; {_LOG}",
+                about=name,
             )
     elif context.spec.api_server.verify_kubelets is None and problems:
         yield Finding(

@@ -107,6 +107,7 @@ def across(context: DoctorContext) -> Iterable[Finding]:
                     f"PodUnreachable-{node}",
                     f"the pod {pod['metadata']['name']} at {ip} on {node} does not respond: {error}",
                     f"{hint} between the machines in both directions; run kubeboot doctor there too",
+                    about=node,
                 )
 
 
@@ -235,13 +236,14 @@ def virtual_address(context: DoctorContext) -> Iterable[Finding]:
     address, port = endpoint.virtual_ip(context.spec), context.spec.load_balancer.port
     if not address:
         return
-    problem = _readiness(context.host, addresses.url(address, port))
+    problem = readiness_problem(context.host, addresses.url(address, port))
     if problem:
         yield Finding(
             "VirtualIP",
             f"no API server responds at the virtual IP {address}: {problem}",
             "see /var/log/pods/kube-system_keepalived-* on the machines that run it; check that IP protocol "
             "112 (VRRP) is open between them",
+            about=address,
         )
 
 
@@ -256,21 +258,23 @@ def haproxy(host: HostView, address: str, port: int) -> Iterable[Finding]:
         yield Finding(
             "LoadBalancer",
             f"haproxy does not respond on port {port}: {error}",
-            "see /var/log/pods/kube-system_haproxy-*; kubectl -n kube-system get pods",
+            "see /var/log/pods/kube-system_haproxy-*; if it has no recent log: journalctl -u kubelet",
         )
     config, gone = ((host.read(path) or b"").decode(errors="replace") for path in (CONFIG, UNNAMED_SERVERS))
     unnamed = {line.split()[0] for line in gone.splitlines() if line}
     for name, address in _SERVER.findall(config):
-        problem = None if address in unnamed else _readiness(host, f"https://{address}")
+        problem = None if address in unnamed else readiness_problem(host, f"https://{address}")
         if problem:
+            machine = addresses.host_of(address)
             yield Finding(
                 f"Backend-{name}",
-                f"the API server {name} at {address} fails haproxy's health check: {problem}",
-                f"see /var/log/pods/kube-system_kube-apiserver-* on {name}; is TCP {address} open?",
+                f"the API server at {address} fails haproxy's health check: {problem}",
+                f"run `sudo kubeboot doctor` on {machine}; if its API server is ready, open TCP {address}",
+                about=machine,
             )
 
 
-def _readiness(host: HostView, server: str) -> str | None:
+def readiness_problem(host: HostView, server: str) -> str | None:
     """Return why an API server fails haproxy's health check request, or None if it is ready."""
     authority = host.read(f"{profiles.PKI_DIRECTORY}/ca.crt") or b""
     return client.readiness_problem(

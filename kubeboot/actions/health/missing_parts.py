@@ -38,6 +38,7 @@ class MissingPart:
     name: str
     problem: str
     hint: str = "run `sudo kubeboot init` on a control plane, or `kubeboot up`"
+    node: str = ""
 
 
 def find(api: ApiView, pods: Container[str], at: datetime.datetime) -> tuple[MissingPart, ...]:
@@ -91,7 +92,8 @@ def _static_pods(
         ):
             if f"{pod}-{name}" not in pods:
                 hint = f"run `sudo kubeboot init` on {name}, or `kubeboot up`"
-                yield MissingPart("Pod", f"{pod}-{name}", f"the control plane {name} has no {pod} pod", hint)
+                problem = f"the control plane {name} has no {pod} pod"
+                yield MissingPart("Pod", f"{pod}-{name}", problem, hint, name)
 
 
 def _ready_since(node: Object) -> datetime.datetime | None:

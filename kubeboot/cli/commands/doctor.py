@@ -53,14 +53,18 @@ def doctor(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
         diagnosis = examination.examine(
             spec, selection.kubeconfig, MachineAccess(selection.host, api=selection.plugin_api())
         )
+    causes = diagnosis.causes
     data = {
         "healthy": diagnosis.healthy,
         "checks": diagnosis.checks,
         "context": selection.context,
         "machines": diagnosis.machines,
-        "findings": [results.finding_data(finding) for finding in diagnosis.findings],
+        "findings": [
+            {**results.finding_data(each), "consequences": list(map(results.finding_data, each.consequences))}
+            for each in causes
+        ],
     }
     command_output.print_output(
-        runtime, "Diagnosis", data, lambda: results.format_findings(diagnosis.findings, diagnosis.checks)
+        runtime, "Diagnosis", data, lambda: results.format_findings(causes, diagnosis.checks)
     )
     return 0 if diagnosis.healthy else 1

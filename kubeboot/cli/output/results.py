@@ -222,16 +222,19 @@ def format_findings(findings: Sequence[Finding], checks: int) -> str:
     """
     from kubeboot.cli.output import text
 
-    machines: dict[Finding, list[str]] = {}
+    machines: dict[Finding, list[Finding]] = {}
     for finding in findings:
-        machines.setdefault(dataclasses.replace(finding, host=""), []).append(finding.host)
+        machines.setdefault(dataclasses.replace(finding, host=""), []).append(finding)
     lines: list[str] = []
-    for finding, hosts in machines.items():
+    for finding, reports in machines.items():
+        hosts = [report.host for report in reports]
         place = f"{text.format_hosts(filter(None, hosts))}: " if any(hosts) else ""
         lines += [
             f"[{finding.level.upper()} {finding.name}] {place}{finding.message}",
             f"    fix: {finding.hint}",
         ]
+        if effects := dict.fromkeys(each.name for report in reports for each in report.consequences):
+            lines.append(f"    consequences: {', '.join(effects)}")
     errors = sum(finding.level == "error" for finding in machines)
     counts = f"{_count(errors, 'error')}, {_count(len(machines) - errors, 'warning')}"
     return "\n".join([*lines, f"{checks} checks: {counts}"])

@@ -1,22 +1,25 @@
 """Detection of manual edits to a static pod manifest, which the next run would overwrite.
 
-The digest in its annotation identifies an unedited manifest, whichever version of kubeboot wrote it.
+An unedited manifest is identified by the journal or, for earlier versions, by the digest in its annotation.
 """
 
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 import yaml
 
 from kubeboot import render
 from kubeboot.components.cluster import cluster_description
-from kubeboot.components.control_plane import static_pod
+from kubeboot.components.control_plane import control_plane_pods, static_pod
 from kubeboot.components.control_plane.static_pod import StaticPod
-from kubeboot.config import derived
-from kubeboot.config.spec import ClusterSpec, Component
+from kubeboot.components.etcd import stacked_etcd
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine import journal
+from kubeboot.engine.edits import fingerprints
 from kubeboot.host.api import HostView
 from kubeboot.steps.objects import changed_fields
 from kubeboot.steps.restarts import INPUTS_ANNOTATION
@@ -28,12 +31,6 @@ SECTIONS = {
     "etcd": "etcd",
 }
 """The sections of the configuration that have a component's `extraArgs`."""
-_PRESENT: Mapping[str, Callable[[ClusterSpec], Component]] = {
-    "kube-apiserver": derived.api_server,
-    "kube-controller-manager": derived.controller_manager,
-    "kube-scheduler": derived.scheduler,
-    "etcd": derived.etcd,
-}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -72,40 +69,67 @@ class Edits:
         ).strip()[1:-1]
 
 
+def configured_pods(spec: ClusterSpec, node: NodeSettings) -> Iterator[StaticPod]:
+    """Yield the static pods that a control plane has with this configuration, without their images."""
+    pods = (
+        control_plane_pods.api_server_pod(spec, node, ""),
+        control_plane_pods.controller_manager_pod(spec, ""),
+        control_plane_pods.scheduler_pod(spec, ""),
+    )
+    yield from (static_pod.with_patches(pod, spec, node.address) for pod in pods)
+    if spec.etcd.external is None:
+        yield stacked_etcd.pod(spec, node, "")
+
+
 def find_edits(pod: StaticPod, host: HostView) -> Edits | None:
-    """Return the manual edits, or None if the manifest is missing, as configured, or unedited."""
+    """Return the manual edits, or None if the manifest is missing, as configured, or unedited.
+
+    An edit differs both from `pod` and from the machine's current configuration, which a run may replace.
+    """
     current = host.read(pod.path)
     if current is None:
         return None
     text = current.decode(errors="replace")
-    # Earlier versions mounted the kubeconfig from the path that it has in the container.
-    earlier = {v.path: v.mount_path for v in pod.volumes if v.name == "kubeconfig" and v.path not in text}
-    if static_pod.is_as_written(text, [host.sha256(earlier.get(path, path)) for path in pod.inputs]):
+    if _has_digest(pod, host, text) or _is_in_journal(host, pod.path, current):
         return None
-    present = tuple(volume.path for volume in pod.volumes if volume.optional and host.stat(volume.path))
+    previous = _previous_pod(pod, host)
+    if _has_digest(previous, host, text):
+        return None
     try:
-        found, wanted = (render.load_untrusted(each) for each in (text, pod.render("", present)))
-        edits = _compare(pod, found, wanted, _present_flags(host, pod.name))
+        new, old = (_compare(each, host, render.load_untrusted(text)) for each in (pod, previous))
     except (ValueError, KeyError, IndexError, TypeError, AttributeError):
         return None  # damaged: the kubelet does not run it either
-    return edits if edits.added or edits.removed or edits.fields else None
+    added = tuple(flag for flag in new.added if flag in old.added)
+    removed = tuple(flag for flag in new.removed if flag in old.removed)
+    fields = tuple(field for field in new.fields if field in old.fields)
+    return Edits(pod.name, pod.path, added, removed, fields) if added or removed or fields else None
 
 
-def _present_flags(host: HostView, name: str) -> frozenset[str]:
-    """Return the flags of the machine's current configuration, which this run may be about to change."""
-    read = _PRESENT.get(name)
-    spec = cluster_description.read_description(host) if read else None
-    arguments = read(spec).extra_args if read and spec else ()
-    return frozenset(f"--{argument.name}={argument.value}" for argument in arguments)
+def _has_digest(pod: StaticPod, host: HostView, text: str) -> bool:
+    # Earlier versions mounted the kubeconfig from the path that it has in the container.
+    earlier = {v.path: v.mount_path for v in pod.volumes if v.name == "kubeconfig" and v.path not in text}
+    return static_pod.is_as_written(text, [host.sha256(earlier.get(path, path)) for path in pod.inputs])
 
 
-def _compare(
-    pod: StaticPod, found: Mapping[str, Any], wanted: Mapping[str, Any], present: Collection[str]
-) -> Edits:
+def _is_in_journal(host: HostView, path: str, data: bytes) -> bool:
+    written = journal.read_written(host).get(path, ())
+    return fingerprints.of_content(path, data) in {version.fingerprint for version in written}
+
+
+def _previous_pod(pod: StaticPod, host: HostView) -> StaticPod:
+    """Return the pod according to the machine's copy of the configuration; `pod` if there is none."""
+    spec = cluster_description.read_description(host) if pod.name in SECTIONS else None
+    pods = configured_pods(spec, NodeSettings(host.name, pod.probe_host, "control_plane")) if spec else ()
+    return next((each for each in pods if each.name == pod.name), pod)
+
+
+def _compare(pod: StaticPod, host: HostView, found: Mapping[str, Any]) -> Edits:
+    present = tuple(volume.path for volume in pod.volumes if volume.optional and host.stat(volume.path))
+    wanted = render.load_untrusted(pod.render("", present))
     flags, wanted_flags = (
         static_pod.read_flags(manifest["spec"]["containers"][0]) for manifest in (found, wanted)
     )
-    added = tuple(flag for flag in flags if flag not in wanted_flags and flag not in present)
+    added = tuple(flag for flag in flags if flag not in wanted_flags)
     names = {flag.partition("=")[0] for flag in added}
     removed = (flag for flag in wanted_flags if flag not in flags and flag.partition("=")[0] not in names)
     fields = changed_fields(_others(found), _others(wanted))

@@ -16,10 +16,10 @@ from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import FIELD_MANAGER, Object
 
 _UNTRACKED = (
-    "/run/", "/var/log/", f"{journal.STATE_DIR}/", "/var/lib/kubelet/pki/", "/etc/cni/net.d/",
-    "/etc/kubernetes/load-balancer.token",
+    "/run/*", "/var/log/*", f"{journal.STATE_DIR}/*", "/var/lib/kubelet/pki/*", "/etc/cni/net.d/*",
+    "/etc/kubernetes/load-balancer.token", "/etc/kubernetes/etcd-data/*", "*/kubeboot-marker*",
 )  # fmt: skip
-"""State files, and files that the kubelet, flannel or a timer replaces completely."""
+"""State files, and files that the kubelet, flannel or one of kubeboot's scripts replaces or removes."""
 
 
 def _certificate_names(data: bytes) -> bytes:
@@ -56,7 +56,7 @@ def _stable_part(path: str) -> Callable[[bytes], bytes] | None:
 
 def is_tracked(path: str) -> bool:
     """Return whether a change to this file that kubeboot did not make counts as a manual edit."""
-    return not path.startswith(_UNTRACKED)
+    return not any(fnmatch.fnmatchcase(path, pattern) for pattern in _UNTRACKED)
 
 
 def of_content(path: str, data: bytes) -> str:

@@ -403,7 +403,11 @@ _CHECK_CLOCK = (
 )
 _DATE_ERRORS = frozenset({9, 10})
 """OpenSSL's codes for a certificate that is not valid yet, and for an expired one."""
-_CHECK_ROUTE = "check that the API server is running, and that this machine can reach its address and port"
+_CHECK_ROUTE = (
+    "check that this machine can reach that address and port; `sudo kubeboot doctor` on a control plane "
+    "shows whether the endpoint or a server behind it has failed"
+)
+_CHECK_NAME = "check the name with `getent hosts {}`; if it is correct, add it to DNS or /etc/hosts"
 _CHECK_NETWORK = "check the network between this machine and that address, and which server listens there"
 _CLOSED = (ssl.SSLEOFError, ssl.SSLZeroReturnError)
 """OpenSSL's errors for a closed connection; haproxy closes them while it has no backend."""
@@ -451,6 +455,8 @@ def _network_error(server: str, error: Exception, causes: list[BaseException]) -
     reasons = [c.strerror for c in causes if isinstance(c, OSError) and c.strerror]
     why = "connection closed" if ended else reasons[-1] if reasons else str(error) or "connection closed"
     text = _no_answer(server, why.lower())
+    if any(isinstance(c, socket.gaierror) for c in causes):
+        return ApiUnavailable(text, hint=_CHECK_NAME.format(urlsplit(server).hostname))
     if ended or any(isinstance(c, ConnectionError | httpcore2.RemoteProtocolError) for c in causes):
         return ApiConnectionError(text, hint=_CHECK_ROUTE)
     return ApiUnavailable(text, hint=_CHECK_ROUTE)

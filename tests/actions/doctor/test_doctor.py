@@ -189,10 +189,10 @@ def test_a_webhook_that_blocks_system_pods_is_reported_with_a_command_to_find_it
     assert "kubectl get validatingwebhookconfigurations" in str(finding.hint)
 
 
-def test_an_unavailable_api_is_one_finding() -> None:
+def test_checks_that_need_the_api_are_silent_without_it() -> None:
     patient = _status(problem="connection refused", nodes=(), pods=())(well())
     api_of(patient).unavailable = "connection refused"
-    assert found(patient) == ["error:API"]
+    assert found(patient) == []
     assert examination._run_check(cluster_checks.names, patient)[0].name == "DNS"
 
 
@@ -384,7 +384,7 @@ def test_the_command_prints_a_summary_and_exits_with_1_only_for_errors(
     findings = tuple(
         Finding(f"N{n}", "something is wrong", "mend it", level, "cp-1") for n, level in enumerate(levels)
     )
-    monkeypatch.setattr(examination, "examine", lambda spec, kubeconfig: Diagnosis(findings, 86))
+    monkeypatch.setattr(examination, "examine", lambda *_: Diagnosis(findings, 86))
     monkeypatch.setattr(affiliation, "has_cluster_files", lambda host: True)
     ran = run("doctor")
     assert (ran.code, ran.out.splitlines()[-1]) == (code, f"86 checks: {verdict}")

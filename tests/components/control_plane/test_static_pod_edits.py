@@ -100,6 +100,21 @@ def test_a_new_configuration_or_version_is_not_an_edit() -> None:
     assert static_pod_edits.find_edits(pod, host) is None
 
 
+def test_a_configuration_with_other_input_files_is_not_part_of_an_edit() -> None:
+    host, before = written(ClusterSpec())
+    description = cluster_description.step(ClusterSpec(), NODE, "10.0.0.11:8443")
+    description.apply(Target(host, NoApi()), Values())
+    flag = {"name": "oidc-issuer-url", "value": "https://login.example.org"}
+    volume = {"name": "oidc", "hostPath": "/etc/oidc.crt", "mountPath": "/etc/oidc.crt", "pathType": "File"}
+    host.write("/etc/oidc.crt", b"certificate")
+    _, pod = written(
+        ClusterSpec.model_validate({"apiServer": {"extraArgs": (flag,), "extraVolumes": (volume,)}})
+    )
+    assert pod.inputs != before.inputs and static_pod_edits.find_edits(pod, host) is None
+    add_flag(host, "--event-ttl=2h0m0s")
+    assert str(static_pod_edits.find_edits(pod, host)).endswith("it has --event-ttl=2h0m0s")
+
+
 def test_a_renewed_input_file_is_not_an_edit() -> None:
     host, pod = written(ClusterSpec())
     host.write(pod.inputs[0], b"renewed")

@@ -1,0 +1,165 @@
+"""The table of which findings cause which others. `explanation.py` applies it.
+
+List a consequence only if the cause is enough to produce it. The first matching row wins, and rows form
+chains: a stopped kubelet explains a Node that is not Ready, which explains the state of that Node's pods.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterator
+from typing import Literal
+
+from kubeboot.components.kubelet import certificate, kubeconfig
+from kubeboot.pki import profiles
+from kubeboot.preflight.model import Finding
+from kubeboot.preflight.mounts import path_to_name
+from kubeboot.steps.restarts import MANIFEST_DIR
+
+Scope = Literal["machine", "observer", "observer's Node", "object", "cluster", "outage"]
+"""Which findings a cause reaches.
+
+machine: those about the same machine, whichever machine has found them.
+observer: those that the same machine has found.
+observer's Node: those about the machine that has found the cause.
+object: those about the API object that a step applies.
+cluster: all of them.
+outage: all of them, provided that no examined machine reaches the API.
+"""
+
+
+@dataclasses.dataclass(frozen=True)
+class NeverCause(Finding):
+    """A finding that explains no other despite its name, such as a certificate that is about to expire."""
+
+
+@dataclasses.dataclass(frozen=True)
+class NeverConsequence(Finding):
+    """A finding that always needs its own fix, such as a service that someone has stopped."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Rule:
+    """Each of the causes explains all of the consequences. Both are shell patterns, separated by spaces."""
+
+    causes: str
+    consequences: str
+    scope: Scope = "machine"
+
+
+def _unusable(*paths: str) -> str:
+    return " ".join(f"{kind}-{path_to_name(path)}" for path in paths for kind in ("Certificate", "File"))
+
+
+def _key_pair(*names: str) -> str:
+    return _unusable(*(f"{profiles.PKI_DIRECTORY}/{name}.*" for name in names))
+
+
+def _certificates() -> Iterator[Rule]:
+    for row in (*profiles.AUTHORITIES, *profiles.CERTIFICATES):
+        name = path_to_name(f"{profiles.PKI_DIRECTORY}/{row.file}.crt")
+        yield Rule(f"Certificate-{name}", f"Drift-pki/{row.name} File-{name}")
+    for identity in profiles.IDENTITIES:
+        yield Rule(_unusable(identity.path), f"Drift-kubeconfig/{identity.name}*")
+
+
+def _static_pod(name: str, step: str, port: str, probe: str, waits: str) -> Iterator[Rule]:
+    """Yield the chain from a static pod's manifest, through doctor's probe of it, to what waits for it."""
+    pod = f"Pod-{name}-* Missing-Pod-{name}-*"
+    obstacles = f"File-{path_to_name(MANIFEST_DIR)}-{name}.yaml Drift-{step} Image-{name} Port-{port}"
+    yield Rule(f"{obstacles} {_SERVICES}", f"{probe} {waits}")
+    yield Rule(f"{obstacles} {probe}", f"{pod} Restarts-{name}-* {waits}")
+    yield Rule(pod, waits)
+
+
+def _controller(name: str, port: str) -> Iterator[Rule]:
+    step = f"control-plane/kube-{name}"
+    yield Rule(f"{_key_pair(f'{name}/client')} APIServer", f"Pod-kube-{name}-* Drift-{step}-ready")
+    yield from _static_pod(f"kube-{name}", step, port, "", f"Drift-{step}-ready")
+
+
+_RUNTIME = "Unit-containerd CRI"
+_SERVICES = f"{_RUNTIME} Unit-kubelet"
+_NODE = "NodeReady-* Drift-node/ready"
+_API = "API Endpoints"
+_CONNECTIONS = "Backend-* PeerUnreachable-* PodUnreachable-* ExternalEtcd-*"
+_KUBELET_CREDENTIALS = _unusable(certificate.CURRENT_LINK, kubeconfig.PATH)
+_KUBELET_CERTIFICATE = "KubeletCertificate-* KubeletRequest-*"
+_ETCD_WAITS = "Drift-etcd/ready Drift-etcd/started Drift-etcd/serves Drift-etcd/copied"
+_API_WAITS = "Drift-control-plane/ready Drift-control-plane/rights"
+_HAPROXY_WAITS = "Drift-load-balancer/ready Drift-load-balancer/listens Drift-load-balancer/stand-in"
+_FLANNEL = "Pod-kube-flannel-*"
+_TUNNEL = "Flannel Route-* Neighbour-* Overlay-* TunnelRoute"
+_POD_TRAFFIC = "NodeUnreachable PodUnreachable-*"
+_DNS = "DNS Drift-dns/answers"
+
+RULES = (
+    # The machine
+    Rule("NotExamined", f"{_NODE} {_CONNECTIONS} API APIEndpoint EndpointUnreachable"),
+    Rule("KubeletOverride-node-ip", f"Address {_KUBELET_CERTIFICATE}"),
+    Rule("NodeAddressLost", "Address"),
+    Rule("Address", f"{_NODE} {_CONNECTIONS} {_KUBELET_CERTIFICATE} Etcd APIServer APIEndpoint"),
+    Rule("Clock", f"ClockSkew Certificate-* CertificateRenewal EtcdSnapshotAge BalancerToken {_NODE}"),
+    Rule("DiskSpace-var-lib* DiskPressure-var-lib-* Inodes", "DiskPressure-{machine}"),
+    Rule("DiskSpace-*etcd", "Etcd EtcdDefragmentation"),
+    Rule("DiskSpace-*backups*", "EtcdSnapshot"),
+    Rule("DiskSpace-run File-*-containerd Drift-runtime/binary-containerd", "Unit-containerd"),
+    Rule("File-etc-containerd-config.toml Drift-runtime/config", "Unit-containerd"),
+    Rule(f"Swap Port-10250 {_RUNTIME} {_KUBELET_CREDENTIALS}", "Unit-kubelet"),
+    Rule("File-*-kubelet File-var-lib-kubelet-* Drift-kubelet/binary Drift-kubelet/*config", "Unit-kubelet"),
+    # Its services
+    Rule(_RUNTIME, "Drift-runtime/service Drift-runtime/unpacked-images Drift-images/*"),
+    Rule(_RUNTIME, "Check-images Check-free_addresses"),
+    Rule("Unit-kubelet", f"Drift-kubelet/service {_KUBELET_CERTIFICATE}"),
+    Rule(_SERVICES, _NODE),
+    Rule("Unit-kubeboot-certificates", "Drift-renewal/timer"),
+    Rule("Unit-kubeboot-approver", "Drift-approver/service"),
+    Rule("RestrictedPorts", "Drift-ports/service"),
+    Rule("Image-*", "Drift-runtime/unpacked-images"),
+    # Certificates
+    *_certificates(),
+    Rule(_key_pair("etcd/*"), "Etcd"),
+    Rule(_key_pair("ca", "sa", "apiserver", "apiserver-etcd-client"), "APIServer"),
+    Rule(_key_pair("ca"), f"Backend-* VirtualIP {_API}", "observer"),
+    Rule(_unusable(f"{profiles.KUBECONFIG_DIRECTORY}/admin.conf"), "APICredentials"),
+    Rule(_KUBELET_CREDENTIALS, f"APICredentials Drift-kubelet/*certificate* {_NODE}"),
+    Rule(f"{_unusable(certificate.SERVER_LINK)} KubeletRequest-*", "KubeletCertificate-*"),
+    Rule("BalancerToken", "Endpoints"),
+    # The control plane
+    *_static_pod("etcd", "etcd/manifest", "23[78][09]", "Etcd", _ETCD_WAITS),
+    Rule("Etcd EtcdData", "Pod-etcd-* PeerUnreachable-23* ExternalEtcd-*"),
+    Rule("Etcd EtcdData", "EtcdLeader", "outage"),
+    Rule("Etcd EtcdData EtcdLeader", f"APIServer EtcdDefragmentation {_ETCD_WAITS}"),
+    Rule("ExternalEtcd-*", "APIServer ExternalEtcdUnseen", "observer"),
+    *_static_pod("kube-apiserver", "control-plane/kube-apiserver", "6443", "APIServer", _API_WAITS),
+    *_controller("controller-manager", "10257"),
+    *_controller("scheduler", "10259"),
+    *_static_pod("haproxy", "load-balancer/manifest", "844[34]", "LoadBalancer", _HAPROXY_WAITS),
+    # The path to the API
+    Rule("APIServer", "Backend-* PeerUnreachable-6443"),
+    Rule("File-etc-kubernetes-haproxy-haproxy.cfg", "LoadBalancer"),
+    Rule("LoadBalancer VirtualIP", f"APIEndpoint EndpointUnreachable {_API} {_NODE}"),
+    Rule("APIEndpoint APIEndpointName", "EndpointUnreachable EndpointUnknown", "observer"),
+    Rule("APIServer", f"VirtualIP EndpointUnreachable {_API}", "outage"),
+    Rule("EtcdLeader Clock", "Backend-*", "observer"),
+    Rule("APIEndpointName APICredentials APIServer Clock Backend-*", _API, "observer"),
+    Rule("API", f"{_NODE} {_DNS}", "observer's Node"),
+    # Nodes and pods
+    Rule("Drift-node/registered", "Drift-node/* Drift-network/pod-cidr Drift-*ready Missing-Pod-*"),
+    Rule("NodeReady-*", f"Pod-* Drift-*ready {_CONNECTIONS} {_KUBELET_CERTIFICATE}"),
+    Rule("Pod-etcd-*", "Pod-kube-apiserver-*"),
+    Rule("Pod-kube-apiserver-* Missing-Pod-kube-apiserver-*", "Backend-*"),
+    Rule("Backend-*", "PeerUnreachable-6443"),
+    Rule("Drift-*", "Missing-*", "object"),
+    Rule("Missing-*-kube-proxy PodRefused-kube-proxy", f"Drift-proxy/ready {_DNS}", "cluster"),
+    Rule("Missing-*flannel* PodRefused-kube-flannel-ds", "Drift-network/ready", "cluster"),
+    Rule("Missing-*coredns Missing-Service-kube-dns PodRefused-coredns-*", _DNS, "cluster"),
+    Rule("Pod-kube-proxy-*", f"Drift-proxy/ready {_DNS}"),
+    Rule(_FLANNEL, f"Drift-network/ready NetworkUnavailable-* {_NODE} {_TUNNEL}"),
+    Rule("Pod-kube-network-policies-*", "NetworkPolicies"),
+    Rule("Flannel", _POD_TRAFFIC, "observer"),
+    Rule("Pod-coredns-*", f"PodUnreachable-* {_DNS}"),
+    Rule("PacketRules Flannel NodeUnreachable PodUnreachable-* DNS", _DNS, "observer"),
+    Rule("Pod-metrics-server-*", "Addon-metrics-server", "cluster"),
+    Rule("Addon-metrics-server", "APIService-v1beta1.metrics.k8s.io", "cluster"),
+)
