@@ -1,0 +1,65 @@
+"""Every API server keeps the cluster's OIDC issuers through commands that do not specify them again."""
+
+from __future__ import annotations
+
+import pytest
+
+from kubeboot.config.derived import AUTHENTICATION_CONFIG
+from kubeboot.steps.restarts import API_SERVER
+from tests.config.test_oidc import ISSUER, URL
+from tests.fakes.datacentre.centre import PASSPHRASE, Result
+from tests.model.estate import CONTROL_PLANE
+from tests.model.session import Command
+from tests.model.test_found_faults import Script
+
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
+
+
+def change(script: Script, command: str, **settings: object) -> Result:
+    return script.execute(
+        Command(f"{command} {script.estate.config(script.cluster, **settings)}", script.cluster)
+    )
+
+
+def trusting(script: Script) -> list[str]:
+    """Return the control planes whose API server is configured with the issuer."""
+    return [
+        name
+        for name in script.cluster.having(CONTROL_PLANE)
+        if URL.encode() in (script.centre[name].content(AUTHENTICATION_CONFIG) or b"")
+        and b"--authentication-config=" in (script.centre[name].content(API_SERVER) or b"")
+    ]
+
+
+def test_issuers_survive_a_restore_an_upgrade_and_a_join_until_they_are_removed() -> None:
+    script = Script("small")
+    assert "OIDCIssuer" in change(script, "up", oidc=[ISSUER]).require_success().text
+    script.fleet(f"backup create oidc.backup {PASSPHRASE}").require_success()
+    script.centre["a-cp-1"].power_off()
+    script.estate.install("a-cp-1")
+    script.fleet(f"restore oidc.backup {PASSPHRASE}").require_success()
+    assert trusting(script) == ["a-cp-1"]
+    script.fleet("upgrade apply 1.37").require_success()
+    assert trusting(script) == ["a-cp-1"]
+    script.fleet("up", script.cluster.machines | {"new": CONTROL_PLANE}).require_success()
+    assert trusting(script) == ["a-cp-1", "new"]
+    change(script, "up", oidc=None).require_success()
+    assert trusting(script) == []
+
+
+def test_stored_flags_are_replaced_by_the_field_in_one_run() -> None:
+    script = Script("small")
+    flags = [{"name": "oidc-issuer-url", "value": URL}, {"name": "oidc-client-id", "value": "kubernetes"}]
+    assert "OIDCFlags" in change(script, "up", apiServer={"extraArgs": flags}).require_success().text
+    refused = change(script, "up", oidc=[ISSUER])
+    assert refused.code == 4 and "cannot be used together with `oidc`" in refused.text
+    change(script, "up", oidc=[ISSUER], apiServer={"extraArgs": []}).require_success()
+    assert trusting(script) == ["a-cp-1"]
+
+
+def test_an_adoption_adds_issuers_and_its_rollback_removes_them() -> None:
+    script = Script("kubeadm")
+    change(script, "adopt", oidc=[ISSUER]).require_success()
+    assert trusting(script) == ["a-cp-1"]
+    script.centre.run(f"adopt --undo {script.estate.config(script.cluster)}").require_success()
+    assert script.centre["a-cp-1"].content(AUTHENTICATION_CONFIG) is None
