@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from kubeboot import errors
-from kubeboot.config.spec import ClusterSpec
+from kubeboot.config.spec import ClusterSpec, Containerd
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.model import Link, Listener
 from kubeboot.kube.objects.cluster import NodeInfo
@@ -214,7 +214,7 @@ def test_kernel_modules_and_time_sync_are_not_checked_in_a_container() -> None:
 
 def test_a_proxy_that_exempts_the_cluster_subnets_causes_no_finding() -> None:
     stage = Stage(seeds.fit())
-    seeds.spec(containerd={"httpsProxy": "http://proxy:3128"})(stage)
+    seeds.spec(containerd=Containerd(https_proxy="http://proxy:3128"))(stage)
     stage.environ = {"HTTPS_PROXY": "http://proxy:3128", "NO_PROXY": "10.96.0.0/12,10.244.0.0/16,192.0.2.11"}
     assert names(stage) == []
     stage.environ = {"HTTPS_PROXY": "http://proxy:3128", "NO_PROXY": "*"}

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from kubeboot.config.spec import Containerd
 from kubeboot.host import batch_reads
 from kubeboot.host.api import NotFetchedYet
 from kubeboot.host.model import Chain, Link, Listener, Mount, Nic
@@ -210,7 +211,7 @@ NO_FAULT: tuple[tuple[str, Seed], ...] = (
     ("a disk of etcd's own", put("/var/lib/etcd/lost+found/.keep")),
     ("a proxy that spares the cluster", all_of(
         put("/etc/environment", "HTTPS_PROXY=http://p\nNO_PROXY=.svc\n"),
-        seeds.spec(containerd={"httpsProxy": "http://p"}))),
+        seeds.spec(containerd=Containerd(https_proxy="http://p")))),
     ("containerd as its package has it", put(CONTAINERD, "version = 3\nroot = '/var/lib/containerd'\n")),
     ("what Fedora ships", put(
         f"{UNITS}/service.d/10-timeout.conf", "[Service]\nTimeoutStopSec=9\n")),

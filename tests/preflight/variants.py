@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 
+from kubeboot.config.spec import Containerd
 from kubeboot.host.model import Nic, Rule
 from tests.preflight import seeds
 from tests.preflight.seeds import Seed, Stage, all_of, facts, host, link, link_to, mount, put, spec
@@ -153,7 +154,7 @@ NO_FAULT: tuple[tuple[str, Seed], ...] = (
         "a proxy that spares wider networks",
         all_of(
             environ(https_proxy="http://p:1", NO_PROXY=_networks("10.0.0.0/8", "192.0.2.0/24")),
-            spec(containerd={"httpsProxy": "http://p:1"}),
+            spec(containerd=Containerd(https_proxy="http://p:1")),
         ),
     ),
     ("the name that Debian's installer gives", facts(hostname="debian")),

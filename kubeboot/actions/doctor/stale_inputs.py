@@ -10,12 +10,16 @@ import re
 from collections.abc import Iterable, Iterator
 
 from kubeboot.actions.doctor.context import DoctorContext
+from kubeboot.components.effective import kubelet as effective_kubelet
+from kubeboot.components.effective import static_pods as effective_pods
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.node import machine_paths
 from kubeboot.components.node.machine_paths import CA_STORES
 from kubeboot.config import containerd
 from kubeboot.config.node import NodeSettings
+from kubeboot.config.rules.control_plane import MANAGED_KUBELET_FLAGS
 from kubeboot.config.spec import ClusterSpec
+from kubeboot.host import unit_files
 from kubeboot.host.api import HostView
 from kubeboot.preflight.model import Finding
 
@@ -65,32 +69,39 @@ def _read_file(host: HostView, path: str) -> bytes:
 
 def list_readers(host: HostView, spec: ClusterSpec, node: NodeSettings) -> Iterator[Reader]:
     """Yield containerd, the kubelet, and the static pods that read user-managed files."""
-    processes = host.processes()
     kept = (containerd.CONFIG,) if host.stat(containerd.KEPT) else ()
     drop_ins = (containerd.DROP_IN_DIR, *_drop_ins(host, containerd.DROP_IN_DIR, ".toml"))
     if not node.cri_socket:
         yield from _unit(host, containerd.UNIT, (*kept, *drop_ins, *CA_STORES))
     paths = [each for each in machine_paths.list_paths(spec, node) if each.is_read_once and each.is_mounted]
-    flags = ((argument.name, argument.value) for argument in spec.node.kubelet_extra_args)
-    named = (each.path for each in machine_paths.flag_paths("kubelet", flags) if each.is_read_once)
-    settings = (*kubelet_service.ENVIRONMENT_FILES, *_drop_ins(host, kubelet_service.CONFIG_DIR, ".conf"))
-    yield from _unit(host, kubelet_service.UNIT, (*settings, *named))
+    yield from _unit(host, kubelet_service.UNIT, _kubelet_files(host, spec))
     inputs = [(each.component, each.path) for each in paths]
     calls_others = any(_CALLS_OTHER_SERVERS.fullmatch(each.name) for each in spec.api_server.extra_args)
     if calls_others or any(not issuer.certificate_authority for issuer in spec.oidc):
         inputs += [("kube-apiserver", path) for path in CA_STORES]
-    # The uid of a static pod has no separators, unlike that of a workload which runs the same program.
-    for process in (p for p in processes if p.cmdline and re.search(r"pod[0-9a-f]{32}", p.cgroup)):
+    for process in effective_pods.list_processes(host):
         if own := tuple(path for component, path in inputs if component == process.cmdline[0]):
             restart = f"sudo kill {process.pid}  # the kubelet restarts it; do this on one machine at a time"
             yield Reader(process.cmdline[0], process.pid, own, restart)
 
 
+def _kubelet_files(host: HostView, spec: ClusterSpec) -> Iterator[str]:
+    """Yield the user's files with flags or configuration, and the files that the user's flags name."""
+    kubelet = effective_kubelet.read_running(host, spec.kubernetes_version)
+    flags = [(name, value) for name, value in kubelet.pairs if name not in MANAGED_KUBELET_FLAGS]
+    yield from kubelet_service.ENVIRONMENT_FILES
+    yield from effective_kubelet.find_files(host, kubelet)[1:]
+    yield from (each.path for each in machine_paths.flag_paths("kubelet", flags) if each.is_read_once)
+
+
 def _unit(host: HostView, unit: str, paths: Iterable[str]) -> Iterator[Reader]:
     if pid := host.unit(unit).pid:
         drop_ins = _drop_ins(host, f"/etc/systemd/system/{unit}.d", ".conf")
+        named = unit_files.read_unit(host, unit).values("Service", "EnvironmentFile")
+        files = dict.fromkeys((*paths, *drop_ins, *(path.removeprefix("-") for path in named)))
+        inputs = tuple(path for path in files if path not in effective_kubelet.OWN_FILES)
         restart = f"sudo systemctl daemon-reload && sudo systemctl restart {unit}  # pods keep running"
-        yield Reader(unit.removesuffix(".service"), pid, (*paths, *drop_ins), restart)
+        yield Reader(unit.removesuffix(".service"), pid, inputs, restart)
 
 
 def _drop_ins(host: HostView, directory: str, suffix: str) -> list[str]:
