@@ -40,7 +40,7 @@ _LEASES = re.compile(rf"/masterleases/|/leases/{KUBE_SYSTEM}/kube-(controller-ma
 _PODS = f"/pods/{KUBE_SYSTEM}/"
 _READ = re.compile(
     rf"{stored_api.KEYS.pattern}|{_LEASES.pattern}|/secrets/|/{stored_objects.NAMESPACE}$|/configmaps/kube-"
-    rf"|{_PODS}|{stored_objects.PERSONAL_BINDING.pattern}"
+    rf"|{_PODS}|{stored_objects.BINDING_KEYS.pattern}"
 )
 """The keys that are read. All others are skipped, because memory use grows with the number of keys."""
 

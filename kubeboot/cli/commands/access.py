@@ -165,7 +165,8 @@ def revoke(ctx: click.Context, /, names: tuple[str, ...], dry_run: bool, **_: ob
     if dry_run:
         command_output.print_preview(runtime, (f"revoke {change}" for change in changes))
     else:
-        for grant in grants:
+        # A failure with someone else's binding must not leave kubeboot's own in place.
+        for grant in sorted(grants, key=lambda each: not each.is_own):
             personal_access.revoke(api, grant)
         data = {"revoked": [_data(grant) for grant in grants], "missing": missing}
         text = "\n".join(f"revoked {change}" for change in changes)

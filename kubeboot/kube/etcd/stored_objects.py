@@ -19,7 +19,7 @@ NODES = "minions/"
 NAMESPACE = f"namespaces/{KUBE_SYSTEM}"
 """The Namespace whose UID identifies a cluster."""
 BINDINGS = ("clusterrolebindings/", "rolebindings/")
-PERSONAL_BINDING = re.compile(rf"/(?:clusterrolebindings|rolebindings/[^/]+)/{personal_access.USER.pattern}$")
+BINDING_KEYS = re.compile("/(cluster)?rolebindings/")
 _MARK = b"k8s\0"
 _ENCRYPTED = b"k8s:enc:"
 _CLUSTER_INFO = f"configmaps/{KUBE_PUBLIC}/{configmaps.CLUSTER_INFO}"
@@ -53,8 +53,9 @@ def read_cluster(values: Iterable[tuple[str, bytes]]) -> StoredCluster:
     encrypted: dict[bytes, bytes] = {}
     holders: set[Holder] = set()
     for key, value in values:
-        if (binding := PERSONAL_BINDING.search(key)) and not _has_expired(value):
-            holders.add(Holder(*binding.groups()))
+        if BINDING_KEYS.search(key):
+            with contextlib.suppress(ValueError):  # another kind, in a namespace with the resource's name
+                holders.update(_holders(key, value))
         if name := encryption_key(value):
             encrypted.setdefault(name, value)
         elif key.endswith(_SINGLE) or f"/{NODES}" in key:
@@ -72,12 +73,15 @@ def read_cluster(values: Iterable[tuple[str, bytes]]) -> StoredCluster:
     )
 
 
-def _has_expired(binding: bytes) -> bool:
-    annotations = {field(each, 1): field(each, 2) for each in repeated_field(field(unwrap(binding), 1), 12)}
-    chain = personal_access.parse_certificates(
-        annotations.get(personal_access.CERTIFICATE.encode(), b"").decode()
-    )
-    return bool(chain) and chain[0].not_valid_after_utc < build.utc_now()
+def _holders(key: str, value: bytes) -> Iterator[Holder]:
+    """Yield the unexpired holders among a binding's subjects. Of an encrypted one, only the name is known."""
+    binding = unwrap(value)
+    annotations = {field(each, 1): field(each, 2) for each in repeated_field(field(binding, 1), 12)}
+    certificate = annotations.get(personal_access.CERTIFICATE.encode(), b"")
+    chain = personal_access.parse_certificates(certificate.decode())
+    if not chain or chain[0].not_valid_after_utc > build.utc_now():
+        subjects = (field(subject, 3).decode() for subject in repeated_field(binding, 2))
+        yield from filter(None, map(personal_access.parse_user, subjects if binding else key.split("/")[-1:]))
 
 
 def encryption_key(value: bytes) -> bytes:

@@ -176,7 +176,9 @@ def test_a_kubeconfig_has_the_current_ca_after_a_snapshot_from_before_a_rotation
 
 def test_a_snapshot_restore_prints_the_command_that_revokes_the_same_access(centre: DataCentre) -> None:
     revoked = sorted(run(centre, ALICE + flags)["id"] for flags in ("", " -n default"))
-    kept = run(centre, "access issue bob --role view")["id"]
+    kept, store = run(centre, "access issue bob --role view")["id"], centre.cluster_of("cp-1")
+    [shared] = (each for each in store.list("rolebindings") if "alice" in each["metadata"]["name"])
+    store.put("rolebindings", shared | {"subjects": [*shared["subjects"], {"kind": "Group", "name": "team"}]})
     for line in ("etcd snapshot save etcd.db", "access revoke alice", "access issue carol --role view"):
         run(centre, line)
     fix = f"access revoke {' '.join(revoked)}"
