@@ -38,7 +38,7 @@ resume_runs: {minutes: 11, paths: [kubeboot/engine/, kubeboot/steps/, kubeboot/h
 resume_upgrade: {minutes: 7, paths: [kubeboot/plans/upgrade.py, kubeboot/components/upgrade/, kubeboot/actions/upgrade_node.py]}
 rotate_keys: {minutes: 11, paths: [kubeboot/components/rotation/, kubeboot/fleet/rotate/, kubeboot/plans/rotation]}
 run_dedicated_etcd: {minutes: 5, paths: [kubeboot/actions/etcd/member.py, kubeboot/actions/removal/leave_cluster.py, kubeboot/components/etcd/etcd_machine.py, kubeboot/components/etcd/external_etcd.py, kubeboot/preflight/external_etcd.py]}
-secure_cluster: {minutes: 3, paths: [kubeboot/actions/access/, kubeboot/components/network/network_policies.py, kubeboot/pki/, templates/network-policies/, templates/security/]}
+secure_cluster: {minutes: 3, paths: [kubeboot/actions/access/, kubeboot/components/network/network_policies.py, kubeboot/pki/, kubeboot/config/oidc.py, kubeboot/kube/clients/exec_plugin.py, templates/network-policies/, templates/security/]}
 start_behind_nat: {minutes: 5, paths: [kubeboot/cli/address_run.py, kubeboot/fleet/access/api_address.py, kubeboot/fleet/discovery/from_addresses.py]}
 survive_failures: {minutes: 9, paths: [kubeboot/actions/removal/, kubeboot/components/load_balancer/, kubeboot/components/node/leave.py, kubeboot/components/etcd/learner.py, templates/haproxy/, templates/static-pods/]}
 update_os: {minutes: 8, paths: [kubeboot/fleet/maintenance/, kubeboot/plans/maintenance.py, kubeboot/host/os_updates.py, kubeboot/host/sshd.py, templates/os/]}

@@ -26,8 +26,8 @@ def trusting(script: Script) -> list[str]:
     return [
         name
         for name in script.cluster.having(CONTROL_PLANE)
-        if URL.encode() in (script.centre[name].content(AUTHENTICATION_CONFIG) or b"")
-        and b"--authentication-config=" in (script.centre[name].content(API_SERVER) or b"")
+        if URL.encode() in script.centre[name].content(AUTHENTICATION_CONFIG)
+        and b"--authentication-config=" in script.centre[name].content(API_SERVER)
     ]
 
 
@@ -62,4 +62,4 @@ def test_an_adoption_adds_issuers_and_its_rollback_removes_them() -> None:
     change(script, "adopt", oidc=[ISSUER]).require_success()
     assert trusting(script) == ["a-cp-1"]
     script.centre.run(f"adopt --undo {script.estate.config(script.cluster)}").require_success()
-    assert script.centre["a-cp-1"].content(AUTHENTICATION_CONFIG) is None
+    assert AUTHENTICATION_CONFIG not in script.centre["a-cp-1"].files

@@ -19,6 +19,7 @@ from kubeboot import errors
 from kubeboot.actions.machine import cluster_access, user_kubeconfig
 from kubeboot.kube.clients.api import ApiAccessDenied
 from kubeboot.kube.clients.client import Client
+from kubeboot.kube.records import addon_records
 from kubeboot.pki import profiles
 from tests.cli.support import run
 from tests.fakes import tls
@@ -219,3 +220,13 @@ def test_a_refused_user_is_told_the_cause(home: Home, command: str, status: int,
     ran = run(*command.split(), "--kubeconfig", str(home.config))
     assert ran.code == errors.Unreachable.exit_code and cause in ran.err
     assert "sudo" not in ran.err and not ran.out
+
+
+def test_open_prints_no_address_that_the_user_may_not_open(home: Home) -> None:
+    record = addon_records.Record("monitoring", {}, ()).to_object()
+    refusal = tls.failure(403, 'services is forbidden: User "oidc:ann" cannot get resource "services/proxy"')
+    home.server.answer = lambda request: (
+        refusal if "/proxy" in request.path else tls.reply({"items": [record]})
+    )
+    ran = run("open", "monitoring", "--dry-run", "--kubeconfig", str(home.config))
+    assert ran.code == errors.Unreachable.exit_code and "services/proxy" in ran.err
