@@ -223,7 +223,7 @@ def test_a_refused_user_is_told_the_cause(home: Home, command: str, status: int,
 
 
 def test_open_prints_no_address_that_the_user_may_not_open(home: Home) -> None:
-    record = addon_records.Record("monitoring", {}, ()).to_object()
+    record = addon_records.Record("victoria-metrics", {}, ()).to_object()
     refusal = tls.failure(403, 'services is forbidden: User "oidc:ann" cannot get resource "services/proxy"')
     home.server.answer = lambda request: (
         refusal if "/proxy" in request.path else tls.reply({"items": [record]})
