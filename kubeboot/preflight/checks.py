@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import re
 import types
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -34,6 +35,7 @@ from kubeboot.preflight import (
     other_clusters,
     packages,
     proxies,
+    shutdown,
     static_pods,
     storage,
     swap,
@@ -48,6 +50,7 @@ CHECKS: tuple[Check, ...] = (
     *kernel.CHECKS,
     *sysctls.CHECKS,
     *swap.CHECKS,
+    *shutdown.CHECKS,
     *storage.CHECKS,
     *mounts.CHECKS,
     *network.CHECKS,
@@ -83,6 +86,12 @@ CHECKS_WITHOUT_ADDRESS = (
     *other_clusters.INSTALLER_CHECKS,
 )
 """The checks that can run on a machine without `ip`, whose addresses and links are therefore unknown."""
+_NEED_SETTINGS = frozenset(
+    {*address_ranges.CHECKS, *network_managers.CHECKS, network.vxlan_port, other_clusters.cni,
+     other_clusters.subnet, proxies.command}
+)  # fmt: skip
+CHECKS_WITHOUT_SETTINGS = tuple(check for check in CHECKS if check not in _NEED_SETTINGS)
+"""For a member that cannot read the cluster's settings. With the defaults, its network would look foreign."""
 PROBES = (joining.reachable, load_balancer.leads)
 """The checks that wait for other machines, and read nothing from this one."""
 
@@ -141,8 +150,14 @@ def _as_declared(check: Check, context: PreflightContext) -> Iterator[Finding]:
         return
     only_warns = check.on_member == "report" and context.is_managed and not context.is_diagnosis
     for finding in check.find(context):
-        hint = (finding.member_hint or finding.hint) if context.is_member else finding.hint
+        hint = _member_hint(finding, context) if context.is_member else finding.hint
         yield dataclasses.replace(finding, hint=hint, level="warning" if only_warns else finding.level)
+
+
+def _member_hint(finding: Finding, context: PreflightContext) -> str:
+    hint = finding.member_hint or finding.hint
+    stops_pods = context.node.role in ("control_plane", "worker") and re.search(r"\breboot\b", hint)
+    return f"{hint} (drain the Node before the reboot)" if stops_pods else hint
 
 
 def _with_host_and_level(finding: Finding, context: PreflightContext, ignored: frozenset[str]) -> Finding:

@@ -17,6 +17,14 @@ from tests.e2e.support.on_machine import join_command
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
 
+FILL_LOGS = """
+mkdir -p /run/logs
+mount -t tmpfs -o size=64m,mode=755 logs /run/logs
+tar -C /var/log --exclude=journal -c . | tar -C /run/logs -x
+mount --bind /run/logs /var/log
+! cat /dev/zero >/var/log/fill
+"""
+
 
 @pytest.fixture(scope="module")
 def worker(lab: Lab) -> Machine:
@@ -35,6 +43,24 @@ def test_a_new_cluster_is_healthy(cp: Machine, worker: Machine) -> None:
     cp.run("kubeboot", "init")
     worker.run(*join_command(cp))
     await_health(cp, worker)
+
+
+def test_a_full_log_file_system_is_reported_and_does_not_block_init(cp: Machine, worker: Machine) -> None:
+    def levels(machine: Machine, command: str) -> dict[str, str]:
+        findings = json.loads(machine.run("kubeboot", command, "-o", "json", check=False).out)["findings"]
+        return {each["name"]: each["level"] for each in findings}
+
+    assert not {"DiskSpace-var-log", "Firewall-rules"} & levels(worker, "preflight").keys()
+    cp.run("sh", "-ec", FILL_LOGS)
+    try:
+        for command in ("doctor", "preflight"):
+            assert levels(cp, command)["DiskSpace-var-log"] == "error"
+        cp.run("kubeboot", "init")
+        cp.run("rm", "/var/log/fill")
+        assert "DiskSpace-var-log" not in levels(cp, "doctor")
+    finally:
+        cp.run("umount", "--lazy", "/var/log", "/run/logs")
+    await_health(cp)
 
 
 @pytest.mark.parametrize("unit", ["kubelet", "containerd"])

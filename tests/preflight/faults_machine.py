@@ -44,6 +44,28 @@ FAULTS = (
     Fault("42", "SELinux", "error", "enforce, and the policy's modules", facts(selinux="enforcing")),
     Fault(
         "42",
+        "AppArmorCurl",
+        "warning",
+        "securityfs",
+        all_of(
+            facts(apparmor=True),
+            put("/sbin/apparmor_parser"),
+            put("/sys/kernel/security/apparmor/profiles", "curl (enforce)\n"),
+            lambda stage: setattr(stage, "downloads", True),
+        ),
+    ),
+    Fault(
+        "-",
+        "ShutdownDelay",
+        "warning",
+        "logind.conf.d",
+        all_of(
+            spec(kubelet={"shutdownGracePeriod": "1m"}),
+            put("/usr/lib/systemd/logind.conf.d/unattended.conf", "[Login]\nInhibitDelayMaxSec=30\n"),
+        ),
+    ),
+    Fault(
+        "42",
         "AppArmor",
         "warning",
         "securityfs, and apparmor_parser",

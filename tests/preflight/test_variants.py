@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from kubeboot.components.network import firewall
 from kubeboot.config.spec import Containerd
 from kubeboot.host import batch_reads
 from kubeboot.host.api import NotFetchedYet
@@ -254,8 +255,9 @@ def test_a_read_only_mount_is_reported_once() -> None:
     assert [found.name for found in stage.findings()] == ["ReadOnly-etc"]
 
 
-def test_firewall_rules_and_drop_ins_are_not_reported_on_a_managed_machine() -> None:
+def test_an_opened_firewall_and_drop_ins_are_not_reported_on_a_managed_machine() -> None:
     stage = Stage(seeds.fit(), touched=True)
+    put(firewall.STATE)(stage)
     refused("tcp dport 6443 drop")(stage)
     put(f"{UNITS}/kubelet.service.d/10-cpu.conf", "[Service]\nCPUQuota=400%\n")(stage)
     stage.host.link_table["cni0"] = Link("cni0", addresses=("10.244.0.1/24",))

@@ -216,7 +216,13 @@ def _api(host: HostView, kubeconfig: str, server: str | None = None) -> Client:
 def _preflight(machine: _Machine) -> Iterable[Finding]:
     access = machine.access
     return preflight.check_running_machine(
-        machine.spec, machine.node, machine.facts, access.view(), machine.surroundings, access.clock_offset
+        machine.spec,
+        machine.node,
+        machine.facts,
+        access.view(),
+        machine.surroundings,
+        access.clock_offset,
+        has_settings=machine.cluster is not None or machine.node.role == "control_plane",
     )
 
 

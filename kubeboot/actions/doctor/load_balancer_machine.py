@@ -44,7 +44,9 @@ def _preflight(host: HostView, spec: ClusterSpec, api: Client, clock_offset: flo
     address = host.route_source(servers[0][0]) if servers else None
     node = node_settings.derive(spec, facts, "load_balancer", address)
     surroundings = ClusterToJoin((), servers, "", _clock_skew(api))
-    return preflight.check_running_machine(spec, node, facts, host, surroundings, clock_offset)
+    return preflight.check_running_machine(
+        spec, node, facts, host, surroundings, clock_offset, has_settings=False
+    )
 
 
 def _clock_skew(api: Client) -> float | None:

@@ -7,9 +7,10 @@ import os
 from collections.abc import Iterable, Sequence
 
 from kubeboot import errors
+from kubeboot.actions.machine import membership
 from kubeboot.actions.machine.run_plan import interruptible
 from kubeboot.actions.options import RunOptions
-from kubeboot.actions.setup import packages
+from kubeboot.actions.setup import member_settings, packages
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec
@@ -140,16 +141,19 @@ def check_running_machine(
     host: HostView,
     cluster: ClusterToJoin | None = None,
     clock_offset: float = 0.0,
+    *,
+    has_settings: bool = True,
 ) -> tuple[Finding, ...]:
     """Run the checks that also apply to a machine in a cluster, such as swap, disks and clock.
 
     A remote machine has neither this computer's environment nor its clock, but is `clock_offset` ahead.
+    Without `has_settings`, `spec` has defaults instead of the cluster's settings.
     """
     if cluster is not None and cluster.clock_skew is not None:
         cluster = dataclasses.replace(cluster, clock_skew=cluster.clock_skew + clock_offset)
     environ = {} if isinstance(host, BatchedView) else os.environ
-    context = PreflightContext(spec, node, facts, host, True, environ, cluster)
-    return checks.run_checks(context, checks.CHECKS)
+    context = PreflightContext(spec, node, facts, host, True, environ, cluster, is_diagnosis=True)
+    return checks.run_checks(context, checks.CHECKS if has_settings else checks.CHECKS_WITHOUT_SETTINGS)
 
 
 def load_join_context(api: kube_cluster.ApiWithClock, cluster: ClusterFacts) -> ClusterToJoin:
@@ -188,6 +192,12 @@ def run_preflight(spec: ClusterSpec, ignored: frozenset[str]) -> tuple[tuple[Fin
     if lacks_ip(facts):
         selected = checks.CHECKS_WITHOUT_ADDRESS
         return _run(_without_address(spec, "control_plane", facts, host), selected, ignored), len(selected)
-    node = node_settings.derive(spec, facts, "control_plane")
-    context = PreflightContext(spec, node, facts, host, environ=os.environ)
-    return run_checks(context, ignored), len(checks.CHECKS)
+    member = membership.find(host) if facts.uid == 0 and foreign_cluster.was_set_up(host) else None
+    if member is None:
+        node, selected = node_settings.derive(spec, facts, "control_plane"), checks.CHECKS
+    else:
+        stored = member_settings.read_stored(host, member)
+        spec, node = member_settings.resolve(spec, stored, member, host, facts)
+        selected = checks.CHECKS if stored else checks.CHECKS_WITHOUT_SETTINGS
+    context = PreflightContext(spec, node, facts, host, environ=os.environ, is_diagnosis=True)
+    return _run(context, selected, ignored), len(selected)

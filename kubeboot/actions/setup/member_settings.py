@@ -1,0 +1,42 @@
+"""The settings against which `kubeboot preflight` checks a machine that is already in a cluster."""
+
+from __future__ import annotations
+
+import contextlib
+
+from kubeboot import errors
+from kubeboot.actions.machine import cluster_access
+from kubeboot.actions.machine.membership import Member
+from kubeboot.actions.options import ADMIN_CONF
+from kubeboot.actions.setup import existing_settings
+from kubeboot.components.etcd import etcd_machine
+from kubeboot.components.kubelet import kubeconfig
+from kubeboot.config import existing_cluster
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.host.api import HostView
+from kubeboot.host.model import Facts
+from kubeboot.plans import settings
+
+
+def read_stored(host: HostView, member: Member) -> ClusterSpec | None:
+    """Return the cluster's settings, or None if this machine can read neither them nor a copy."""
+    if member.role == "etcd":
+        return etcd_machine.read_description(host)
+    server = existing_settings.local_api_server(host)
+    api = cluster_access.lazy_api(host, (ADMIN_CONF, kubeconfig.PATH), server)
+    for apis in ((api,), ()):
+        with contextlib.suppress(errors.KubebootError):
+            return existing_settings.read_cluster_spec(host, apis)
+    return None
+
+
+def resolve(
+    requested: ClusterSpec, stored: ClusterSpec | None, member: Member, host: HostView, facts: Facts
+) -> tuple[ClusterSpec, NodeSettings]:
+    """Apply the requested settings on top of the stored ones. The machine keeps its role and its version."""
+    spec = requested
+    if stored is not None:
+        spec = existing_cluster.apply_changes(stored, existing_cluster.without_version(requested))
+    machine = settings.Machine(facts, member.role, existing_settings.read_node(host, member))
+    return settings.resolve_machine(spec, machine)
