@@ -27,6 +27,9 @@ from kubeboot.engine.values import Values
 from kubeboot.host import batch_reads
 from kubeboot.host.api import NotFetchedYet
 
+TRIGGERED = "restart, because of"
+"""Begins the summary of a step that has no drift of its own."""
+
 
 def preview(
     plan: Plan,
@@ -113,7 +116,7 @@ class _Checks:
         triggers = sorted(ref for ref in step.triggered_by if (key[0], ref) in self._triggers)
         if event.state != "ok" or not triggers:
             return event
-        view, restart = self._views[key[0]], Drift(f"restart, because of {', '.join(triggers)}", "change")
+        view, restart = self._views[key[0]], Drift(f"{TRIGGERED} {', '.join(triggers)}", "change")
         return _event(step, _assess(step, view, restart), time.monotonic(), self._began)
 
 

@@ -98,9 +98,9 @@ def test_doctor_finds_over_ssh_what_it_finds_on_each_machine(centre: DataCentre,
     found = result.events[0]
     local = [centre.run("doctor -o json", on=name).events[0] for name in found["machines"]]
     assert (result.code, result.changes, len(local)) == (1, [], 3)
-    assert [(each["host"], each["name"]) for each in found["findings"]] == [
+    assert sorted((each["host"], each["name"]) for each in found["findings"]) == sorted(
         (each["host"], each["name"]) for diagnosis in local for each in diagnosis["findings"]
-    ]
+    )
     hints = [each["hint"] for each in found["findings"] if each["name"].startswith(("Drift-", "File-"))]
     assert hints and all("kubeboot up" in hint for hint in hints)
 

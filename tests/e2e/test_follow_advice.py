@@ -12,8 +12,12 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.support.harness import Lab, Machine, await_health
+from kubeboot.components.etcd import data
+from tests.e2e.support import credentials
+from tests.e2e.support.harness import Lab, Machine, await_health, eventually, ill
+from tests.e2e.support.kube import kubectl
 from tests.e2e.support.on_machine import join_command
+from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
 
@@ -70,9 +74,51 @@ def test_a_stopped_service_is_the_only_error(cp: Machine, unit: str) -> None:
     await_health(cp)
 
 
+def test_the_pods_of_a_silent_node_are_consequences(lab: Lab, cp: Machine, worker: Machine) -> None:
+    worker.run("systemctl", "stop", "kubelet")
+    eventually("the Node to time out", 120, lambda: "NotReady" in kubectl(cp, "get", "nodes"), every=3)
+    only_error(cp, "NodeReady-worker-1")
+    report = kubeboot(lab, "doctor", code=1).out
+    assert re.findall(r"\[ERROR (?!Disk)(\S+)\] (\S+):", report) == [("Unit-kubelet", "worker-1")], report
+    worker.run("sh", "-c", only_error(worker, "Unit-kubelet")["hint"])
+    await_health(cp, worker)
+
+
+def test_an_outage_of_etcd_does_not_make_its_renamed_marker_an_error(cp: Machine, worker: Machine) -> None:
+    cp.run("sh", data.SCRIPT)  # as at the next boot
+    cp.run("test", "!", "-e", f"/var/lib/etcd/{data.MARKER}")
+    cp.run("rm", "/etc/kubernetes/manifests/etcd.yaml")
+    eventually("etcd to stop", 120, lambda: not cp.run("pidof", "etcd", check=False).out)
+    cp.run("sh", "-c", only_error(cp, "File-etc-kubernetes-manifests-etcd.yaml")["hint"])
+    await_health(cp, worker, seconds=240)
+
+
+def test_expired_certificates_are_the_only_errors(cp: Machine, worker: Machine) -> None:
+    with cp.host.lock("/run/kubeboot.lock", "test"):  # keeps the timer from renewing them
+        credentials.age_control_plane(cp, days=400)
+        found = ill(cp)
+    assert found and all("[ERROR Certificate-" in line for line in found), found
+    cp.run("kubeboot", "certs", "renew")
+    await_health(cp, worker, seconds=240)
+
+
+def test_an_unresolvable_endpoint_is_not_blamed_on_the_api_server(cp: Machine) -> None:
+    name, hosts = "api.site.test", cp.run("cat", "/etc/hosts").out
+    cp.put("/etc/hosts", f"{hosts}{cp.address} {name}\n".encode())
+    cp.run("kubeboot", "init", "--control-plane-endpoint", f"{name}:8443")
+    await_health(cp)
+    cp.put("/etc/hosts", hosts.encode())
+    hint = only_error(cp, "APIEndpointName")["hint"]
+    assert f"getent hosts {name}" in hint
+    assert f"getent hosts {name}" in cp.run("kubeboot", "token", "create", check=False).err
+    cp.run("sh", "-c", hint.rpartition("sudo ")[2].replace("HOST:PORT", f"{cp.address}:8443"))
+    await_health(cp)
+
+
 def test_init_reports_a_dead_endpoint_and_prints_the_repair(cp: Machine) -> None:
     printed = cp.run("kubeboot", "init", "--control-plane-endpoint", f"{cp.address}:9443").err
     assert "does not work yet" in printed and "the cluster is ready" not in printed
+    only_error(cp, "APIEndpoint")
     (fix,) = re.findall(r"`sudo (kubeboot init --control-plane-endpoint \S+)`", printed)
     assert "the cluster is ready" in cp.run(*fix.split()).err
 

@@ -16,12 +16,13 @@ from kubeboot.preflight.model import Finding
 from kubeboot.preflight.mounts import path_to_name
 from kubeboot.steps.restarts import MANIFEST_DIR
 
-Scope = Literal["machine", "observer", "observer's Node", "object", "cluster", "outage"]
+Scope = Literal["machine", "observer", "observer's Node", "peer", "object", "cluster", "outage"]
 """Which findings a cause reaches.
 
 machine: those about the same machine, whichever machine has found them.
 observer: those that the same machine has found.
 observer's Node: those about the machine that has found the cause.
+peer: those that the same machine has found about the Node in the cause's name.
 object: those about the API object that a step applies.
 cluster: all of them.
 outage: all of them, provided that no examined machine reaches the API.
@@ -82,7 +83,7 @@ _RUNTIME = "Unit-containerd CRI"
 _SERVICES = f"{_RUNTIME} Unit-kubelet"
 _NODE = "NodeReady-* Drift-node/ready"
 _API = "API Endpoints"
-_CONNECTIONS = "Backend-* PeerUnreachable-* PodUnreachable-* ExternalEtcd-*"
+_CONNECTIONS = "Backend-* PeerUnreachable-* PodUnreachable-* NodeUnreachable ExternalEtcd-*"
 _KUBELET_CREDENTIALS = _unusable(certificate.CURRENT_LINK, kubeconfig.PATH)
 _KUBELET_CERTIFICATE = "KubeletCertificate-* KubeletRequest-*"
 _ETCD_WAITS = "Drift-etcd/ready Drift-etcd/started Drift-etcd/serves Drift-etcd/copied"
@@ -95,14 +96,16 @@ _DNS = "DNS Drift-dns/answers"
 
 RULES = (
     # The machine
-    Rule("NotExamined", f"{_NODE} {_CONNECTIONS} API APIEndpoint EndpointUnreachable"),
+    Rule("NotExamined", f"{_NODE} {_CONNECTIONS} KubeletCertificate-* API APIEndpoint EndpointUnreachable"),
     Rule("KubeletOverride-node-ip", f"Address {_KUBELET_CERTIFICATE}"),
     Rule("NodeAddressLost", "Address"),
     Rule("Address", f"{_NODE} {_CONNECTIONS} {_KUBELET_CERTIFICATE} Etcd APIServer APIEndpoint"),
     Rule("Clock", f"ClockSkew Certificate-* CertificateRenewal EtcdSnapshotAge BalancerToken {_NODE}"),
     Rule("DiskSpace-var-lib* DiskPressure-var-lib-* Inodes", "DiskPressure-{machine}"),
-    Rule("DiskSpace-*etcd", "Etcd EtcdDefragmentation"),
-    Rule("DiskSpace-*backups*", "EtcdSnapshot"),
+    Rule("DiskSpace-var-lib DiskSpace-var-lib-kubelet", "DiskPressure-var-lib-kubelet"),
+    Rule("DiskSpace-var-lib DiskSpace-var-lib-containerd", "DiskPressure-var-lib-containerd Unit-containerd"),
+    Rule("DiskSpace-var-lib DiskSpace-*etcd", "Etcd EtcdDefragmentation"),
+    Rule("DiskSpace-var-lib DiskSpace-*backups*", "EtcdSnapshot"),
     Rule("DiskSpace-run File-*-containerd Drift-runtime/binary-containerd", "Unit-containerd"),
     Rule("File-etc-containerd-config.toml Drift-runtime/config", "Unit-containerd"),
     Rule(f"Swap Port-10250 {_RUNTIME} {_KUBELET_CREDENTIALS}", "Unit-kubelet"),
@@ -116,6 +119,8 @@ RULES = (
     Rule("Unit-kubeboot-approver", "Drift-approver/service"),
     Rule("RestrictedPorts", "Drift-ports/service"),
     Rule("Image-*", "Drift-runtime/unpacked-images"),
+    *(Rule(f"Image-{name}", f"Pod-*{name}-*") for name in ("kube-proxy", "flannel", "coredns")),
+    Rule("Drift-kubelet/binary", "Drift-kubelet/inputs Drift-kubelet/service"),
     # Certificates
     *_certificates(),
     Rule(_key_pair("etcd/*"), "Etcd"),
@@ -143,6 +148,7 @@ RULES = (
     Rule("APIServer", f"VirtualIP EndpointUnreachable {_API}", "outage"),
     Rule("EtcdLeader Clock", "Backend-*", "observer"),
     Rule("APIEndpointName APICredentials APIServer Clock Backend-*", _API, "observer"),
+    Rule("Backend-*", f"VirtualIP {_API}", "outage"),
     Rule("API", f"{_NODE} {_DNS}", "observer's Node"),
     # Nodes and pods
     Rule("Drift-node/registered", "Drift-node/* Drift-network/pod-cidr Drift-*ready Missing-Pod-*"),
@@ -156,10 +162,14 @@ RULES = (
     Rule("Missing-*coredns Missing-Service-kube-dns PodRefused-coredns-*", _DNS, "cluster"),
     Rule("Pod-kube-proxy-*", f"Drift-proxy/ready {_DNS}"),
     Rule(_FLANNEL, f"Drift-network/ready NetworkUnavailable-* {_NODE} {_TUNNEL}"),
-    Rule("Pod-kube-network-policies-*", "NetworkPolicies"),
+    Rule("NetworkPolicies", "Pod-kube-network-policies-*"),
+    Rule("Route-* Neighbour-*", _POD_TRAFFIC, "peer"),
+    Rule("Neighbour-*", "Overlay-*"),
     Rule("Flannel", _POD_TRAFFIC, "observer"),
+    Rule("NodeUnreachable", "PodUnreachable-*"),
     Rule("Pod-coredns-*", f"PodUnreachable-* {_DNS}"),
     Rule("PacketRules Flannel NodeUnreachable PodUnreachable-* DNS", _DNS, "observer"),
+    Rule("StaleInput-coredns", "ExternalNames"),
     Rule("Pod-metrics-server-*", "Addon-metrics-server", "cluster"),
     Rule("Addon-metrics-server", "APIService-v1beta1.metrics.k8s.io", "cluster"),
 )

@@ -186,6 +186,8 @@ def nodes(context: DoctorContext) -> Iterable[Finding]:
             yield Finding(f"NotUpgraded-{name}", message, f"on {name}: sudo kubeboot upgrade node", "warning")
         if node.get("spec", {}).get("unschedulable") and not held_until(node):
             hint = f"to schedule pods on it again: kubectl uncordon {name}"
+            if change := context.status.change:
+                hint = f"the unfinished change may have cordoned it, so first {change.hint}; {hint}"
             yield Finding(
                 f"Cordoned-{name}", f"{name} is cordoned: no pods are scheduled on it", hint, "warning"
             )

@@ -11,6 +11,7 @@ from kubeboot.components.network import pod_addresses
 from kubeboot.components.runtime import containerd, crictl
 from kubeboot.components.runtime.external_runtime.images import RUNTIME
 from kubeboot.engine import journal
+from kubeboot.engine.dry_run import TRIGGERED
 from kubeboot.engine.edits import detect, fingerprints
 from kubeboot.engine.events import Event, StepFinished
 from kubeboot.engine.plan import Plan
@@ -52,13 +53,18 @@ def by_plan(
     for step in (step for step in steps if not step.step.startswith(_IGNORED_STEPS)):
         if step.reason == ApiAccessDenied.reason:
             refused = step
-        elif step.reason != "KB_RUNTIME" and step.summary != f"after {RUNTIME}":  # preflight reports it once
+        elif not _is_reported_elsewhere(step):
             hint = step.hint or f"{rerun}: this changes only what is reported here as Drift"
             yield Finding(f"Drift-{step.step}", f"{step.title}: {step.summary}", hint)
     if refused is not None:
         yield Finding(
             "Drift", f"the cluster's objects cannot be read: {refused.summary}", refused.hint or rerun
         )
+
+
+def _is_reported_elsewhere(step: StepFinished) -> bool:
+    """Preflight reports a failed external runtime. A triggered restart belongs to another step's repair."""
+    return step.reason == "KB_RUNTIME" or step.summary.startswith((f"after {RUNTIME}", TRIGGERED))
 
 
 def by_journal(host: HostView, rerun: str) -> Iterator[Finding]:

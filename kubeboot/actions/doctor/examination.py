@@ -264,6 +264,9 @@ def _drift(machine: _Machine) -> Iterable[Finding]:
     repair = machine.rerun_command
     if is_control_plane and _has_shared_files(machine):
         repair = RERUN_COMMANDS["init"]
+    changes = machine.cluster.changes if machine.cluster else ()
+    if any(not change.finished for change in changes):  # No plan describes the states in between.
+        return drift.by_journal(host, f"finish the cluster's unfinished change; then {repair}")
     if machine.cluster is None and not (is_control_plane and machine.api.readiness_problem() is None):
         return drift.by_journal(host, repair)
     return drift.by_plan(lambda: _plan(machine), machine.node.name, host, machine.api, repair)

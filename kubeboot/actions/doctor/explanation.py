@@ -16,6 +16,10 @@ _KEYS: Mapping[Scope, tuple[_Key, _Key]] = {
     "machine": (lambda cause: cause.about, lambda effect: effect.about),
     "observer": (lambda cause: cause.host, lambda effect: effect.host),
     "observer's Node": (lambda cause: cause.host, lambda effect: effect.about),
+    "peer": (
+        lambda cause: f"{cause.host} {cause.name.partition('-')[2]}",
+        lambda effect: f"{effect.host} {effect.about}",
+    ),
     "object": (
         lambda cause: cause.name.rpartition("/")[2],
         lambda effect: effect.name.partition("-")[2].lower(),

@@ -83,4 +83,5 @@ def unreachable(context: DoctorContext, peers: list[Peer]) -> Finding:
         "check that the machine and its flannel pod are running, and open "
         f"{network.tunnel_ports(context.spec)} in both directions",
         "error" if any(peer.is_ready for peer in peers) else "warning",
+        about=names(peers),
     )

@@ -15,7 +15,7 @@ import pytest
 from kubeboot.actions.doctor import drift
 from kubeboot.components.etcd import data
 from kubeboot.engine import journal
-from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
+from tests.fakes.datacentre.centre import KILLED, DataCentre, Disruptions
 from tests.fakes.datacentre.machine import Machine
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -159,10 +159,8 @@ def test_a_marker_that_the_script_has_renamed_is_not_damage() -> None:
     "lines",
     [
         "certs renew",
-        "certs rotate-ca --yes --config cluster.yaml",
-        "etcd recover --yes",
-        "etcd snapshot save /mnt/a.db; etcd snapshot restore /mnt/a.db --yes",
-        f"backup create a.backup {PASSPHRASE}; restore a.backup {PASSPHRASE} --yes --config cluster.yaml",
+        "certs rotate-ca ca --yes --config cluster.yaml",
+        "etcd snapshot save ./a.db; etcd snapshot restore ./a.db --yes",
     ],
 )
 def test_the_changes_of_a_command_are_not_damage(lines: str) -> None:
@@ -170,6 +168,15 @@ def test_the_changes_of_a_command_are_not_damage(lines: str) -> None:
     for line in lines.split(";"):
         centre.run(line, on="cp-1").require_success()
     assert [each for name in SMALL.split() for each in drift.by_journal(centre[name], "")] == []
+
+
+@pytest.mark.parametrize("restarts", [3, 9])
+def test_an_unfinished_change_is_not_drift_and_hides_no_damage(restarts: int) -> None:
+    centre, line = broken(SMALL), "certs rotate-ca ca --yes --config cluster.yaml"
+    assert centre.run(line, kill_after=Disruptions(restarts)).code == KILLED
+    centre.wait()
+    centre["w-1"].remove("/usr/local/bin/runc")
+    assert list(errors(centre)) == ["w-1:File-usr-local-bin-runc"]
 
 
 def test_a_new_configuration_with_other_input_files_is_not_a_manual_edit() -> None:

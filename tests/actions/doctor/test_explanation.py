@@ -30,7 +30,7 @@ def reported(*findings: Finding) -> list[str]:
         "Certificate-etc-kubernetes-admin.conf APICredentials API",
         "Certificate-var-lib-kubelet-pki-kubelet-client-current.pem Unit-kubelet APICredentials API",
         "DiskSpace-var-lib-etcd Etcd APIServer API",
-        "DiskPressure-var-lib-kubelet DiskPressure-cp-1",
+        "DiskSpace-var-lib DiskPressure-var-lib-kubelet DiskPressure-cp-1",
         "Swap Unit-kubelet NodeReady-cp-1 Pod-coredns-1 DNS Drift-dns/answers",
         "Drift-proxy/daemonset-kube-proxy Missing-DaemonSet-kube-proxy Drift-proxy/ready",
     ],
@@ -54,6 +54,11 @@ def test_only_the_start_of_a_chain_is_reported(chain: str) -> None:
 )
 def test_independent_faults_stay_separate(findings: tuple[Finding, ...]) -> None:
     assert reported(*findings) == [each.name for each in findings]
+
+
+def test_a_missing_route_explains_only_the_traffic_to_its_node() -> None:
+    unreachable = (error(f"PodUnreachable-{name}", about=name) for name in ("w-1", "w-2"))
+    assert reported(*unreachable, error("Route-w-1")) == ["Route-w-1", "PodUnreachable-w-2"]
 
 
 def test_no_finding_is_lost_or_repeated() -> None:

@@ -31,7 +31,7 @@ PLUGINS = """
 
 def findings(machine: Machine) -> dict[str, Any]:
     found = json.loads(machine.run("kubeboot", "doctor", "-o", "json", check=False).out)["findings"]
-    return {finding["name"]: finding for finding in found}
+    return {each["name"]: each for cause in found for each in (cause, *cause["consequences"])}
 
 
 def follow(machine: Machine, finding: dict[str, str]) -> None:
