@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Iterator, Mapping
 
 from kubeboot.components.kubelet import version_change
@@ -16,7 +15,7 @@ from kubeboot.kube.objects.cluster import without_images
 from kubeboot.kube.objects.names import shortened
 from kubeboot.pki import addresses
 from kubeboot.preflight import address_ranges, kubelet_overrides, network
-from kubeboot.preflight.model import Finding, PreflightContext, on_member
+from kubeboot.preflight.model import Finding
 
 CHECKS = (
     network.ipv6,
@@ -66,24 +65,6 @@ def _find_in_cluster(run: FleetRun, tasks: Mapping[str, Task]) -> Iterator[Findi
             f"{ranges.cluster[1]} has pod CIDRs for {ranges.count} Nodes, but the cluster has {len(nodes)}",
             "choose a larger IPv6 range for pods; it cannot be changed later",
         )
-
-
-@on_member("only")
-def _capacity(context: PreflightContext) -> Iterator[Finding]:
-    """Check the size as for a new cluster, because the IPv6 range can still be chosen."""
-    for finding in address_ranges.capacity(dataclasses.replace(context, is_managed=False)):
-        hint = "give the IPv6 range room for at least as many Nodes as the IPv4 range, such as a /56"
-        yield dataclasses.replace(finding, member_hint=hint)
-
-
-CHECKS = (
-    network.ipv6,
-    network.second_address,
-    network.mtu,
-    network.wireguard_ports,
-    *(check for check in address_ranges.CHECKS if check is not address_ranges.capacity),
-    _capacity,
-)
 
 
 def _find_on_machine(run: FleetRun, task: Task) -> tuple[Finding, ...]:
