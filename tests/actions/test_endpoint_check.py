@@ -3,11 +3,22 @@
 from __future__ import annotations
 
 import re
+import socket
+import uuid
+from unittest import mock
 
 import pytest
 
+from kubeboot.actions.machine import endpoint_check
+from kubeboot.actions.options import ADMIN_CONF
+from kubeboot.components.cluster import identity
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.kube.objects.cluster import IDENTITY_ANNOTATION
+from kubeboot.pki.kubeconfig import Kubeconfig, encode
+from tests.fakes import tls
 from tests.fakes.datacentre import kubeadm
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, roles
+from tests.fakes.host import FakeHost
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -27,6 +38,22 @@ def created() -> DataCentre:
 @pytest.fixture
 def centre(created: DataCentre) -> DataCentre:
     return created.fork()
+
+
+def test_a_working_endpoint_costs_one_request_and_a_copy_with_the_same_ca_is_noticed() -> None:
+    own, host, api = str(uuid.UUID(int=1)), FakeHost(), mock.Mock()
+    ca, admin = tls.authority().certificate, tls.issued(tls.authority(), "admin")
+    config = encode(Kubeconfig("shop", f"https://{NAME}:8443", ca, "admin", admin.certificate, admin.key))
+    host.write(ADMIN_CONF, config)
+    host.write(identity.PATH, own.encode())
+    api.get.return_value = {"data": {"kubeconfig": config.decode()}}
+    settings = {"metadata": {"name": "settings", "annotations": {IDENTITY_ANNOTATION: own}}}
+    with tls.serving(lambda request: tls.reply(settings), NAME, clients=ca) as server:
+        host.dialers[NAME, 8443] = lambda: socket.create_connection(("127.0.0.1", server.port))
+        assert endpoint_check.check(api, host, ClusterSpec(), mock.Mock(), waits=True) == ""
+        assert len(server.requests) == 1
+        host.write(identity.PATH, str(uuid.UUID(int=2)).encode())
+        assert "another cluster" in endpoint_check.check(api, host, ClusterSpec(), mock.Mock(), waits=False)
 
 
 @pytest.mark.parametrize("address", ["192.0.2.99:6443", "192.0.2.11:9443"])

@@ -10,7 +10,7 @@ from unittest import mock
 
 from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.etcd import member as etcd_member
-from kubeboot.actions.machine import artifact_source, cluster_access
+from kubeboot.actions.machine import artifact_source, cluster_access, endpoint_check
 from kubeboot.actions.options import (
     EtcdMachineOptions,
     EtcdMachineResult,
@@ -108,6 +108,7 @@ def _here(world: World, checked: bool = False) -> Iterator[None]:
         return world.host  # type: ignore[return-value]
 
     with contextlib.ExitStack() as stack:
+        stack.enter_context(mock.patch.object(endpoint_check, "check", return_value=""))
         for module in (init, join, etcd_member, open_firewalls, preflight):
             stack.enter_context(mock.patch.object(module, "LocalView", view))
             stack.enter_context(mock.patch.object(module, "LocalHost", host))
