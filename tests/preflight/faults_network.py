@@ -3,7 +3,15 @@
 from __future__ import annotations
 
 from kubeboot.components.kubelet import kubelet_service
-from kubeboot.config.spec import Argument, Component, HostPathMount, NodeOptions, Registry
+from kubeboot.config.spec import (
+    ApiServer,
+    Argument,
+    Component,
+    HostPathMount,
+    NodeOptions,
+    OidcIssuer,
+    Registry,
+)
 from kubeboot.host.model import Chain, Nic
 from kubeboot.kube.objects.cluster import NodeInfo
 from tests.preflight.seeds import (
@@ -216,6 +224,20 @@ FAULTS = (
         "warning",
         "spec",
         spec(scheduler=Component(extra_args=(Argument(name="bind-address", value="198.51.100.7"),))),
+    ),
+    Fault(
+        "-",
+        "OIDCFlags",
+        "warning",
+        "spec",
+        spec(api_server=ApiServer(extra_args=(Argument(name="oidc-client-id", value="a"),))),
+    ),
+    Fault(
+        "-",
+        "OIDCIssuer",
+        "warning",
+        "spec",
+        spec(oidc=(OidcIssuer(issuerURL="https://login.example.org", audiences=("a",)),)),
     ),
     Fault("61", "CIDRCapacity", "warning", "spec", spec(networking={"pod_subnet": "10.244.0.0/23"})),
     Fault("61", "CIDRCapacity", "error", "spec", spec(networking={"pod_subnet": "10.244.0.0/25"})),
