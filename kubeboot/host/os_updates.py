@@ -21,7 +21,6 @@ _LOCK = "/run/kubeboot-packages.lock"
 _START = f"""\
 end=$(($(date +%s) + $1)) program=$2 protected=$3
 {packages.PREAMBLE}\
-export LC_ALL=C
 work=$(mktemp -d /var/tmp/kubeboot-packages.XXXXXX) || exit
 trap 'rm -rf "$work"' EXIT
 chmod 755 "$work"

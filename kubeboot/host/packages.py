@@ -27,6 +27,7 @@ if [ "$http_proxy$https_proxy" ]; then cat >/dev/null; fi
 while IFS= read -r variable; do export "$variable"; done
 for name in http_proxy https_proxy no_proxy; do eval "[ \\"\\$$name\\" ]" || unset "$name"; done
 export DEBIAN_FRONTEND=noninteractive APT_LISTCHANGES_FRONTEND=none NEEDRESTART_SUSPEND=1 SYSTEMD_OFFLINE=1
+export LC_ALL=C
 unlocked() { # COMMAND...: run it, and again while another program holds the lock
     while :; do
         output=$("$@" 2>&1 </dev/null) && return

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Callable
+import tempfile
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from unittest import mock
 
@@ -33,8 +34,10 @@ HOLD = {
 
 
 @pytest.fixture(params=NAMES)
-def system(request: pytest.FixtureRequest, tmp_path: Path) -> System:
-    return System(request.param, tmp_path)
+def system(request: pytest.FixtureRequest) -> Iterator[System]:
+    """In a container, /tmp is on an overlay, which cannot hold the changes of another one."""
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as directory:
+        yield System(request.param, Path(directory))
 
 
 def only(*names: str) -> pytest.MarkDecorator:
@@ -163,7 +166,7 @@ def test_the_hint_for_the_modules_of_a_withdrawn_kernel_installs_the_current_one
         assert step
         with (
             mock.patch.object(host, "install_packages", lambda _, names, proxy: system.install(*names)),
-            pytest.raises(errors.KubebootError, match="No match for argument") as caught,
+            pytest.raises(errors.KubebootError, match=r"match.*kernel-modules-extra") as caught,
         ):
             step.apply(mock.Mock(host=host), Values())
         return caught.value.hint or ""

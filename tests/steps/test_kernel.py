@@ -41,7 +41,7 @@ def test_a_missing_module_is_reported_with_a_hint() -> None:
     host.missing_modules.add("br_netfilter")
     with pytest.raises(CommandFailed) as failed:
         module().apply(target(host), Values())
-    assert f"dnf install {ROCKY.modules};" in (failed.value.hint or "")
+    assert f"dnf install {ROCKY.modules} (if there is no match" in (failed.value.hint or "")
 
 
 def sysctl(value: str = "10", **more: object) -> kernel.EnsureSysctl:

@@ -34,10 +34,11 @@ def _parse(sections: Mapping[str, str]) -> Listing:
     def rows(heading: str) -> set[str]:
         return set(find(r"^ (\S+)", indented_after(f"(?:{heading}).*:", sections["solution"])))
 
-    installed = rows("Installing|Upgrading|Updating|Downgrading")
+    installed = rows("Installing|Upgrading|Updating(?! and loading)|Downgrading")
     replaced = find(r"^ +replacing +(\S+?)(?:\.(?:noarch|x86_64|aarch64))?\s", sections["solution"])
     removed = rows("Removing").union(replaced)
-    available = rows("Skipping").union(find(r"^(\S+)\.\w+\s+\S+-\S+\s+\S+ *$", sections["available"]))
+    candidates = sections["available"].partition("\nObsoleting")[0]  # the solver needs only some of those
+    available = rows("Skipping").union(find(r"^(\S+)\.\w+\s+\S+-\S+\s+\S+ *$", candidates))
     failure = sections.get("unavailable", "").strip()
     problems = find("Failed to download metadata.*", failure) or failure.splitlines()[-1:]
     return Listing(installed, removed, available - installed - removed, next(iter(problems), ""))

@@ -14,7 +14,10 @@ cp /etc/zypp/locks "$work/locks" || exit
 set -- unshare --mount --propagation slave sh -c 'mount --bind "$0" /etc/zypp/locks && exec "$@"' \
     "$work/locks" zypper --non-interactive
 """
-"""zypper cannot exclude packages. Only its own mount namespace has these locks, so none is left behind."""
+"""zypper cannot exclude packages. Only its own mount namespace has these locks, so none is left behind.
+
+The mount point stays: an empty file means no locks, and removing it would unmount those of a concurrent run.
+"""
 _LIST = """
 unlocked zypper --non-interactive refresh || printed '^Some of the repositories' || fail
 section refresh

@@ -22,8 +22,7 @@ _DEBIAN = machine_image.Variant(("createrepo-c", "dnf", "dnf5", "rpm", "zypper")
 _UNSHARE = ("unshare", "--mount", "--net", "--ipc", "--uts", "--pid", "--kill-child")
 _ENTER = """
 mkdir -p upper work root
-rm -rf work/work
-mount -t overlay -o "lowerdir=$0,upperdir=upper,workdir=work,volatile" overlay root
+mount -t overlay -o "lowerdir=$0,upperdir=upper,workdir=work" overlay root
 mount -t proc proc root/proc
 mount -t tmpfs tmpfs root/dev
 cp -a /dev/null /dev/random /dev/urandom root/dev
@@ -32,7 +31,6 @@ pivot_root . mnt
 umount --lazy /mnt
 "$@"
 """
-"""`volatile` skips all syncs. It leaves a marker in the work directory that would prevent the next mount."""
 
 _RPM = """
 mkdir -p /etc/rpm /var/lib/rpm /etc/yum.repos.d /etc/zypp/repos.d /etc/dnf/vars
