@@ -35,10 +35,13 @@ def test_scripts_are_started_through_the_shell_so_that_selinux_allows_them() -> 
     """systemd may execute the shell and systemctl, but not files below /usr/local/lib."""
     texts = [step.data.decode() for step in MADE if isinstance(step, files.EnsureFile)]
     commands = [
-        line.partition("=")[2] for text in texts for line in text.splitlines() if line.startswith("Exec")
+        line.partition("=")[2].removeprefix("-")
+        for text in texts
+        for line in text.splitlines()
+        if line.startswith("Exec")
     ]
     commands.remove(f"/bin/systemctl --no-block try-reload-or-restart {firewall.UNIT}")
-    assert len(commands) == 9
+    assert len(commands) == 10
     assert {command.partition(" /usr/local/lib/kubeboot/")[0] for command in commands} == {"/bin/sh"}
 
 

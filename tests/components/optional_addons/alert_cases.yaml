@@ -20,8 +20,8 @@ healthy:
   &ttl kubelet_certificate_manager_client_ttl_seconds{node="cp-1"}: 700000x300
   &expiry kubeboot_certificate_expiry_timestamp_seconds{node="cp-1",path="ca.crt"}: 2700000x300
   &lifetime kubeboot_certificate_lifetime_seconds{node="cp-1",path="ca.crt"}: 31536000x300
-  &backup node_systemd_unit_state{node="cp-1",name="kubeboot-etcd-snapshot.service",state="failed"}: 0x300
-  &timer node_systemd_timer_last_trigger_seconds{node="cp-1",name="kubeboot-etcd-snapshot.timer"}: 0x300
+  &backup node_systemd_unit_state{node="cp-1",name="kubeboot-etcd-snapshot.service",state="failed"}: 0+0x300
+  &timer node_systemd_timer_last_trigger_seconds{node="cp-1",name="kubeboot-etcd-snapshot.timer"}: 0+0x300
   &systemd node_scrape_collector_success{node="cp-1",collector="systemd"}: 1x300
   &restarts kube_pod_container_status_restarts_total{namespace="shop",pod="web"}: 5x300
   kubelet_volume_stats_capacity_bytes{namespace="shop"}: 100x300
@@ -68,13 +68,13 @@ cases:
     firing: [ApiServerDown cp-2, EtcdMemberDown cp-2, SchedulerDown cp-2, ControllerManagerDown cp-2, TargetDown cp-2]
   its Node is removed: {series: *lost, minutes: 7, firing: []}
   a mirror pod is the evidence if the kubelet cannot be scraped:
-    series: &unverified {*kubelet : 0x20, *api : _}
+    series: &unverified {*kubelet : 0+0x20, *api : _}
     firing: []
   that mirror pod is not ready:
-    series: {<<: *unverified, *mirror : 0x20}
+    series: {<<: *unverified, *mirror : 0+0x20}
     firing: [ApiServerDown cp-1]
   that mirror pod is outdated because the only API server is down:
-    series: {<<: *unverified, *endpoint : 0x20}
+    series: {<<: *unverified, *endpoint : 0+0x20}
     firing: [ApiServerDown cp-1, TargetDown]
   an external etcd is healthy:
     series: &external {*kubelet : _, *etcd : _, 'up{job="control-plane",node="cp-1",etcd="external"}': 1x80}
@@ -87,11 +87,11 @@ cases:
     series: {<<: *external, *size : _}
     firing: [ExternalEtcdMemberDown]
   an external etcd is not blamed for a dead API server:
-    series: {<<: *external, *size : _, *api : _, *endpoint : 0x20}
+    series: {<<: *external, *size : _, *api : _, *endpoint : 0+0x20}
     firing: [ApiServerDown cp-1, TargetDown]
   requests are slow: {series: {*fast : 0+90x60}, minutes: 12, firing: [ApiServerSlow]}
   etcd is nearly full: {series: {*size : 1800000000x20}, firing: [EtcdFull]}
-  a Node is not ready: {series: {*ready : 0x30}, minutes: 6, firing: [NodeNotReady cp-1]}
+  a Node is not ready: {series: {*ready : 0+0x30}, minutes: 6, firing: [NodeNotReady cp-1]}
   a disk is nearly full: {series: {*disk : 9x30}, minutes: 6, firing: [DiskFull cp-1]}
   a kubelet does not renew its certificate: {series: {*ttl : 600000x300}, minutes: 62, firing: [CertificateEnds cp-1]}
   a certificate expires in 29 days: {series: {*expiry : 2505600x20}, firing: [ControlPlaneCertificateEnds cp-1]}
@@ -105,7 +105,7 @@ cases:
     series: {*timer : _x8640 1x20}
     minutes: 2162
     firing: [SnapshotOld cp-1, MetricsMissing]
-  systemd cannot be read: {series: {*systemd : 0x60}, minutes: 11, firing: [SystemdUnreadable cp-1]}
+  systemd cannot be read: {series: {*systemd : 0+0x60}, minutes: 11, firing: [SystemdUnreadable cp-1]}
   a pod starts to crash: {series: {*restarts : 0 1 2 2 3x4 4x20}, firing: [CrashLoop]}
   a pod restarts at the longest back-off:
     series: {*restarts : 9x20 10x20 11x20 12x20 13x20 14x20}
@@ -118,7 +118,7 @@ cases:
     series: {*kubelet : 1x4, *api : 0+15x4, *etcd : 0+15x4}
     firing: [MetricsMissing]
   kube-state-metrics is down:
-    series: {'up{job="kube-state-metrics"}': 0x20, *mirror : _, *ready : _}
+    series: {'up{job="kube-state-metrics"}': 0+0x20, *mirror : _, *ready : _}
     firing: [TargetDown]
-  an own rule is invalid: {series: {*own : 0x20}, firing: [OwnRulesFailing]}
+  an own rule is invalid: {series: {*own : 0+0x20}, firing: [OwnRulesFailing]}
   an own rule fails at each evaluation: {series: {*evaluation : 0+1x20}, firing: [OwnRulesFailing]}
