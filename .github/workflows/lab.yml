@@ -23,9 +23,11 @@ jobs:
         with:
           key: lab-${{ inputs.name }}-${{ hashFiles('vagrant/**', 'tests/e2e/journeys.yaml') }}
           # Bundles and stand-ins are large, and are packed again from the other entries.
+          # The root with the package managers would lose its owners and device files.
           path: |
             ${{ env.KUBEBOOT_LAB_CACHE }}/*
             !${{ env.KUBEBOOT_LAB_CACHE }}/bundle-*
+            !${{ env.KUBEBOOT_LAB_CACHE }}/package-managers-*
             !${{ env.KUBEBOOT_LAB_CACHE }}/sites-*
       - run: .ci/as-root tests/run ${{ inputs.arguments }}
       - if: failure() || cancelled()
