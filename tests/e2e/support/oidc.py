@@ -33,7 +33,7 @@ class Issuer:
 
     def __init__(self, machine: Machine) -> None:
         self._machine, self._key = machine, rsa.generate_private_key(65537, 2048)
-        self._authority = tls.authority("issuer")
+        self._authority = tls.authority("issuer-ca")
 
     def start(self) -> None:
         machine, server = self._machine, tls.issued(self._authority, "issuer", "127.0.0.1")
