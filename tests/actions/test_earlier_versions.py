@@ -114,9 +114,6 @@ IDENTITY = {
 VERIFIES = {"control-plane/kube-apiserver", "cluster/kubeadm-config"}
 """Steps that change because no kubelet has a self-signed certificate any more, which init determines."""
 
-TIMER = "load-balancer/timer"
-"""The file of this timer's service has changed, but systemd reloaded all files when the kubelet started."""
-
 
 def test_init_changes_what_is_new_and_nothing_else() -> None:
     world, told = revive(), list[Event]()
@@ -203,7 +200,7 @@ def test_status_and_doctor_work_on_a_machine_of_an_earlier_version() -> None:
         home = examination._read_machine(read("").spec, world.host, "/etc/kubernetes/admin.conf")
         found = {finding.name for finding in examination._drift(home)}
     assert home.spec.networking.pod_subnet == "10.50.0.0/16"
-    assert found == {f"Drift-{step}" for step in {*CHANGED, TIMER} - VERIFIES}
+    assert found == {f"Drift-{step}" for step in CHANGED.keys() - VERIFIES}
 
 
 def test_reset_restores_the_original_state_of_the_machine() -> None:

@@ -39,6 +39,7 @@ class FakeApi:
         """Pods (namespace/name) that may not be evicted, with the message of each refusal."""
         self.ending = False
         """If true, evicted pods stay in the Terminating state."""
+        self.server = ""
         self.server_version = "v1.37.3"
         self.time: float | None = None
         self.answers: dict[str, Mapping[str, Any]] = {}

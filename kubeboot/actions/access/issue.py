@@ -119,7 +119,7 @@ def _warnings(api: ApiView, config: Kubeconfig) -> Iterator[str]:
     rotation = Rotation.read(api)
     if rotation and rotation.subject == rotation_steps.CA and not rotation.finished:
         has_new_ca = rotation_steps.fingerprint(build.KeyPair(config.authority, b"")) == rotation.new
-        command = rotation.resume_command + ("" if rotation.undone else " --until sign")
+        command = rotation.resume_command if rotation.undone else "kubeboot certs rotate-ca ca --until sign"
         if rotation.undone or not has_new_ca:
             yield f"the unfinished CA rotation can invalidate the kubeconfig; issue another after `{command}`"
     host = urlsplit(server).hostname or ""

@@ -25,7 +25,7 @@ class Service:
 
 
 def read_service(host: HostView, name: str) -> Service:
-    """Read a service such as `containerd.service`."""
+    """Read a service by the full name of its unit."""
     state = batch_reads.fetch_and_read(host, lambda: host.unit(name))
     stored = _from_files(unit_files.read_unit(host, name))
     processes = batch_reads.fetch_and_read(host, host.processes) if state.pid else ()

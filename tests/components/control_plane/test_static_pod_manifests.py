@@ -219,6 +219,7 @@ SAMPLES = (
     ({"name": "v", "value": "4"},), ({"name": "v"},),
     ({"name": "v", "host_path": "/v", "mount_path": "/v"},), ({"key": "v", "effect": "NoExecute"},),
     ({"host": "v"},), ({"target": "etcd", "patch": "{}"},), {"endpoint": "https://v", "bucket": "v"},
+    ({"issuer_url": "https://v", "audiences": ("v",)},),
 )  # fmt: skip
 """For every configuration field, at least one of these values is valid."""
 
