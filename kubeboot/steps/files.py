@@ -27,6 +27,7 @@ from kubeboot.engine.undo import (
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.host.model import DIRECTORY_MODE, Stat
+from kubeboot.steps import former_wording
 from kubeboot.steps.units import FileReader
 
 
@@ -59,7 +60,7 @@ class EnsureFile(Step):
         if stat.kind != "file":
             return Drift(f"replace {self.path}, which is not a regular file", "change")
         old = view.host.read(self.path) or b""
-        if old != self.data:
+        if not former_wording.is_same(old, self.data):
             return Drift(f"change {self.path}", "change", self._diff(old))
         modes = describe_mode_drift(stat, self.mode, self.owner)
         return Drift(f"{self.path}: {modes}", "change", no_impact=True) if modes else Ok()
@@ -80,7 +81,7 @@ class EnsureFile(Step):
 
     def _matters(self, current: bytes | None) -> bool:
         """Return whether replacing the current content changes the behaviour of the unit that reads it."""
-        return current != self.data
+        return not former_wording.is_same(current, self.data)
 
 
 def unified_diff(path: str, old: bytes, new: bytes) -> str | None:
@@ -353,6 +354,6 @@ def digest(*parts: bytes | str) -> str:
     """Return the sha256 of several inputs, each with its length, so that they cannot be confused."""
     total = hashlib.sha256()
     for part in parts:
-        data = part.encode() if isinstance(part, str) else part
+        data = former_wording.canonical(part)
         total.update(len(data).to_bytes(8, "big") + data)
     return total.hexdigest()

@@ -10,6 +10,21 @@ from kubeboot.engine.step import Step, StepRef
 from kubeboot.steps import files, units
 
 UNIT_DIRECTORY = "/etc/systemd/system"
+SCRIPT_DIRECTORY = "/usr/local/lib/kubeboot"
+
+
+@dataclasses.dataclass(frozen=True)
+class Helper:
+    """Another file that the service or its script runs. A change to it needs no restart."""
+
+    step: str
+    name: str
+    purpose: str
+    text: str = dataclasses.field(repr=False)
+
+    @property
+    def path(self) -> str:
+        return f"{SCRIPT_DIRECTORY}/{self.name}"
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -40,6 +55,7 @@ class NodeService:
         script_text: str = "",
         values: Mapping[str, object] | None = None,
         *,
+        helpers: Iterable[Helper] = (),
         requires: Iterable[StepRef] = (),
         after: Iterable[StepRef] = (),
         kind: type[units.EnsureActive] = units.EnsureActive,
@@ -48,11 +64,14 @@ class NodeService:
 
         `values` go to the units' templates. `requires`, `after` and `kind` apply to the last step.
         """
+        helper_files = self._helpers(host, helpers)
+        service_file = self._unit_file(host, self.service_step, self.service, values or {})
         unit_files = (
-            self._unit_file(host, self.service_step, self.service, values or {}),
+            dataclasses.replace(service_file, after=frozenset(step.id for step in helper_files)),
             self._unit_file(host, self.trigger_step, self.trigger, values or {}),
         )
-        written = (self._script(host, script_text), *unit_files) if self.script_step else unit_files
+        scripts = (self._script(host, script_text),) if self.script_step else ()
+        written = (*scripts, *helper_files, *unit_files)
         start = kind(
             id=self.start_step,
             title=self._title("Start", self.trigger),
@@ -77,6 +96,7 @@ class NodeService:
         values: Mapping[str, object],
         *,
         inputs: Iterable[str],
+        helpers: Iterable[Helper] = (),
         requires: Iterable[StepRef] = (),
         after: Iterable[StepRef] = (),
         kind: Callable[..., units.EnsureUnit] = units.EnsureUnit,
@@ -100,16 +120,28 @@ class NodeService:
         script = dataclasses.replace(
             self._script(host, script_text), requires=frozenset({unit_file.id}), reader=reader
         )
+        written = (unit_file, script, *self._helpers(host, helpers))
         start = kind(
             id=self.start_step,
             title=self._title("Start", self.service),
             on=host,
-            requires=frozenset({unit_file.id, script.id, *requires}),
+            requires=frozenset({*requires, *(step.id for step in written)}),
             after=frozenset(after),
             unit=self.service,
             digest=digest,
         )
-        return (unit_file, script, start)
+        return (*written, start)
+
+    def _helpers(self, host: str, helpers: Iterable[Helper]) -> tuple[files.EnsureFile, ...]:
+        return tuple(
+            dataclasses.replace(
+                self._script(host, helper.text),
+                id=helper.step,
+                title=f"Install the script that {helper.purpose}",
+                path=helper.path,
+            )
+            for helper in helpers
+        )
 
     def _script(self, host: str, text: str) -> files.EnsureFile:
         return files.EnsureFile(

@@ -13,6 +13,7 @@ from kubeboot.engine.step import CLUSTER, Check, Drift, Later, Ok, Step, StepRef
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiError, ApiUnavailable, Object, describe_object
 from kubeboot.steps import files as file_steps
+from kubeboot.steps import former_wording
 
 WAITS_FOR_API_SERVER = Later("the API server")
 
@@ -46,6 +47,7 @@ class EnsureObject(Step):
             live = view.api.get(*object_key(obj))
             if live is None:
                 return Drift(f"create {describe_object(obj)}", "create", self._diff({}, obj))
+            obj = _with_live_wording(obj, live)
             applied = view.api.dry_run(obj)
             old, new = comparable(live, obj), comparable(applied, obj)
             if old == new:
@@ -64,6 +66,19 @@ class EnsureObject(Step):
         if obj is None:
             raise KeyError(f"{self.id} needs values that do not exist")
         target.api.apply(obj)
+
+
+def _with_live_wording(obj: Object, live: Object) -> Object:
+    """Return a ConfigMap with the live version of each file that differs only in reworded comments."""
+    if obj["kind"] != "ConfigMap" or not isinstance(obj.get("data"), Mapping):
+        return obj
+    texts = live.get("data") or {}
+    same = {
+        key: texts[key]
+        for key, text in obj["data"].items()
+        if isinstance(text, str) and former_wording.is_same(texts.get(key), text)
+    }
+    return {**obj, "data": {**obj["data"], **same}}
 
 
 def check_api(view: View, check: Callable[[], Check]) -> Check:

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Written by `kubeboot adopt`, before kubeadm on the PATH. kubeadm's commands that would change this machine
-# behind kubeboot's back say what to use instead; all others, such as `kubeadm token create`, go on to it.
+# Written by `kubeboot adopt`. This wrapper precedes kubeadm on the PATH. It refuses the commands that would overwrite
+# kubeboot's files, and names their replacements. All other commands, such as `kubeadm token create`, run as usual.
 for kubeadm in /usr/local/bin/kubeadm /usr/bin/kubeadm ""; do
   [ ! -x "$kubeadm" ] || break
 done
@@ -25,10 +25,10 @@ case $words in
   "init "* | "join "*) instead="kubeboot up" ;;
   *)
     [ -z "$kubeadm" ] || exec "$kubeadm" "$@"
-    echo "kubeadm is not installed on this machine; \`kubeboot --help\` lists what takes its place" >&2
+    echo "kubeadm is not installed on this machine; \`kubeboot --help\` lists the commands that replace it" >&2
     exit 127
     ;;
 esac
 echo "kubeboot has adopted this cluster: use \`$instead\`. Nothing was changed." >&2
-[ -z "$kubeadm" ] || echo "\`kubeboot adopt --undo\` gives it back; $kubeadm is kubeadm itself." >&2
+[ -z "$kubeadm" ] || echo "\`kubeboot adopt --undo\` returns the cluster to kubeadm. The real kubeadm is $kubeadm." >&2
 exit 1

@@ -1,7 +1,7 @@
 #!/bin/sh
-# Written by kubeboot. Renews this machine's certificates in the last third of their life, with the authorities'
-# keys on it, and needs neither the API nor etcd. Key, subject, names and usages stay, so that one file changes
-# and no component restarts. One that is not valid yet, because a clock was ahead when it was signed, is replaced too.
+# Written by kubeboot. Renews this machine's certificates in the last third of their lifetime. It uses the CA keys on
+# this machine, and needs neither the API nor etcd. The key, subject, names and usages are kept, so only one file changes
+# and no component restarts. A certificate that is not valid yet, because a clock was ahead, is also replaced.
 set -u
 umask 077
 LC_ALL=C
@@ -24,7 +24,8 @@ fail() {
   failed=1
 }
 
-needs_time() { # whether a time service runs and has not set the clock yet
+# Succeeds if a time service is running, but has not synchronized the clock yet.
+needs_time() {
   state=$(timedatectl show --property=NTP --property=NTPSynchronized 2>/dev/null)
   case $state in
     *NTPSynchronized=yes*) return 1 ;;
@@ -33,7 +34,8 @@ needs_time() { # whether a time service runs and has not set the clock yet
   return 1
 }
 
-wait_for_time() { # for a quarter of an hour after the boot: then no server answers that knows it
+# The wait ends 15 minutes after the boot, because no time server may be reachable.
+wait_for_time() {
   said=
   while needs_time && [ "$(cut -d. -f1 /proc/uptime)" -lt "$patience" ]; do
     [ -n "$said" ] || echo "waiting until the clock is synchronized, but no longer than $((patience / 60)) minutes after the boot"
@@ -42,7 +44,8 @@ wait_for_time() { # for a quarter of an hour after the boot: then no server answ
   done
 }
 
-require_time() { # no clock is right that shows a time before the authorities were made
+# A clock that shows a time before the creation of a CA must be wrong.
+require_time() {
   for ca in "$pki/ca" "$pki/front-proxy-ca" "$pki/etcd/ca"; do
     if [ -s "$ca.key" ] && read_dates "$ca.crt" && [ "$start" -gt "$now" ]; then
       fail "nothing is renewed: $ca.crt is not valid before $(format_time "$start"), and the clock shows $(format_time "$now")"
@@ -51,13 +54,15 @@ require_time() { # no clock is right that shows a time before the authorities we
   done
 }
 
-read_dates() { # sets start and end of a certificate, in seconds
+# Sets `start` and `end` to the certificate's validity period, in seconds since 1970.
+read_dates() { # CERTIFICATE
   dates=$(openssl x509 -in "$1" -noout -startdate -enddate -dateopt iso_8601 2>/dev/null) || return 1
   start=$(date -d "$(echo "$dates" | sed -n 's/^notBefore=//p')" +%s) &&
     end=$(date -d "$(echo "$dates" | sed -n 's/^notAfter=//p')" +%s)
 }
 
-find_signer() { # sets ca to the authority that signed a certificate, if its key is here
+# Sets `ca` to the CA that signed the certificate. Fails if the CA's key is not on this machine.
+find_signer() { # CERTIFICATE
   for ca in "$pki/ca" "$pki/front-proxy-ca" "$pki/etcd/ca"; do
     if [ -s "$ca.key" ] && openssl verify -no_check_time -partial_chain -trusted "$ca.crt" "$1" >/dev/null 2>&1; then
       return 0
@@ -68,7 +73,8 @@ find_signer() { # sets ca to the authority that signed a certificate, if its key
 
 has_key() { [ "$(openssl pkey -in "$2" -pubout 2>/dev/null)" = "$(openssl x509 -in "$1" -noout -pubkey 2>/dev/null)" ]; }
 
-content() { # all that must stay
+# Prints the fields that a renewal must not change.
+content() { # CERTIFICATE
   openssl x509 -in "$1" -noout -text -certopt no_serial,no_validity,no_signame,no_sigdump |
     sed '/Key Identifier/{N;d;}'
 }
@@ -77,7 +83,8 @@ format_date() { date -u -d "@$1" +%Y%m%d%H%M%SZ; }
 
 format_time() { date -u -d "@$1" '+%Y-%m-%d %H:%M UTC'; }
 
-sign() { # $work/request: the certificate is in $work/new.crt
+# Signs $work/request, and writes $work/new.crt.
+sign() {
   cat >"$work/ca.cnf" <<END
 [ca]
 default_ca = renewal
@@ -99,12 +106,14 @@ END
     openssl verify -partial_chain -trusted "$ca.crt" "$work/new.crt"
 }
 
-sign_again() { # a certificate and its key
+# Writes a copy of the certificate with new dates to $work/new.crt.
+sign_again() { # CERTIFICATE KEY
   openssl x509 -x509toreq -copy_extensions copyall -in "$1" -signkey "$2" -out "$work/request" &&
     sign && [ "$(content "$1")" = "$(content "$work/new.crt")" ]
 }
 
-renew() { # name, certificate, key: whether there is a new certificate
+# Succeeds if the certificate was due, and its replacement is in $work/new.crt.
+renew() { # NAME CERTIFICATE KEY
   name=$1
   if ! read_dates "$2"; then
     fail "$name is not a readable certificate"
@@ -114,49 +123,53 @@ renew() { # name, certificate, key: whether there is a new certificate
   due=$(((end - start) / 3))
   due=$((due - due * spread / 10000))
   [ "$start" -gt "$now" ] && is_ahead=1 || is_ahead=0
-  [ "$left" -lt "$due" ] || [ $is_ahead = 1 ] || return 1
+  [ "$left" -lt "$due" ] || [ "$is_ahead" = 1 ] || return 1
   if ! find_signer "$2"; then
-    problem="ends in $((left / day)) days"
-    [ $is_ahead = 0 ] || problem="is not valid before $(format_time "$start")"
-    [ "$left" -ge $((60 * day)) ] && [ $is_ahead = 0 ] ||
-      warn "$name $problem, and the key of its authority is not on this machine"
+    problem="expires in $((left / day)) days"
+    [ "$is_ahead" = 0 ] || problem="is not valid before $(format_time "$start")"
+    if [ "$left" -lt $((60 * day)) ] || [ "$is_ahead" = 1 ]; then
+      warn "$name $problem, and the key of its CA is not on this machine"
+    fi
     return 1
   fi
   old_end=$end
   if ! has_key "$2" "$3"; then
-    fail "$name does not belong to its private key"
+    fail "$name does not match its private key"
     return 1
   fi
   if ! read_dates "$ca.crt" || [ "$end" -le "$now" ]; then
-    fail "$name cannot be renewed: $ca.crt has ended, or is damaged"
+    fail "$name cannot be renewed: $ca.crt has expired or is damaged"
     return 1
   fi
   new_end=$((now + validity))
-  if [ $is_ahead = 1 ]; then # the clock may be behind instead: then it is valid as long as before
+  if [ "$is_ahead" = 1 ]; then # This clock may be behind instead, so the expiry must not become earlier.
     [ "$new_end" -ge "$old_end" ] || new_end=$old_end
   elif [ "$old_end" -ge "$end" ]; then
-    warn "$name ends with its authority, $ca.crt, in $((left / day)) days"
+    warn "$name expires together with its CA, $ca.crt, in $((left / day)) days"
     return 1
   fi
   [ "$new_end" -le "$end" ] || new_end=$end
-  [ "$new_end" -gt "$old_end" ] || [ $is_ahead = 1 ] || return 1
+  [ "$new_end" -gt "$old_end" ] || [ "$is_ahead" = 1 ] || return 1
   if ! sign_again "$2" "$3" >"$work/log" 2>&1; then
     fail "$name cannot be renewed: $(tail -n 3 "$work/log" | tr '\n' ' ')"
     return 1
   fi
 }
 
-replace() { # a file by another one, in one step; owner and mode stay
+# Replaces a file's content atomically, and keeps its owner and mode.
+replace() { # FILE SOURCE
   new=${1%/*}/.${1##*/}.kubeboot-renewing
   if cp -p "$1" "$new" && cat "$2" >"$new" && cmp -s "$2" "$new" && sync "$new" && mv -f "$new" "$1"; then
     echo "renewed $name, valid until $(format_time "$new_end")"
   else
     rm -f "$new"
-    fail "$1 cannot be written; the old one is still there"
+    fail "$1 cannot be written; the old file is unchanged"
   fi
 }
 
-renew_kubeconfig() { # with certificates and keys in it
+# Renews the client certificates that are embedded in a kubeconfig.
+# shellcheck disable=SC2013 # Base64 contains no spaces.
+renew_kubeconfig() { # FILE
   for data in $(sed -n 's/^ *client-certificate-data: *"\{0,1\}\([A-Za-z0-9+/=]*\).*/\1/p' "$1"); do
     echo "$data" | openssl base64 -d -A >"$work/old.crt"
     : >"$work/key"
@@ -170,18 +183,21 @@ renew_kubeconfig() { # with certificates and keys in it
   done
 }
 
-restart_readers() { # static pods such as kube-vip that have mounted an earlier file of this kubeconfig
+# Restarts static pods, such as kube-vip, that still mount an earlier version of the kubeconfig.
+restart_readers() { # FILE
   grep -qsF "$1" "$etc"/manifests/* || return 0
+  # shellcheck disable=SC2013 # Paths in /proc contain no spaces.
   for mounts in $(grep -lsF "/${1##*/}//deleted " /proc/[0-9]*/mountinfo); do
     process=${mounts%/*}
-    if grep -qsE 'pod[0-9a-f]{32}' "$process/cgroup"; then # the uids of other pods have separators
-      echo "restarting $(cat "$process/comm"), which has an earlier $1"
+    if grep -qsE 'pod[0-9a-f]{32}' "$process/cgroup"; then # Only the UIDs of static pods have no hyphens.
+      echo "restarting $(cat "$process/comm"), which uses an earlier version of $1"
       kill "${process##*/}" 2>/dev/null
     fi
   done
 }
 
-renew_kubelet() { # the kubelet renews it itself, unless it is not valid now: then the API refuses the kubelet
+# The kubelet renews its own certificate, but it cannot once the API server rejects the current one.
+renew_kubelet() {
   file=$(readlink -f "$kubelet")
   if ! read_dates "$file"; then
     make_kubelet && touch "$file" && replace "$file" "$work/pem"
@@ -191,17 +207,18 @@ renew_kubelet() { # the kubelet renews it itself, unless it is not valid now: th
   fi
 }
 
-make_kubelet() { # another certificate with another key, after a power loss has left an empty file: $work/pem
+# Writes a new certificate and key to $work/pem, because a power loss can leave the kubelet's file empty.
+make_kubelet() {
   name=$file
   ca=$pki/ca
   node=$(sed -n 's/.*--hostname-override=\([^ "]*\).*/\1/p' "${kubelet%/pki/*}/kubeadm-flags.env" 2>/dev/null)
   if [ ! -s "$ca.key" ] || [ -z "$node" ] || ! read_dates "$ca.crt"; then
-    fail "$name is not a readable certificate; to get another one, repeat the command that set this machine up"
+    fail "$name is not a readable certificate; to get a new one, repeat the command that set up this machine"
     return 1
   fi
   new_end=$((now + validity))
   [ "$new_end" -le "$end" ] || new_end=$end
-  cat >"$work/request.cnf" <<END # with names of 75 characters, as system:node: and a Node's name may have
+  cat >"$work/request.cnf" <<END # A kubelet's common name can have 75 characters, which exceeds the default.
 openssl_conf = modules
 [modules]
 stbl_section = lengths
@@ -224,20 +241,20 @@ END
 wait_for_time
 now=$(date +%s)
 if [ -e "$lock" ] && ! flock -n "$lock" true; then
-  echo "kubeboot is changing this machine; the next run looks at its certificates"
+  echo "kubeboot is changing this machine; the next run checks its certificates"
   exit 0
 fi
 case $(openssl version 2>/dev/null) in
   "OpenSSL "[3-9]*) ;;
   *)
-    warn "certificates are not renewed: there is no openssl, or one before version 3; \`kubeboot up\` or \`kubeboot certs renew\` renews them"
+    warn "certificates are not renewed: openssl is missing or older than version 3; \`kubeboot up\` or \`kubeboot certs renew\` renews them"
     exit 0
     ;;
 esac
 work=$(mktemp -d "${RUNTIME_DIRECTORY:-/run}/renewal.XXXXXX") || exit 1
 trap 'rm -rf "$work"' EXIT
 trap 'exit 1' HUP INT TERM
-# each machine has its own day, up to a tenth of that third later, so that not all of them renew at once
+# Each machine delays its renewals by up to a tenth of the renewal period, so that not all machines renew at once.
 spread=$(cksum </etc/machine-id 2>/dev/null | cut -d' ' -f1)
 spread=$((${spread:-0} % 1000))
 

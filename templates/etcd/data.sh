@@ -1,7 +1,8 @@
 #!/bin/sh
-# Written by kubeboot. The kubelet starts etcd only where a link in /etc/kubernetes/etcd-data leads to a file beside
-# etcd's data. Data that was moved to another directory or disk gets a file of another name here, so that the copy that
-# stayed behind is not started any more. Runs before each start of the kubelet, and when etcd's manifest is written.
+# Written by kubeboot. Prevents etcd from starting with missing or outdated data. The kubelet starts etcd only if the
+# link in /etc/kubernetes/etcd-data points to a marker file in the data directory. When the data has moved to another
+# directory or disk, this script renames the marker, so that the copy at the old location can no longer be used. It runs
+# before each start of the kubelet, and when etcd's manifest is written.
 set -eu
 umask 077
 
@@ -10,7 +11,7 @@ proc=${KUBEBOOT_ETCD_DATA_PROC:-/proc}
 link=$etc/etcd-data/marker
 manifest=$etc/manifests/etcd.yaml
 
-# a manifest that waits for etcd's next start; it is named after the one that it replaces
+# A pending manifest is installed while etcd is stopped. Its name is the checksum of the manifest that it replaces.
 if [ -f "$manifest" ] && ! grep -qsx etcd "$proc"/[0-9]*/comm; then
   next=$etc/etcd-data/$(sha256sum "$manifest" | cut -d ' ' -f 1).yaml
   if [ -f "$next" ]; then mv "$next" "$manifest"; fi
@@ -18,7 +19,7 @@ fi
 
 marker=$(readlink "$link") || exit 0
 if [ ! -f "$marker" ]; then
-  echo "etcd waits for its data: there is no $marker"
+  echo "etcd waits for its data: $marker does not exist"
   exit 0
 fi
 data=${marker%/*}
@@ -29,7 +30,7 @@ done
 place=kubeboot-marker-$(stat -f -c %i "$data/")-$(stat -L -c %i "$data/")
 case ${marker##*/} in
   "$place"-*) ;;
-  *) # the old one stays until the next run: a pod may be starting with it
+  *) # The old marker is kept until the next run, because a pod may be starting with it.
     new=$data/$place-$(date +%s%N)
     cp "$marker" "$new"
     sync "$new" "$data"
@@ -39,7 +40,7 @@ case ${marker##*/} in
     ;;
 esac
 
-if mounts=$(findmnt -rn -o SOURCE,TARGET --target "$data"); then # the last one covers the others
+if mounts=$(findmnt -rn -o SOURCE,TARGET --target "$data"); then # The last mount hides the earlier ones.
   echo "$mounts" | tail -n 1 >"$etc/etcd-data/mount.new"
   mv -f "$etc/etcd-data/mount.new" "$etc/etcd-data/mount"
 fi

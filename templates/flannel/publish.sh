@@ -1,4 +1,4 @@
-# Makes the node ready for pods once flannel is: a sandbox that is tried before has to wait 15 s for its turn.
+# Installs the CNI configuration once flannel is ready. A sandbox that fails earlier waits 15 s for a retry.
 set -eu
 until [ -s /run/flannel/subnet.env ]; do sleep 0.1; done
 
@@ -17,7 +17,7 @@ fi
 rm -f /run/flannel/10-flannel.conflist
 
 # flannel does not change the MTU of a VXLAN device that exists already.
-set_mtu() { # the device, and the size of its headers
+set_mtu() { # DEVICE HEADER_BYTES
   [ -e /sys/class/net/"$1" ] || return 0
   interface=$(ip -o address | awk -v own="$NODE_IP/" 'index($4, own) == 1 { print $2; exit }')
   mtu=$(cat /sys/class/net/"$interface"/mtu) || return 1

@@ -1,21 +1,26 @@
 #!/bin/sh
-# Written by kubeboot. kube-proxy, flannel and kube-network-policies write their tables of nftables when they start, and
-# then only what changes. A firewall that flushes nftables takes them away: Services are dead, and pods that a
-# NetworkPolicy closes are open. So a process that has lost its table is ended, and the kubelet starts it again at once.
+# Written by kubeboot. Restores the nftables tables of kube-proxy, flannel and kube-network-policies after a firewall has
+# flushed them. These programs write a whole table only at startup. Without the tables, Services do not work, and
+# NetworkPolicies are not enforced. This script therefore stops a program whose table is gone, and the kubelet restarts it.
+#
+#   restore-packet-rules PROGRAM:TABLE...
 set -u
 LC_ALL=C
 export LC_ALL
-writers=$* # of PROGRAM:TABLE
-patience=${KUBEBOOT_RULES_PATIENCE:-10} # seconds in which a process that has started writes its table
-written=   # programs whose table has been seen since they were ended last, one a line
-first=1    # what is missing when this service starts was removed before
+writers=$*
+patience=${KUBEBOOT_RULES_PATIENCE:-10} # A new process has this many seconds to write its table.
+written= # The programs whose tables have been seen since they were last stopped, one on each line.
+first=1  # A table that is missing at the first check was removed before this service started.
 
-process() { # PROGRAM: the id of its process on this machine's own network, and for how many seconds it has run
+# Prints the PID of the program in the host's network namespace, and its age in seconds.
+process() { # PROGRAM
+  # shellcheck disable=SC2013 # Paths in /proc contain no spaces.
   for comm in $(grep -lx "$1" /proc/[0-9]*/comm 2>/dev/null); do
     directory=${comm%/comm}
     [ "$(readlink "$directory/ns/net")" = "$(readlink /proc/self/ns/net)" ] || continue
-    stat=$(cat "$directory/stat") && read -r uptime _ </proc/uptime || continue
-    # shellcheck disable=SC2086 # words
+    stat=$(cat "$directory/stat") || continue
+    read -r uptime _ </proc/uptime
+    # shellcheck disable=SC2086 # The line is split into fields.
     set -- ${stat##*) }
     echo "${directory#/proc/} $((${uptime%.*} - ${20} / 100))"
     return
@@ -23,7 +28,7 @@ process() { # PROGRAM: the id of its process on this machine's own network, and 
 }
 
 restore() {
-  ended= # programs that were ended in this call: none is ended twice
+  ended= # Each program is stopped at most once in a call.
   while :; do
     tables=$(nft list tables) || return
     starting=
@@ -34,9 +39,9 @@ restore() {
 $program"
         continue
       fi
-      [ -n "$first" ] || echo "$written" | grep -qx "$program" || continue # it has yet to write one
+      [ -n "$first" ] || echo "$written" | grep -qx "$program" || continue # It has not written a table yet.
       found=$(process "$program")
-      [ -n "$found" ] && ! echo "$ended" | grep -qx "$program" || continue
+      if [ -z "$found" ] || echo "$ended" | grep -qx "$program"; then continue; fi
       if [ "${found#* }" -lt "$patience" ]; then
         starting=1
       elif kill "${found% *}"; then
@@ -50,9 +55,9 @@ $program"
     sleep 1
   done
   first=
-  # the rules that it has added to firewalls were removed too
+  # The flush has also removed kubeboot's additions to the firewalls.
   [ -z "$ended" ] || systemctl --no-block try-reload-or-restart kubeboot-firewall.service 2>/dev/null || :
 }
 
 { echo && exec nft monitor tables; } | while read -r _; do restore; done
-exit 1 # systemd starts it again
+exit 1 # systemd restarts this script.

@@ -11,7 +11,8 @@ reboot_reasons() { # [ROOT]
   if_updated "the CPU's microcode" "$root"/lib/firmware/*-ucode
 }
 
-if_updated() { # NAME FILE...: by the status change time, because packages preserve the modification time
+# Compares the files' status change time with the boot, because packages preserve the modification time.
+if_updated() { # NAME FILE...
   what=$1
   shift
   stat -L -c %Z -- "$@" 2>/dev/null | awk -v booted="$booted" -v now="$(date +%s)" -v what="$what" \

@@ -4,10 +4,10 @@ omitManagedFields: true
 omitStages:
 - RequestReceived
 rules:
-# health checks and the discovery of APIs
+# Health checks and API discovery are not logged.
 - level: None
   nonResourceURLs: ["/healthz*", "/livez*", "/readyz*", "/version", "/metrics", "/openapi/*", "/api*"]
-# most requests of a cluster are these, and nobody decides anything by them
+# These make up most of a cluster's requests, and are irrelevant to an audit.
 - level: None
   resources:
   - group: coordination.k8s.io
@@ -16,14 +16,14 @@ rules:
     resources: [events]
   - group: events.k8s.io
     resources: [events]
-# who uses secrets and tokens, and never what is in them
+# Access to Secrets and tokens is logged, but never their content.
 - level: Metadata
   resources:
   - group: ""
     resources: [secrets, serviceaccounts/token]
   - group: authentication.k8s.io
     resources: [tokenreviews]
-# what the cluster's own components read and report
+# The reads and status reports of the cluster's own components.
 - level: None
   users: ["system:apiserver", "system:kube-controller-manager", "system:kube-scheduler"]
   verbs: [get, list, watch]
@@ -35,7 +35,7 @@ rules:
   resources:
   - group: ""
     resources: [nodes/status, pods/status]
-# who changes permissions, with the change
+# Changes to permissions are logged with their content.
 - level: Request
   verbs: [create, update, patch, delete, deletecollection]
   resources:

@@ -33,6 +33,10 @@ WAITING = f"/etc/kubernetes/etcd-data/{revive().host.sha256('/etc/kubernetes/man
 """etcd is not restarted for its new manifest."""
 CHANGED = {
     "approver/script": "create /usr/local/lib/kubeboot/approve-certificates",
+    **{
+        f"approver/{name.partition('.')[0]}": f"create /usr/local/lib/kubeboot/approver-{name}"
+        for name in ("common.sh", "readmit.sh", "review.sh", "rules.awk", "spread-dns.sh")
+    },
     "approver/service": "start kubeboot-approver.service",
     "approver/unit": "create /etc/systemd/system/kubeboot-approver.service",
     "cluster/kubeadm-config": "change ConfigMap kube-system/kubeadm-config: data.ClusterConfiguration",
@@ -67,6 +71,7 @@ CHANGED = {
     f"load-balancer/daemonset-{LOCAL_LB}": f"change DaemonSet kube-system/{LOCAL_LB}: spec.template, "
     "spec.updateStrategy",
     "load-balancer/manifest": "change /etc/kubernetes/manifests/haproxy.yaml",
+    "load-balancer/report-reboot": "create /usr/local/lib/kubeboot/report-reboot",
     "load-balancer/servers": "change /etc/kubernetes/haproxy/haproxy.cfg",
     f"images/{POLICIES}": f"import registry.k8s.io/{POLICIES}:1.0",
     "network/configmap-kube-flannel-cfg": "change ConfigMap kube-flannel/kube-flannel-cfg: data.publish.sh",
@@ -155,7 +160,7 @@ def test_a_worker_joins_again_and_keeps_its_taint() -> None:
     world = revive("worker-1")
     before = essence(world)
     # haproxy's manifest, twelve files, three services, an image, the MTU; a timer, unless already reloaded
-    assert type_join(world).changed in (18, 19)
+    assert type_join(world).changed in (19, 20)
     changed = {
         path for path in differing(before, essence(world))["files"] if not path.startswith(journal.STATE_DIR)
     }
@@ -174,6 +179,7 @@ def test_a_worker_joins_again_and_keeps_its_taint() -> None:
         "/etc/systemd/system/kubeboot-backends.timer",
         "/etc/systemd/system/kubeboot-packet-rules.service",
         "/usr/local/lib/kubeboot/backends",
+        "/usr/local/lib/kubeboot/report-reboot",
         "/usr/local/lib/kubeboot/restore-packet-rules",
     }
     config = render.load(world.host.files["/var/lib/kubelet/config.yaml.d/10-kubeboot.conf"].data)

@@ -41,7 +41,7 @@ def test_scripts_are_started_through_the_shell_so_that_selinux_allows_them() -> 
         if line.startswith("Exec")
     ]
     commands.remove(f"/bin/systemctl --no-block try-reload-or-restart {firewall.UNIT}")
-    assert len(commands) == 10
+    assert len(commands) == 11
     assert {command.partition(" /usr/local/lib/kubeboot/")[0] for command in commands} == {"/bin/sh"}
 
 
@@ -53,10 +53,10 @@ def test_certificates_are_checked_again_when_the_clock_has_jumped() -> None:
 
 
 def test_a_running_service_is_not_restarted_when_its_unit_switches_to_the_shell() -> None:
-    unit, script, service = APPROVER
+    unit, *scripts, service = APPROVER
     host = FakeHost()
     target = Target(host, NoApi())
-    for step in (unit, script):
+    for step in (unit, *scripts):
         step.apply(target, Values())
     before = (host.read(certificate_approver.UNIT_FILE) or b"").replace(b"=/bin/sh /", b"=/")
     host.write(certificate_approver.UNIT_FILE, before)

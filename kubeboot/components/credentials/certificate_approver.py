@@ -11,7 +11,7 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step
 from kubeboot.pki import addresses, profiles
-from kubeboot.steps.node_service import NodeService
+from kubeboot.steps.node_service import Helper, NodeService
 
 SCRIPT = "/usr/local/lib/kubeboot/approve-certificates"
 SERVICE_STEP = "approver/service"
@@ -25,22 +25,36 @@ _APPROVER = NodeService(
     service_step="approver/unit",
     start_step=SERVICE_STEP,
 )
+_HELPERS = {
+    "common.sh": "holds the approver's settings",
+    "review.sh": "reviews one request for a serving certificate",
+    "rules.awk": "holds the rules for serving certificates",
+    "readmit.sh": "readmits a removed Node after a join",
+    "spread-dns.sh": "spreads the CoreDNS pods after a join",
+}
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """Return the steps for the script and its service, which starts once the API server responds."""
-    ranges = " ".join(_ranges(spec))
-    script = render.template("certificates/approve.sh.j2", ipv6=":" in ranges)
+    """Return the steps for the scripts and their service, which starts once the API server responds."""
     settings = (
         ("SERVER", addresses.url(node.address, spec.api_server.bind_port)),
         ("RESERVED", " ".join(_reserved_names(spec, node))),
-        ("RANGES", ranges),
+        ("RANGES", " ".join(_ranges(spec))),
     )
     return _APPROVER.daemon_steps(
         node.name,
-        script,
+        render.read("approver/watch.sh"),
         {"settings": settings},
         inputs=(value for _, value in settings),
+        helpers=[
+            Helper(
+                f"approver/{name.partition('.')[0]}",
+                f"approver-{name}",
+                purpose,
+                render.read(f"approver/{name}"),
+            )
+            for name, purpose in _HELPERS.items()
+        ],
         requires={"kubeconfig/admin", control_plane_pods.READY},
         after={"node/ready"},
     )

@@ -25,8 +25,8 @@ from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.pki.profiles import SERVER_NAME
-from kubeboot.steps import files, pod_logs, restarts, waits
-from kubeboot.steps.node_service import NodeService
+from kubeboot.steps import files, former_wording, pod_logs, restarts, waits
+from kubeboot.steps.node_service import Helper, NodeService
 
 Backend = tuple[str, str, int]
 """An API server: its node's name, address and port."""
@@ -58,12 +58,12 @@ def health_port(spec: ClusterSpec) -> int:
 def config(spec: ClusterSpec, node: NodeSettings, current: bytes | None = None) -> str:
     """Return this machine's haproxy.base.cfg. A control plane prefers its own API server while it is ready.
 
-    Longer timeouts from an earlier --timeout-scale are kept from the `current` file.
+    The `current` file keeps its wording, and longer timeouts from an earlier --timeout-scale.
     """
     local = node.role == "control_plane"
     is_kept = node.keeps_timeouts and _CHECK_TIMEOUT.search(current or b"")
     scale = round(max(1.0, 1.0 if is_kept else node.timeout_scale, _read_scale(current or b"")), 3)
-    return render.template(
+    text = render.template(
         "haproxy/haproxy.cfg.j2",
         maxconn=MAX_CONNECTIONS,
         binds=_listen_addresses(spec, node),
@@ -74,6 +74,7 @@ def config(spec: ClusterSpec, node: NodeSettings, current: bytes | None = None) 
         virtual=endpoint.runs_keepalived(spec, node.role),
         health=addresses.join(loopback(node.address), health_port(spec)),
     )
+    return current.decode() if current and former_wording.is_same(current, text) else text
 
 
 def _read_scale(config: bytes) -> float:
@@ -180,13 +181,24 @@ def updater_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         path=STATE,
     )
     credentials = "kubeconfig/load-balancer" if node.role == "load_balancer" else "kubeconfig/kubelet"
+    second = _second_script(node)
     *written, timer = _UPDATER.triggered_steps(
         node.name,
-        render.template("haproxy/backends.sh.j2", ipv6=":" in node.address),
-        {"settings": updater_settings(spec, node)},
+        render.read("haproxy/backends.sh"),
+        {"settings": updater_settings(spec, node), "second_script": second.path},
+        helpers=(second,),
         requires={state.id, "kubelet/kubectl", "kubelet/service", credentials},
     )
     return (*written, state, timer)
+
+
+def _second_script(node: NodeSettings) -> Helper:
+    """Return the other script that the timer runs, because it also needs the API once a minute."""
+    if node.role == "load_balancer":
+        script = render.read("haproxy/renew-token.sh")
+        return Helper("load-balancer/renew-token", "renew-token", "renews the machine's token", script)
+    script = render.template("os/report-reboot.sh.j2")
+    return Helper("load-balancer/report-reboot", "report-reboot", "reports pending reboots", script)
 
 
 SERVERS = "load-balancer/servers"

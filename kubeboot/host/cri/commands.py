@@ -6,7 +6,9 @@ from kubeboot.host.command import Command, Query
 from kubeboot.host.commands import sh
 
 ETCD_TOOL = """\
-etcd_tool() { # DATABASE PROGRAM ARGUMENT...: a statically linked program from the image of the running member
+# Runs a statically linked program from the image of the running member.
+# shellcheck disable=SC2013,SC3013 # Paths in /proc contain no spaces, and dash, bash and BusyBox support -ef.
+etcd_tool() { # DATABASE PROGRAM ARGUMENT...
   # Any pod can name a process etcd, so only the one that has the database open is trusted.
   for comm in $(grep -lx etcd /proc/[0-9]*/comm 2>/dev/null); do
     for descriptor in "${comm%/comm}"/fd/*; do
@@ -17,7 +19,7 @@ etcd_tool() { # DATABASE PROGRAM ARGUMENT...: a statically linked program from t
       return
     done
   done
-  echo "Error: it does not run" >&2
+  echo "Error: etcd is not running" >&2
   return 1
 }
 """

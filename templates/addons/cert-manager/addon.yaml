@@ -1,6 +1,6 @@
 title: automatic TLS certificates from a private CA or an ACME server
 alias: certificates
-images: # each with the evidence that it is published, as in kubeboot/artifacts/lock.yaml
+images: # The comments give the evidence for each release, as in kubeboot/artifacts/lock.yaml.
   controller: quay.io/jetstack/cert-manager-controller:v1.21.3 # in use
   webhook: quay.io/jetstack/cert-manager-webhook:v1.21.3 # in use
   cainjector: quay.io/jetstack/cert-manager-cainjector:v1.21.3 # in use

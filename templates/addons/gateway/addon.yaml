@@ -1,6 +1,6 @@
 title: HTTP and HTTPS routing with Ingress, Gateway API and HTTPProxy (Contour and Envoy)
 alias: contour
-images: # each with the evidence that it is published, as in kubeboot/artifacts/lock.yaml
+images: # The comments give the evidence for each release, as in kubeboot/artifacts/lock.yaml.
   contour: ghcr.io/projectcontour/contour:v1.33.8 # in use, by one repository
   envoy: docker.io/envoyproxy/envoy:distroless-v1.38.9 # in use, by one repository
   addresses: docker.io/library/busybox:1.37.0 # in use

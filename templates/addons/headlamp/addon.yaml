@@ -1,5 +1,5 @@
 title: a dashboard in the browser
-images: # each with the evidence that it is published, as in kubeboot/artifacts/lock.yaml
+images: # The comments give the evidence for each release, as in kubeboot/artifacts/lock.yaml.
   server: ghcr.io/headlamp-k8s/headlamp:v0.46.0 # in use
 alias: dashboard
 login: headlamp/viewer

@@ -1,5 +1,5 @@
 title: volumes on the disk of the Node where their pod runs
-images: # each with the evidence that it is published, as in kubeboot/artifacts/lock.yaml
+images: # The comments give the evidence for each release, as in kubeboot/artifacts/lock.yaml.
   provisioner: docker.io/rancher/local-path-provisioner:v0.0.37 # in use
   helper: docker.io/library/busybox:1.37.0 # in use
 options:

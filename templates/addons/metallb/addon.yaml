@@ -1,5 +1,5 @@
 title: addresses for Services of type LoadBalancer, without a cloud
-images: # each with the evidence that it is published, as in kubeboot/artifacts/lock.yaml
+images: # The comments give the evidence for each release, as in kubeboot/artifacts/lock.yaml.
   controller: quay.io/metallb/controller:v0.16.2 # in use
   speaker: quay.io/metallb/speaker:v0.16.2 # in use
 options:

@@ -1,5 +1,5 @@
 title: CPU and memory of Nodes and pods, for `kubectl top` and the horizontal autoscaler
-images: # each with the evidence that it is published, as in kubeboot/artifacts/lock.yaml
+images: # The comments give the evidence for each release, as in kubeboot/artifacts/lock.yaml.
   server: registry.k8s.io/metrics-server/metrics-server:v0.8.1 # manifest
 options:
   replicas:

@@ -1,5 +1,5 @@
 title: the logs of all pods in one place, with search
-images: # each with the evidence that it is published, as in kubeboot/artifacts/lock.yaml
+images: # The comments give the evidence for each release, as in kubeboot/artifacts/lock.yaml.
   store: docker.io/victoriametrics/victoria-logs:v1.54.0 # in use
   agent: docker.io/victoriametrics/vlagent:v1.54.0 # in use
   limit: docker.io/library/busybox:1.37.0 # in use

@@ -1,5 +1,5 @@
 title: monitoring of the cluster, its machines and its objects, with graphs and alerts
-images: # each with the evidence that it is published, as in kubeboot/artifacts/lock.yaml
+images: # The comments give the evidence for each release, as in kubeboot/artifacts/lock.yaml.
   store: docker.io/victoriametrics/victoria-metrics:v1.151.0 # in use
   alerts: docker.io/victoriametrics/vmalert:v1.151.0 # in use
   machines: quay.io/prometheus/node-exporter:v1.13.1 # in use

@@ -73,7 +73,7 @@ def test_the_step_ids_that_other_steps_depend_on_are_stable() -> None:
         "control-plane/kube-controller-manager-ready", "control-plane/kube-scheduler-ready",
         "load-balancer/config", "load-balancer/servers", "load-balancer/manifest",
         "load-balancer/backends", "load-balancer/backends-service", "load-balancer/backends-timer",
-        "load-balancer/backends-state", "load-balancer/timer",
+        "load-balancer/backends-state", "load-balancer/report-reboot", "load-balancer/timer",
     }  # fmt: skip
 
 

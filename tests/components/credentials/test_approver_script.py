@@ -19,9 +19,11 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.name import _ASN1Type as StringType
 from cryptography.x509.oid import AttributeOID, ExtendedKeyUsageOID, NameOID, ObjectIdentifier
 
-from kubeboot import render
+from kubeboot.components.credentials import certificate_approver
+from kubeboot.config.node import NodeSettings
+from kubeboot.config.spec import ClusterSpec
 from kubeboot.pki import build
-from tests.fakes import tls
+from tests.fakes import scripts, tls
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow, pytest.mark.needs("linux", "openssl", "kill")]
 
@@ -111,7 +113,8 @@ class Cluster:
     def __init__(self, place: Path, *, ipv6: bool = False) -> None:
         self.place = place
         self.ranges = "10.96.0.0/12 10.244.0.0/16" + (" fd00:96::/112 fd00:244::/56" if ipv6 else "")
-        self.script = render.template("certificates/approve.sh.j2", ipv6=ipv6)
+        steps = certificate_approver.steps(ClusterSpec(), NodeSettings("cp-1", "10.0.0.11", "control_plane"))
+        self.script = scripts.install(steps, place / "scripts") / "approve-certificates"
         self.nodes = dict(NODES)
         self.records = {"worker-2": "10.0.0.22"}
         self.path = "/usr/bin:/bin"
@@ -140,7 +143,7 @@ class Cluster:
             "RUNTIME_DIRECTORY": str(self.place / "work"),
         }
         done = subprocess.run(
-            ["/bin/sh", "-c", self.script],
+            ["/bin/sh", self.script],
             env=settings | self.settings,
             capture_output=True,
             text=True,
@@ -220,8 +223,10 @@ def test_a_request_with_two_byte_der_lengths_is_approved(cluster: Cluster) -> No
     assert cluster.review(request) == "approved"
 
 
-MORE = "it asks for more than names"
-STRANGE = "it is not a request as kubelets make it"
+SUBJECT = "it has unexpected subject fields"
+MORE = "it has unexpected extensions"
+STRANGE = "it is not in the format that kubelets use"
+UNSUPPORTED = "it has an unsupported type of subject alternative name"
 REFUSED: Mapping[str, tuple[Request, str]] = {
     "another signer": (
         Request(signer="kubernetes.io/kube-apiserver-client"),
@@ -238,25 +243,25 @@ REFUSED: Mapping[str, tuple[Request, str]] = {
     ),
     "for another node": (
         Request("system:node:worker-2"),
-        "it is for system:node:worker-2 and not for system:node:worker-1",
+        "its common name is system:node:worker-2 instead of system:node:worker-1",
     ),
     "for another group": (
         Request(organizations=("system:masters",)),
-        "it is for system:masters and not for system:nodes",
+        "its organization is system:masters instead of system:nodes",
     ),
     "for a second group": (
         Request(organizations=("system:nodes", "system:masters")),
-        MORE,
+        SUBJECT,
     ),
     "client auth": (
         Request(usages=(*USAGES, "client auth")),
-        "its usages are not those of a server: digital signature,server auth,client auth,",
+        "its key usages are invalid for a serving certificate: digital signature,server auth,client auth,",
     ),
     "no server auth": (
         Request(usages=("digital signature", "key encipherment")),
-        "its usages are not those of a server: digital signature,key encipherment,",
+        "its key usages are invalid for a serving certificate: digital signature,key encipherment,",
     ),
-    "no name": (Request(names=()), "it asks for no name"),
+    "no name": (Request(names=()), "it has no subject alternative name"),
     "a foreign name": (
         Request(names=names("worker-1", "git.example")),
         "git.example is not the name of worker-1",
@@ -277,8 +282,11 @@ REFUSED: Mapping[str, tuple[Request, str]] = {
     "a pod's address": (Request(names=names("10.244.1.9")), "10.244.1.9 is not the address of a machine"),
     "loopback": (Request(names=names("worker-1", "127.0.0.1")), "127.0.0.1 is not the address of a machine"),
     "localhost": (Request(names=names("localhost")), "localhost is not the name of a machine"),
-    "IPv6": (Request(names=names("::1")), "it asks for a name of another kind"),
-    "two addresses": (Request(names=names("10.0.0.21", "10.0.0.22")), "it asks for more than one address"),
+    "IPv6": (Request(names=names("fd00::21")), "it asks for an IPv6 address in an IPv4 cluster"),
+    "two addresses": (
+        Request(names=names("10.0.0.21", "10.0.0.22")),
+        "it asks for more than one address of an IP family",
+    ),
     "e-mail": (
         Request(names=(x509.RFC822Name("root@worker-1"),)),
         "it asks for the e-mail address root@worker-1",
@@ -289,7 +297,7 @@ REFUSED: Mapping[str, tuple[Request, str]] = {
     ),
     "a directory name": (
         Request(names=(x509.DirectoryName(x509.Name([])),)),
-        "it asks for a name of another kind",
+        UNSUPPORTED,
     ),
     "another extension": (
         Request(extensions=(x509.BasicConstraints(ca=True, path_length=None),)),
@@ -315,7 +323,7 @@ REFUSED: Mapping[str, tuple[Request, str]] = {
     "a name that ends in a line break": (Request(names=(x509.DNSName("worker-1\n"),)), STRANGE),
     "a name with a null byte": (
         Request(names=(x509.DNSName("worker-1\0.git.example"),)),
-        "it asks for a name of another kind",
+        UNSUPPORTED,
     ),
     "a name that looks like an extension": (
         Request(
@@ -325,21 +333,21 @@ REFUSED: Mapping[str, tuple[Request, str]] = {
     ),
     "a registered ID": (
         Request(names=(*names("worker-1"), x509.RegisteredID(ObjectIdentifier("1.2.3.4")))),
-        "it asks for a name of another kind",
+        UNSUPPORTED,
     ),
     "a name of a type of its own": (
         Request(names=(*names("worker-1"), x509.OtherName(ObjectIdentifier("1.2.3.4"), b"\x0c\x01x"))),
-        "it asks for a name of another kind",
+        UNSUPPORTED,
     ),
     "a second common name": (
         Request(more_subject=(rdn("system:node:worker-2"),)),
-        MORE,
+        SUBJECT,
     ),
-    "two common names in one": (Request(more_subject=(rdn("system:node:worker-1", "admin"),)), MORE),
-    "a common name with a comma": (Request("system:node:worker-1,O=system:nodes"), MORE),
+    "two common names in one": (Request(more_subject=(rdn("system:node:worker-1", "admin"),)), SUBJECT),
+    "a common name with a comma": (Request("system:node:worker-1,O=system:nodes"), SUBJECT),
     "a common name with a line break": (
         Request("system:node:worker-1\n", strings=StringType.UTF8String),
-        "it is for system:node:worker-1?0A and not for system:node:worker-1",
+        "its common name is system:node:worker-1?0A instead of system:node:worker-1",
     ),
     "a subject in two-byte characters": (Request(strings=StringType.BMPString), STRANGE),
     "names that are critical": (Request(critical=True), MORE),
@@ -381,9 +389,7 @@ def test_foreign_names_and_addresses_in_a_nodes_status_are_refused(cluster: Clus
 
 def test_an_address_that_differs_from_the_recorded_one_is_refused(cluster: Cluster) -> None:
     cluster.records["worker-1"], cluster.nodes["worker-1"] = "10.0.0.20", ("10.0.0.21", "worker-1")
-    assert cluster.review(Request()) == (
-        "10.0.0.21 is not the address that is on record for worker-1, 10.0.0.20"
-    )
+    assert cluster.review(Request()) == ("10.0.0.21 differs from the recorded address of worker-1, 10.0.0.20")
 
 
 def test_a_node_cannot_block_the_certificate_of_another_node(cluster: Cluster) -> None:
@@ -424,7 +430,7 @@ esac
         "RUNTIME_DIRECTORY": str(cluster.place / "work"),
     }
     with subprocess.Popen(
-        ["/bin/sh", "-c", cluster.script], env=settings, stdout=subprocess.PIPE, text=True
+        ["/bin/sh", cluster.script], env=settings, stdout=subprocess.PIPE, text=True
     ) as run:
         try:
             assert run.stdout is not None and "approved csr-abcde" in run.stdout.readline()
@@ -442,12 +448,23 @@ def test_decided_requests_and_known_refusals_are_left_alone(cluster: Cluster) ->
     assert cluster.calls == []
 
 
+def test_a_reason_that_another_control_plane_has_reworded_is_not_written_again(cluster: Cluster) -> None:
+    assert cluster.review(Request(names=names("git.example"))) == "git.example is not the name of worker-1"
+    assert cluster.review(Request(names=names("git.example"), refused="in other words")) == ""
+    assert cluster.calls == []
+
+
+def test_a_host_name_with_the_digits_of_an_address_does_not_stand_for_it(cluster: Cluster) -> None:
+    cluster.nodes["worker-1"] = ("c0000207", "worker-1")
+    assert cluster.review(Request(names=names("192.0.2.7"))) == "192.0.2.7 does not belong to worker-1"
+
+
 def test_a_refused_request_is_reviewed_again_after_a_short_timeout(cluster: Cluster) -> None:
     tool, seen = cluster.place / "timeout", cluster.place / "seconds"
     tool.write_text(f'#!/bin/sh\necho "$1" >>{seen}\nexec {shutil.which("timeout")} "$@"\n')
     tool.chmod(0o755)
     cluster.records["worker-1"] = "10.0.0.99"
-    assert "is not the address that is on record" in cluster.review(Request())
+    assert "differs from the recorded address" in cluster.review(Request())
     del cluster.records["worker-1"]
     assert cluster.review(Request()) == "approved"
     cluster.review(Request(decided=True))
@@ -554,5 +571,5 @@ def test_addresses_that_do_not_belong_to_the_node_are_refused(
 
 def test_an_address_that_is_not_on_record_is_refused(dual_stack: Cluster) -> None:
     dual_stack.records["worker-1"] = "fd00-0000-0000-0000-0000-0000-0000-0031"
-    reason = "FD00:0:0:0:0:0:0:21 is not the address that is on record for worker-1"
+    reason = "FD00:0:0:0:0:0:0:21 differs from the recorded address of worker-1, fd00:" + "0000:" * 6 + "0031"
     assert dual_stack.review(Request(names=names("10.0.0.21", "fd00::21"))) == reason

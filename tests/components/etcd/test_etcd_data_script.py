@@ -111,8 +111,3 @@ def test_a_manifest_that_was_changed_since_is_left_alone(machine: Machine) -> No
     (machine.place / f"etc/etcd-data/{hashlib.sha256(b'older').hexdigest()}.yaml").write_text("new")
     machine.run()
     assert machine.manifest.read_text() == "old"
-
-
-@pytest.mark.needs("shellcheck")
-def test_shellcheck_finds_nothing() -> None:
-    subprocess.run(["shellcheck", "-s", "sh", str(SCRIPT)], check=True)

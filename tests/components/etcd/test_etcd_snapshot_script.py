@@ -223,14 +223,14 @@ def test_a_lower_retention_count_frees_space_on_a_full_disk(machine: Machine) ->
 def test_a_disk_that_fills_up_during_the_save_leaves_no_partial_file(machine: Machine) -> None:
     machine.run()
     machine.ctr(save='echo da >"$file.part"; echo "Error: no space left on device" >&2; exit 1')
-    assert "gives no snapshot: no space left on device" in machine.run(code=1)
+    assert "member failed: no space left on device" in machine.run(code=1)
     assert machine.numbers == [1]
 
 
 def test_the_script_waits_for_a_dead_member_and_removes_no_snapshot(machine: Machine) -> None:
     machine.run()
     (machine.place / "net/tcp").write_text(LISTENING.replace(" 0A ", " 01 "))
-    assert "etcd on this machine gives no snapshot: it does not run" in machine.run(code=1, keep=1)
+    assert "etcd member failed: etcd is not running" in machine.run(code=1, keep=1)
     assert (machine.place / "slept").read_text().split().count("60") == 4
     assert machine.numbers == [1]
 
@@ -272,7 +272,7 @@ def test_only_one_snapshot_is_taken_at_a_time(machine: Machine) -> None:
         deadline = time.monotonic() + 30
         while subprocess.run(["flock", "-n", str(machine.directory), "true"]).returncode == 0:
             assert time.monotonic() < deadline
-        assert "another snapshot is being made" in machine.run(code=1)
+        assert "another snapshot is in progress" in machine.run(code=1)
         other.communicate()
     assert machine.names == []
 
@@ -281,7 +281,7 @@ def test_the_users_command_receives_the_snapshot_path(machine: Machine) -> None:
     copy = f'cp "$1" {machine.place}/copy; echo "it\'s done"'
     assert "it's done" in machine.run(command=copy)
     assert (machine.place / "copy").read_text() == "data\n"
-    assert "ended with status 3" in machine.run(command=': "$1"; exit 3', code=1)
+    assert "failed with exit code 3" in machine.run(command=': "$1"; exit 3', code=1)
     assert machine.numbers == [1, 2], "the snapshot itself is good"
 
 
@@ -452,7 +452,7 @@ def test_an_unresponsive_server_is_reported_and_the_command_still_runs(machine: 
 def test_a_missing_credentials_file_is_reported(machine: Machine) -> None:
     curl(machine, "printf '\\n200'")
     (machine.place / "key").unlink()
-    assert "there is no file" in machine.run(code=1, s3=store(machine))
+    assert "cannot read" in machine.run(code=1, s3=store(machine))
     assert not (machine.place / "arguments").exists()
 
 

@@ -14,7 +14,6 @@ from kubeboot import render
 
 pytestmark = [pytest.mark.sim, pytest.mark.needs("linux")]
 
-TEMPLATE = "haproxy/backends.sh.j2"
 BASE = "backend apiservers\n    option httpchk\n"
 ONLY = "    default-server fall 10 inter 5s\n"
 """The line that precedes a server when there is only one."""
@@ -27,7 +26,7 @@ class Machine:
     def __init__(self, place: Path, role: str = "backup") -> None:
         self.place, self.role, self.now = place, role, 1000
         self.settings: dict[str, str] = {}
-        self.ipv6 = False
+        self.script = render.read("haproxy/backends.sh")
         for name in ("haproxy", "state", "bin"):
             (place / name).mkdir()
         (place / "haproxy/haproxy.base.cfg").write_text(BASE)
@@ -76,7 +75,7 @@ class Machine:
             **self.settings,
         }
         done = subprocess.run(
-            ["/bin/sh", "-c", render.template(TEMPLATE, ipv6=self.ipv6)],
+            ["/bin/sh", "-c", self.script],
             env=settings,
             capture_output=True,
             text=True,
@@ -160,7 +159,6 @@ def test_every_control_plane_may_be_replaced(machine: Machine) -> None:
 
 
 def test_an_ipv6_server_address_is_bracketed(machine: Machine) -> None:
-    machine.ipv6 = True
     machine.answer("fd00::11 :6443")
     assert "fd00::11:6443 [fd00::11]:6443 backup" in machine.run()
 
@@ -184,13 +182,6 @@ def test_a_machine_without_the_haproxy_base_config_is_left_alone(tmp_path: Path)
     assert machine.run() == [f"{A} {A}"]
 
 
-@pytest.mark.needs("shellcheck")
-@pytest.mark.parametrize("ipv6", [False, True])
-def test_shellcheck_finds_nothing(ipv6: bool) -> None:
-    text = render.template(TEMPLATE, ipv6=ipv6)
-    subprocess.run(["shellcheck", "-s", "sh", "-"], input=text, text=True, check=True)
-
-
 @pytest.mark.parametrize(("minutes", "code", "renewed"), [(61, 0, True), (59, 0, False), (61, 1, False)])
 def test_a_load_balancer_renews_its_token_every_hour(
     tmp_path: Path, minutes: int, code: int, renewed: bool
@@ -202,8 +193,10 @@ def test_a_load_balancer_renews_its_token_every_hour(
     token.write_text("old")
     at = time.time() - minutes * 60
     os.utime(token, (at, at))
-    machine.settings = {"KUBEBOOT_BACKENDS_TOKEN": str(token), "KUBEBOOT_BACKENDS_TOKEN_HOURS": "24"}
-    assert machine.run() == [f"{A} {A}"]
+    settings = {"TOKEN": str(token), "TOKEN_HOURS": "24", "KUBECONFIG": "load-balancer.conf"}
+    machine.settings = {f"KUBEBOOT_BACKENDS_{name}": value for name, value in settings.items()}
+    machine.script = render.read("haproxy/renew-token.sh")
+    machine.run()
     assert (token.read_text() != "old") is renewed
     assert not list(tmp_path.glob("token.*"))
     assert (token.stat().st_mode & 0o777 == 0o600) or not renewed

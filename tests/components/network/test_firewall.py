@@ -375,11 +375,6 @@ def test_with_real_nftables_only_a_firewall_is_opened(tmp_path: Path, table: str
     assert listed.count("jump kubeboot-input") == listed.count("chain kubeboot-input") == (table == "filter")
 
 
-@pytest.mark.needs("shellcheck")
-def test_shellcheck_finds_nothing() -> None:
-    subprocess.run(("shellcheck", "-"), input=firewall.script(SPEC, NODE), text=True, check=True)
-
-
 @pytest.mark.needs("linux")
 def test_vrrp_and_ipv6_pod_traffic_are_allowed_when_configured(machine: Machine) -> None:
     spec = ClusterSpec(

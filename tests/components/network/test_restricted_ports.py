@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import fnmatch
-import subprocess
 
 import pytest
 
@@ -33,13 +32,6 @@ PORTS = {
 @pytest.mark.parametrize("networking", PORTS)
 def test_only_the_ports_of_installed_components_are_restricted(networking: str) -> None:
     assert restricted_ports.ports(read(f"networking: {networking}").spec, NODE) == PORTS[networking]
-
-
-@pytest.mark.needs("shellcheck")
-@pytest.mark.parametrize("networking", PORTS)
-def test_shellcheck_finds_nothing(networking: str) -> None:
-    text = restricted_ports.script(read(f"networking: {networking}").spec, NODE)
-    subprocess.run(["shellcheck", "-"], input=text, text=True, check=True)
 
 
 def test_a_cloud_load_balancer_can_probe_kube_proxy() -> None:

@@ -131,4 +131,4 @@ def test_a_process_that_is_only_named_etcd_provides_no_programs(tmp_path: Path) 
     (tmp_path / "db").touch()
     (tmp_path / "etcd").symlink_to(shutil.which("sh") or "")
     with subprocess.Popen([tmp_path / "etcd"], stdin=subprocess.PIPE):
-        assert LocalHost().run_etcd_tool(str(tmp_path / "db"), ("etcdctl",)) == "Error: it does not run\n"
+        assert LocalHost().run_etcd_tool(str(tmp_path / "db"), ("etcdctl",)) == "Error: etcd is not running\n"

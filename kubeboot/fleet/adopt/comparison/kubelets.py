@@ -20,6 +20,7 @@ from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.preflight.model import Finding
+from kubeboot.steps import former_wording
 from kubeboot.steps.files import EnsureFile
 
 _DATA_PATHS = {
@@ -48,7 +49,7 @@ def read(
     """Compare the kubelet with that of the machine's plan. `shared`: the cluster's stored configuration."""
     host, version, files = task.machine.view(), spec.kubernetes_version, _files(task.plan.steps)
     unit = host.read(kubelet_service.UNIT_FILE)
-    if unit == files.get(kubelet_service.UNIT_FILE):
+    if former_wording.is_same(unit, files.get(kubelet_service.UNIT_FILE, b"")):
         return KubeletChange()  # An interrupted run has written the drop-ins, and begun to replace the files.
     before, plain = read_running(host, version), read_planned(host, version, files)
     old = kubelet_config.read(host, before, version, {})

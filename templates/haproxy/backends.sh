@@ -1,8 +1,7 @@
 #!/bin/sh
-# Written by kubeboot. Keeps haproxy's servers those at which the cluster's API servers say that they live.
-# A new one is added at once. One that is not named any more goes after an hour of answers without it, and
-# never the last: what a machine knows when it wakes up must lead to the cluster. A cluster that does not
-# answer changes nothing. As the only timer that every Node has, it also reports whether a reboot is needed.
+# Written by kubeboot. Updates haproxy's list of servers from the EndpointSlice of the Service `kubernetes`.
+# A new API server is added at once. One that is no longer listed is removed after an hour, so that a machine can still
+# find the cluster after an outage. If the API does not respond or lists no server, nothing changes.
 set -eu
 LC_ALL=C
 export LC_ALL
@@ -14,7 +13,6 @@ kubeconfig=${KUBEBOOT_BACKENDS_KUBECONFIG:-/etc/kubernetes/kubelet.conf}
 proc=${KUBEBOOT_BACKENDS_PROC:-/proc}
 kubectl=${KUBEBOOT_BACKENDS_KUBECTL:-kubectl}
 others=${KUBEBOOT_BACKENDS_OTHERS:-}
-token=${KUBEBOOT_BACKENDS_TOKEN:-}
 keep=3600
 base=$dir/haproxy.base.cfg
 config=$dir/haproxy.cfg
@@ -24,7 +22,8 @@ now=${KUBEBOOT_BACKENDS_NOW:-$(date +%s)}
 mkdir -p "$state"
 umask 022
 
-live() { # address:port, one a line
+# Prints the ADDRESS:PORT of each API server that the cluster lists.
+listed_servers() {
   "$kubectl" --kubeconfig "$kubeconfig" --cache-dir "$state/cache" --request-timeout=8s \
     get endpointslices.discovery.k8s.io kubernetes --namespace default \
     -o 'jsonpath={range .endpoints[*]}{.addresses[0]} {end}:{.ports[0].port}' |
@@ -36,7 +35,8 @@ live() { # address:port, one a line
 
 servers() { awk '$1 == "server" { print $3 }' "$config"; }
 
-merge() { # what is named, and what was there and is not missing for long; notes since when
+# Prints the listed servers, and the configured ones that have been missing for less than an hour.
+wanted_servers() {
   : >"$state/missing.new"
   servers | while read -r server; do
     if grep -qxF "$server" "$state/live"; then
@@ -53,8 +53,9 @@ merge() { # what is named, and what was there and is not missing for long; notes
   sort -u "$state/live" "$state/kept"
 }
 
-lines() { # the machine's own server, the only one without the mark, keeps its place
-  # A slow API server is better than none.
+# Prints haproxy's line for each server. On a control plane, all servers except its own are marked as backups.
+server_lines() {
+  # The only server gets more time, because a slow API server is better than none.
   [ "$(wc -l <"$state/wanted")" -ne 1 ] || echo "    default-server fall 10 inter 5s"
   own=$(awk '$1 == "server" && $4 == "" { print $3 }' "$config")
   while read -r server; do
@@ -62,25 +63,12 @@ lines() { # the machine's own server, the only one without the mark, keeps its p
     for mine in $own; do
       [ "$server" != "$mine" ] || mark=
     done
-{% if ipv6 %}
     echo "    server $(echo "$server" | tr -d '[]') $server${mark:+ $mark}"
-{% else %}
-    echo "    server $server $server${mark:+ $mark}"
-{% endif %}
   done
 }
 
-renew() { # a machine that is no Node has a token of its own, and asks for the next one every hour
-  [ -n "$token" ] && [ -n "$(find "$token" -mmin +60 2>/dev/null)" ] || return 0
-  (
-    umask 077
-    "$kubectl" --kubeconfig "$kubeconfig" --cache-dir "$state/cache" --request-timeout=8s \
-      create token kubeboot-load-balancer --namespace kube-system \
-      --duration="${KUBEBOOT_BACKENDS_TOKEN_HOURS:-24}h" >"$token.new" && sync "$token.new" && mv "$token.new" "$token"
-  ) || { rm -f "$token.new"; echo "no new token; the one that is there stays" >&2; }
-}
-
-master() { # the haproxy with our config whose parent is not one itself
+# Prints the PID of haproxy's master process, whose parent is not another haproxy with the same configuration.
+master_pid() {
   ours=" "
   for place in "$proc"/[0-9]*; do
     case $(tr '\0' ' ' 2>/dev/null <"$place/cmdline") in
@@ -96,10 +84,11 @@ master() { # the haproxy with our config whose parent is not one itself
   done
 }
 
-reload() { # once for each content; without haproxy there is nothing to do, it will read the file
+# Reloads each configuration once. If haproxy is not running, it reads the file when it starts.
+reload() {
   sum=$(cksum <"$config")
   [ "$sum" != "$(cat "$state/loaded" 2>/dev/null || true)" ] || return 0
-  pids=$(master)
+  pids=$(master_pid)
   [ -n "$pids" ] || return 0
   for pid in $pids; do
     ${KUBEBOOT_BACKENDS_KILL:-kill} -USR2 "$pid"
@@ -107,22 +96,19 @@ reload() { # once for each content; without haproxy there is nothing to do, it w
   echo "$sum" >"$state/loaded"
 }
 
-{% include "os/report-reboot.sh.j2" %}
-
 unchanged() {
   echo "$1; nothing changed" >&2
   exit 0
 }
 
-reload # what was mended meanwhile is read first: it may be the way to the cluster
-renew
-live >"$state/live.new" || unchanged "the cluster does not answer"
-[ -s "$state/live.new" ] || unchanged "the cluster names no API server"
+reload # The API may be reachable only with a configuration that kubeboot has just repaired.
+listed_servers >"$state/live.new" || unchanged "the API does not respond"
+[ -s "$state/live.new" ] || unchanged "the cluster lists no API server"
 mv "$state/live.new" "$state/live"
-merge >"$state/wanted"
+wanted_servers >"$state/wanted"
 {
   cat "$base"
-  lines <"$state/wanted"
+  server_lines <"$state/wanted"
 } >"$dir/.haproxy.cfg.new"
 if [ "$(servers | sort)" != "$(sort "$state/wanted")" ]; then
   chmod 644 "$dir/.haproxy.cfg.new"
@@ -133,4 +119,3 @@ else
   rm -f "$dir/.haproxy.cfg.new"
 fi
 reload
-[ -z "${KUBEBOOT_BACKENDS_NODE:-}" ] || report_reboot "$KUBEBOOT_BACKENDS_NODE"

@@ -1,0 +1,82 @@
+"""Every script that runs on a machine passes shellcheck, in all of its variants."""
+
+from __future__ import annotations
+
+import itertools
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from kubeboot import render
+from kubeboot.components.credentials import certificate_approver
+from kubeboot.components.etcd import defragmentation, snapshots
+from kubeboot.components.network import firewall, restricted_ports
+from kubeboot.config.node import NodeSettings
+from tests.fakes import scripts
+from tests.fakes.settings import VALUES
+from tests.fakes.typed import read
+from tests.fakes.typed_worlds import text
+
+pytestmark = [pytest.mark.slow, pytest.mark.needs("shellcheck")]
+
+TEMPLATES = Path(__file__).parents[2] / "templates"
+FRAGMENTS = ("approver/", "firewall/reload-firewalld.sh", "os/reboot-reasons.sh")
+"""Files without Jinja that are checked together with the scripts that use them."""
+DESTINATIONS = {name: VALUES[f"etcd.snapshots.{name}"] for name in ("recipients", "s3", "command")}
+SETTINGS = (
+    "",
+    text({"etcd": {"snapshots": DESTINATIONS}}),
+    "loadBalancer: {virtualIP: {address: 192.0.2.100}}\nnetworking: {encryption: wireguard}",
+    "networking: {podSubnet: '10.244.0.0/16,fd00:244::/56', serviceSubnet: '10.96.0.0/12,fd00:96::/112'}",
+    "networking: {podNetwork: none, kubeProxy: false}",
+)
+NODES = (
+    NodeSettings("cp-1", "192.0.2.11", "control_plane"),
+    NodeSettings("cp-2", "192.0.2.12", "control_plane", "fd00::12", cri_socket="unix:///run/crio/crio.sock"),
+    NodeSettings("worker-1", "192.0.2.21", "worker"),
+    NodeSettings("etcd-1", "192.0.2.31", "etcd"),
+)
+FIRST_BOOT = {"command": "kubeboot init", "ca_marker": "marker", "pki": "/pki", "host": "h", "port": 1}
+
+
+def rendered() -> Iterator[str]:
+    for path in TEMPLATES.rglob("*.sh"):
+        if not str(path.relative_to(TEMPLATES)).startswith(FRAGMENTS):
+            yield path.read_text()
+    for spec, node in itertools.product([read(lines).spec for lines in SETTINGS], NODES):
+        for component in (snapshots, defragmentation, firewall, restricted_ports):
+            yield component.script(spec, node)
+    yield render.template("os/report-reboot.sh.j2")
+    yield render.template("firewall/docker-forwarding.sh.j2", links=("cni0", "flannel.1"))
+    for is_used in (False, True):
+        download = is_used and {"url": "https://example.org/kubeboot", "sha256": "0" * 64}
+        options = {"download": download, "is_first": is_used, "ca_key_command": is_used}
+        yield render.template("first-boot/run.sh.j2", **options, **FIRST_BOOT)
+
+
+@pytest.fixture(scope="module")
+def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    place = scripts.install(
+        certificate_approver.steps(read("").spec, NODES[0]), tmp_path_factory.mktemp("sh")
+    )
+    for number, script in enumerate(set(rendered())):
+        (place / f"script-{number}").write_text(script)
+    return place
+
+
+def test_shellcheck_finds_nothing(directory: Path) -> None:
+    """approver-common.sh is checked through the scripts that source it."""
+    names = [path.name for path in directory.iterdir() if not path.name.endswith((".awk", "-common.sh"))]
+    command = ("shellcheck", "--shell=sh", "--external-sources", "--check-sourced", *names)
+    done = subprocess.run(command, cwd=directory, capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_every_line_of_every_script_template_is_checked(directory: Path) -> None:
+    checked = {line for path in directory.iterdir() for line in path.read_text().splitlines()}
+    for template in TEMPLATES.rglob("*.sh*"):
+        lines = template.read_text().splitlines()
+        plain = {line for line in lines if not any(mark in line for mark in ("{{", "{%"))}
+        assert plain <= checked, template
