@@ -114,7 +114,7 @@ def options_for(
 
 
 def _report_kubespray(runtime: Runtime, inventory: Inventory, loaded: LoadedConfig) -> None:
-    from kubeboot.fleet.up import kubespray_settings
+    from kubeboot.fleet.runs import kubespray_settings
 
     warning = runtime.stderr.paint("warn", "warning:")
     translated = tuple(kubespray_settings.describe(inventory, loaded.spec))

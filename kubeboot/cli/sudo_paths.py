@@ -54,13 +54,14 @@ class SudoPaths:
 
         Only root can read sudoers, so the distribution is considered too. A full path is never wrong.
         """
-        from kubeboot.host import distributions
 
         paths = _SECURE_PATH.findall(_read_sudoers())[-1:]
         if "SUDO_USER" in self._environ:
             paths.append(self._environ.get("PATH", ""))
+        from kubeboot.host import model
+
         release = _read("/etc/os-release") or _read("/usr/lib/os-release")
-        os_ids = distributions.parse_os_ids(release.splitlines())
+        os_ids = model.parse_os_ids(release.splitlines())
         return _has_short_path(os_ids) or any(DIRECTORY not in path.split(":") for path in paths)
 
 

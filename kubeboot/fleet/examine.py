@@ -22,9 +22,8 @@ from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.config.spec import ClusterSpec, NodeOptions
 from kubeboot.fleet.access import admin_api, connect, login
 from kubeboot.fleet.access.connect import ConnectedMachine
-from kubeboot.fleet.discovery import record
+from kubeboot.fleet.discovery import departed, record
 from kubeboot.fleet.runs.delivery import ArtifactSources
-from kubeboot.fleet.up import remove
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects import cluster
@@ -63,7 +62,7 @@ def diagnose(
         findings.append(kind("NotExamined", message, hint, host=name))
     examined = tuple(name for diagnosis in done.values() for name in diagnosis.machines)
     if not limit:
-        findings += _unlisted(nodes, {*examined, *map(remove.node_name, machines)})
+        findings += _unlisted(nodes, {*examined, *map(departed.node_name, machines)})
     checks = sum(diagnosis.checks for diagnosis in done.values())
     reaches_api = any(diagnosis.reaches_api for diagnosis in done.values())
     return Diagnosis(tuple(findings), checks, examined, _names(machines, done.values()), reaches_api)
@@ -72,7 +71,7 @@ def diagnose(
 def _names(machines: Iterable[Machine], diagnoses: Iterable[Diagnosis]) -> dict[str, str]:
     """Map the addresses and inventory names of the machines to their Node names."""
     names = {
-        alias: remove.node_name(machine)
+        alias: departed.node_name(machine)
         for machine in machines
         for alias in (machine.name, machine.address or machine.access.host)
         if alias

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
-if TYPE_CHECKING:
-    from kubeboot.host.model import Facts
+from kubeboot.host.model import Facts
 
 Family = Literal["debian", "rhel", "suse"]
 
@@ -82,12 +81,6 @@ _IMAGE_COMMANDS = {
     "transactional-update": "transactional-update pkg {verb}",
 }
 """The commands that change the packages of an image-based system. They take effect at the next boot."""
-
-
-def parse_os_ids(lines: Iterable[str]) -> tuple[str, ...]:
-    """Return the words of ID, then those of ID_LIKE, from the lines of os-release(5)."""
-    values = {key: value for key, _, value in (line.strip().partition("=") for line in lines)}
-    return tuple(word for key in ("ID", "ID_LIKE") for word in values.get(key, "").strip("\"'").split())
 
 
 def family_of(os_ids: Iterable[str]) -> Family | None:

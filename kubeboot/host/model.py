@@ -6,10 +6,9 @@ import dataclasses
 import ipaddress
 import itertools
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal
 
-from kubeboot.host.distributions import parse_os_ids
 from kubeboot.pki.addresses import is_ip
 
 
@@ -493,3 +492,9 @@ def _default_route(route: list[str], nics: tuple[Nic, ...]) -> tuple[int, str, s
     interfaces.sort(key=lambda address: gateway is None or gateway not in address.network)
     candidates = [address for address in interfaces if address.version == version]
     return version, name, options.get("src") or (str(candidates[0].ip) if candidates else "")
+
+
+def parse_os_ids(lines: Iterable[str]) -> tuple[str, ...]:
+    """Return the words of ID, then those of ID_LIKE, from the lines of os-release(5)."""
+    values = {key: value for key, _, value in (line.strip().partition("=") for line in lines)}
+    return tuple(word for key in ("ID", "ID_LIKE") for word in values.get(key, "").strip("\"'").split())

@@ -173,11 +173,6 @@ class EnsureService(EnsureObject):
             super().apply(target, values)
 
 
-def ensure_service(obj: Object, group: str, requires: Iterable[StepRef] = ()) -> EnsureObject:
-    """Return the step that applies a Service."""
-    return ensure_object(obj, group, requires, EnsureService)
-
-
 def _release_address(target: Target, service: Object) -> bool:
     """Release the address if it is reserved for this Service, which does not exist; True if it was."""
     address, meta = service["spec"].get("clusterIP"), service["metadata"]

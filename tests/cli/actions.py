@@ -23,7 +23,7 @@ from kubeboot.actions.setup import init, join
 from kubeboot.actions.setup.preflight import run_preflight
 from kubeboot.actions.support import archive
 from kubeboot.engine.values import Secret
-from kubeboot.fleet.access import exec as fleet_exec
+from kubeboot.fleet import exec as fleet_exec
 from kubeboot.fleet.up import apply, down, plan
 from kubeboot.kube.bootstrap import bootstrap_tokens
 

@@ -23,14 +23,14 @@ from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd, LoadBalancer
 from kubeboot.engine.events import Event, HostFinished, StepFinished, StepStarted
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult
-from kubeboot.fleet.discovery import discover, machine_state, record
+from kubeboot.fleet.discovery import departed, discover, machine_state
 from kubeboot.fleet.discovery.machine_state import ControlPlaneState
 from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.fleet.runs import execute, health, workers
+from kubeboot.fleet.runs import etcd, execute, health, last_task, workers
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.tasks import Task, TaskFactory
 from kubeboot.fleet.up import apply as up_apply
-from kubeboot.fleet.up import etcd, plan, remove
+from kubeboot.fleet.up import plan
 from kubeboot.host import batch_reads
 from kubeboot.host.api import NotFetchedYet
 from kubeboot.host.model import Facts, Stat
@@ -324,9 +324,9 @@ def noted(monkeypatch: pytest.MonkeyPatch) -> World:
         (discover, "MAX_WAIT", 0.5),
         (endpoint_check, "check", lambda *_, **__: ""),
         (workers, "GRACE", 0.05),
-        (remove, "find_removed", lambda *_: ()),
+        (departed, "find_removed", lambda *_: ()),
         (health, "wait_until_healthy", lambda run, cluster, dead=None, moved=(): made.judged(dead or {})),
-        (record, "record_task", lambda *_: record_task),
+        (last_task, "create", lambda *_: record_task),
     ):
         monkeypatch.setattr(where, name, stand_in)
     monkeypatch.setattr(ConnectedMachine, "view", lambda self: Batched(self.host))

@@ -40,12 +40,11 @@ from kubeboot.fleet.options import FleetOptions, FleetResult, RotateOptions, Upg
 from kubeboot.fleet.rotate import apply as rotate
 from kubeboot.fleet.rotate import checks as rotate_checks
 from kubeboot.fleet.rotate import stages as rotate_stages
-from kubeboot.fleet.runs import execute, health
+from kubeboot.fleet.runs import etcd, execute, health
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.staged_run import StagedRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up import apply as up_apply
-from kubeboot.fleet.up import etcd
 from kubeboot.fleet.upgrade import apply as upgrade
 from kubeboot.fleet.upgrade import begin as upgrade_begin
 from kubeboot.fleet.upgrade import checks as upgrade_checks

@@ -14,9 +14,10 @@ from kubeboot import errors, render
 from kubeboot.actions.machine import endpoint_check
 from kubeboot.config.spec import ApiServer, ClusterSpec, Etcd, ExternalEtcd, LoadBalancer, Networking
 from kubeboot.engine.events import Event, HostFinished
-from kubeboot.fleet.access import connect, exec, kubeconfig, login
-from kubeboot.fleet.access.exec import LineWriter
+from kubeboot.fleet import exec
+from kubeboot.fleet.access import connect, kubeconfig, login
 from kubeboot.fleet.discovery import record
+from kubeboot.fleet.exec import LineWriter
 from kubeboot.fleet.options import MergeOptions
 from kubeboot.fleet.runs.results import MachineResults, failure
 from kubeboot.host.ssh import exec as ssh_exec

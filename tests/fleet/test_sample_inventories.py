@@ -18,13 +18,14 @@ from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd
 from kubeboot.engine import plan
 from kubeboot.engine.events import Event, StepFinished
 from kubeboot.fleet.access.connect import ConnectedMachine, SshDialler
+from kubeboot.fleet.discovery import topology
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.options import FleetOptions
+from kubeboot.fleet.runs import hooks
 from kubeboot.fleet.runs.delivery import ArtifactSources
+from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.tasks import Task, TaskFactory
-from kubeboot.fleet.up import hooks, topology
 from kubeboot.fleet.up import plan as fleet_plan
-from kubeboot.fleet.up.etcd import EtcdMachines
 from kubeboot.host.model import Facts, Nic
 from kubeboot.inventory import ansible, model
 from kubeboot.inventory.model import Inventory, Machine

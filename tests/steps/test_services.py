@@ -45,7 +45,7 @@ class Allocating(FakeApi):
 
 
 def test_a_service_is_created() -> None:
-    converges(objects.ensure_service(SERVICE, "dns"), FakeHost(), api=FakeApi())
+    converges(objects.ensure_object(SERVICE, "dns", step=objects.EnsureService), FakeHost(), api=FakeApi())
 
 
 def test_the_services_own_orphaned_ip_address_is_reclaimed() -> None:
@@ -53,7 +53,7 @@ def test_the_services_own_orphaned_ip_address_is_reclaimed() -> None:
 
     The rerun starts before that.
     """
-    api, step = Allocating(address()), objects.ensure_service(SERVICE, "dns")
+    api, step = Allocating(address()), objects.ensure_object(SERVICE, "dns", step=objects.EnsureService)
     do = Target(FakeHost(), api)
     step.apply(do, Values())
     assert step.check(do.view, Values()) == Ok()
@@ -66,5 +66,7 @@ def test_other_errors_are_raised_and_nothing_is_deleted(there: tuple[Object, ...
     if not there:
         api.fail_at("Service kube-system/kube-dns", ApiError("spec.ports: Required value", status=422))
     with pytest.raises(ApiError):
-        objects.ensure_service(SERVICE, "dns").apply(Target(FakeHost(), api), Values())
+        objects.ensure_object(SERVICE, "dns", step=objects.EnsureService).apply(
+            Target(FakeHost(), api), Values()
+        )
     assert [each for each in api.changes if each.op == "delete"] == []

@@ -45,7 +45,7 @@ def exec_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
     def print_line(machine: str, line: str, is_error: bool) -> None:
         (runtime.console.err if is_error else runtime.console.out).write(f"{machine:<{width}}  {line}\n")
 
-    from kubeboot.fleet.access import exec as fleet_exec
+    from kubeboot.fleet import exec as fleet_exec
     from kubeboot.fleet.options import ExecOptions
 
     exec_options = ExecOptions(inventory, tuple(params["argv"]), params["limit"], params["sudo"])

@@ -20,9 +20,8 @@ from kubeboot.config.patches import user_patches
 from kubeboot.config.spec import ClusterSpec, Patch
 from kubeboot.engine.step import Blocked, Check, ConfiguredUnit, Drift, Ok, Step, StepRef, View
 from kubeboot.engine.values import Values
-from kubeboot.host import distributions
 from kubeboot.host.api import HostView
-from kubeboot.host.model import Facts, Unit
+from kubeboot.host.model import Unit
 from kubeboot.steps import artifacts, files, restarts, units
 
 DATA_DIR = "/var/lib/kubelet"
@@ -68,13 +67,6 @@ def effective_environment_file(texts: Mapping[str, str]) -> str | None:
         if command_line.read_variable(texts[path], EXTRA_FLAGS_VARIABLE) is not None:
             return path
     return None
-
-
-def file_for_extra_flags(texts: Mapping[str, str], facts: Facts) -> str:
-    """Return the file in which users set their own flags on this machine."""
-    default, sysconfig = ENVIRONMENT_FILES
-    usual = sysconfig if distributions.family(facts) in ("rhel", "suse") else default
-    return effective_environment_file(texts) or usual
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

@@ -14,11 +14,11 @@ from kubeboot.fleet.access.connect import ConnectedMachine, Connector, ConnectRe
 from kubeboot.fleet.backup import current, original, settings, survey
 from kubeboot.fleet.backup.tasks import RestoreTasks
 from kubeboot.fleet.discovery import discover, machine_state, record
+from kubeboot.fleet.runs import etcd as fleet_etcd
 from kubeboot.fleet.runs.delivery import ArtifactSources
+from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.run import FleetRun, Request
-from kubeboot.fleet.up import etcd as fleet_etcd
-from kubeboot.fleet.up.etcd import EtcdMachines
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.objects import personal_access
 

@@ -26,10 +26,10 @@ from kubeboot.fleet.discovery import record
 from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.fleet.runs import execute
 from kubeboot.fleet.runs.delivery import ArtifactSources
+from kubeboot.fleet.runs.hooks import Hooks
 from kubeboot.fleet.runs.results import run_started
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.up.hooks import Hooks
 from kubeboot.fleet.up.packages import RequireIp
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.clients.cached import ReadCache

@@ -18,11 +18,12 @@ from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.backup import begin, gaps, settings, survey
 from kubeboot.fleet.backup.phases import RestoredCluster
 from kubeboot.fleet.backup.survey import MachineState
+from kubeboot.fleet.discovery import departed
 from kubeboot.fleet.options import FleetOptions, FleetResult, UpgradeOptions
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.results import run_finished, run_started
 from kubeboot.fleet.runs.run import Request, check_request, without_user_managed_etcd
-from kubeboot.fleet.up import remove, server_lists
+from kubeboot.fleet.up import server_lists
 from kubeboot.fleet.up.packages import RequireIp
 from kubeboot.plans.restore import COMMAND
 
@@ -114,7 +115,7 @@ def _read_machines(
             if machine.role in DISCOVERY_ROLES and machine.name in failures:
                 raise failures[machine.name]
     usable = [machine for machine in request.machines if machine.name in states]
-    remove.require_node_names(None, request.options.inventory, usable, connector)
+    departed.require_node_names(None, request.options.inventory, usable, connector)
     return ConnectResult(connector.connect_all(usable).machines, failures), states
 
 

@@ -23,9 +23,9 @@ from kubeboot.fleet.backup import settings, survey
 from kubeboot.fleet.backup.original import Original
 from kubeboot.fleet.discovery import owners_etcd
 from kubeboot.fleet.discovery.discover import Cluster
+from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.staged_run import node_of
 from kubeboot.fleet.runs.tasks import NO_FILES, Task, TaskFactory
-from kubeboot.fleet.up.etcd import EtcdMachines
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.etcd.etcd_api import Member
 from kubeboot.kube.objects.cluster import ClusterFacts

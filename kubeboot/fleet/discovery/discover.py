@@ -23,8 +23,7 @@ from kubeboot.fleet.access.connect import (
     SshDialler,
     map_parallel,
 )
-from kubeboot.fleet.address_changes import moved_together
-from kubeboot.fleet.address_changes.moved_together import moved_addresses
+from kubeboot.fleet.discovery import moved_together
 from kubeboot.fleet.discovery.machine_state import (
     ControlPlaneState,
     address_of,
@@ -32,6 +31,7 @@ from kubeboot.fleet.discovery.machine_state import (
     read_etcd_machines,
     role_in_cluster,
 )
+from kubeboot.fleet.discovery.moved_together import moved_addresses
 from kubeboot.host import batch_reads, model
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts

@@ -17,8 +17,7 @@ from kubeboot.components.cluster import drill_machine, identity
 from kubeboot.config import included_files
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.access import connect, login
-from kubeboot.fleet.discovery import record
-from kubeboot.fleet.up import remove
+from kubeboot.fleet.discovery import departed, record
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts, machine_addresses
 from kubeboot.inventory import ansible, host_keys
@@ -160,7 +159,7 @@ def _machines_of_nodes(api: ApiView, origin: connect.ConnectedMachine) -> tuple[
     return tuple(
         _machine_of(node, origin.entry.access)
         for node in cluster.list_nodes(api)
-        if node.control_plane or not is_restored or remove.is_reporting(api, node.name, now)
+        if node.control_plane or not is_restored or departed.is_reporting(api, node.name, now)
     )
 
 

@@ -5,24 +5,19 @@ from __future__ import annotations
 import base64
 import dataclasses
 import json
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from kubeboot import errors
 from kubeboot.artifacts.api import Catalog
-from kubeboot.components.network import coredns
 from kubeboot.config import cri, syntax
 from kubeboot.config.spec import NodeOptions
-from kubeboot.engine.plan import Plan
-from kubeboot.fleet.discovery.discover import Cluster
-from kubeboot.fleet.runs.tasks import Task, TaskFactory
 from kubeboot.inventory import host_keys, model
 from kubeboot.inventory.host_keys import KnownHostsLines
 from kubeboot.inventory.model import GROUPS, Access, Inventory, Machine, parse_host_key, unsafe_values
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
-from kubeboot.kube.clients.api import ApiView
+from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects import configmaps
-from kubeboot.steps import objects
 
 NAME = configmaps.FLEET
 MACHINES_KEY = "machines.json"
@@ -77,51 +72,39 @@ def _read_secret(api: ApiView) -> Mapping[str, str]:
     return dict(secret.get("data") or {})
 
 
-def record_task(
-    cluster: Cluster,
-    inventory: Inventory,
-    factory: TaskFactory,
+def secret(
+    api: ApiView,
+    machines: Sequence[Machine],
     verified_keys: KnownHostsLines,
-    leaving: tuple[Machine, ...] = (),
-) -> Task:
-    """Return the last task of a run, which spreads CoreDNS over machines and stores the inventory.
-
-    `verified_keys`: host keys of this run, by machine; those of other machines stay. `leaving`: machines that
-    left the inventory and are still to be reset.
-    """
-    stored, machines = _read_secret(cluster.api), (*inventory.machines, *leaving)
+    catalogs: Mapping[str, Catalog],
+    node: NodeOptions,
+) -> Object:
+    """Return the new Secret. Stored host keys and the catalogs of other architectures are kept."""
+    stored = _read_secret(api)
     stored_keys = _read_host_keys(stored)
     keys = {
         m.name: host_keys.merge(stored_keys.get(m.name, ()), verified_keys.get(m.name, ())) for m in machines
     }
-    catalogs = {
-        f"{CATALOG_PREFIX}{arch}.json": to_field(dataclasses.asdict(catalog))
-        for arch, catalog in factory.sources.catalogs().items()
-    }
     data = {
         **{key: text for key, text in stored.items() if key.startswith(CATALOG_PREFIX)},
-        **catalogs,
+        **{
+            f"{CATALOG_PREFIX}{arch}.json": to_field(dataclasses.asdict(each))
+            for arch, each in catalogs.items()
+        },
         MACHINES_KEY: encode(machines),
         HOST_KEYS_KEY: to_field({name: lines for name, lines in keys.items() if lines}),
         # Each machine records its own runtime, and one that joins later may have another.
         NODE_KEY: to_field(
-            factory.spec.node.model_dump(
-                mode="json", by_alias=True, exclude_unset=True, exclude={"cri_socket"}
-            )
+            node.model_dump(mode="json", by_alias=True, exclude_unset=True, exclude={"cri_socket"})
         ),
     }
-    secret = {
+    return {
         "apiVersion": "v1",
         "kind": "Secret",
         "metadata": {"name": NAME, "namespace": KUBE_SYSTEM},
         "type": "Opaque",
         "data": data,
     }
-    lead = cluster.lead
-    step = dataclasses.replace(objects.ensure_object(secret, "fleet"), secret=True)
-    spread = (coredns.spread_step(),) if factory.spec.dns.managed else ()
-    plan = Plan("up", "finish the fleet", (*spread, step), {lead.name: "control_plane"})
-    return Task(lead, lead.name, plan, cluster.api, cluster.access(lead.name))
 
 
 # Write access to the Secret must not control what a workstation executes. The Secret therefore specifies only

@@ -19,19 +19,25 @@ from kubeboot.engine.events import Emit, HostFinished, HostStage, Notice
 from kubeboot.engine.step import Step
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connect import ConnectedMachine, Connector, ConnectResult
-from kubeboot.fleet.address_changes import moves
-from kubeboot.fleet.discovery import discover, machine_state, owners_etcd, owners_parts, record
+from kubeboot.fleet.discovery import (
+    departed,
+    discover,
+    machine_state,
+    owners_etcd,
+    owners_parts,
+    record,
+    topology,
+)
 from kubeboot.fleet.discovery.discover import Cluster, Discovery
 from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.fleet.runs import execute
+from kubeboot.fleet.runs import etcd, execute, hooks, kubespray_settings, last_task, moves
 from kubeboot.fleet.runs.delivery import ArtifactSources
+from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.execute import TaskRunner
+from kubeboot.fleet.runs.hooks import Hooks
 from kubeboot.fleet.runs.purpose import UP, Purpose
 from kubeboot.fleet.runs.results import MachineResults, run_finished
 from kubeboot.fleet.runs.tasks import Task, TaskFactory
-from kubeboot.fleet.up import etcd, hooks, kubespray_settings, remove, topology
-from kubeboot.fleet.up.etcd import EtcdMachines
-from kubeboot.fleet.up.hooks import Hooks
 from kubeboot.host import batch_reads
 from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
 from kubeboot.inventory.model import Machine
@@ -95,7 +101,7 @@ def discover_cluster(
         unfinished_changes.require_allowed(purpose.command, found.cluster.facts.changes)
         if not (purpose.changes_version or purpose.read_foreign):
             stored_version.require_current(found.lead.view(), found.cluster.facts.spec)
-    remove.require_node_names(found.cluster, options.inventory, request.machines, connector)
+    departed.require_node_names(found.cluster, options.inventory, request.machines, connector)
     spec = _resolve_settings(request, found, runner.emit, has_stages=purpose.changes_settings)
     options = dataclasses.replace(options, spec=spec)
     if found.cluster is not None and purpose.changes_settings:
@@ -476,7 +482,8 @@ class FleetRun:
             strangers -= {machine.name for machine in record.read_machines(cluster.api)}
             own = tuple(machine for machine in inventory.machines if machine.name not in strangers)
             inventory = dataclasses.replace(inventory, machines=own)
-        return record.record_task(cluster, inventory, self.factory, self.connector.verified_keys(), leaving)
+        machines = (*inventory.machines, *leaving)
+        return last_task.create(cluster, machines, self.factory, self.connector.verified_keys())
 
 
 # Before there is a cluster, duplicates can only be found among the new machines themselves.

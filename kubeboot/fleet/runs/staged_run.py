@@ -29,14 +29,13 @@ from kubeboot.fleet.access.connect import Connector
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.discovery.discover import Cluster, existing_cluster_error
 from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.fleet.runs import health
+from kubeboot.fleet.runs import edited_manifests, health
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.purpose import Purpose
 from kubeboot.fleet.runs.results import run_started
 from kubeboot.fleet.runs.run import FleetRun, Request, check_request, discover_cluster
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.up import edited_manifests
 from kubeboot.kube.etcd.etcd_api import Etcd
 from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.plans import etcd_plans

@@ -20,10 +20,10 @@ from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.discovery.machine_state import SUPER_ADMIN
+from kubeboot.fleet.runs import kubespray_settings
 from kubeboot.fleet.runs.delivery import ArtifactSources
-from kubeboot.fleet.up import kubespray_settings
-from kubeboot.fleet.up.etcd import EtcdMachines
-from kubeboot.fleet.up.hooks import Hooks
+from kubeboot.fleet.runs.etcd import EtcdMachines
+from kubeboot.fleet.runs.hooks import Hooks
 from kubeboot.kube.clients.api import Api, NoApi
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
 from kubeboot.kube.objects import cluster as kube_cluster

@@ -5,9 +5,9 @@ from __future__ import annotations
 from kubeboot import errors
 from kubeboot.config import endpoint
 from kubeboot.engine.events import Notice
+from kubeboot.fleet.discovery import departed
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.runs.run import FleetRun
-from kubeboot.fleet.up import remove
 from kubeboot.host.model import machine_addresses
 from kubeboot.pki import addresses
 
@@ -28,8 +28,8 @@ def check(run: FleetRun) -> None:
 
 def _require_all_members(run: FleetRun, cluster: Cluster) -> None:
     inventory = run.options.inventory
-    removed = remove.find_removed(cluster, inventory, run.connector)
-    demoted = remove.find_demoted(cluster, inventory.machines, run.connector)
+    removed = departed.find_removed(cluster, inventory, run.connector)
+    demoted = departed.find_demoted(cluster, inventory.machines, run.connector)
     problems = (
         *(f"{machine.name} is in the cluster, but not among the addresses" for machine in removed),
         *(f"{machine.name} is a control plane, but is given as a worker" for machine in demoted),

@@ -13,8 +13,7 @@ from kubeboot.engine.events import Emit
 from kubeboot.fleet.access import login
 from kubeboot.fleet.access.connect import Connector
 from kubeboot.fleet.access.locks import Locks
-from kubeboot.fleet.address_changes import moved_members
-from kubeboot.fleet.address_changes.moved_together import MovedTogether
+from kubeboot.fleet.discovery.moved_together import MovedTogether
 from kubeboot.fleet.ipv6 import apply as add_ipv6
 from kubeboot.fleet.ipv6 import begin as ipv6
 from kubeboot.fleet.network_switch import apply as network_switch
@@ -23,7 +22,7 @@ from kubeboot.fleet.runs import health, workers
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.results import run_started
 from kubeboot.fleet.runs.run import FleetRun, check_request, discover_cluster
-from kubeboot.fleet.up import address_checks, server_lists
+from kubeboot.fleet.up import address_checks, moved_members, server_lists
 from kubeboot.fleet.up.create import NewCluster
 from kubeboot.fleet.up.packages import RequireIp
 from kubeboot.fleet.up.update import ClusterUpdate

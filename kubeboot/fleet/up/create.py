@@ -12,11 +12,10 @@ from typing import Self
 from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.discovery import discover
-from kubeboot.fleet.runs import workers
+from kubeboot.fleet.runs import etcd as fleet_etcd
+from kubeboot.fleet.runs import hooks, workers
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.up import etcd as fleet_etcd
-from kubeboot.fleet.up import hooks
 from kubeboot.host import model
 
 

@@ -16,9 +16,10 @@ from kubeboot.config.node import Role
 from kubeboot.engine.events import Notice
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.locks import Locks
+from kubeboot.fleet.discovery import departed
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.runs.run import FleetRun
-from kubeboot.fleet.up import leaving, remove, server_lists
+from kubeboot.fleet.up import leaving, server_lists
 from kubeboot.fleet.up.leaving import Departure
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.objects.names import shortened
@@ -48,7 +49,7 @@ def _as_control_plane(machine: Machine) -> Machine:
 def _verified(run: FleetRun, cluster: Cluster, departure: Departure) -> Departure:
     """Drop the connection if it leads to a machine that this cluster must not reset."""
     reached = departure.reached
-    if reached is None or remove.is_still_there(cluster, reached, run.options.inventory):
+    if reached is None or departed.is_still_there(cluster, reached, run.options.inventory):
         return departure
     found = affiliation.classify(reached.view(), cluster.known)
     if found.may_reset:
@@ -58,13 +59,13 @@ def _verified(run: FleetRun, cluster: Cluster, departure: Departure) -> Departur
         departure,
         reached=None,
         absence=found.describe("the machine", cluster.known),
-        abandoned_node=node if node and node.name == remove.node_name(departure.machine) else None,
+        abandoned_node=node if node and node.name == departed.node_name(departure.machine) else None,
     )
 
 
 def _with_state(run: FleetRun, cluster: Cluster, departure: Departure) -> Departure:
     machine, reached = departure.machine, departure.reached
-    own, is_working = {*remove.known_addresses(machine, reached)}, reached is not None
+    own, is_working = {*departed.known_addresses(machine, reached)}, reached is not None
     if machine.role == "load_balancer":
         own.add(machine.access.host or machine.name)
     elif machine.role == "etcd" and run.etcd and run.etcd.invitation:
@@ -79,7 +80,7 @@ def _with_state(run: FleetRun, cluster: Cluster, departure: Departure) -> Depart
             return dataclasses.replace(departure, is_working=is_working)
         own = {*node.addresses}
         serves = any(address in own for address, _ in cluster.facts.control_planes)
-        is_working = is_working and serves and remove.is_ready(cluster, node)
+        is_working = is_working and serves and departed.is_ready(cluster, node)
     own.discard(endpoint.virtual_ip(cluster.facts.spec))
     return dataclasses.replace(departure, addresses=frozenset(own), is_working=is_working)
 
@@ -194,7 +195,7 @@ class Clients:
         read = [self.run.connector.reuse(machine) for machine in machines if machine.name in used]
         read += [each.reached for each in self.departures if each.reached]
         nodes = ((self.cluster.node_of(each.facts), each.entry) for each in read)
-        names = frozenset(node.name if node else remove.node_name(entry) for node, entry in nodes)
-        names |= {remove.node_name(each.machine) for each in self.departures}
+        names = frozenset(node.name if node else departed.node_name(entry) for node, entry in nodes)
+        names |= {departed.node_name(each.machine) for each in self.departures}
         balancers = {machine.name for machine in machines if machine.role == "load_balancer"}
         return CheckedClients(names, bool(balancers) and balancers <= used.keys())

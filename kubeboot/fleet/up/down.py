@@ -11,11 +11,11 @@ from kubeboot.engine.events import Emit, HostFinished, Notice
 from kubeboot.fleet.access import connect, locks, login
 from kubeboot.fleet.access.connect import ConnectedMachine, Connector, ConnectResult
 from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.fleet.runs import execute
+from kubeboot.fleet.runs import execute, hooks
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.results import MachineResults, run_finished, run_started
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.up import down_checks, hooks, leaving
+from kubeboot.fleet.up import down_checks, leaving
 from kubeboot.kube.clients.cached import ReadCache
 from kubeboot.plans import leave
 

@@ -15,8 +15,8 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access.connect import DISCOVERY_ROLES, ConnectedMachine, map_parallel
+from kubeboot.fleet.discovery import departed
 from kubeboot.fleet.options import FleetOptions
-from kubeboot.fleet.up import remove
 from kubeboot.inventory.model import GROUPS, Inventory
 from kubeboot.kube.clients.api import Api
 from kubeboot.kube.objects import cluster as kube_cluster
@@ -84,7 +84,7 @@ def _check_cluster(
         return known.name
     now = time.time() + lead.clock_offset
     unlisted = _find_unlisted(nodes, options.inventory, machines)
-    if missing := [name for name in unlisted if remove.is_reporting(api, name, now)]:
+    if missing := [name for name in unlisted if departed.is_reporting(api, name, now)]:
         raise errors.ConfigInvalid(
             f"the inventory lacks machines of this cluster: {', '.join(missing)}; nothing was changed",
             hint="add them to the inventory; to remove only some machines, take those out of the inventory "
@@ -149,9 +149,11 @@ def _find_unlisted(
     nodes: Sequence[kube_cluster.NodeInfo], inventory: Inventory, machines: Sequence[ConnectedMachine]
 ) -> list[str]:
     """Return the Nodes that match no machine of the inventory by name, address or machine ID."""
-    names = {remove.node_name(machine) for machine in inventory.machines}
+    names = {departed.node_name(machine) for machine in inventory.machines}
     names |= {node.name for machine in machines if (node := own_node.find(nodes, machine.facts))}
-    listed = {address for machine in inventory.machines for address in remove.known_addresses(machine, None)}
+    listed = {
+        address for machine in inventory.machines for address in departed.known_addresses(machine, None)
+    }
     return [node.name for node in nodes if node.name not in names and listed.isdisjoint(node.addresses)]
 
 
@@ -164,10 +166,10 @@ def _check_remains(
 ) -> str:
     """Check machines whose control planes are lost or already reset. They may serve another cluster now."""
     reached = {machine.name: machine for machine in connected}
-    planes = [remove.known_addresses(m, reached.get(m.name)) for m in inventory.with_role("control_plane")]
+    planes = [departed.known_addresses(m, reached.get(m.name)) for m in inventory.with_role("control_plane")]
     expected = frozenset[str]().union(*planes) if all(planes) else None
     unused = (reached[name] for name in reached.keys() - {machine.name for machine in machines})
-    stopping = frozenset(address for each in unused for address in remove.known_addresses(each.entry, each))
+    stopping = frozenset(address for each in unused for address in departed.known_addresses(each.entry, each))
     _check_each(
         machines, lambda machine: _require_abandoned(machine, files[machine.name], expected, stopping)
     )

@@ -16,14 +16,14 @@ from kubeboot.engine.events import Emit, Event, HostFinished, HostStage, Notice
 from kubeboot.engine.step import View
 from kubeboot.fleet.access import locks
 from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.discovery.departed import find_node, known_addresses
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.discovery.machine_state import address_of
+from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.execute import TaskRunner
+from kubeboot.fleet.runs.hooks import Hooks
 from kubeboot.fleet.runs.results import GOOD, MachineResults
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.up.etcd import EtcdMachines
-from kubeboot.fleet.up.hooks import Hooks
-from kubeboot.fleet.up.remove import find_node, known_addresses
 from kubeboot.host.model import machine_addresses
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.clients.api import NoApi

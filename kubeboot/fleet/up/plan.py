@@ -13,6 +13,7 @@ from kubeboot.engine.events import Emit, HostFinished, Notice, StepFinished
 from kubeboot.engine.step import CLUSTER
 from kubeboot.fleet.access import connect, login
 from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.discovery import departed
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.ipv6 import apply as add_ipv6
 from kubeboot.fleet.ipv6 import begin as ipv6
@@ -24,7 +25,7 @@ from kubeboot.fleet.runs.purpose import PLAN
 from kubeboot.fleet.runs.results import run_finished, run_started
 from kubeboot.fleet.runs.run import FleetRun, check_request, discover_cluster
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.up import address_checks, departures, plan_departures, remove, update
+from kubeboot.fleet.up import address_checks, departures, plan_departures, update
 from kubeboot.fleet.up.packages import RequireIp
 from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
 from kubeboot.inventory.model import Machine
@@ -77,7 +78,7 @@ class _ListedSteps:
 
 def _report_update(run: FleetRun, cluster: Cluster, listed: _ListedSteps) -> None:
     removed = update.removed_machines(run, cluster)
-    demoted = remove.find_demoted(cluster, run.pending, run.connector)
+    demoted = departed.find_demoted(cluster, run.pending, run.connector)
     run.pending = tuple(machine for machine in run.pending if machine not in demoted)
     with departures.connecting(run, cluster, removed, demoted) as leaving:
         departures.move_endpoint(run, cluster, leaving)
@@ -169,7 +170,7 @@ def _without_nodes(cluster: Cluster | None, names: set[str]) -> Cluster | None:
 def _nodes_of(run: FleetRun, machine: Machine) -> Iterator[NodeInfo]:
     """Yield the Nodes with the machine's name or address."""
     for peer in run.cluster.surroundings.peers if run.cluster else ():
-        if peer.name == remove.node_name(machine) or machine.address in peer.addresses:
+        if peer.name == departed.node_name(machine) or machine.address in peer.addresses:
             yield peer
 
 

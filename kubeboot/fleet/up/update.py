@@ -14,14 +14,14 @@ from kubeboot.config.node import Role
 from kubeboot.engine.events import HostFinished, Notice
 from kubeboot.fleet.access.connect import DISCOVERY_ROLES
 from kubeboot.fleet.access.locks import Locks
-from kubeboot.fleet.discovery import discover
+from kubeboot.fleet.discovery import departed, discover
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.runs import health, workers
 from kubeboot.fleet.runs.batches import worker_batches
 from kubeboot.fleet.runs.results import GOOD, TRY_AGAIN
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.up import departures, leaving, remove, server_lists
+from kubeboot.fleet.up import departures, leaving, server_lists
 from kubeboot.fleet.up.leaving import Departure
 from kubeboot.fleet.upgrade import workers as worker_versions
 from kubeboot.inventory.model import GROUPS, Machine
@@ -270,7 +270,7 @@ def expecting_new_members(tasks: dict[str, Task]) -> dict[str, Task]:
 def removed_machines(run: FleetRun, cluster: Cluster) -> tuple[Machine, ...]:
     """Return the machines that left the inventory. Raise ConfigInvalid if the cluster needs them."""
     options = run.options
-    removed = () if options.limit else remove.find_removed(cluster, options.inventory, run.connector)
+    removed = () if options.limit else departed.find_removed(cluster, options.inventory, run.connector)
     for role, (kind, use) in _ESSENTIAL.items():
         names = ", ".join(machine.name for machine in removed if machine.role == role)
         if names and not options.inventory.with_role(role):
@@ -298,7 +298,7 @@ def _confirm_removal(run: FleetRun, cluster: Cluster, removed: tuple[Machine, ..
 
 def _confirm_demotion(run: FleetRun, cluster: Cluster) -> tuple[Machine, ...]:
     """Return the demoted control planes if the user agrees, or else mark them as failed."""
-    demoted = remove.find_demoted(cluster, run.options.inventory.select(run.options.limit), run.connector)
+    demoted = departed.find_demoted(cluster, run.options.inventory.select(run.options.limit), run.connector)
     if not demoted or run.options.confirm_reset(tuple(m.name for m in demoted), cluster.known.name):
         return demoted
     run.results.fail({machine.name: _demotion_refused(machine) for machine in demoted})

@@ -23,10 +23,9 @@ from kubeboot.fleet.access import connect
 from kubeboot.fleet.discovery import owners_parts
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.options import UpgradeOptions
-from kubeboot.fleet.runs import health
+from kubeboot.fleet.runs import edited_manifests, health
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.up import edited_manifests
 from kubeboot.fleet.upgrade import kept_containerd, later_minors, snapshot_place
 from kubeboot.fleet.upgrade.begin import NextUpgrade
 from kubeboot.fleet.upgrade.snapshot_place import SnapshotPlace

@@ -13,10 +13,10 @@ from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd, Hooks, NodeOptions
 from kubeboot.fleet.access.connect import ConnectedMachine
-from kubeboot.fleet.discovery import from_cluster, record
+from kubeboot.fleet.discovery import from_cluster, record, topology
+from kubeboot.fleet.runs import hooks, last_task
 from kubeboot.fleet.runs.delivery import ArtifactSources, KnownCatalog
 from kubeboot.fleet.runs.tasks import TaskFactory
-from kubeboot.fleet.up import hooks, topology
 from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Access, Inventory, Machine
 from kubeboot.kube.objects import configmaps
@@ -63,7 +63,7 @@ def shop(inventory: Inventory) -> TaskFactory:
 def keep(api: FakeApi, *machines: Machine, **shown: str) -> None:
     inventory = Inventory("hosts.ini", machines)
     keys = {name.replace("_", "-"): (line,) for name, line in shown.items()}
-    task = record.record_task(Cluster(api), inventory, shop(inventory), keys)  # type: ignore[arg-type]
+    task = last_task.create(Cluster(api), inventory.machines, shop(inventory), keys)  # type: ignore[arg-type]
     secret = next(step for step in task.plan.steps if "kubeboot-fleet" in step.id)
     api.put(dict(secret.obj))  # type: ignore[attr-defined]
 

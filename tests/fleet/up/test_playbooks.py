@@ -12,8 +12,8 @@ import pytest
 from kubeboot.engine.events import Event, StepFinished
 from kubeboot.fleet.access import login
 from kubeboot.fleet.access.connect import ConnectedMachine
-from kubeboot.fleet.up import hooks
-from kubeboot.fleet.up.hooks import HookFailed, PlaybookRun
+from kubeboot.fleet.runs import hooks
+from kubeboot.fleet.runs.hooks import HookFailed, PlaybookRun
 from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.host import SshHost
 from kubeboot.host.ssh.login import Login

@@ -6,13 +6,13 @@ import dataclasses
 
 import pytest
 
-from kubeboot.fleet.access import exec
+from kubeboot.fleet import exec
 from kubeboot.fleet.access.connect import ConnectedMachine
-from kubeboot.fleet.discovery import discover
+from kubeboot.fleet.discovery import departed, discover
 from kubeboot.fleet.options import ExecOptions
 from kubeboot.fleet.runs import workers
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.up import apply, down, leaving, remove
+from kubeboot.fleet.up import apply, down, leaving
 from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Machine
 from kubeboot.plans import leave
@@ -91,7 +91,7 @@ def test_a_machine_dropped_from_the_inventory_is_removed_first_if_dead_and_else_
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     dead, living = (Machine(name, frozenset({"control_plane"})) for name in ("cp-8", "cp-9"))
-    monkeypatch.setattr(remove, "find_removed", lambda *_: (living, dead))
+    monkeypatch.setattr(departed, "find_removed", lambda *_: (living, dead))
     monkeypatch.setattr(leaving, "leave_tasks", lambda cluster, etcd, going, _: (leave_task(going.machine),))
     world.addresses["cp-9"] = "10.0.0.9"
     monkeypatch.setattr(leaving, "reset_task", lambda who, *_: world.task(who, command="reset"))

@@ -12,11 +12,11 @@ from kubeboot import errors
 from kubeboot.config.spec import Artifacts, ClusterSpec
 from kubeboot.engine.events import StepFinished
 from kubeboot.fleet.access.connect import ConnectedMachine
-from kubeboot.fleet.address_changes import moves
-from kubeboot.fleet.discovery import discover
+from kubeboot.fleet.discovery import departed, discover
 from kubeboot.fleet.options import FleetResult
+from kubeboot.fleet.runs import moves
 from kubeboot.fleet.runs.tasks import Task, TaskFactory
-from kubeboot.fleet.up import apply, plan, remove
+from kubeboot.fleet.up import apply, plan
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.clients.api import ApiAccessDenied
 from tests.fakes.api import FakeApi
@@ -269,7 +269,7 @@ def test_plan_allows_reusing_the_address_of_a_machine_that_is_being_removed(
     taken = f"10.0.0.{sum(b'w-9') % 250}"
     world.addresses, world.living = {"cp-1": "192.0.2.11", "w-1": taken}, ("192.0.2.11",)
     left = Machine("w-1", frozenset({"worker"}), address=taken)
-    monkeypatch.setattr(remove, "find_removed", lambda *_: (left,))
+    monkeypatch.setattr(departed, "find_removed", lambda *_: (left,))
     assert world.states(world.plan("cp-1", "w-9"))["w-9"] != "failed"
 
 

@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from kubeboot import errors
+from kubeboot.fleet.discovery import departed
+from kubeboot.fleet.runs import etcd
 from kubeboot.fleet.runs.tasks import TaskFactory
-from kubeboot.fleet.up import etcd, remove
 from kubeboot.inventory.model import Machine
 from kubeboot.preflight.model import Finding
 from tests.fakes.fleet import PLANES, VOTERS, World, done
@@ -82,7 +83,7 @@ def test_an_inventory_that_drops_all_dedicated_etcd_machines_is_refused(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world.members |= {*PLANES}
-    monkeypatch.setattr(remove, "find_removed", lambda *_: (Machine("e-1", frozenset({"etcd"})),))
+    monkeypatch.setattr(departed, "find_removed", lambda *_: (Machine("e-1", frozenset({"etcd"})),))
     for verb in (world.up, world.plan):
         with pytest.raises(errors.ConfigInvalid) as raised:
             verb(*PLANES)

@@ -17,7 +17,7 @@ from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Target
 from kubeboot.engine.values import Values
 from kubeboot.fleet.options import FleetOptions, UpgradeOptions
-from kubeboot.fleet.up import edited_manifests
+from kubeboot.fleet.runs import edited_manifests
 from kubeboot.fleet.upgrade import checks
 from kubeboot.fleet.upgrade.begin import NextUpgrade
 from kubeboot.host.model import Facts

@@ -16,11 +16,11 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.engine.events import StepFinished
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult
-from kubeboot.fleet.address_changes import moves
-from kubeboot.fleet.address_changes.moved_together import MovedTogether
 from kubeboot.fleet.discovery import discover, machine_state
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.discovery.machine_state import ControlPlaneState
+from kubeboot.fleet.discovery.moved_together import MovedTogether
+from kubeboot.fleet.runs import moves
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up import update

@@ -13,9 +13,9 @@ from kubeboot.components.etcd import etcd_machine, local_member
 from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult, SshDialler, map_parallel
-from kubeboot.fleet.address_changes.moved_together import moved_addresses
+from kubeboot.fleet.discovery import topology
 from kubeboot.fleet.discovery.machine_state import read_etcd_machine
-from kubeboot.fleet.up import topology
+from kubeboot.fleet.discovery.moved_together import moved_addresses
 from kubeboot.host import model
 from kubeboot.inventory.model import Inventory
 from kubeboot.kube.etcd import etcd_api

@@ -19,13 +19,13 @@ from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.access.locks import Locks
-from kubeboot.fleet.address_changes.moved_together import MovedTogether
+from kubeboot.fleet.discovery import topology
 from kubeboot.fleet.discovery.machine_state import ControlPlaneState
+from kubeboot.fleet.discovery.moved_together import MovedTogether
 from kubeboot.fleet.runs import health
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.results import GOOD
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.up import topology
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, PEER_PORT, Etcd, Member, NoEtcd
 from kubeboot.pki import addresses

@@ -23,11 +23,12 @@ from kubeboot.engine.events import HostFinished
 from kubeboot.engine.step import Drift, Ok, View
 from kubeboot.engine.values import Values
 from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult, SshDialler
+from kubeboot.fleet.runs import etcd as fleet_etcd
+from kubeboot.fleet.runs import hooks
+from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.up import etcd as fleet_etcd
-from kubeboot.fleet.up import hooks, leaving
-from kubeboot.fleet.up.etcd import EtcdMachines
+from kubeboot.fleet.up import leaving
 from kubeboot.fleet.up.leaving import Departure
 from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Inventory, Machine

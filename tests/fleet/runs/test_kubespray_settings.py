@@ -12,7 +12,8 @@ from kubeboot import errors
 from kubeboot.config import cri
 from kubeboot.config.spec import ClusterSpec, Networking
 from kubeboot.engine.events import Notice
-from kubeboot.fleet.up import kubespray_settings, topology
+from kubeboot.fleet.discovery import topology
+from kubeboot.fleet.runs import kubespray_settings
 from kubeboot.host.model import Facts
 from kubeboot.inventory import ansible
 from kubeboot.inventory.model import Inventory, Machine

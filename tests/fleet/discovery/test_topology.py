@@ -8,7 +8,7 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd, LoadBalancer
-from kubeboot.fleet.up import topology
+from kubeboot.fleet.discovery import topology
 from kubeboot.inventory.model import Inventory, Machine
 
 ELSEWHERE = ExternalEtcd(endpoints=("https://192.0.2.9:2379",))

@@ -18,8 +18,9 @@ from kubeboot.engine.step import CLUSTER, Drift, Ok, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.fleet.up import down, hooks
-from kubeboot.fleet.up.hooks import AnsibleEvents, AnsibleLogin, PlaybookRun
+from kubeboot.fleet.runs import hooks
+from kubeboot.fleet.runs.hooks import AnsibleEvents, AnsibleLogin, PlaybookRun
+from kubeboot.fleet.up import down
 from kubeboot.host.model import Facts
 from kubeboot.inventory import ansible, ansible_programs
 from kubeboot.inventory.model import Access, Inventory, Machine

@@ -13,9 +13,8 @@ import pytest
 from kubeboot import errors
 from kubeboot.actions.machine.affiliation import KnownCluster
 from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult
-from kubeboot.fleet.discovery import record
+from kubeboot.fleet.discovery import departed, record
 from kubeboot.fleet.discovery.discover import Cluster
-from kubeboot.fleet.up import remove
 from kubeboot.host.model import Facts, Nic
 from kubeboot.inventory.model import Access, Inventory, Machine
 from kubeboot.kube.objects import cluster as kube_cluster
@@ -55,7 +54,7 @@ def cluster(*ready: str) -> Any:
 
 
 def of(name: str, address: str | None = None, host: str | None = None, *, ready: tuple[str, ...] = ()) -> str:
-    return remove.find_node(cluster(*ready), Machine(name, WORKER, Access(host=host), address), None).name
+    return departed.find_node(cluster(*ready), Machine(name, WORKER, Access(host=host), address), None).name
 
 
 @pytest.mark.parametrize(("seconds", "is_gone"), [(100, True), (10, False)])
@@ -69,10 +68,10 @@ def test_a_ready_node_counts_as_down_if_its_lease_is_stale(seconds: int, is_gone
     found.api.time = now.timestamp()
     machine = Machine("ip-10-0-0-1", WORKER, address="10.0.0.1")
     if is_gone:
-        assert remove.find_node(found, machine, None).name == "ip-10-0-0-1"
+        assert departed.find_node(found, machine, None).name == "ip-10-0-0-1"
     else:
         with pytest.raises(errors.KubebootError, match="cannot be determined"):
-            remove.find_node(found, machine, None)
+            departed.find_node(found, machine, None)
 
 
 def test_a_dead_machine_is_matched_to_a_node_by_address_regardless_of_name() -> None:
@@ -84,7 +83,7 @@ def test_a_dead_machine_is_matched_to_a_node_by_address_regardless_of_name() -> 
 def test_a_reachable_machine_is_matched_to_a_node_by_machine_id() -> None:
     host: Any = FakeHost("w-2")
     reached = ConnectedMachine(Machine("w-2", WORKER), host, Facts("w-2", machine_id="id-1", joined=True))
-    assert remove.find_node(cluster(), reached.entry, reached) is NODES[0]
+    assert departed.find_node(cluster(), reached.entry, reached) is NODES[0]
 
 
 @pytest.mark.parametrize(
@@ -122,13 +121,13 @@ def test_an_ambiguous_match_is_refused_to_protect_another_machines_node(
 
 
 def test_a_machine_whose_node_is_already_deleted_keeps_its_address_for_etcd_removal() -> None:
-    found = remove.find_node(cluster(), Machine("w-9", WORKER, address="10.0.0.9"), None)
+    found = departed.find_node(cluster(), Machine("w-9", WORKER, address="10.0.0.9"), None)
     assert (found.name, found.addresses) == ("w-9", ("10.0.0.9",))
 
 
 def test_another_machine_that_now_has_the_address_is_not_removed_instead() -> None:
     """w-1 no longer exists, and another machine was created at its address."""
-    found = remove.find_node(cluster("ip-10-0-0-1"), Machine("w-1", WORKER, address="10.0.0.1"), None)
+    found = departed.find_node(cluster("ip-10-0-0-1"), Machine("w-1", WORKER, address="10.0.0.1"), None)
     assert (found.name, found.addresses) == ("w-1", ())
 
 
@@ -163,8 +162,8 @@ def test_a_worker_at_a_control_planes_address_is_demoted_only_if_it_is_that_mach
     """Either cp-2 is powered off and w-9 has its address, or w-9 is cp-2 under another name."""
     worker = Machine("w-9", WORKER, address="10.0.0.2")
     for machine_id, demoted in (("id-9", ()), ("id-2", (worker,))):
-        assert remove.find_demoted(of_planes(), (worker,), Reached(**{"w-9": machine_id})) == demoted  # type: ignore[arg-type]
-    assert remove.find_demoted(of_planes(), (worker,), Reached()) == (), "it does not answer"  # type: ignore[arg-type]
+        assert departed.find_demoted(of_planes(), (worker,), Reached(**{"w-9": machine_id})) == demoted  # type: ignore[arg-type]
+    assert departed.find_demoted(of_planes(), (worker,), Reached()) == (), "it does not answer"  # type: ignore[arg-type]
 
 
 def test_a_machine_counts_as_removed_even_if_another_one_has_its_address(
@@ -175,7 +174,7 @@ def test_a_machine_counts_as_removed_even_if_another_one_has_its_address(
     heir = dataclasses.replace(stored, name="cp-4")
     for machine_id, removed in (("id-4", (stored,)), ("id-2", ())):
         way: Any = Reached(**{"cp-4": machine_id})
-        assert remove.find_removed(of_planes(), Inventory("hosts", (heir,)), way) == removed
+        assert departed.find_removed(of_planes(), Inventory("hosts", (heir,)), way) == removed
 
 
 def test_a_machine_named_after_its_address_is_not_removed_when_the_address_changes(
@@ -186,7 +185,7 @@ def test_a_machine_named_after_its_address_is_not_removed_when_the_address_chang
     listed = dataclasses.replace(stored, name="10.0.0.62", address="10.0.0.62")
     for machine_id, removed in (("id-2", ()), ("id-9", (stored,))):
         way: Any = Reached(**{"10.0.0.62": machine_id})
-        assert remove.find_removed(of_planes(), Inventory("hosts", (listed,)), way) == removed
+        assert departed.find_removed(of_planes(), Inventory("hosts", (listed,)), way) == removed
 
 
 @pytest.mark.parametrize(
@@ -198,7 +197,7 @@ def test_the_machine_at_a_removed_machines_address_is_reset_only_if_it_is_the_sa
     machine_id: str, joined: bool, same: bool
 ) -> None:
     there = reached(Machine("cp-2", WORKER, address="10.0.0.2"), machine_id, joined=joined)
-    assert remove.is_still_there(of_planes(), there, Inventory("hosts", (Machine("cp-1", WORKER),))) is same
+    assert departed.is_still_there(of_planes(), there, Inventory("hosts", (Machine("cp-1", WORKER),))) is same
 
 
 @pytest.mark.parametrize(
@@ -212,12 +211,12 @@ def test_the_machine_at_a_removed_machines_address_is_reset_only_if_it_is_the_sa
 )
 def test_a_machine_with_a_different_name_in_another_inventory_is_not_removed(called: Machine) -> None:
     known = (Machine("first", WORKER, address="10.0.0.1"), Machine("w-2", WORKER, Access(host="w-2.example")))
-    assert remove.not_in_inventory(cluster(), known, Inventory("hosts.ini", (called,))) == known[1:]
+    assert departed.not_in_inventory(cluster(), known, Inventory("hosts.ini", (called,))) == known[1:]
 
 
 def test_machines_that_share_the_loopback_address_are_distinguished() -> None:
     one, two = (Machine(name, WORKER, Access(host="127.0.0.1")) for name in ("vm-1", "vm-2"))
-    assert remove.not_in_inventory(cluster(), (one, two), Inventory("hosts.ini", (one,))) == (two,)
+    assert departed.not_in_inventory(cluster(), (one, two), Inventory("hosts.ini", (one,))) == (two,)
 
 
 class Way:
@@ -241,7 +240,7 @@ class Way:
 def refused_names(way: Way, there: Any, *names: str) -> list[str]:
     machines = tuple(Machine(name, WORKER) for name in names)
     try:
-        remove.require_node_names(there, Inventory("hosts", machines, ansible_path="hosts"), machines, way)  # type: ignore[arg-type]
+        departed.require_node_names(there, Inventory("hosts", machines, ansible_path="hosts"), machines, way)  # type: ignore[arg-type]
     except errors.ConfigInvalid as error:
         assert error.reason == "KB_INVENTORY"
         return str(error.output).splitlines()
@@ -263,4 +262,4 @@ def test_a_machine_that_is_already_a_node_may_have_any_inventory_name() -> None:
 
 def test_a_removed_machine_is_identified_by_its_stored_node_name() -> None:
     gone = Machine("web_1", WORKER, node_name="w-2", address="2001:db8::9")
-    assert remove.node_name(gone) == "w-2"
+    assert departed.node_name(gone) == "w-2"

@@ -16,12 +16,12 @@ from kubeboot.components.etcd import local_member
 from kubeboot.components.etcd.external_etcd import EnsureEtcdServers
 from kubeboot.engine.events import HostFinished
 from kubeboot.fleet.access.connect import ConnectedMachine
-from kubeboot.fleet.address_changes import moved_members
-from kubeboot.fleet.address_changes.moved_together import MovedTogether
 from kubeboot.fleet.discovery.machine_state import ControlPlaneState
+from kubeboot.fleet.discovery.moved_together import MovedTogether
 from kubeboot.fleet.runs import health
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.tasks import Task
+from kubeboot.fleet.up import moved_members
 from kubeboot.host.model import Facts, Nic
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.etcd import etcd_snapshot

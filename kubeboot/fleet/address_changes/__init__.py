@@ -1,1 +1,0 @@
-"""Repairs a cluster after the IP addresses of its machines have changed."""
