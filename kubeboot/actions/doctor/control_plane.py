@@ -196,10 +196,10 @@ def unencrypted_secrets(local: MemberClient, directory: str) -> Iterable[Finding
 
 
 def _unreadable_secrets(context: DoctorContext, admin: bytes, server: str) -> Iterable[Finding]:
-    """Report an API server that cannot decrypt Secrets, which shows as a failure to list them."""
+    """Report an API server that can read other objects from etcd, but cannot decrypt Secrets."""
     api = client.from_kubeconfig(admin, context.host.dial, server=f"https://{server}")
     try:
-        api.version()
+        api.get("v1", "Namespace", "kube-system")
     except errors.KubebootError:
         return
     try:

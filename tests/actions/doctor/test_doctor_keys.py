@@ -16,7 +16,7 @@ from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config.spec import ApiServer, Argument, ClusterSpec
 from kubeboot.kube.clients import client
-from kubeboot.kube.clients.api import ApiError
+from kubeboot.kube.clients.api import ApiError, ApiUnavailable
 from kubeboot.kube.clients.http import Response
 from kubeboot.pki import kubeconfig
 from kubeboot.preflight.model import Finding
@@ -82,12 +82,22 @@ def test_an_api_server_that_cannot_read_secrets_is_reported(monkeypatch: pytest.
         if "192.0.2.12" in self.server:
             raise ApiError("unable to transform key: no matching prefix found", status=500)
 
-    monkeypatch.setattr(client.Client, "version", lambda self: "v1.37.3")
+    monkeypatch.setattr(client.Client, "get", lambda self, *what: {})
     monkeypatch.setattr(client.Client, "list", listed)
     [said] = control_plane.encryption(encrypted())
     assert said.name == "Encryption-192.0.2.12:6443" and "no matching prefix" in said.message
     assert list(control_plane.encryption(well())) == []
     assert list(control_plane.encryption(dataclasses.replace(encrypted(), control_plane=False))) == []
+
+
+def test_an_api_server_without_etcd_is_not_blamed_on_encryption(monkeypatch: pytest.MonkeyPatch) -> None:
+    def time_out(self: client.Client, *what: object) -> None:
+        raise ApiUnavailable("timed out")
+
+    monkeypatch.setattr(client.Client, "version", lambda self: "v1.37.3")
+    monkeypatch.setattr(client.Client, "get", time_out)
+    monkeypatch.setattr(client.Client, "list", time_out)
+    assert list(control_plane.encryption(encrypted())) == []
 
 
 @pytest.mark.parametrize(
