@@ -25,7 +25,6 @@ class RunOptions:
     ignore_preflight: frozenset[str] = frozenset()
     install_packages: bool = False
     dry_run: bool = False
-    timeout_scale: float = 1.0
 
 
 @dataclasses.dataclass(frozen=True)
@@ -108,7 +107,6 @@ class ResetOptions:
     """Options of `reset`. `force`: reset even if the cluster cannot be updated or etcd would lose quorum."""
 
     dry_run: bool = False
-    timeout_scale: float = 1.0
     force: bool = False
 
 
@@ -198,7 +196,6 @@ class EtcdRestoreOptions:
 
     path: str
     dry_run: bool = False
-    timeout_scale: float = 1.0
 
 
 @dataclasses.dataclass(frozen=True)
@@ -206,7 +203,6 @@ class EtcdRecoverOptions:
     """Options of `etcd recover`."""
 
     dry_run: bool = False
-    timeout_scale: float = 1.0
 
 
 @dataclasses.dataclass(frozen=True)

@@ -58,15 +58,14 @@ def upgrade_worker(
     emit: Emit,
     *,
     drain_seconds: float | None,
-    timeout_scale: float = 1.0,
     dry: bool = False,
 ) -> NodeUpgradeResult:
     """Upgrade this worker with the kubelet's credentials. It is not drained if `drain_seconds` is None."""
-    host = LocalView(timeout_scale=timeout_scale)
+    host = LocalView()
     api, cluster = _read_cluster(host)
     unfinished_changes.require_allowed("upgrade node", cluster.changes)
     version = _require_version(host, cluster)
-    node, plan = _plan(spec, host, cluster, version, emit, timeout_scale, dry=dry)
+    node, plan = _plan(spec, host, cluster, version, emit, dry=dry)
     drain, uncordon = None, plans.plan_uncordon(node.name, node.name, version)
     running = host.kubelet_version() or _running_version(api, node.name)
     if drain_seconds is not None and versions.is_other_minor(running, version):
@@ -77,8 +76,8 @@ def upgrade_worker(
         if drain:
             emit(Notice("info", f"{node.name} is drained first, and uncordoned once it runs {version}"))
         return NodeUpgradeResult(node.name, version, 0, 0)
-    target = LocalHost(node.name, timeout_scale)
-    run = functools.partial(run_plan, host=target, api=api, emit=emit, timeout_scale=timeout_scale)
+    target = LocalHost(node.name)
+    run = functools.partial(run_plan, host=target, api=api, emit=emit)
     if drain:
         if host.kubelet_version():
             run(plans.plan_reconnection(plan, node.name, running), emit=without_frame(emit))
@@ -135,7 +134,6 @@ def _plan(
     cluster: ClusterFacts,
     version: str,
     emit: Emit,
-    timeout_scale: float,
     *,
     dry: bool,
 ) -> tuple[NodeSettings, Plan]:
@@ -145,7 +143,7 @@ def _plan(
     machine = settings.Machine(
         facts, "worker", existing_settings.read_node(host, member), address, is_running=True
     )
-    spec, node = settings.resolve_machine(spec, machine, timeout_scale=timeout_scale)
+    spec, node = settings.resolve_machine(spec, machine)
     source = artifact_source.select(spec, facts.arch, emit, role="worker", dry=dry)
     plan = join_plan.plan_worker(spec, node, source, cluster)
     return node, plans.plan_machine(plan, node, version)

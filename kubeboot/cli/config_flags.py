@@ -100,7 +100,6 @@ class RunFields(TypedDict):
     ignore_preflight: frozenset[str]
     install_packages: bool
     dry_run: bool
-    timeout_scale: float
 
 
 def run_fields(params: Mapping[str, Any], configured: RunSettings) -> RunFields:
@@ -111,7 +110,6 @@ def run_fields(params: Mapping[str, Any], configured: RunSettings) -> RunFields:
         ignore_preflight=frozenset(ignored),
         install_packages=params["install_packages"],
         dry_run=params["dry_run"] or configured.dry_run,
-        timeout_scale=params["timeout_scale"],
     )
 
 

@@ -109,7 +109,6 @@ def options_for(
         skip=config_flags.skipped_phases((*params["skip_phases"], *loaded.run.skip_phases)),
         install_packages=params.get("install_packages", False),
         ignore_preflight=frozenset(params.get("ignore_preflight_errors", ())),
-        timeout_scale=params.get("timeout_scale", 1.0),
     )
 
 
@@ -160,7 +159,6 @@ def _build_local_options(ctx: click.Context, params: Mapping[str, Any]) -> tuple
         spec=spec,
         inventory=Inventory("this machine", (machine,)),
         ignore_preflight=frozenset(params.get("ignore_preflight_errors", ())),
-        timeout_scale=params.get("timeout_scale", 1.0),
     )
     return run_options, _login_prompter(ctx, params)
 
@@ -314,7 +312,6 @@ def _login_prompter(ctx: click.Context, params: Mapping[str, Any]) -> LoginPromp
         lambda question: _ask_secret(runtime, question) or None if prompt.is_interactive(runtime) else None,
         **answers,
         on_connected=lambda machine, facts: _note_machine(runtime, machine, facts),
-        timeout_scale=params.get("timeout_scale", 1.0),
     )
 
 

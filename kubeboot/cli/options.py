@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from kubeboot import timeouts
 from kubeboot.cli.runtime import Runtime
 
 if TYPE_CHECKING:
@@ -133,18 +134,15 @@ dry_run_option = click.option(
 )
 
 
-def _scale_requests(ctx: click.Context, param: click.Parameter, factor: float) -> float:
-    """A factor below 1 only shortens waits: a request's timeouts already begin at one second."""
-    from kubeboot.kube.clients import timeouts
-
+def _scale_timeouts(ctx: click.Context, param: click.Parameter, factor: float) -> None:
     if not ctx.resilient_parsing:
-        ctx.find_root().with_resource(timeouts.scaled_by(max(1.0, factor)))
-    return factor
+        ctx.find_root().with_resource(timeouts.scaled_by(factor))
 
 
 timeout_scale_option = click.option(
     "--timeout-scale",
-    callback=_scale_requests,
+    callback=_scale_timeouts,
+    expose_value=False,
     type=Factor(),
     default=1.0,
     metavar="FACTOR",

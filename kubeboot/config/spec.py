@@ -238,6 +238,12 @@ class HostEntry(Model):
     taints: tuple[Taint, ...] | None = None
     cri_socket: str | None = None
 
+    @property
+    def node(self) -> NodeOptions:
+        """Return the fields that the section `node` also has, except for the name."""
+        shared = (self.model_fields_set & NodeOptions.model_fields.keys()) - {"name"}
+        return NodeOptions(**{name: getattr(self, name) for name in shared})
+
 
 class Hooks(BaseModel):
     """Paths of playbooks that `kubeboot up` runs once on each machine, before and after all other changes.

@@ -14,7 +14,7 @@ import re
 import time
 from collections.abc import Iterable, Iterator
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.engine.known_causes import CAUSES, Cause
 from kubeboot.host.api import HostView
 from kubeboot.host.cri.logs import parse_line
@@ -63,7 +63,6 @@ class FailedWait:
     last: str
     explanation: str = ""
     seconds: float = 0.0
-    timeout_scale: float = 1.0
 
     @property
     def messages(self) -> tuple[str, ...]:
@@ -133,8 +132,8 @@ def find_cause(lines: Iterable[LogLine], host: HostView | None = None) -> Likely
 
 def _read_logs(host: HostView, wait: FailedWait) -> Iterator[LogLine]:
     """Yield the log lines from the time of the failure, of the components that the wait concerns."""
-    stopped_age = wait.seconds + BEFORE_WAIT * wait.timeout_scale
-    running_age = min(stopped_age, RECENT * wait.timeout_scale)
+    stopped_age = wait.seconds + timeouts.scaled(BEFORE_WAIT)
+    running_age = min(stopped_age, timeouts.scaled(RECENT))
     for unit in ("containerd", "kubelet"):
         is_active = host.unit(f"{unit}.service").active == "active"
         if is_active and unit == "containerd":
@@ -160,7 +159,7 @@ def _read_logs(host: HostView, wait: FailedWait) -> Iterator[LogLine]:
 def _read_events(api: ApiView, wait: FailedWait, now: float) -> Iterator[LogLine]:
     """Yield the messages of the cluster's events for the objects that the wait concerns."""
     try:
-        failures = read_failures(api, now - wait.seconds - BEFORE_WAIT * wait.timeout_scale)
+        failures = read_failures(api, now - wait.seconds - timeouts.scaled(BEFORE_WAIT))
     except errors.KubebootError:  # there is no API server, or it denies the request
         return
     for failure in failures:

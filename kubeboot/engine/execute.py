@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from pathlib import PurePosixPath
 from typing import Any, Protocol, cast
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.engine.edits.guard import EditGuard
 from kubeboot.engine.events import Event, Notice, StepWaiting
 from kubeboot.engine.failpoints import NO_FAILPOINTS, FailpointHook
@@ -71,7 +71,6 @@ class RunContext:
     emit: Callable[[Event], None]
     stop: threading.Event
     """Set when the user interrupts the run."""
-    timeout_scale: float = 1.0
     failpoints: FailpointHook = NO_FAILPOINTS
     failed: threading.Event = dataclasses.field(default_factory=threading.Event)
     """Set when a step has failed, so that the run cannot succeed any more."""
@@ -193,8 +192,8 @@ def wait_for(
 
     With `may_give_up`, the wait ends as soon as the condition reports that it can never be met.
     """
-    timeout = condition.deadline * run.timeout_scale
-    check_interval = FAILURE_CHECK_INTERVAL * run.timeout_scale
+    timeout = timeouts.scaled(condition.deadline)
+    check_interval = timeouts.scaled(FAILURE_CHECK_INTERVAL)
     start = time.monotonic()
     end, next_check = start + timeout, start + check_interval
     reported, shortened = "", False
@@ -207,24 +206,22 @@ def wait_for(
             run.emit(StepWaiting(step.id, step.on, condition.sentence, timeout, state))
             reported = state
         if run.failed.is_set() and not shortened:
-            end, shortened = min(end, time.monotonic() + GRACE * run.timeout_scale), True
+            end, shortened = min(end, time.monotonic() + timeouts.scaled(GRACE)), True
         if may_give_up and isinstance(condition, GivesUp) and time.monotonic() > next_check:
             next_check = time.monotonic() + check_interval
             if (error := condition.give_up(target.view)) is not None:
                 raise error
         if time.monotonic() > end:
-            raise _timed_out(condition, target, state, time.monotonic() - start, run.timeout_scale)
+            raise _timed_out(condition, target, state, time.monotonic() - start)
         if run.stop.wait(max(POLL_SECONDS, (time.thread_time() - cpu_before) / MAX_CPU_SHARE)):
             raise errors.Interrupted(f"stopped while waiting for {condition.sentence}")
 
 
-def _timed_out(
-    condition: Condition, target: Target, state: str, waited: float, scale: float
-) -> errors.TimedOut:
+def _timed_out(condition: Condition, target: Target, state: str, waited: float) -> errors.TimedOut:
     from kubeboot.engine import diagnosis  # a hundred patterns, only needed after a failure
 
     logs = condition.explain(target.view)
-    wait = diagnosis.FailedWait(condition.sentence, state, logs, waited, scale)
+    wait = diagnosis.FailedWait(condition.sentence, state, logs, waited)
     found = diagnosis.diagnose(target.host, wait, target.api)
     return errors.TimedOut(
         f"waited {waited:.0f}s for {condition.sentence}: {state}",

@@ -49,7 +49,6 @@ def run(
     *,
     stop: threading.Event | None = None,
     values: Values | None = None,
-    timeout_scale: float = 1.0,
     failpoints: FailpointHook = NO_FAILPOINTS,
 ) -> Outcome:
     """Run all steps of the plan. `hosts` maps each host name, and CLUSTER, to its context.
@@ -57,7 +56,7 @@ def run(
     If a step fails, only the steps that depend on it are skipped. Any error other than KubebootError is a
     bug, and is raised when the running steps have finished.
     """
-    context = RunContext(values or Values(), emit, stop or threading.Event(), timeout_scale, failpoints)
+    context = RunContext(values or Values(), emit, stop or threading.Event(), failpoints)
     names = tuple(name for name in hosts if name != CLUSTER)
     emit(RunStarted(plan.command, plan.title, len(plan.steps), names))
     return _Run(plan, hosts, context).run()
@@ -132,7 +131,7 @@ class _Run:
                 Notice("warning", "the new configuration does not work: restoring the previous one", step.on)
             )
             if step.settle is not None:
-                not_failed = RunContext(context.values, context.emit, context.stop, context.timeout_scale)
+                not_failed = RunContext(context.values, context.emit, context.stop)
                 # the recorded crashes were caused by the new configuration
                 wait_for(step, step.settle, target, not_failed, may_give_up=False)
             rest = "the rest of " if restored.kept else ""

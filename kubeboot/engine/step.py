@@ -143,7 +143,7 @@ class Condition(Protocol):
 
     @property
     def deadline(self) -> float:
-        """Seconds, before scaling by the run's timeout scale."""
+        """Seconds, before --timeout-scale is applied."""
         ...
 
     def unmet_reason(self, view: View, values: Values) -> str | None:

@@ -31,7 +31,6 @@ class FleetOptions:
     skip: frozenset[str] = frozenset()
     ignore_preflight: frozenset[str] = frozenset()
     install_packages: bool = False
-    timeout_scale: float = 1.0
     catalogs: Mapping[str, Catalog] = dataclasses.field(default_factory=dict)
     """With --from: binaries and images of the cluster's machines, by architecture."""
     default_conflicts: tuple[Problem, ...] = ()

@@ -18,6 +18,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import IO, cast
 
+from kubeboot import timeouts
 from kubeboot.host import commands, containerd, datagrams, files, locks, parse, proc, selinux, transfer
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.base import CommandTarget, CommandView
@@ -26,12 +27,11 @@ from kubeboot.host.model import UMASK, Listener, Mount, Process, Stat, Unit
 
 
 class LocalView(CommandView):
-    """This machine, read-only. Timeouts of commands and connections are multiplied by `timeout_scale`."""
+    """This machine, read-only."""
 
-    def __init__(self, name: str | None = None, timeout_scale: float = 1.0) -> None:
+    def __init__(self, name: str | None = None) -> None:
         name = name or os.uname().nodename
-        super().__init__(name, functools.partial(run, scale=timeout_scale))
-        self._scale = timeout_scale
+        super().__init__(name, run)
 
     def with_cached_commands(self) -> LocalView:
         """Return a view that reuses the result of each command. It must not outlive a change."""
@@ -117,7 +117,7 @@ class LocalView(CommandView):
 
     def dial(self, address: str, port: int, timeout: float = 5.0) -> socket.socket:
         """Open a TCP connection; OSError if that fails."""
-        return socket.create_connection((address, port), timeout * self._scale)
+        return socket.create_connection((address, port), timeouts.scaled(timeout))
 
     def ping(self, address: str, size: int) -> bool:
         """Return whether an ICMP echo request of this size is answered."""
@@ -131,8 +131,8 @@ class LocalView(CommandView):
 class LocalHost(LocalView, CommandTarget):
     """This machine, with read and write access."""
 
-    def __init__(self, name: str | None = None, timeout_scale: float = 1.0) -> None:
-        super().__init__(name, timeout_scale)
+    def __init__(self, name: str | None = None) -> None:
+        super().__init__(name)
         self._locks: dict[str, locks.HeldLock] = {}
 
     @contextlib.contextmanager
@@ -240,9 +240,9 @@ _NOT_EXECUTABLE = 126
 _NO_COMMAND = (errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.ENOEXEC)
 
 
-def run(argv: tuple[str, ...], stdin: Iterable[bytes], deadline: float, scale: float = 1.0) -> Result:
+def run(argv: tuple[str, ...], stdin: Iterable[bytes], deadline: float) -> Result:
     """Run a command to completion, in the C locale; the terminal's Ctrl-C does not reach it."""
-    deadline *= scale
+    deadline = timeouts.scaled(deadline)
     path = f"{SEARCH_PATH}:{os.environ.get('PATH', '')}"
     try:
         child = _start(argv, path)

@@ -18,6 +18,7 @@ from typing import Any
 from kubeboot import errors
 from kubeboot.config import syntax
 from kubeboot.config.node import Role
+from kubeboot.config.spec import NodeOptions, Taint
 from kubeboot.inventory import (
     ansible_limits,
     ansible_messages,
@@ -402,9 +403,11 @@ def parse_machine(name: str, roles: Iterable[Role], variables: Variables, folder
         roles=roles,
         access=login,
         address=_text(variables, _ADDRESS),
-        labels=tuple(sorted((key, value) for key, value in labels.items() if value is not None)),
+        node=NodeOptions(
+            labels={key: value for key, value in sorted(labels.items()) if value is not None},
+            taints=_taints(variables.get(_TAINTS), roles),
+        ),
         removed_labels=tuple(sorted(key for key, value in labels.items() if value is None)),
-        taints=_taints(variables.get(_TAINTS), roles),
         bundle=_text(variables, (_BUNDLE,)),
         node_name=_text(variables, (NODE_NAME_VARIABLE,)) if is_node else None,
     )
@@ -534,7 +537,7 @@ def _file(text: str, folder: Path) -> str:
     return str(beside if not path.is_absolute() and beside.exists() else path)
 
 
-def _taints(value: object, roles: frozenset[Role]) -> tuple[tuple[str, str, str], ...] | None:
+def _taints(value: object, roles: frozenset[Role]) -> tuple[Taint, ...] | None:
     """Parse kubespray's `node_taints`. As in kubespray, a control plane in kube_node runs pods."""
     taints = variable_types.structure(value)
     if taints or isinstance(taints, list | tuple):
@@ -543,13 +546,13 @@ def _taints(value: object, roles: frozenset[Role]) -> tuple[tuple[str, str, str]
     return () if {"control_plane", "worker"} <= roles else None
 
 
-def _taint(text: str) -> tuple[str, str, str]:
+def _taint(text: str) -> Taint:
     taint = _TAINT.match(text)
     if taint is None:
         raise ValueError(f"the taint `{text}` does not have the form KEY=VALUE:EFFECT")
     if problem := syntax.check_label_key(taint[1]) or syntax.check_label_value(taint[2] or ""):
         raise ValueError(f"the taint `{text}`: {problem}")
-    return taint[1], taint[2] or "", taint[3]
+    return Taint.model_validate({"key": taint[1], "value": taint[2] or "", "effect": taint[3]})
 
 
 # An inventory for Ansible, with an ssh_config for each machine, so that it logs in as kubeboot does.

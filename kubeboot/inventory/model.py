@@ -10,7 +10,7 @@ from typing import Any
 
 from kubeboot import errors
 from kubeboot.config.node import ROLES, Role
-from kubeboot.config.spec import ClusterSpec, HostEntry
+from kubeboot.config.spec import ClusterSpec, HostEntry, NodeOptions
 from kubeboot.inventory.kubespray import Translated
 
 GROUPS: Mapping[Role, str] = {
@@ -58,15 +58,12 @@ class Machine:
     access: Access = Access()
     address: str | None = None
     """The machine's address within the cluster."""
-    labels: tuple[tuple[str, str], ...] = ()
-    taints: tuple[tuple[str, str, str], ...] | None = None
-    """The key, value and effect of each taint. None means the default taints of the role."""
+    node: NodeOptions = dataclasses.field(default=NodeOptions(), hash=False)
+    """The machine's own settings, which override the section `node` of the Cluster file."""
     bundle: str | None = None
     """The path of the machine's own copy of the bundle."""
     node_name: str | None = None
     """The name of the Node, if it differs from the machine's name."""
-    cri_socket: str | None = None
-    """The socket of its external container runtime."""
     kubespray_cri_socket: str = ""
     """The socket according to kubespray's variables. An existing Node may use a different one."""
     removed_labels: tuple[str, ...] = ()
@@ -231,7 +228,6 @@ def from_cluster_file(spec: ClusterSpec, source: str) -> Inventory:
 
 
 def _machine(entry: HostEntry) -> Machine:
-    taints = None if entry.taints is None else tuple((t.key, t.value, t.effect) for t in entry.taints)
     return Machine(
         name=entry.name,
         roles=frozenset({ROLES[entry.role]}),
@@ -245,9 +241,7 @@ def _machine(entry: HostEntry) -> Machine:
             local=entry.ssh.local,
         ),
         address=entry.address,
-        labels=tuple(sorted(entry.labels.items())),
-        taints=taints,
-        cri_socket=entry.cri_socket,
+        node=entry.node,
     )
 
 

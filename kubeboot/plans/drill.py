@@ -58,10 +58,10 @@ def drill_spec(original: ClusterSpec, requested: ClusterSpec, snapshot_bytes: in
     )
 
 
-def drill_node(spec: ClusterSpec, facts: Facts, timeout_scale: float) -> NodeSettings:
+def drill_node(spec: ClusterSpec, facts: Facts) -> NodeSettings:
     """Return the machine's settings. Like an etcd machine it is not a Node, and it needs no routes."""
     options = spec.node.model_copy(update={"advertise_address": ADDRESS})
-    node = node_settings.derive(spec.model_copy(update={"node": options}), facts, "etcd", None, timeout_scale)
+    node = node_settings.derive(spec.model_copy(update={"node": options}), facts, "etcd", None)
     return dataclasses.replace(node, has_default_route=True)
 
 

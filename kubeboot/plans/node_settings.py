@@ -6,7 +6,7 @@ import dataclasses
 import ipaddress
 import re
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.config import cri, derived, endpoint, memory, node_cidrs, versions
 from kubeboot.config.node import RESOLVED_RESOLV_CONF, NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec
@@ -29,7 +29,6 @@ def derive(
     facts: Facts,
     role: Role,
     address: str | None = None,
-    timeout_scale: float = 1.0,
 ) -> NodeSettings:
     """Derive one machine's settings. `address` is the one from which it reaches the cluster to join."""
     chosen = spec.node.advertise_address or _own(spec, facts, address) or _default(spec, facts)
@@ -61,7 +60,7 @@ def derive(
         memory_variables=memory.variables(spec) if role == "control_plane" else (),
         proxy_variables=derived.proxy_variables(spec, *filter(None, (chosen, ipv6_address))),
         kubelet_arguments=tuple((a.name, a.value) for a in spec.node.kubelet_extra_args),
-        timeout_scale=timeout_scale,
+        timeout_scale=timeouts.factor(),
     )
 
 

@@ -155,7 +155,7 @@ class Machine:
 
 
 def resolve_machine(
-    spec: ClusterSpec, machine: Machine, *, stored: ClusterSpec | None = None, timeout_scale: float = 1.0
+    spec: ClusterSpec, machine: Machine, *, stored: ClusterSpec | None = None
 ) -> tuple[ClusterSpec, NodeSettings]:
     """Return the spec with this machine's node options, and the node settings derived from it.
 
@@ -175,7 +175,7 @@ def resolve_machine(
         former_taints = taints if sets_taints else ()
         options = options.model_copy(update={"taints": options.taints if keeps_taints else None})
         spec = _as_existing_node(spec, existing, options, machine.facts)
-    node = node_settings.derive(spec, machine.facts, machine.role, machine.route_source, timeout_scale)
+    node = node_settings.derive(spec, machine.facts, machine.role, machine.route_source)
     if machine.role == "control_plane":
         spec = own_address.generalize(spec, (node.address,))
     labels = {str(path[2]) for path in spec.removed if path[:-1] == ("node", "labels")}

@@ -14,7 +14,7 @@ from kubeboot.components.node import node_registration
 from kubeboot.config import endpoint, existing_cluster
 from kubeboot.config.etcd_access import EtcdInvitation, with_local_etcd
 from kubeboot.config.node import NodeSettings
-from kubeboot.config.spec import ClusterSpec, Taint
+from kubeboot.config.spec import ClusterSpec, NodeOptions
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Part, Step
 from kubeboot.inventory.model import Machine
@@ -29,14 +29,11 @@ _VERIFIED_ON_TRANSFER = frozenset({artifacts.VERIFY_STEP})
 
 def machine_spec(spec: ClusterSpec, machine: Machine) -> ClusterSpec:
     """Return the spec with the inventory's settings for one machine."""
-    settings = {"name": machine.node_name or machine.name, "advertise_address": machine.address or None}
-    settings |= {"cri_socket": machine.cri_socket} if machine.cri_socket else {}
-    labels = {**spec.node.labels, **dict(machine.labels)}
-    labels = {name: value for name, value in labels.items() if name not in machine.removed_labels}
-    taints = spec.node.taints
-    if machine.taints is not None:
-        taints = tuple(Taint(key=key, value=value, effect=effect) for key, value, effect in machine.taints)  # type: ignore[arg-type]
-    node = spec.node.model_copy(update={**settings, "labels": labels, "taints": taints})
+    own = {name: value for name, value in machine.node if value != NodeOptions.model_fields[name].default}
+    own |= {"name": machine.node_name or machine.name, "advertise_address": machine.address or None}
+    labels = spec.node.labels | machine.node.labels
+    own["labels"] = {name: value for name, value in labels.items() if name not in machine.removed_labels}
+    node = spec.node.model_copy(update=own)
     removed = (("node", "labels", name) for name in machine.removed_labels)
     return spec.model_copy(update={"node": node}).removing((*spec.removed, *removed))
 

@@ -73,7 +73,7 @@ def test_leaving_the_cluster_reports_which_file_is_damaged(
 
 def test_force_resets_a_machine_that_cannot_leave_the_cluster(keys: dict[str, bytes]) -> None:
     host, told = damaged(keys, "ca.crt"), list[Event]()
-    with mock.patch.object(reset, "LocalView", lambda timeout_scale: host):
+    with mock.patch.object(reset, "LocalView", lambda: host):
         with pytest.raises(errors.KubebootError, match=r"pki/ca\.crt is damaged"):
             reset.reset(ResetOptions(dry_run=True), told.append)
         assert told == []

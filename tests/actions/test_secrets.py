@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import log
+from kubeboot import log, timeouts
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.machine.cluster_access import create_token
 from kubeboot.actions.options import TokenCreateOptions
@@ -85,7 +85,8 @@ def _go(plan: Plan, world: World, events: list[Event]) -> bool:
     here = world.target(world.host.name)
     own = dataclasses.replace(here, api=NoApi()) if plan.command == "reset" else here
     sites = {world.host.name: HostContext(own, book), CLUSTER: HostContext(world.target(CLUSTER), book)}
-    return run(plan, sites, events.append, timeout_scale=0.02).failures == ()
+    with timeouts.scaled_by(0.02):
+        return run(plan, sites, events.append).failures == ()
 
 
 def held(canaries: list[bytes], text: bytes) -> list[bytes]:

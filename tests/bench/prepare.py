@@ -23,6 +23,7 @@ if IS_VIRTUAL:  # the virtual machine has the pyz, which unpacks itself when it 
 else:
     runpy.run_path(KUBEBOOT)  # the lab's launcher puts kubeboot on the module search path
 
+from kubeboot import timeouts  # noqa: E402
 from kubeboot.actions.machine import artifact_source  # noqa: E402
 from kubeboot.actions.machine.run_plan import run_plan  # noqa: E402
 from kubeboot.components.credentials import bootstrap_token  # noqa: E402
@@ -50,9 +51,8 @@ def main() -> None:
     plan = dataclasses.replace(
         whole, steps=kept, skipped=frozenset(s.id for s in whole.steps) - {s.id for s in kept}
     )
-    run_plan(
-        plan, LocalHost(settings.name), NoApi(), lambda event: None, timeout_scale=10 if IS_VIRTUAL else 1
-    )
+    with timeouts.scaled_by(10 if IS_VIRTUAL else 1):
+        run_plan(plan, LocalHost(settings.name), NoApi(), lambda event: None)
     sys.stdout.write(f"{settings.address}\n")
 
 

@@ -53,7 +53,7 @@ def test_every_flag_of_init_reaches_the_options(acts: Actions, tmp_path: pathlib
     assert found.token_ttl == datetime.timedelta(0)
     assert found.skip == {"dns", "proxy"}
     assert found.ignore_preflight == {"Swap", "Mem", "NumCPU"}
-    assert (found.dry_run, found.timeout_scale) == (True, 5.0)
+    assert found.dry_run
 
 
 def test_a_relative_bundle_path_is_resolved_against_the_working_directory(

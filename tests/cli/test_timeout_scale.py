@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import click
 import pytest
 
+from kubeboot import timeouts
 from kubeboot.cli.app import cli
-from kubeboot.kube.clients import timeouts
 
 
 def options_below(command: click.Command, path: str) -> Iterator[tuple[str, click.Parameter]]:
@@ -24,7 +24,9 @@ OPTIONS = dict(options_below(cli, "kubeboot"))
 
 @pytest.mark.parametrize("command", OPTIONS)
 def test_the_timeout_scale_applies_until_the_command_exits(command: str) -> None:
-    probe = click.Command(command, params=[OPTIONS[command]], callback=lambda **_: timeouts.scale())
-    assert probe.main(["--timeout-scale", "7"], standalone_mode=False) == 7
-    assert probe.main(["--timeout-scale", "0.2"], standalone_mode=False) == 1
-    assert timeouts.scale() == 1
+    probe = click.Command(
+        command, params=[OPTIONS[command]], callback=lambda: (timeouts.scaled(1), timeouts.extended(1))
+    )
+    assert probe.main(["--timeout-scale", "7"], standalone_mode=False) == (7, 7)
+    assert probe.main(["--timeout-scale", "0.2"], standalone_mode=False) == (0.2, 1)
+    assert timeouts.factor() == 1

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 import pytest
 from lablib import machine_state, machine_vm
 
+from kubeboot import timeouts
 from kubeboot.actions.machine.run_plan import run_plan
 from kubeboot.components.network import wireguard
 from kubeboot.components.network.flannel_backends import WIREGUARD
@@ -72,7 +73,8 @@ def test_flannel_creates_the_kernel_s_devices(
     cp: Machine, server: bare.Bare, api: Api, endpoint: str
 ) -> None:
     steps = wireguard.steps(SPEC, NodeSettings(cp.name, OWN.addresses[0], "worker"))
-    run_plan(Plan("join", "", steps, {cp.name: "worker"}), cp.host, NoApi(), print, timeout_scale=10)
+    with timeouts.scaled_by(10):
+        run_plan(Plan("join", "", steps, {cp.name: "worker"}), cp.host, NoApi(), print)
     vm_flannel.install(cp, server, api, endpoint)
     assert WIREGUARD.module not in modules(cp)
     vm_flannel.start_both(cp, api)

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import render
+from kubeboot import render, timeouts
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config import containerd
@@ -44,7 +44,8 @@ def warnings_of(world: World, plan: Plan) -> list[str]:
     book = journal.Journal(world.host)
     book.begin(plan.command)
     sites = {on: HostContext(world.target(on), book) for on in (world.host.name, CLUSTER)}
-    run(plan, sites, events.append, timeout_scale=0.02)
+    with timeouts.scaled_by(0.02):
+        run(plan, sites, events.append)
     return [event.message for event in events if isinstance(event, Notice)]
 
 

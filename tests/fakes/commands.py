@@ -9,6 +9,7 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
+from kubeboot import timeouts
 from kubeboot.actions.machine import cluster_access
 from kubeboot.components.credentials import bootstrap_token
 from kubeboot.components.etcd import local_member
@@ -138,7 +139,8 @@ def go(
     here = world.target(world.host.name)
     own = dataclasses.replace(here, api=NoApi()) if plan.command == "reset" else here
     sites = {world.host.name: HostContext(own, book), CLUSTER: HostContext(world.target(CLUSTER), book)}
-    return run(plan, sites, quiet, stop=stop, timeout_scale=0.02, failpoints=watch)
+    with timeouts.scaled_by(0.02):
+        return run(plan, sites, quiet, stop=stop, failpoints=watch)
 
 
 RACED = ("network/first-pods",)

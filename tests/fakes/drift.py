@@ -6,6 +6,7 @@ import threading
 
 import pytest
 
+from kubeboot import timeouts
 from kubeboot.engine import journal
 from kubeboot.engine.dry_run import preview
 from kubeboot.engine.events import Event, StepFinished
@@ -32,7 +33,8 @@ def rerun(world: World, plan: Plan) -> dict[str, StepFinished]:
     book = journal.Journal(world.host)
     book.begin(plan.command)
     sites = {on: HostContext(world.target(on), book) for on in (world.host.name, CLUSTER)}
-    assert run(plan, sites, events.append, timeout_scale=0.02).failures == ()
+    with timeouts.scaled_by(0.02):
+        assert run(plan, sites, events.append).failures == ()
     found = (event for event in events if isinstance(event, StepFinished))
     return {event.step: event for event in found if event.state == "changed"}
 

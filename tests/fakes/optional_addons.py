@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from kubeboot import timeouts
 from kubeboot.config import addons
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
@@ -83,13 +84,15 @@ def enable(api: FakeApi, name: str, spec: ClusterSpec | None = None, **options: 
     """Run the plan of `kubeboot addon enable` for a cluster that pulls its images."""
     described = (spec or ClusterSpec()).model_copy(update={"addons": {name: options}})
     plan = plans.plan_enable("cp-1", "cp-1", addons.available(described)[name], described, None)
-    return run(plan, sites(api), quiet, timeout_scale=0.01)
+    with timeouts.scaled_by(0.01):
+        return run(plan, sites(api), quiet)
 
 
 def disable(api: FakeApi, name: str, *, delete_volumes: bool = False) -> Outcome:
     """Run the plan of `kubeboot addon disable`."""
     plan = plans.plan_disable("cp-1", name, delete_volumes=delete_volumes)
-    return run(plan, sites(api), quiet, timeout_scale=0.01)
+    with timeouts.scaled_by(0.01):
+        return run(plan, sites(api), quiet)
 
 
 def sites(api: FakeApi) -> Mapping[str, HostContext]:

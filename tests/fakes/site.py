@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 from unittest import mock
 
-from kubeboot import render
+from kubeboot import render, timeouts
 from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.etcd import member as etcd_member
 from kubeboot.actions.machine import cluster_access, endpoint_check
@@ -136,7 +136,7 @@ class Site:
 
     def init_and_join(self, said: Said, *, dry_run: bool = False) -> None:
         """Run the local command on each machine in turn: `init` on the first, then `join` or `etcd init`."""
-        common: dict[str, Any] = {"timeout_scale": self.timeout_scale, "dry_run": dry_run}
+        common: dict[str, Any] = {"dry_run": dry_run}
         load_context = preflight.load_join_context
         with self._command():
             for name, world in self.worlds.items():
@@ -178,7 +178,7 @@ class Site:
             Machine(name, frozenset({role_of(name)}), address=ADDRESSES[name]) for name in self.worlds
         )
         spec, inventory = typed.read(text(said)).spec, Inventory("hosts.ini", tuple(machines))
-        options = FleetOptions(spec, inventory, timeout_scale=self.timeout_scale, **more)
+        options = FleetOptions(spec, inventory, **more)
         with self._command():
             return command(options, self.events.append, lambda machine: self.worlds[machine.name].host)
 
@@ -190,7 +190,7 @@ class Site:
             host.known_facts = dataclasses.replace(
                 host.facts(), machine_id=name, joined=kubeconfig.PATH in host.files, clock=time.time()
             )
-        with contextlib.ExitStack() as stack:
+        with timeouts.scaled_by(self.timeout_scale), contextlib.ExitStack() as stack:
             for where, attribute, stand_in in (
                 (cluster_access, "connect_with_ca_key", lambda *_, **__: self.api),
                 (cluster_access, "lazy_api", lambda *_, **__: self.api),

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from typing import Any
 from unittest import mock
 
+from kubeboot import timeouts
 from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.etcd import member as etcd_member
 from kubeboot.actions.machine import artifact_source, cluster_access, endpoint_check
@@ -56,9 +57,7 @@ def type_init(
     members = etcd or FakeEtcd(member(1))
     with _here(world, checked), mock.patch.object(etcd_local, "connect", lambda *given: members):
         loaded = read(text)
-        options = InitOptions(
-            loaded.spec, TOKEN, default_conflicts=loaded.default_conflicts, timeout_scale=SCALE, **more
-        )
+        options = InitOptions(loaded.spec, TOKEN, default_conflicts=loaded.default_conflicts, **more)
         return init.init(options, (told if told is not None else []).append)
 
 
@@ -73,9 +72,7 @@ def type_join(
     """Run `kubeboot join` against the cluster that `world.api` serves."""
     who = authority or (world.signer.certificate if world.signer else _authority(world))
     with _here(world, checked), mock.patch.object(discovery, "discover", lambda search: (world.api, who)):
-        options = JoinOptions(
-            "192.0.2.1", 8443, TOKEN, (), read(text, layers.JOIN).spec, role, timeout_scale=SCALE, **more
-        )
+        options = JoinOptions("192.0.2.1", 8443, TOKEN, (), read(text, layers.JOIN).spec, role, **more)
         return join.join(options, lambda event: None)
 
 
@@ -85,9 +82,7 @@ def type_etcd(
     """Run `kubeboot etcd init`, or `kubeboot etcd join` if an invitation is given."""
     members = FakeEtcd(member(1))
     with _here(world, checked), mock.patch.object(etcd_member, "connect", lambda *given: members):
-        options = EtcdMachineOptions(
-            read(text, layers.ETCD_MACHINE).spec, invited, timeout_scale=SCALE, **more
-        )
+        options = EtcdMachineOptions(read(text, layers.ETCD_MACHINE).spec, invited, **more)
         return etcd_member.set_up_member(options, lambda event: None)
 
 
@@ -100,14 +95,14 @@ def _authority(world: World) -> bytes:
 def _here(world: World, checked: bool = False) -> Iterator[None]:
     """Patch the commands to act on this in-memory machine and its cluster."""
 
-    def view(timeout_scale: float = 1.0) -> World:
+    def view() -> World:
         return world.host  # type: ignore[return-value]
 
-    def host(name: str, timeout_scale: float = 1.0) -> World:
+    def host(name: str) -> World:
         world.host._name = name
         return world.host  # type: ignore[return-value]
 
-    with contextlib.ExitStack() as stack:
+    with timeouts.scaled_by(SCALE), contextlib.ExitStack() as stack:
         stack.enter_context(mock.patch.object(endpoint_check, "check", return_value=""))
         for module in (init, join, etcd_member, open_firewalls, preflight):
             stack.enter_context(mock.patch.object(module, "LocalView", view))

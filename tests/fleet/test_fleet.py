@@ -12,7 +12,16 @@ import pytest
 
 from kubeboot import errors, render
 from kubeboot.actions.machine import endpoint_check
-from kubeboot.config.spec import ApiServer, ClusterSpec, Etcd, ExternalEtcd, LoadBalancer, Networking
+from kubeboot.config.spec import (
+    ApiServer,
+    ClusterSpec,
+    Etcd,
+    ExternalEtcd,
+    LoadBalancer,
+    Networking,
+    NodeOptions,
+    Taint,
+)
 from kubeboot.engine.events import Event, HostFinished
 from kubeboot.fleet import exec
 from kubeboot.fleet.access import connect, kubeconfig, login
@@ -107,15 +116,16 @@ def test_the_stored_inventory_survives_a_round_trip_without_passwords() -> None:
             host="10.0.0.1", options=(("ProxyJump", "gate"),), password="hunter2", sudo_password="hunter3"
         ),
         address="192.168.0.1",
-        labels=(("disk", "ssd"),),
-        taints=(("gpu", "yes", "NoSchedule"),),
+        node=NodeOptions(
+            labels={"disk": "ssd"}, taints=(Taint(key="gpu", value="yes", effect="NoSchedule"),)
+        ),
     )
     text = record.encode([given])
     assert b"hunter" not in base64.b64decode(text)
     (found,) = record.decode(text)
     assert found.access.options == given.access.options and found.access.password is None
     assert (found.name, found.roles, found.address) == (given.name, given.roles, given.address)
-    assert (found.labels, found.taints) == (given.labels, given.taints)
+    assert found.node == given.node
 
 
 def facts(**spec: Any) -> ClusterFacts:
@@ -175,7 +185,11 @@ def test_a_change_to_an_immutable_setting_is_refused(asked: ClusterSpec) -> None
 
 def test_a_machines_labels_and_taints_override_the_cluster_wide_ones() -> None:
     spec = ClusterSpec.model_validate({"node": {"labels": {"a": "1", "b": "1"}}})
-    given = Machine("w-1", frozenset({"worker"}), labels=(("b", "2"),), taints=(("x", "", "NoExecute"),))
+    given = Machine(
+        "w-1",
+        frozenset({"worker"}),
+        node=NodeOptions(labels={"b": "2"}, taints=(Taint(key="x", effect="NoExecute"),)),
+    )
     found = up.machine_spec(spec, given).node
     assert (found.name, found.labels) == ("w-1", {"a": "1", "b": "2"})
     assert found.taints is not None and found.taints[0].effect == "NoExecute"

@@ -18,7 +18,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.host import api, files, proc, scripts
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.command import Result
@@ -216,14 +216,15 @@ def test_killing_a_process_that_has_exited_succeeds() -> None:
 
 def test_a_commands_timeout_is_scaled() -> None:
     began = time.monotonic()
-    with pytest.raises(errors.TimedOut, match=r"within 0\.2 s"):
-        run(("sleep", "100"), (), 2.0, scale=0.1)
+    with pytest.raises(errors.TimedOut, match=r"within 0\.2 s"), timeouts.scaled_by(0.1):
+        run(("sleep", "100"), (), 2.0)
     assert time.monotonic() - began < 50
 
 
 def test_a_connections_timeout_is_scaled_and_stays_set_on_the_socket() -> None:
-    see = LocalView(timeout_scale=3.0)
+    see = LocalView()
     with (
+        timeouts.scaled_by(3),
         socket.create_server(("127.0.0.1", 0)) as server,
         see.dial(*server.getsockname(), 2.0) as connection,
     ):

@@ -16,6 +16,7 @@ import pytest
 from kubeboot import errors
 from kubeboot.config import loader
 from kubeboot.config.loader import Sources
+from kubeboot.config.spec import Taint
 from kubeboot.inventory import ansible, model
 from kubeboot.inventory.model import Inventory, Machine
 
@@ -67,7 +68,7 @@ def test_the_ansible_samples_have_the_expected_roles(name: str, wanted: dict[str
 
 def test_a_machine_that_is_control_plane_and_worker_runs_pods() -> None:
     found = sample("single.ini")
-    assert found.machines[0].taints == () and found.cluster == {"single": True}
+    assert found.machines[0].node.taints == () and found.cluster == {"single": True}
 
 
 def test_group_vars_and_host_vars_reach_the_machines() -> None:
@@ -77,8 +78,8 @@ def test_group_vars_and_host_vars_reach_the_machines() -> None:
         "192.0.2.11",
         "10.0.0.11",
     )
-    assert ha["worker-2"].labels == (("disk", "ssd"),)
-    assert ha["worker-2"].taints == (("gpu", "yes", "NoSchedule"),)
+    assert ha["worker-2"].node.labels == {"disk": "ssd"}
+    assert ha["worker-2"].node.taints == (Taint(key="gpu", value="yes", effect="NoSchedule"),)
     edge = {m.name: m.access for m in sample("edge").machines}
     assert edge["edge-2"].options[0] == ("ProxyJump", "ops@gateway.example.org")
     assert edge["edge-2"].port == 2222 and ("ConnectTimeout", "30") in edge["edge-2"].options
@@ -90,7 +91,7 @@ def test_the_machines_are_read_from_a_cluster_file() -> None:
     assert [m.name for m in found.with_role("load_balancer")] == ["lb-1", "lb-2"]
     worker = found.with_role("worker")[0]
     assert (worker.access.host, worker.access.port, worker.address) == ("192.0.2.21", 2222, "10.0.0.21")
-    assert worker.taints == (("gpu", "yes", "NoSchedule"),)
+    assert worker.node.taints == (Taint(key="gpu", value="yes", effect="NoSchedule"),)
     assert found.with_role("control_plane")[0].access.host == "10.0.0.11"
 
 
@@ -272,12 +273,12 @@ def test_an_invalid_host_key_pin_is_refused(text: str) -> None:
 
 def test_labels_and_taints_of_an_ini_file_may_be_text() -> None:
     found = machine(node_labels='{"zone":"a","gpu":true}', node_taints="dedicated=gpu:NoSchedule")
-    assert found.labels == (("gpu", "true"), ("zone", "a"))
-    assert found.taints == (("dedicated", "gpu", "NoSchedule"),)
+    assert found.node.labels == {"gpu": "true", "zone": "a"}
+    assert found.node.taints == (Taint(key="dedicated", value="gpu", effect="NoSchedule"),)
 
 
 def test_an_empty_list_of_taints_means_none() -> None:
-    assert (machine(node_taints=[]).taints, machine().taints) == ((), None)
+    assert (machine(node_taints=[]).node.taints, machine().node.taints) == ((), None)
 
 
 def test_the_hint_for_a_vaulted_file_names_the_vault_password_file() -> None:

@@ -10,6 +10,7 @@ from unittest import mock
 import pytest
 
 from kubeboot import errors
+from kubeboot.config.spec import NodeOptions, Taint
 from kubeboot.inventory import ansible, ansible_messages, ansible_values
 from kubeboot.inventory.model import Inventory, Machine
 
@@ -98,8 +99,8 @@ def machines(found: Inventory) -> dict[str, Machine]:
 def test_templates_are_evaluated_by_ansible(machines: dict[str, Machine]) -> None:
     assert (machines["n1"].access.host, machines["n2"].access.user) == ("10.0.0.1", "joe")
     assert (machines["n3"].access.password, machines["n3"].access.port) == ("pass", None)
-    assert machines["n1"].labels == (("rack", "r1"),) and machines["n1"].taints == (
-        ("r1", "x", "NoSchedule"),
+    assert machines["n1"].node == NodeOptions(
+        labels={"rack": "r1"}, taints=(Taint(key="r1", value="x", effect="NoSchedule"),)
     )
     assert ("ProxyCommand", "ssh gw -i /k") in machines["n1"].access.options
 

@@ -87,8 +87,12 @@ def test_templates_see_the_derived_groups_and_one_that_needs_facts_is_reported(t
     )
     found = ansible.read(tmp_path / "hosts.ini")
     assert fields(found) == {"podNetwork": "none", "podSubnet": "10.50.0.0/16"}
-    labels = (("gpu", "true"), ("nodes", "2"))
-    assert {machine.name: machine.labels for machine in found.machines} == {"a": labels, "b": labels, "c": ()}
+    labels = {"gpu": "true", "nodes": "2"}
+    assert {machine.name: machine.node.labels for machine in found.machines} == {
+        "a": labels,
+        "b": labels,
+        "c": {},
+    }
     assert [machine.name for machine in found.select(["k8s_cluster"])] == ["a", "b"]
     assert found.ignored == ("ip of k8s_cluster or another derived group: Ansible cannot evaluate it",)
 

@@ -38,7 +38,7 @@ def test_any_value_of_any_variable_is_refused_or_spelled_as_in_yaml() -> None:
         except errors.ConfigInvalid:
             continue
         accepted += 1
-        nodes = [(m.labels, m.taints, m.node_name, m.address, m.kubespray_cri_socket) for m in found.machines]
+        nodes = [(m.node, m.node_name, m.address, m.kubespray_cri_socket) for m in found.machines]
         sent = json.dumps([nodes, [each.value for each in found.kubespray]])
         assert not re.search(r"None|True|False|'|\"v?\[", sent), (name, value)
     assert accepted > len(cases) / 2
@@ -47,7 +47,7 @@ def test_any_value_of_any_variable_is_refused_or_spelled_as_in_yaml() -> None:
 @every("labels", [{"a": None, "b": True}, "{a: null, b: true}", "{'a': None, 'b': True}"])
 def test_null_is_recognized_in_every_notation(labels: object) -> None:
     machine = ansible.parse_machine("m", {"worker"}, {"node_labels": labels}, Path())
-    assert (machine.labels, machine.removed_labels) == ((("b", "true"),), ("a",))
+    assert (machine.node.labels, machine.removed_labels) == ({"b": "true"}, ("a",))
 
 
 @pytest.mark.sim
@@ -55,7 +55,7 @@ def test_null_removes_the_label_that_an_earlier_run_has_set(monkeypatch: pytest.
     site = Site()
     for value in ("None", None):
         entry = inventory_with(node_labels={"tier": value}).machines[0]
-        fields: Any = {"labels": entry.labels, "removed_labels": entry.removed_labels}
+        fields: Any = {"node": entry.node, "removed_labels": entry.removed_labels}
         monkeypatch.setattr("tests.fakes.site.Machine", functools.partial(Machine, **fields))
         assert site.up({}).failed == ()
         assert [node["metadata"]["labels"].get("tier") for node in site.api.list("v1", "Node")] == [value] * 2

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterator, Mapping
+from unittest import mock
 
-from kubeboot.kube.clients import client, http, timeouts
+from kubeboot import timeouts
+from kubeboot.kube.clients import client, http
 from kubeboot.kube.clients.http import Endpoint
 from kubeboot.kube.clients.retries import RetryPolicy
 from tests.fakes import tls
@@ -25,7 +27,7 @@ def endpoint(server: tls.Server, **more: object) -> Endpoint:
 
 
 def scaled_session(to: Endpoint, factor: float) -> http.Session:
-    with timeouts.scaled_by(factor):
+    with mock.patch.object(timeouts, "extended", lambda seconds: seconds * factor):
         return http.Session(to)
 
 

@@ -105,10 +105,10 @@ def _lab(options: Options) -> Iterator[None]:
 @contextlib.contextmanager
 def _static_checks() -> Iterator[None]:
     """Run ruff before the block, and the slower checks during it."""
-    print("== linters, types and import contracts", flush=True)
+    print("== linters, types, import contracts and dependencies", flush=True)
     subprocess.run(("ruff", "check", "--quiet", "."), check=True)
     subprocess.run(("ruff", "format", "--quiet", "--check", "."), check=True)
-    command = "mypy && lint-imports --no-cache"
+    command = "mypy && lint-imports --no-cache && deptry --no-ansi kubeboot"
     with ThreadPoolExecutor() as pool:
         checked = pool.submit(subprocess.getstatusoutput, command)
         try:

@@ -7,9 +7,8 @@ import datetime
 import time
 from pathlib import Path
 
-from kubeboot import errors, user_files
+from kubeboot import errors, timeouts, user_files
 from kubeboot.components.kubelet import certificate as requests
-from kubeboot.kube.clients import timeouts
 from kubeboot.kube.clients.client import Client
 from kubeboot.pki import build, inspect, pem
 from kubeboot.pki.profiles import Profile
@@ -36,7 +35,7 @@ def by_cluster(api: Client, user: str, key: pem.PrivateKey, ttl: datetime.timede
 
 
 def _wait_for_certificate(api: Client, name: str) -> bytes:
-    limit = _TIMEOUT * timeouts.scale()
+    limit = timeouts.extended(_TIMEOUT)
     end = time.monotonic() + limit
     while time.monotonic() < end:
         request = api.get(*requests.API, name) or {}

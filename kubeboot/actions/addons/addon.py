@@ -50,7 +50,6 @@ class AddonOptions:
     delete_volumes: bool = False
     wait: bool = True
     dry_run: bool = False
-    timeout_scale: float = 1.0
     api: Api | None = None
     """The client of a workstation, which replaces `kubeconfig`. The local machine is then left alone."""
     read_listeners: conflicts.ReadListeners | None = None
@@ -190,7 +189,7 @@ def _require_unused(spec: ClusterSpec, name: str) -> None:
 def _open(options: AddonOptions) -> tuple[HostView, Api]:
     if options.api is not None:
         return NO_MACHINE, options.api
-    return LocalView(timeout_scale=options.timeout_scale), _connect(options.kubeconfig)
+    return LocalView(), _connect(options.kubeconfig)
 
 
 def _connect(kubeconfig: str) -> Api:
@@ -202,22 +201,21 @@ def _run(plan: Plan, options: AddonOptions, host: HostView, api: Api, emit: Emit
         dry_run(plan, host.name, host, api, emit)
         return AddonResult(options.name, 0, 0, 0.0)
     _raise_if_blocked(plan, View(host, api))
-    scale = options.timeout_scale
     if host is NO_MACHINE:
-        outcome = _run_through_api(plan, api, emit, scale)
+        outcome = _run_through_api(plan, api, emit)
     else:
-        outcome = run_plan(plan, LocalHost(host.name, scale), api, emit, timeout_scale=scale)
+        outcome = run_plan(plan, LocalHost(host.name), api, emit)
     if outcome.changed:
         kubeboot_version.record(api)
     return AddonResult(options.name, outcome.changed, outcome.ok, outcome.seconds)
 
 
-def _run_through_api(plan: Plan, api: Api, emit: Emit, scale: float) -> scheduler.Outcome:
+def _run_through_api(plan: Plan, api: Api, emit: Emit) -> scheduler.Outcome:
     """Run steps that change only API objects, and therefore need no machine's lock or journal."""
     sites = {CLUSTER: scheduler.HostContext(Target(NO_MACHINE, api), NoJournal())}
     watch = failpoints.create_hook(os.environ, {step.id for step in plan.steps})
     with interruptible(emit) as stop:
-        outcome = scheduler.run(plan, sites, emit, stop=stop, timeout_scale=scale, failpoints=watch)
+        outcome = scheduler.run(plan, sites, emit, stop=stop, failpoints=watch)
     outcome.raise_for_failure()
     return outcome
 

@@ -40,16 +40,16 @@ from kubeboot.preflight.model import ClusterToJoin, PreflightContext
 def set_up_member(options: EtcdMachineOptions, emit: Emit) -> EtcdMachineResult:
     """Run all phases of `kubeboot etcd init`, or of `etcd join` if there is an invitation."""
     sources.require_paths(options.spec.artifacts)
-    scale, invited = options.timeout_scale, options.invitation
-    host = LocalView(timeout_scale=scale)
+    invited = options.invitation
+    host = LocalView()
     facts = host.facts()
     if facts.uid == 0:
         _require_same_etcd(host, invited)
     facts = preflight.require_ip(options.spec, "etcd", facts, host, options, emit)
     if invited is not None and not options.dry_run:
         first, *_ = member_hosts(invited)
-        open_firewalls_if_blocked(first, etcd_api.CLIENT_PORT, options.spec, "etcd", emit, "etcd-join", scale)
-    spec, node = resolve_settings(options.spec, host, facts, invited, scale)
+        open_firewalls_if_blocked(first, etcd_api.CLIENT_PORT, options.spec, "etcd", emit, "etcd-join")
+    spec, node = resolve_settings(options.spec, host, facts, invited)
     source = artifact_source.select(spec, facts.arch, emit, role="etcd", dry=options.dry_run)
     existing = _find_member(host)
     others = (each for each in member_hosts(invited) if not (existing and existing.address == each))
@@ -66,8 +66,8 @@ def set_up_member(options: EtcdMachineOptions, emit: Emit) -> EtcdMachineResult:
     if options.dry_run:
         dry_run(plan, node.name, host, NoApi(), emit, cluster=cluster)
         return EtcdMachineResult(0, 0, 0.0, node.name)
-    target = LocalHost(node.name, scale)
-    outcome = run_plan(plan, target, NoApi(), emit, timeout_scale=scale, cluster=cluster)
+    target = LocalHost(node.name)
+    outcome = run_plan(plan, target, NoApi(), emit, cluster=cluster)
     voters = warn_if_even(connect(host, read_authority(host)), emit)
     return EtcdMachineResult(outcome.changed, outcome.ok, outcome.seconds, node.name, voters)
 
@@ -77,7 +77,6 @@ def resolve_settings(
     host: HostView,
     facts: Facts,
     invited: EtcdInvitation | None,
-    timeout_scale: float = 1.0,
     peers: tuple[str, ...] = (),
 ) -> tuple[ClusterSpec, NodeSettings]:
     """Return the spec and this machine's settings, with the address from which it reaches other members.
@@ -95,7 +94,7 @@ def resolve_settings(
     is_member = facts.uid == 0 and _find_member(host) is not None
     applied = etcd_machine.read_description(host) if is_member else None
     machine = settings.Machine(facts, "etcd", route_source=address, is_running=is_member, applied=applied)
-    return settings.resolve_machine(spec, machine, timeout_scale=timeout_scale)
+    return settings.resolve_machine(spec, machine)
 
 
 def merge_existing_settings(host: HostView, spec: ClusterSpec, *, upgrading: bool = False) -> ClusterSpec:

@@ -24,7 +24,7 @@ RECOVER = "recover"
 
 def recover(options: EtcdRecoverOptions, emit: Emit) -> EtcdRepairResult:
     """Continue with the local member alone. Raise Occupied if etcd has quorum or could regain it."""
-    host = LocalView(timeout_scale=options.timeout_scale)
+    host = LocalView()
     foreign_cluster.require_none(host, hint=local.OTHERS_ETCD)
     member, former_address = _at_current_address(host, local.find_local_member(host))
     api = local.local_api(host, member)
@@ -41,8 +41,8 @@ def recover(options: EtcdRecoverOptions, emit: Emit) -> EtcdRepairResult:
         dry_run(plan, host.name, host, api or NoApi(), emit, cluster=ClusterAccess(api, etcd))
         return EtcdRepairResult(0, 0, 0.0, "", tuple(others.values()))
     outcome = run_plan(
-        plan, LocalHost(host.name, options.timeout_scale), api or NoApi(), emit,
-        timeout_scale=options.timeout_scale, cluster=ClusterAccess(api, etcd),
+        plan, LocalHost(host.name), api or NoApi(), emit,
+        cluster=ClusterAccess(api, etcd),
     )  # fmt: skip
     lost = _lost(api, member.name) if api is not None else ()
     return EtcdRepairResult(

@@ -50,8 +50,7 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
 
     Nothing is stopped until the snapshot is verified and no other member can continue with the old data.
     """
-    scale = options.timeout_scale
-    host = LocalView(timeout_scale=scale)
+    host = LocalView()
     foreign_cluster.require_none(host, hint=local.OTHERS_ETCD)
     path = _find_snapshot(host, options.path)
     snapshot = etcd_snapshot.status(path)
@@ -74,7 +73,7 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
     plan = etcd_plans.plan_restore(
         host.name, member, record, f"kubeboot-{snapshot.sha256[:16]}", has_leader=has_leader,
         revision_bump=bump, nodes=nodes.kept_nodes(current, stored),
-        control_plane=_control_plane(host, member, stored, current, (*others, *former), scale),
+        control_plane=_control_plane(host, member, stored, current, (*others, *former)),
     )  # fmt: skip
     if member.control_plane and stored.settings and (cluster_id := identity.read(host)):
         # The snapshot may have no ID, or that of the cluster from which this one was restored.
@@ -91,8 +90,8 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
     if options.dry_run:
         dry_run(plan, host.name, host, api or NoApi(), emit, cluster=access)
         return EtcdRepairResult(0, 0, 0.0, "")
-    target = LocalHost(host.name, scale)
-    outcome = run_plan(plan, target, api or NoApi(), emit, timeout_scale=scale, cluster=access)
+    target = LocalHost(host.name)
+    outcome = run_plan(plan, target, api or NoApi(), emit, cluster=access)
     others = former | others if is_new else others
     for address, name in others.items():
         emit(
@@ -190,7 +189,6 @@ def _control_plane(
     stored: StoredCluster,
     current: StoredCluster,
     others: Iterable[str],
-    scale: float,
 ) -> RestoredControlPlane | None:
     """Return None on a dedicated etcd machine. `others` has the addresses of the other control planes."""
     if not member.control_plane:
@@ -207,7 +205,7 @@ def _control_plane(
     machine = settings.Machine(
         facts, "control_plane", existing_settings.read_node(host, found), member.address
     )
-    _, node = settings.resolve_machine(spec, machine, stored=own, timeout_scale=scale)
+    _, node = settings.resolve_machine(spec, machine, stored=own)
     authority = cluster_access.read_shared_files(host)["ca.crt"]
     return RestoredControlPlane(encryption, spec, node, authority, frozenset(others))
 

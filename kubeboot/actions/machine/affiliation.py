@@ -12,7 +12,7 @@ import functools
 import socket
 from collections.abc import Callable, Iterable, Mapping
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.components.cluster import drill_machine, identity
@@ -24,7 +24,6 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.host import batch_reads
 from kubeboot.host.api import CommandFailed, HostView
-from kubeboot.kube.clients import timeouts
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.pki import addresses, pem, profiles, sealed
@@ -231,7 +230,7 @@ def find_reached(host: HostView, own: MachineFiles) -> ReachedCluster | None:
     """
 
     def dial(address: str, port: int, timeout: float) -> socket.socket:
-        return host.dial(address, port, min(timeout, _DIAL_TIMEOUT * timeouts.scale()))
+        return host.dial(address, port, min(timeout, timeouts.extended(_DIAL_TIMEOUT)))
 
     paths: tuple[str, ...] = (kubeconfig.PATH, haproxy_machine.KUBECONFIG)
     servers: Iterable[tuple[str, int] | None] = (None, *own.servers)

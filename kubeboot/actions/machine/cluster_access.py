@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager
 from pathlib import Path
 
-from kubeboot import errors, user_files
+from kubeboot import errors, timeouts, user_files
 from kubeboot.actions.options import ADMIN_CONF, TokenCreateOptions, TokenCreateResult
 from kubeboot.components.cluster import drill_machine, foreign_cluster
 from kubeboot.components.credentials import shared_certs
@@ -19,7 +19,7 @@ from kubeboot.engine.values import Secret
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap import bootstrap_tokens, uploaded_certs
-from kubeboot.kube.clients import client, http, timeouts
+from kubeboot.kube.clients import client, http
 from kubeboot.kube.clients import kubeconfig as kube_kubeconfig
 from kubeboot.kube.clients.api import Api, ApiView, LazyApi
 from kubeboot.kube.clients.http import Endpoint
@@ -253,7 +253,7 @@ def connect_etcd(
     def lock() -> AbstractContextManager[None]:
         if api is None:
             return contextlib.nullcontext()
-        return lease.held(api, holder, lease.Wait(lease.TIMEOUT * timeouts.scale(), tell))
+        return lease.held(api, holder, lease.Wait(timeouts.extended(lease.TIMEOUT), tell))
 
     return etcd_client.Client(identity, etcd_client.client_urls(hosts), lock, dialler)
 

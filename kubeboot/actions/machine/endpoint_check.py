@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable
 from urllib.parse import urlsplit
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.cluster import identity
@@ -22,7 +22,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap import bootstrap_tokens, rbac
-from kubeboot.kube.clients import client, http, timeouts
+from kubeboot.kube.clients import client, http
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects import cluster, configmaps
 from kubeboot.pki import addresses, kubeconfig
@@ -42,7 +42,7 @@ def check(api: ApiView, host: HostView, spec: ClusterSpec, emit: Emit, *, waits:
     try:
         published = bootstrap_tokens.read_published(api)
         attempt = _attempt(published, host)
-        end = time.monotonic() + (_PATIENCE * timeouts.scale() if waits else 0.0)
+        end = time.monotonic() + (timeouts.extended(_PATIENCE) if waits else 0.0)
         while (problem := attempt()) and time.monotonic() < end:
             time.sleep(_INTERVAL)
         if problem:

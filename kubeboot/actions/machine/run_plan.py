@@ -61,11 +61,10 @@ def run_plan(
     api: Api,
     emit: Emit,
     *,
-    timeout_scale: float = 1.0,
     cluster: ClusterAccess | None = None,
 ) -> Outcome:
     """Run the plan on this machine; raise the first failure, or Occupied if another run has the lock."""
-    outcome = run_and_report(plan, host, api, emit, timeout_scale=timeout_scale, cluster=cluster)
+    outcome = run_and_report(plan, host, api, emit, cluster=cluster)
     outcome.raise_for_failure()
     return outcome
 
@@ -76,7 +75,6 @@ def run_and_report(
     api: Api,
     emit: Emit,
     *,
-    timeout_scale: float = 1.0,
     cluster: ClusterAccess | None = None,
 ) -> Outcome:
     """Run the plan on this machine and return failures in the outcome. Raise Occupied if it is locked."""
@@ -92,7 +90,7 @@ def run_and_report(
             CLUSTER: HostContext(Target(host, access.api or api, access.etcd), host_journal),
         }
         progress = publish_progress(host, emit)
-        return run(plan, sites, progress, stop=stop, timeout_scale=timeout_scale, failpoints=watch)
+        return run(plan, sites, progress, stop=stop, failpoints=watch)
 
 
 def describe_lock_holder(command: str) -> str:

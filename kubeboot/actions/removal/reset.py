@@ -31,7 +31,7 @@ def reset(options: ResetOptions, emit: Emit) -> ResetResult:
 
     A control plane leaves etcd first. If etcd would lose quorum, nothing is changed unless `force` is set.
     """
-    host = LocalView(timeout_scale=options.timeout_scale)
+    host = LocalView()
     if foreign := foreign_cluster.find(host):
         emit(Notice("info", f"this machine is {foreign}, not kubeboot: nothing was changed"))
         return ResetResult(0, 0, 0.0)
@@ -55,10 +55,8 @@ def reset(options: ResetOptions, emit: Emit) -> ResetResult:
         command = f"`kubeboot node remove {node_name(host)}`"
         text = f"the Node object remains in the cluster; to delete it, run {command} on a control plane"
         emit(Notice("info", text))
-    target = LocalHost(host.name, options.timeout_scale)
-    outcome = run_and_report(
-        plan, target, NoApi(), emit, timeout_scale=options.timeout_scale, cluster=leaving.access
-    )
+    target = LocalHost(host.name)
+    outcome = run_and_report(plan, target, NoApi(), emit, cluster=leaving.access)
     if undo_list and (left := other_pod_network.describe_leftovers(host)):
         emit(Notice("info", left))
     for failure in outcome.failures:

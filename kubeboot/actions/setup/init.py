@@ -63,8 +63,7 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     Raises before any change if the options cannot be applied to this machine or its cluster.
     """
     sources.require_paths(options.spec.artifacts)
-    scale = options.timeout_scale
-    host = LocalView(timeout_scale=scale)
+    host = LocalView()
     facts = preflight.require_ip(options.spec, "control_plane", host.facts(), host, options, emit)
     spec, node, existing = _resolve_settings(options, host, facts, emit)
     options = dataclasses.replace(options, spec=spec)
@@ -79,8 +78,8 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     if options.dry_run:
         dry_run(plan, node.name, host, api, emit, cluster=access)
         return InitResult(0, 0, 0.0, endpoint=endpoint.control_plane_endpoint(spec, node.address))
-    target = LocalHost(node.name, scale)
-    outcome = run_plan(plan, target, api, emit, timeout_scale=scale, cluster=access)
+    target = LocalHost(node.name)
+    outcome = run_plan(plan, target, api, emit, cluster=access)
     if outcome.changed:
         kubeboot_version.record(api)
     if options.certificate_key is not None:
@@ -142,7 +141,7 @@ def _resolve_settings(
     membership.require_same_name(member, options.spec.node.name)
     node = existing_settings.read_node(host, member, nodes)
     machine = settings.Machine(facts, "control_plane", node, is_running=bool(nodes))
-    resolved = settings.resolve_machine(spec, machine, stored=existing, timeout_scale=options.timeout_scale)
+    resolved = settings.resolve_machine(spec, machine, stored=existing)
     return *resolved, ClusterToJoin(nodes, addons=existing.addons if existing else {})
 
 

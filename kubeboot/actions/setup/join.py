@@ -56,9 +56,7 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
     drill_machine.refuse_early(LocalView())
     sources.require_paths(options.spec.artifacts)
     if not options.dry_run:
-        open_firewalls_if_blocked(
-            options.host, options.port, options.spec, options.role, emit, "join", options.timeout_scale
-        )
+        open_firewalls_if_blocked(options.host, options.port, options.spec, options.role, emit, "join")
     wait = ClusterWait(options.wait, emit, awaits_token=options.awaits_token)
     api, authority = wait.until(lambda: discovery.discover(_discovery(options, wait)))
     cluster = wait.until(lambda: kube_cluster.read_facts(api, authority))
@@ -74,13 +72,13 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
     plan = identity.add_to(plan, machine.node.name, machine.cluster.identity)
     plan = packages.with_installation(plan, installation)
     local_api, access = _access(machine, emit)
-    name, scale, cluster_name = machine.node.name, options.timeout_scale, machine.spec.cluster_name
+    name, cluster_name = machine.node.name, machine.spec.cluster_name
     if options.dry_run:
         dry_run(plan, name, machine.host, local_api, emit, cluster=access)
         return JoinResult(0, 0, 0.0, name, cluster_name, role=options.role)
-    target, version = LocalHost(name, scale), machine.spec.kubernetes_version
-    with rejoining_worker.drained(plan, target, local_api, version, emit, scale) as permitted:
-        outcome = run_plan(permitted, target, local_api, emit, timeout_scale=scale, cluster=access)
+    target, version = LocalHost(name), machine.spec.kubernetes_version
+    with rejoining_worker.drained(plan, target, local_api, version, emit) as permitted:
+        outcome = run_plan(permitted, target, local_api, emit, cluster=access)
     if outcome.changed and options.role == "control_plane":
         kubeboot_version.record(local_api)
     problem = ""
@@ -141,16 +139,14 @@ class _Machine:
 
 def _discovery(options: JoinOptions, wait: ClusterWait) -> discovery.Discovery:
     address, token = addresses.join(options.host, options.port), tokens.parse(options.token.reveal())
-    return discovery.Discovery(
-        address, token, options.ca_pins, timeout_scale=options.timeout_scale, tell=wait.report
-    )
+    return discovery.Discovery(address, token, options.ca_pins, tell=wait.report)
 
 
 def _read_machine(
     options: JoinOptions, api: client.Client, cluster: kube_cluster.ClusterFacts, emit: Emit
 ) -> _Machine:
     """Derive this machine's configuration from the cluster's; raise if it cannot join in this role."""
-    host = LocalView(timeout_scale=options.timeout_scale)
+    host = LocalView()
     facts = host.facts()
     member = membership.find(host) if facts.uid == 0 else None
     if member is not None:
@@ -178,7 +174,7 @@ def _read_machine(
     has_node = existing is not None and any(peer.name == existing.name for peer in surroundings.peers)
     is_running = has_node or (member is not None and member.role == "load_balancer")
     machine = settings.Machine(facts, options.role, existing, host.route_source(options.host), is_running)
-    spec, node = settings.resolve_machine(spec, machine, timeout_scale=options.timeout_scale)
+    spec, node = settings.resolve_machine(spec, machine)
     if options.role != "load_balancer":
         kube_cluster.require_free_name(api, node.name, facts.machine_id)
     return _Machine(options, spec, node, host, facts, cluster, surroundings, api)

@@ -20,7 +20,7 @@ _SECONDS = 3.0
 
 
 def open_firewalls_if_blocked(
-    host: str, port: int, spec: ClusterSpec, role: Role, emit: Emit, command: str, timeout_scale: float
+    host: str, port: int, spec: ClusterSpec, role: Role, emit: Emit, command: str
 ) -> None:
     """Open the firewalls if the option openFirewall is set and the cluster does not respond at `host`.
 
@@ -28,17 +28,17 @@ def open_firewalls_if_blocked(
     """
     if not spec.open_firewall:
         return
-    view = LocalView(timeout_scale=timeout_scale)
+    view = LocalView()
     facts = view.facts()
     if facts.uid != 0 or not firewall.find_closed(view):
         return
     try:
         view.dial(host, port, _SECONDS).close()
     except OSError:
-        node = node_settings.derive(spec, facts, role, view.route_source(host), timeout_scale)
+        node = node_settings.derive(spec, facts, role, view.route_source(host))
         steps = firewall.opening_steps(spec, node)
         plan = Plan(command, f"{node.name}: open its firewalls", steps, {node.name: role})
         text = f"{host} does not respond, so the local firewalls are opened now; `kubeboot reset` closes them"
         emit(Notice("info", text))
-        machine = LocalHost(node.name, timeout_scale)
-        run_plan(plan, machine, NoApi(), without_frame(emit), timeout_scale=timeout_scale)
+        machine = LocalHost(node.name)
+        run_plan(plan, machine, NoApi(), without_frame(emit))

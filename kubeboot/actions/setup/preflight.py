@@ -81,7 +81,7 @@ def require_ready(context: PreflightContext, options: RunOptions, emit: Emit) ->
 def _install_here(step: Step, options: RunOptions, emit: Emit) -> None:
     emit(Notice("info", "installing missing packages; `kubeboot reset` leaves them installed"))
     with interruptible(emit) as stop:
-        packages.lock_and_install(step, LocalHost(step.on, options.timeout_scale), emit, stop)
+        packages.lock_and_install(step, LocalHost(step.on), emit, stop)
 
 
 def lacks_ip(facts: Facts) -> bool:

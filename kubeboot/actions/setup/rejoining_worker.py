@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 
+from kubeboot import timeouts
 from kubeboot.actions.machine.run_plan import run_plan
 from kubeboot.components.kubelet import kubeconfig, version_change
 from kubeboot.components.upgrade import upgrade_steps
@@ -19,7 +20,7 @@ _DRAIN_SECONDS = 300.0
 
 
 @contextlib.contextmanager
-def drained(plan: Plan, host: HostTarget, api: Api, version: str, emit: Emit, scale: float) -> Iterator[Plan]:
+def drained(plan: Plan, host: HostTarget, api: Api, version: str, emit: Emit) -> Iterator[Plan]:
     """Yield the join plan, after a drain if it needs one. The Node is uncordoned if the block succeeds.
 
     The drain uses the kubelet's credentials, because `api` has only the permissions of a bootstrap token.
@@ -30,11 +31,11 @@ def drained(plan: Plan, host: HostTarget, api: Api, version: str, emit: Emit, sc
 
     def run_as_kubelet(part: Plan) -> None:
         own = client.from_kubeconfig(host.read(kubeconfig.PATH) or b"", read=host.read, retry_connection=True)
-        run_plan(part, host, own, emit, timeout_scale=scale)
+        run_plan(part, host, own, emit)
 
     if running:
-        run_plan(plans.plan_reconnection(plan, name, running), host, api, emit, timeout_scale=scale)
-        run_as_kubelet(plans.plan_drain(name, name, _DRAIN_SECONDS * scale))
+        run_plan(plans.plan_reconnection(plan, name, running), host, api, emit)
+        run_as_kubelet(plans.plan_drain(name, name, timeouts.scaled(_DRAIN_SECONDS)))
     yield version_change.permit(plan) if running else plan
     if running or (node and upgrade_steps.may_uncordon(node, version)):
         run_as_kubelet(plans.plan_uncordon(name, name, version))

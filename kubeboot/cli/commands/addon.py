@@ -214,7 +214,6 @@ def _read_options(
         api=remote.api if remote else None,
         read_listeners=selection.read_listeners if remote else None,
         dry_run=params["dry_run"],
-        timeout_scale=params["timeout_scale"],
         **own,
     )
 

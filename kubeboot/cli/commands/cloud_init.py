@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.cli import config_flags, options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
@@ -131,7 +131,7 @@ def _request(params: dict[str, Any], loaded: LoadedConfig, download: Download | 
 
     if params["ca_key_command"] is not None and not params["ca_key_command"].strip():
         raise errors.UsageProblem("--ca-key-command is empty", hint="omit it to put the key in the user data")
-    run, scale = loaded.run, params["timeout_scale"]
+    run, scale = loaded.run, timeouts.factor()
     ttl = run.token_ttl if params["token_ttl"] is None else params["token_ttl"]
     ignored = (*params["ignore_preflight_errors"], *run.ignore_preflight_errors)
     return Request(

@@ -164,7 +164,7 @@ def snapshot_status(ctx: click.Context, file: str) -> int:
 @options.dry_run_option
 @options.timeout_scale_option
 @click.pass_context
-def restore(ctx: click.Context, file: str, yes: bool, dry_run: bool, timeout_scale: float) -> int:
+def restore(ctx: click.Context, file: str, yes: bool, dry_run: bool) -> int:
     """Print the plan, ask for confirmation, restore, and print what to do on the other machines."""
     from kubeboot.actions.etcd import restore as etcd_restore
     from kubeboot.actions.options import EtcdRestoreOptions
@@ -175,7 +175,7 @@ def restore(ctx: click.Context, file: str, yes: bool, dry_run: bool, timeout_sca
     ):
         return 0
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
-        result = etcd_restore.restore(EtcdRestoreOptions(file, dry_run, timeout_scale), emit)
+        result = etcd_restore.restore(EtcdRestoreOptions(file, dry_run), emit)
     if not dry_run:
         command_output.print_result(
             current_runtime(ctx), "EtcdRestore", _repair_data(result), _restored_text(result)
@@ -192,7 +192,7 @@ def restore(ctx: click.Context, file: str, yes: bool, dry_run: bool, timeout_sca
 @options.dry_run_option
 @options.timeout_scale_option
 @click.pass_context
-def recover(ctx: click.Context, yes: bool, dry_run: bool, timeout_scale: float) -> int:
+def recover(ctx: click.Context, yes: bool, dry_run: bool) -> int:
     """Print the plan, ask for confirmation, recover, and print what to do with the other machines."""
     from kubeboot.actions.etcd import repair
     from kubeboot.actions.options import EtcdRecoverOptions
@@ -201,7 +201,7 @@ def recover(ctx: click.Context, yes: bool, dry_run: bool, timeout_scale: float) 
     if not (dry_run or yes) and not _confirm(ctx, _RECOVER_LOSES, lambda emit: repair.recover(preview, emit)):
         return 0
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
-        result = repair.recover(EtcdRecoverOptions(dry_run, timeout_scale), emit)
+        result = repair.recover(EtcdRecoverOptions(dry_run), emit)
     if not dry_run:
         command_output.print_result(
             current_runtime(ctx), "EtcdRecovery", _repair_data(result), _recovered_text(result)

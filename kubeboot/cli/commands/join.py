@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.cli import config_flags, options, secret_options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
@@ -120,7 +120,7 @@ def _join_options(ctx: click.Context, params: dict[str, Any]) -> JoinOptions:
         spec=loaded.spec,
         role=role,
         certificate_key=key,
-        wait=_DEFAULT_WAIT * params["timeout_scale"] if wait is None else wait,
+        wait=_DEFAULT_WAIT * timeouts.factor() if wait is None else wait,
         awaits_token=wait is not None,
         **config_flags.run_fields(params, run),
     )

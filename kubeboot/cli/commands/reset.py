@@ -30,7 +30,7 @@ from kubeboot.cli.runtime import current_runtime
 @options.dry_run_option
 @options.timeout_scale_option
 @click.pass_context
-def reset(ctx: click.Context, yes: bool, force: bool, dry_run: bool, timeout_scale: float) -> int:
+def reset(ctx: click.Context, yes: bool, force: bool, dry_run: bool) -> int:
     """Print the plan, ask for confirmation, and reset. The exit code is 1 if anything was not removed."""
     from kubeboot.actions.options import ResetOptions
     from kubeboot.actions.removal import reset as reset_action
@@ -47,7 +47,7 @@ def reset(ctx: click.Context, yes: bool, force: bool, dry_run: bool, timeout_sca
         ):
             return 0
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
-        result = reset_action.reset(ResetOptions(dry_run, timeout_scale, force), emit)
+        result = reset_action.reset(ResetOptions(dry_run, force), emit)
     if dry_run:
         return 0
     text = results.format_reset_result(result, runtime.stderr)

@@ -201,9 +201,7 @@ def node(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
     spec = config_flags.load_config(ctx, params["config"]).spec
     seconds = None if params["no_drain"] else _seconds(params["drain_timeout"])
     with command_output.open_output(ctx, dry_run=params["dry_run"]) as emit:
-        done = upgrade_node.upgrade_worker(
-            spec, emit, drain_seconds=seconds, timeout_scale=params["timeout_scale"], dry=params["dry_run"]
-        )
+        done = upgrade_node.upgrade_worker(spec, emit, drain_seconds=seconds, dry=params["dry_run"])
     if params["dry_run"]:
         return 0
     data = {"node": done.node, "version": done.version, "changed": done.changed, "ok": done.ok}

@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Protocol, runtime_checkable
 
-from kubeboot import errors, system
+from kubeboot import errors, system, timeouts
 from kubeboot.host.api import HostTarget
 from kubeboot.host.local import LocalHost
 from kubeboot.host.model import Facts
@@ -32,7 +32,6 @@ class LoginSettings:
     """kubeboot's own known-hosts files. New keys are written to the last one."""
     passphrase: str | None = dataclasses.field(default=None, repr=False)
     sudo_password: str | None = dataclasses.field(default=None, repr=False)
-    timeout_scale: float = 1.0
     stored_host_keys: Mapping[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
     """Host keys that the cluster stores, by host name."""
 
@@ -72,7 +71,7 @@ def _login(machine: Machine, settings: LoginSettings = DEFAULTS) -> Login:
         known_hosts=settings.known_hosts,
         fallback_keys=settings.stored_host_keys,
         pins=access.host_keys,
-        deadlines=Deadlines().scaled(settings.timeout_scale),
+        deadlines=Deadlines().scaled(timeouts.factor()),
     )
 
 
@@ -131,7 +130,6 @@ class LoginPrompter:
         ask_secret: Callable[[str], str | None],
         passphrase: str | None = None,
         sudo_password: str | None = None,
-        timeout_scale: float = 1.0,
         on_connected: Callable[[Machine, Facts], None] = lambda machine, facts: None,
     ) -> None:
         """`ask_host_key` is given the key and the file for it; `ask_secret` asks for a named password.
@@ -140,7 +138,7 @@ class LoginPrompter:
         """
         self.on_connected = on_connected
         self._ask_host_key, self._ask_secret = ask_host_key, ask_secret
-        self._settings = LoginSettings((known_hosts,), passphrase, sudo_password, timeout_scale)
+        self._settings = LoginSettings((known_hosts,), passphrase, sudo_password)
         self._trusted: set[str] = set()
         self._may_ask = True
         self._lock = threading.Lock()

@@ -7,7 +7,7 @@ import math
 import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.components.adoption import held_endpoints
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.runs.batches import worker_batches
@@ -59,9 +59,11 @@ class KubeletRestarts(StagedRun):
 
     def _wait_for_pods(self, nodes: Collection[str], before: Mapping[str, str]) -> None:
         """Wait until the new kubelets report all pods as ready that were ready before."""
-        scale, began = self._run.options.timeout_scale, time.monotonic()
-        while waiting := self._unconfirmed(nodes, before, time.monotonic() - began > FIRST_REPORT * scale):
-            is_late = time.monotonic() - began > HEALTH_TIMEOUT * scale
+        began = time.monotonic()
+        while waiting := self._unconfirmed(
+            nodes, before, time.monotonic() - began > timeouts.scaled(FIRST_REPORT)
+        ):
+            is_late = time.monotonic() - began > timeouts.scaled(HEALTH_TIMEOUT)
             if is_late or self._run.runner.stop.wait(CHECK_INTERVAL):
                 raise RunStopped(f"pods are not ready since their kubelet restarted: {shortened(waiting)}")
 

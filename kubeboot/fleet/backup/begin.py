@@ -72,7 +72,6 @@ def begin(
         ArtifactSources(fleet.spec, runner.emit, dry_run=dry_run, stored_catalogs=catalogs),
         request.hooks,
         fleet.ignore_preflight,
-        timeout_scale=fleet.timeout_scale,
         cluster_id=cluster_id,
         backup=backup,
         first=first.name,

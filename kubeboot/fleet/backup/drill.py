@@ -73,7 +73,6 @@ def drill(options: DrillOptions, emit: Emit, opener: login.OpenHost = login.open
         ArtifactSources(fleet.spec, emit, dry_run=options.dry_run, stored_catalogs=catalogs),
         Hooks(fleet.inventory, emit),
         fleet.ignore_preflight,
-        timeout_scale=fleet.timeout_scale,
         backup=backup,
     )
     emit(run_started(_COMMAND, fleet, (entry,)))
@@ -81,7 +80,7 @@ def drill(options: DrillOptions, emit: Emit, opener: login.OpenHost = login.open
         emit(Notice("warning", gap))
     prepare, secrets, objects = RequireIp(fleet, emit, options.dry_run), None, None
     with Connector(emit, opener, prepare) as connector, interruptible(emit) as stop:
-        machine, runner = connector.connect(entry), execute.TaskRunner(emit, stop, fleet.timeout_scale)
+        machine, runner = connector.connect(entry), execute.TaskRunner(emit, stop)
         _require_spare(machine, backup)
         connected = ConnectResult((machine,), {})
         run = FleetRun(fleet, (entry,), factory, runner, connector, connected, None, machine)

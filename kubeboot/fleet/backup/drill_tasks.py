@@ -43,7 +43,7 @@ class DrillTasks(TaskFactory):
     def start_drill(self, machine: ConnectedMachine) -> Task:
         """Start etcd and an API server with the backup's data."""
         backup, spec = self.backup, up.machine_spec(self.spec, machine.entry)
-        node = drill.drill_node(spec, machine.facts, self.timeout_scale)
+        node = drill.drill_node(spec, machine.facts)
         bump = repair.revision_bump(backup.revision, 0, time.time())
         snapshot = restore.Snapshot(backup.snapshot, backup.sha256, bump, {})
         source = self.sources.source_for(machine)

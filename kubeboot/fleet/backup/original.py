@@ -8,7 +8,7 @@ import time
 from collections.abc import Collection, Iterable, Mapping
 from urllib.parse import urlsplit
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.actions.backup.contents import Backup
 from kubeboot.actions.machine import cluster_access
 from kubeboot.components.kubelet import kubeconfig as kubelet_conf
@@ -130,7 +130,7 @@ class Search:
             by_address = {key.removeprefix(prefix): value for key, value in read(prefix).items()}
             return {address: value for address, value in by_address.items() if address not in self.own}
 
-        end = time.monotonic() + _LEASE_SECONDS * runner.timeout_scale
+        end = time.monotonic() + timeouts.scaled(_LEASE_SECONDS)
         try:
             before = now = leases()
             while now and now.items() <= before.items() and time.monotonic() < end:

@@ -62,7 +62,7 @@ def restore(options: RestoreOptions, emit: Emit, opener: login.OpenHost = login.
         connected, states = _read_machines(request, connector, options.backup)
         if any(state.is_finished for state in states.values()):
             return _report_finished(states, emit)
-        runner = TaskRunner(emit, stop, options.fleet.timeout_scale)
+        runner = TaskRunner(emit, stop)
         for text in gaps.describe(options.backup):
             emit(Notice("warning", text))
         machines = begin.Machines(connector, connected, states)

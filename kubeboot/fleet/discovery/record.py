@@ -11,7 +11,7 @@ from typing import Any
 from kubeboot import errors
 from kubeboot.artifacts.api import Catalog
 from kubeboot.config import cri, syntax
-from kubeboot.config.spec import NodeOptions
+from kubeboot.config.spec import NodeOptions, Taint
 from kubeboot.inventory import host_keys, model
 from kubeboot.inventory.host_keys import KnownHostsLines
 from kubeboot.inventory.model import GROUPS, Access, Inventory, Machine, parse_host_key, unsafe_values
@@ -174,16 +174,16 @@ def with_common_ssh_options(machine: Machine, inventory: Inventory) -> Machine:
 
 
 def _data(machine: Machine) -> dict[str, Any]:
-    access = machine.access
+    access, node = machine.access, machine.node
     return {
         "name": machine.name,
         "roles": sorted(GROUPS[role] for role in machine.roles),
         "address": machine.address,
-        "labels": machine.labels,
-        "taints": machine.taints,
+        "labels": sorted(node.labels.items()),
+        "taints": node.taints and [(taint.key, taint.value, taint.effect) for taint in node.taints],
         "bundle": machine.bundle,
         "node_name": machine.node_name,
-        **({"cri_socket": machine.cri_socket} if machine.cri_socket else {}),
+        **({"cri_socket": node.cri_socket} if node.cri_socket else {}),
         "access": {
             "host": access.host or (machine.address if access.local else None),
             "user": access.user,
@@ -215,7 +215,11 @@ def _cri_socket(endpoint: str | None) -> str | None:
 
 def _machine(data: Mapping[str, Any]) -> Machine:
     access = data["access"]
-    taints = None if data["taints"] is None else tuple((k, v, e) for k, v, e in data["taints"])
+    taints = (
+        None
+        if data["taints"] is None
+        else tuple(Taint(key=k, value=v, effect=e) for k, v, e in data["taints"])
+    )
     return Machine(
         name=data["name"],
         roles=frozenset(role for role, group in GROUPS.items() if group in data["roles"]),
@@ -228,9 +232,9 @@ def _machine(data: Mapping[str, Any]) -> Machine:
             host_keys=tuple(map(parse_host_key, access.get("host_keys", ()))),
         ),
         address=data["address"],
-        labels=tuple((name, value) for name, value in data["labels"]),
-        taints=taints,
+        node=NodeOptions(
+            labels=dict(data["labels"]), taints=taints, cri_socket=_cri_socket(data.get("cri_socket"))
+        ),
         bundle=data.get("bundle"),
-        cri_socket=_cri_socket(data.get("cri_socket")),
         node_name=_node_name(data.get("node_name")),
     )

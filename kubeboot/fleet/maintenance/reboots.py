@@ -6,7 +6,7 @@ import contextlib
 import threading
 import time
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.login import OpenHost
@@ -82,7 +82,7 @@ def wait_for_interrupted(options: MaintenanceOptions, emit: Emit, opener: OpenHo
     away = [machines[name] for name, absence in absences.items() if _is_temporary(absence)]
 
     def wait(machine: Machine, seconds: float) -> None:
-        seconds *= options.fleet.timeout_scale
+        seconds = timeouts.scaled(seconds)
         emit(Notice("info", f"the machine may be rebooting; waiting up to {seconds:.0f} s", machine.name))
         wait_for_return(machine, opener, seconds, threading.Event(), must_boot=False)
 

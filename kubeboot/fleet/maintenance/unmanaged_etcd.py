@@ -6,6 +6,7 @@ import time
 import urllib.parse
 from collections.abc import Iterator, Sequence
 
+from kubeboot import timeouts
 from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.runs import health
 from kubeboot.fleet.runs.run import FleetRun
@@ -56,7 +57,7 @@ def find_outages(run: FleetRun, members: Sequence[str]) -> Iterator[Finding]:
 
 def wait_until_healthy(run: FleetRun) -> str | None:
     """Wait for all members. Return the problem if one stays unhealthy, unless the user ignores that."""
-    end = time.monotonic() + health.HEALTH_TIMEOUT * run.options.timeout_scale
+    end = time.monotonic() + timeouts.scaled(health.HEALTH_TIMEOUT)
     while found := next((each for each in find_unhealthy(run) if each.level == "error"), None):
         if time.monotonic() > end or run.runner.stop.wait(health.CHECK_INTERVAL):
             return found.message

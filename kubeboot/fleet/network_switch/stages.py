@@ -11,7 +11,7 @@ import ipaddress
 import time
 from collections.abc import Callable, Mapping
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.components.kubelet import serving
 from kubeboot.components.network import firewall, flannel_backends
 from kubeboot.components.network.handover import Handover
@@ -129,7 +129,7 @@ class ClusterSwitch(StagedRun):
     def _probe_from(self, task: Task, handover: Handover) -> None:
         runner = self._run.runner
         runner.emit(HostStage(task.name, "probing"))
-        end = time.monotonic() + PROBE_SECONDS * runner.timeout_scale
+        end = time.monotonic() + timeouts.scaled(PROBE_SECONDS)
         with task.machine.keep_connected():
             while (silent := handover.silent_peers(task.machine.host)) and not runner.stop.wait(1.0):
                 if time.monotonic() > end:

@@ -8,6 +8,7 @@ import time
 from collections.abc import Iterator, Mapping
 from functools import partial
 
+from kubeboot import timeouts
 from kubeboot.components.rotation import rotation_steps
 from kubeboot.components.rotation import service_account_tokens as tokens
 from kubeboot.components.rotation.rotation_steps import Pairs, Use
@@ -219,7 +220,7 @@ class ClusterRotation(StagedRun):
 
     def _await(self, problem: Problem) -> None:
         """Wait until there is no problem. Raise RunStopped if it persists."""
-        end = time.monotonic() + PATIENCE * self._run.options.timeout_scale
+        end = time.monotonic() + timeouts.scaled(PATIENCE)
         while (found := problem()) is not None:
             if self._run.runner.stop.wait(1.0):
                 raise RunStopped("the run was interrupted")

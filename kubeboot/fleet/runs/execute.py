@@ -76,7 +76,6 @@ class TaskRunner:
 
     emit: Emit
     stop: threading.Event
-    timeout_scale: float = 1.0
 
     def run(self, task: Task, stage: str) -> HostFinished:
         """Run the task. After a lost connection it is run again: steps that are done change nothing."""
@@ -103,7 +102,7 @@ class TaskRunner:
         }
         watch = failpoints.create_hook(os.environ)
         emit = publish_progress(host, without_frame(self.emit))
-        return run(task.plan, sites, emit, stop=self.stop, timeout_scale=self.timeout_scale, failpoints=watch)
+        return run(task.plan, sites, emit, stop=self.stop, failpoints=watch)
 
     def _reconnect(self, machine: ConnectedMachine) -> bool:
         """Wait for the machine's connection; False if it does not come back."""

@@ -9,7 +9,7 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from types import MappingProxyType
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.actions.machine import affiliation
 from kubeboot.actions.machine.run_plan import run_plan, without_frame
 from kubeboot.components.cluster import foreign_cluster, identity
@@ -56,7 +56,7 @@ def wait_until_healthy(
     `unreachable` maps unreachable machines to a remedy; a problem on one of them ends the wait at once.
     `moved` lists the machines that become healthy only when the others know their new address.
     """
-    end = time.monotonic() + HEALTH_TIMEOUT * run.options.timeout_scale
+    end = time.monotonic() + timeouts.scaled(HEALTH_TIMEOUT)
     while problems := tuple(each for each in _problems(run, cluster) if each.machine not in moved):
         permanent = next((problem for problem in problems if problem.machine in unreachable), None)
         if permanent is not None:
@@ -137,7 +137,7 @@ def resume_api_servers(
         what = "etcd member" if machine.role == "etcd" else "API server"
         runner.emit(Notice("info", f"starting the {what} that an earlier run stopped", machine.name))
         plan = pause.plan_resumption(machine.name, command)
-        run_plan(plan, machine.host, NoApi(), without_frame(runner.emit), timeout_scale=runner.timeout_scale)
+        run_plan(plan, machine.host, NoApi(), without_frame(runner.emit))
     if servers and (stopped or len(planes) == 1):
         wait_for_api([each for each in stopped if each in servers] or servers, runner, read_foreign)
 
@@ -156,7 +156,7 @@ def wait_for_api(
 ) -> None:
     """Wait until one of these API servers responds, for at most API_START seconds."""
     if not _api_responds(planes, read_foreign):
-        seconds = API_START * runner.timeout_scale
+        seconds = timeouts.scaled(API_START)
         runner.emit(Notice("info", f"waiting up to {seconds:.0f} s for the API server", planes[0].name))
         end = time.monotonic() + seconds
         while (

@@ -18,7 +18,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, State, StepFinished, StepStarted
 from kubeboot.engine.plan import Plan
@@ -38,7 +38,6 @@ class Hooks:
     inventory: Inventory
     emit: Emit
     playbooks: Mapping[str, Path] = dataclasses.field(default_factory=dict)
-    timeout_scale: float = 1.0
 
     def add_to(
         self,
@@ -69,7 +68,7 @@ class Hooks:
     def _step(self, hook: str, machine: ConnectedMachine, on: str, requires: frozenset[StepRef]) -> Step:
         playbook, step_id = self.playbooks[hook], f"hook/{hook}"
         digest = hashlib.sha256(playbook.read_bytes()).hexdigest()
-        playbook_run = PlaybookRun(self.inventory, machine, playbook, on, step_id, self.timeout_scale)
+        playbook_run = PlaybookRun(self.inventory, machine, playbook, on, step_id)
         run = functools.partial(run_playbook, playbook_run, self.emit)
         title = f"Run {playbook.name} ({hook})"
         if hook == "after_init":
@@ -99,7 +98,6 @@ def load(
     spec: ClusterSpec,
     inventory: Inventory,
     emit: Emit,
-    timeout_scale: float = 1.0,
     names: tuple[str, ...] = (),
 ) -> Hooks:
     """Load the playbooks of these hooks, or of all. Raise ConfigInvalid if one is missing or cannot run."""
@@ -108,7 +106,7 @@ def load(
     if paths:
         ansible.require_ansible("a playbook in `hooks`", "remove `hooks` from the configuration")
     playbooks = {hook: _find_playbook(hook, path, inventory) for hook, path in paths.items()}
-    return Hooks(inventory, emit, playbooks, timeout_scale)
+    return Hooks(inventory, emit, playbooks)
 
 
 def _find_playbook(hook: str, name: str, inventory: Inventory) -> Path:
@@ -158,7 +156,6 @@ class PlaybookRun:
     playbook: Path
     on: str
     step: str
-    timeout_scale: float = 1.0
 
 
 @dataclasses.dataclass(frozen=True)
@@ -215,7 +212,7 @@ def run_playbook(playbook_run: PlaybookRun, emit: Emit) -> None:
                 **ansible_programs.LOCALE,
                 **ansible_values.config_variables(playbook_run.playbook.parent),
             },
-            timeout=int(TIMEOUT * playbook_run.timeout_scale),
+            timeout=int(timeouts.scaled(TIMEOUT)),
             event_handler=events.handle,
             suppress_env_files=True,
             quiet=True,

@@ -106,4 +106,5 @@ def with_runtime(machine: ConnectedMachine, spec: ClusterSpec, *, is_new_cluster
         return entry
     view, path = machine.view(), cri.socket_path(socket)
     is_used = is_new_cluster or view.stat(path) is not None
-    return dataclasses.replace(entry, cri_socket=socket) if is_used else entry
+    node = entry.node.model_copy(update={"cri_socket": socket})
+    return dataclasses.replace(entry, node=node) if is_used else entry

@@ -72,7 +72,7 @@ def check_request(given: FleetOptions, emit: Emit) -> Request:
     spec, inventory = topology.with_inventory_roles(given.spec, given.inventory), given.inventory
     selected = {machine.name for machine in inventory.select(given.limit)}
     machines = tuple(m for m in inventory.machines if m.name in selected or m.role in connect.DISCOVERY_ROLES)
-    playbooks = hooks.load(spec, inventory, emit, given.timeout_scale)
+    playbooks = hooks.load(spec, inventory, emit)
     return Request(given, dataclasses.replace(given, spec=spec), machines, playbooks)
 
 
@@ -114,7 +114,6 @@ def discover_cluster(
         cluster_id=known.id,
         reconnects=purpose.changes_settings,
         signs_kubelets=_signs_kubelets(options, found.cluster),
-        timeout_scale=options.timeout_scale,
     )
     return FleetRun(
         options,

@@ -55,7 +55,7 @@ def change_cluster(
     request, start = _check_options(options, emit), time.monotonic()
     emit(run_started(purpose.name, request.options, request.machines))
     with Connector(emit, opener) as connector, interruptible(emit) as stop:
-        runner = TaskRunner(emit, stop, options.timeout_scale)
+        runner = TaskRunner(emit, stop)
         run = _discover(purpose, request, connector, runner)
         with Locks(run.lead, purpose.name) as locks:
             change(run, locks)
@@ -72,7 +72,7 @@ def preview_cluster(
     """Yield the same run as `change_cluster`, for a preview that changes nothing."""
     request = _check_options(options, emit)
     with Connector(emit, opener) as connector:
-        runner = TaskRunner(emit, threading.Event(), options.timeout_scale)
+        runner = TaskRunner(emit, threading.Event())
         yield _discover(purpose, request, connector, runner, dry_run=True)
 
 

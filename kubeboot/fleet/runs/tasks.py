@@ -96,7 +96,6 @@ class TaskFactory:
     """Whether the machines get another Kubernetes version."""
     signs_kubelets: bool = True
     """Whether control planes approve kubelet serving certificates, or will after this run."""
-    timeout_scale: float = 1.0
     is_new_cluster: bool = False
     cluster_id: str = ""
     """The ID that the machines record."""
@@ -268,7 +267,7 @@ class TaskFactory:
             machine.facts, machine.role, _read_node(machine, cluster), source, is_running, applied
         )
         stored = cluster.facts.spec if cluster else None
-        return settings.resolve_machine(spec, found, stored=stored, timeout_scale=self.timeout_scale)
+        return settings.resolve_machine(spec, found, stored=stored)
 
     def _machine_spec(self, machine: ConnectedMachine) -> ClusterSpec:
         entry = kubespray_settings.with_runtime(machine, self.spec, is_new_cluster=self.is_new_cluster)

@@ -39,7 +39,7 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
     emit(run_started("up", request.options, request.machines))
     with Connector(emit, opener, RequireIp(request.options, emit)) as connector, interruptible(emit) as stop:
         connector.connect_early(workers.probably_new(request.machines))
-        runner = TaskRunner(emit, stop, options.timeout_scale)
+        runner = TaskRunner(emit, stop)
         try:
             run = discover_cluster(request, connector, runner)
         except MovedTogether as moved:

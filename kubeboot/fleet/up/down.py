@@ -37,7 +37,7 @@ def down(
     start = time.monotonic()
     machines = options.inventory.machines
     _require_no_limit(options)
-    playbooks = hooks.load(options.spec, options.inventory, emit, options.timeout_scale, (leaving.HOOK,))
+    playbooks = hooks.load(options.spec, options.inventory, emit, (leaving.HOOK,))
     emit(run_started("down", options, machines))
     results = MachineResults(emit)
     kept: dict[str, tuple[str, ...]] = {}
@@ -45,7 +45,7 @@ def down(
         connected, cluster = _read_machines(options, connector, emit)
         results.fail(connected.failures)
         emit(Notice("info", f"{'would remove' if dry_run else 'removing'} {cluster}"))
-        runner = TaskRunner(emit, stop, options.timeout_scale)
+        runner = TaskRunner(emit, stop)
 
         def plan(machine: ConnectedMachine) -> Task:
             scope = leaving.read_scope(machine, emit)

@@ -45,7 +45,7 @@ def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
         connector.connect_early(
             machine for machine in request.machines if machine.role not in connect.DISCOVERY_ROLES
         )
-        runner = TaskRunner(emit, threading.Event(), options.timeout_scale)
+        runner = TaskRunner(emit, threading.Event())
         run = discover_cluster(request, connector, runner, PLAN, dry_run=True)
         run.discover_etcd()
         address_checks.check(run)

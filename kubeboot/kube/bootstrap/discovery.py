@@ -14,7 +14,7 @@ import re
 import time
 from collections.abc import Callable, Iterable, Sequence
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients import client, http
 from kubeboot.kube.clients.api import AnswerTooLarge, ApiAccessDenied, ApiUnavailable, Object
@@ -58,7 +58,6 @@ class Discovery:
     dialler: http.Dialler = dataclasses.field(default=http.dial_directly, repr=False)
     pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
     clock: Callable[[], float] = dataclasses.field(default=time.monotonic, repr=False)
-    timeout_scale: float = 1.0
     tell: Callable[[str], None] = dataclasses.field(default=lambda cause: None, repr=False)
 
     def session(self, authority: bytes = b"", token: str = "") -> Session:
@@ -109,9 +108,9 @@ def _read_signed(search: Discovery) -> _ClusterInfo:
             token_accepted = True
             search.tell(f"cluster-info at {search.address} is not signed with the token yet")
         waited = search.clock() - started
-        if signature is None and waited > SIGNED_WITHIN * search.timeout_scale:
-            raise unsigned_token(search.address, SIGNED_WITHIN * search.timeout_scale)
-        if signature is not None and waited > STALE_SIGNATURE_SECONDS * search.timeout_scale:
+        if signature is None and waited > timeouts.scaled(SIGNED_WITHIN):
+            raise unsigned_token(search.address, timeouts.scaled(SIGNED_WITHIN))
+        if signature is not None and waited > timeouts.scaled(STALE_SIGNATURE_SECONDS):
             raise wrong_token_secret(search.address, search.token)
         search.pause(0.5)
 
@@ -173,7 +172,7 @@ def _request(search: Discovery, session: Session) -> Response:
             if error.reason in (TLS_FAILED, UNTRUSTED_CERTIFICATE):
                 raise unverified_server(search.address, error) from None
             why = error.message.partition(" does not answer: ")[2] or error.message
-        if search.clock() - started >= RETRY_SECONDS * search.timeout_scale:
+        if search.clock() - started >= timeouts.scaled(RETRY_SECONDS):
             raise unreachable(search.address, why)
         search.tell(unreachable(search.address, why).message)
         search.pause(1.0)

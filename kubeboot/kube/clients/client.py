@@ -12,7 +12,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 from kubeboot import errors
-from kubeboot.kube.clients import http, kinds, kubeconfig, port_forward, timeouts
+from kubeboot.kube.clients import http, kinds, kubeconfig, port_forward
 from kubeboot.kube.clients.answers import (
     DISRUPTION_BUDGET,
     NAMESPACE_TERMINATING,
@@ -358,7 +358,7 @@ def connect(
     retry_connection: bool = False,
 ) -> Client:
     """A client, which connects with its first request. `retry_connection`: the server exists, wait for it."""
-    return Client(Session(endpoint, dialler), RetryPolicy(retry_connection, scale=timeouts.scale()))
+    return Client(Session(endpoint, dialler), RetryPolicy(retry_connection))
 
 
 def connect_as_user(endpoint: Endpoint) -> Client:

@@ -18,9 +18,8 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from urllib.parse import unquote, urlsplit
 
-from kubeboot import errors, tls
+from kubeboot import errors, timeouts, tls
 from kubeboot.answer_limits import AnswerLimits, TooLarge, TooSlow, from_socket
-from kubeboot.kube.clients import timeouts
 from kubeboot.kube.clients.api import AnswerTooLarge, ApiConnectionError, ApiTimeout, ApiUnavailable
 from kubeboot.pki import addresses
 
@@ -125,7 +124,7 @@ class Session:
     ) -> None:
         self.endpoint = endpoint
         self._dialler = via_proxy(endpoint.proxy, dialler) if endpoint.proxy else dialler
-        self._scale = timeouts.scale()
+        self._scale = timeouts.extended(1.0)
         self._connect_timeout = (connect_timeout or CONNECT) * self._scale
         self._has_responded = False
         self._lock = threading.Lock()

@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 
+from kubeboot import timeouts
 from kubeboot.kube.clients.answers import is_temporary
 from kubeboot.kube.clients.api import ApiConnectionError, ApiTimeout
 from kubeboot.kube.clients.http import Response
@@ -30,12 +31,9 @@ reconnects with its own backoff of up to two minutes, plus jitter. Until then, i
 class RetryPolicy:
     """Retries requests to one server. `retry_connection`: it exists, so retry connection errors too."""
 
-    def __init__(
-        self, retry_connection: bool = False, pause: Callable[[float], None] = time.sleep, scale: float = 1.0
-    ) -> None:
+    def __init__(self, retry_connection: bool = False, pause: Callable[[float], None] = time.sleep) -> None:
         self._known = retry_connection
         self._pause = pause
-        self._scale = scale
         self._gave_up = False
         """The first request that gives up waits for an outage, those after it do not."""
         self._was_unready = False
@@ -57,14 +55,16 @@ class RetryPolicy:
 
     def _pauses(self) -> tuple[float, ...]:
         return (
-            (*FIRST_PAUSES, *(RETRY_PAUSE,) * round(RETRIES * self._scale)) if self._known else FIRST_PAUSES
+            (*FIRST_PAUSES, *(RETRY_PAUSE,) * round(timeouts.extended(RETRIES)))
+            if self._known
+            else FIRST_PAUSES
         )
 
     def call(self, send: Callable[[], Response]) -> Response:
         """Send until there is a final answer; after the last retry, the last answer or connection error."""
         pauses = iter(self._pauses())
         retry_afters, seconds_left = (
-            (0, 0.0) if self._gave_up else (MAX_RETRY_AFTERS, MAX_RETRY_AFTER_SECONDS * self._scale)
+            (0, 0.0) if self._gave_up else (MAX_RETRY_AFTERS, timeouts.extended(MAX_RETRY_AFTER_SECONDS))
         )
         while True:
             try:

@@ -39,7 +39,7 @@ def run(api: FakeApi, action: Any, name: str, **options: Any) -> list[str]:
     said: list[Event] = []
     with (
         mock.patch.object(addon, "_connect", lambda kubeconfig: api),
-        mock.patch.object(addon, "LocalView", lambda timeout_scale: FakeHost("cp-1")),
+        mock.patch.object(addon, "LocalView", lambda: FakeHost("cp-1")),
     ):
         action(AddonOptions(name=name, spec=ClusterSpec(), dry_run=True, **options), said.append)
     return [event.message for event in said if isinstance(event, Notice)]
@@ -67,7 +67,7 @@ def test_an_addon_is_not_enabled_over_existing_objects(api: FakeApi) -> None:
     before = api.snapshot()
     with (
         mock.patch.object(addon, "_connect", lambda kubeconfig: api),
-        mock.patch.object(addon, "LocalView", lambda timeout_scale: FakeHost("cp-1")),
+        mock.patch.object(addon, "LocalView", lambda: FakeHost("cp-1")),
         pytest.raises(errors.PreflightFailed, match="metrics-server: nothing was changed"),
     ):
         addon.enable(AddonOptions(name="metrics-server", spec=ClusterSpec()), lambda event: None)

@@ -9,6 +9,7 @@ from unittest import mock
 
 import pytest
 
+from kubeboot import timeouts
 from kubeboot.actions.options import ResetOptions, ResetResult
 from kubeboot.actions.removal import reset
 from kubeboot.actions.removal.leave_cluster import LeavePlan
@@ -68,13 +69,16 @@ def machine(*, had_containerd: bool = False) -> FakeHost:
 
 
 def run_reset(host: FakeHost, events: list[Event] | None = None, *, dry_run: bool = False) -> ResetResult:
-    with mock.patch.multiple(
-        reset,
-        LocalView=lambda **_: host,
-        LocalHost=lambda *_: host,
-        plan_leaving=lambda _, force: LeavePlan(),
+    with (
+        mock.patch.multiple(
+            reset,
+            LocalView=lambda **_: host,
+            LocalHost=lambda *_: host,
+            plan_leaving=lambda _, force: LeavePlan(),
+        ),
+        timeouts.scaled_by(SCALE),
     ):
-        result = reset.reset(ResetOptions(dry_run, SCALE), ([] if events is None else events).append)
+        result = reset.reset(ResetOptions(dry_run), ([] if events is None else events).append)
     assert result.failures == ()
     return result
 

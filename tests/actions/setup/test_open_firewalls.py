@@ -27,15 +27,15 @@ def machine(monkeypatch: pytest.MonkeyPatch) -> FakeHost:
     host.chains.append(CLOSED)
     host.on_start[firewall.UNIT] = opener
     monkeypatch.setattr(host, "route_source", lambda address: "fd00:56::12")
-    monkeypatch.setattr(open_firewalls, "LocalView", lambda timeout_scale: host)
-    monkeypatch.setattr(open_firewalls, "LocalHost", lambda name, timeout_scale: host)
+    monkeypatch.setattr(open_firewalls, "LocalView", lambda: host)
+    monkeypatch.setattr(open_firewalls, "LocalHost", lambda name: host)
     return host
 
 
 def open_way(*, wanted: bool = True) -> list[Event]:
     told: list[Event] = []
     spec = ClusterSpec(open_firewall=wanted)
-    open_firewalls.open_firewalls_if_blocked(*SERVER, spec, "control_plane", told.append, "join", 1.0)
+    open_firewalls.open_firewalls_if_blocked(*SERVER, spec, "control_plane", told.append, "join")
     return told
 
 

@@ -11,7 +11,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, render, timeouts
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.credentials import shared_certs
 from kubeboot.components.etcd import data, local_member, repair, stacked_etcd
@@ -133,7 +133,8 @@ class Scene:
         book = journal.Journal(self.host)
         book.begin("test")
         site = HostContext(Target(self.host, self.api, self.etcd), book)
-        outcome = run(self.plan, {"cp-1": site, CLUSTER: site}, quiet, timeout_scale=0.001, failpoints=watch)
+        with timeouts.scaled_by(0.001):
+            outcome = run(self.plan, {"cp-1": site, CLUSTER: site}, quiet, failpoints=watch)
         outcome.raise_for_failure()
 
     def essence(self) -> dict[str, object]:

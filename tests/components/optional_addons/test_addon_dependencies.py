@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from kubeboot import render
+from kubeboot import render, timeouts
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.optional_addons import enabled_addons
 from kubeboot.components.optional_addons.dependencies import Kind, defined_kinds
@@ -104,10 +104,12 @@ def test_addons_that_need_each_other_in_any_way_are_applied_and_removed(seed: in
         a_cluster(StrictApi()),
     )
     before = api.snapshot()
-    assert run(plan_of(spec), sites(api), quiet, timeout_scale=0.1).failures == ()
+    with timeouts.scaled_by(0.1):
+        assert run(plan_of(spec), sites(api), quiet).failures == ()
     assert sum(kind == "Item" for _, kind, _, _ in api.objects) == len(names)
     disabled = spec.model_copy(update={"addons": {name: {"enabled": False} for name in names}})
-    assert run(plan_of(disabled), sites(api), quiet, timeout_scale=0.1).failures == ()
+    with timeouts.scaled_by(0.1):
+        assert run(plan_of(disabled), sites(api), quiet).failures == ()
     assert api.snapshot() == before
 
 

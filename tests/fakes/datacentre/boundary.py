@@ -43,7 +43,7 @@ class _ThisMachine:
 
     machine: Any = None
 
-    def __init__(self, name: str | None = None, timeout_scale: float = 1.0) -> None:
+    def __init__(self, name: str | None = None) -> None:
         self.name = name or self.machine.name
 
     def __getattr__(self, name: str) -> Any:

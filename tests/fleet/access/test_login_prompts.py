@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from kubeboot import timeouts
 from kubeboot.fleet.access import connect, login
 from kubeboot.fleet.access.connect import ConnectResult
 from kubeboot.fleet.access.login import LoginPrompter
@@ -200,8 +201,9 @@ def test_without_a_terminal_the_error_suggests_ask_sudo_password(with_sudo: Sshd
 
 
 def test_the_timeout_scale_multiplies_the_ssh_deadlines(tmp_path: Path) -> None:
-    door = LoginPrompter(tmp_path / "known_hosts", Person().believe, Person().secret, timeout_scale=3.0)
-    host = door(Machine("w-1", frozenset({"worker"}), Access(host="192.0.2.1")))
+    door = LoginPrompter(tmp_path / "known_hosts", Person().believe, Person().secret)
+    with timeouts.scaled_by(3):
+        host = door(Machine("w-1", frozenset({"worker"}), Access(host="192.0.2.1")))
     assert isinstance(host, SshHost)
     found, usual = host.connection.login.deadlines, Deadlines()
     assert (found.absence, found.login, found.scale) == (3 * usual.absence, 3 * usual.login, 3.0)

@@ -90,7 +90,7 @@ class Drill(Site):
 
     def options(self, *names: str) -> FleetOptions:
         machines = tuple(Machine(name, frozenset({"control_plane"})) for name in names or ("spare",))
-        return FleetOptions(ClusterSpec(), Inventory("spare.ini", machines), timeout_scale=0.1)
+        return FleetOptions(ClusterSpec(), Inventory("spare.ini", machines))
 
     def call(self, command: Any, options: object) -> Any:
         with self._command():

@@ -74,7 +74,7 @@ class Disaster(Site):
         machines = (
             Machine(name, frozenset({role_of(name)}), address=ADDRESSES[name]) for name in self.worlds
         )
-        return FleetOptions(ClusterSpec(**fields), Inventory("new.ini", tuple(machines)), timeout_scale=0.1)
+        return FleetOptions(ClusterSpec(**fields), Inventory("new.ini", tuple(machines)))
 
     def call(self, command: Any, options: object) -> Any:
         with self._command():

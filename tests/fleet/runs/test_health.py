@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from kubeboot import timeouts
 from kubeboot.config.spec import ClusterSpec, Networking
 from kubeboot.engine.events import Notice
 from kubeboot.fleet.runs import health
@@ -59,11 +60,11 @@ def awaited(
 ) -> str | None:
     run: Any = SimpleNamespace(
         runner=SimpleNamespace(stop=stop or threading.Event()),
-        options=SimpleNamespace(timeout_scale=scale),
         etcd=SimpleNamespace(access=SimpleNamespace(etcd=etcd)),
         factory=SimpleNamespace(spec=spec),
     )
-    return health.wait_until_healthy(run, Cluster(api), dead, moved)  # type: ignore[arg-type]
+    with timeouts.scaled_by(scale):
+        return health.wait_until_healthy(run, Cluster(api), dead, moved)  # type: ignore[arg-type]
 
 
 def test_the_check_waits_for_an_api_server_to_become_ready(

@@ -10,7 +10,7 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.config import cri
-from kubeboot.config.spec import ClusterSpec, Networking
+from kubeboot.config.spec import ClusterSpec, Networking, NodeOptions
 from kubeboot.engine.events import Notice
 from kubeboot.fleet.discovery import topology
 from kubeboot.fleet.runs import kubespray_settings
@@ -89,7 +89,9 @@ def test_an_existing_node_keeps_its_container_runtime(
         host.write(cri.socket_path(cri.DOCKER_ENDPOINT), b"", 0o600)
     machine = mock.Mock(entry=entry, facts=Facts("w-1", joined=is_node), view=lambda: host)
     found = kubespray_settings.with_runtime(machine, ClusterSpec(), is_new_cluster=is_new)
-    assert found == dataclasses.replace(entry, cri_socket=cri.DOCKER_ENDPOINT if is_used else None)
+    assert found == dataclasses.replace(
+        entry, node=NodeOptions(cri_socket=cri.DOCKER_ENDPOINT if is_used else None)
+    )
 
 
 def test_translated_and_ignored_variables_are_printed_before_the_first_connection(

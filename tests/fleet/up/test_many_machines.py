@@ -9,17 +9,16 @@ from pathlib import Path
 
 import pytest
 
+from kubeboot import timeouts
 from kubeboot.config.loader import Sources, load
 from kubeboot.engine.events import Event, StepFinished
 from kubeboot.engine.step import CLUSTER
-from kubeboot.fleet.access import connect, login
+from kubeboot.fleet.access import connect
 from kubeboot.fleet.options import FleetOptions
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.up import plan
-from kubeboot.host.api import HostTarget
 from kubeboot.host.ssh.sessions import Pool
 from kubeboot.inventory import model
-from kubeboot.inventory.model import Machine
 from tests.fakes import ports, swarm
 from tests.fakes.source import FakeSource
 
@@ -37,10 +36,6 @@ def machines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[swarm.Swarm]:
         yield dataclasses.replace(made, dead=nobody)
 
 
-def patient(machine: Machine) -> HostTarget:
-    return login.open_host(machine, login.LoginSettings(timeout_scale=6.0))
-
-
 def wanted(path: Path) -> FleetOptions:
     spec = load(Sources(files=[str(path)])).spec
     # preflight would examine the computer that runs the tests, once for each machine
@@ -53,7 +48,8 @@ def test_all_reachable_machines_are_planned_with_a_limited_number_of_connections
     monkeypatch.setattr(connect, "Pool", functools.partial(Pool, ROOM))
     monkeypatch.setattr(ArtifactSources, "source", lambda self, arch: FakeSource())
     events: list[Event] = []
-    result = plan.plan(wanted(machines.cluster(SIZE, DEAD)), events.append, patient)
+    with timeouts.scaled_by(6):
+        result = plan.plan(wanted(machines.cluster(SIZE, DEAD)), events.append)
     states = {host.host: host.state for host in result.hosts}
     wrong = [host for host in result.hosts if host.state == "unreachable" and int(host.host[2:]) not in DEAD]
     assert wrong == []

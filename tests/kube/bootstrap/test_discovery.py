@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.kube.bootstrap import discovery
 from kubeboot.kube.bootstrap.discovery import Discovery, discover
 from kubeboot.kube.clients import http
@@ -170,8 +170,12 @@ def test_discovery_times_out_if_the_cluster_never_signs(monkeypatch: pytest.Monk
 
 def test_the_signature_timeout_error_reports_the_scaled_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(discovery, "SIGNED_WITHIN", 3.0)
-    with serving(Cluster([], [TOKEN])) as server, pytest.raises(errors.TimedOut, match="waited 6s"):
-        discover(dataclasses.replace(search(server.address, Clock()), timeout_scale=2.0))
+    with (
+        timeouts.scaled_by(2),
+        serving(Cluster([], [TOKEN])) as server,
+        pytest.raises(errors.TimedOut, match="waited 6s"),
+    ):
+        discover(search(server.address, Clock()))
 
 
 def test_a_signature_that_is_not_a_string_is_ignored() -> None:

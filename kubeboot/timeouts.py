@@ -1,0 +1,33 @@
+"""The value of --timeout-scale. It applies to the whole process, so no caller has to pass it on."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+
+_factors = [1.0]
+
+
+@contextlib.contextmanager
+def scaled_by(factor: float) -> Iterator[None]:
+    """Multiply the timeouts of all threads within the block."""
+    _factors.append(factor)
+    try:
+        yield
+    finally:
+        _factors.pop()
+
+
+def factor() -> float:
+    """Return the current factor."""
+    return _factors[-1]
+
+
+def scaled(seconds: float) -> float:
+    """Return the timeout of a wait or a command."""
+    return seconds * factor()
+
+
+def extended(seconds: float) -> float:
+    """Return the timeout of a request. It is already short, so a factor below 1 does not apply."""
+    return max(seconds, scaled(seconds))
