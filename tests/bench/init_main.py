@@ -21,7 +21,8 @@ from kubeboot.artifacts.bundle import Bundle
 from kubeboot.components.runtime import containerd
 from kubeboot.config.node import NodeSettings
 from tests.bench import floor, init_report, machines, observe, peers
-from tests.bench.init_report import Results
+from tests.bench.init_report import EARLIER, Results
+from tests.e2e.support import earlier
 from tests.bench.machines import Machine, say
 from tests.bench.peers import Sample
 
@@ -44,7 +45,7 @@ def main(argv: Sequence[str]) -> int:
         say(f"round {number} of {given.samples}, load {machines.load()}")
         found.floors.append(floor.measure())
         say(f"  floor: {found.floors[-1]:.2f} s")
-        for name in given.only:
+        for name in (*given.only, *(f"{EARLIER}{commit}" for commit in given.against)):
             attempt(name, bundle, found, given)
     for name, seconds in init_report.differences(found).items():
         found.check_limit(name, seconds)
@@ -58,6 +59,7 @@ def arguments(argv: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/bench/init", description=__doc__)
     parser.add_argument("-n", "--samples", type=int, default=3, help="how often each is measured")
     parser.add_argument("--only", nargs="+", choices=list(RUN), default=list(ROUNDS), help="which peers")
+    parser.add_argument("--against", nargs="+", default=[], metavar="COMMIT", help="also earlier kubeboots")
     parser.add_argument("--workers", type=int, default=1, help="0: no joins are measured")
     parser.add_argument("--steps", type=int, default=25, help="how many steps of ours are shown")
     parser.add_argument("--keep", type=Path, help="where journals, events and samples are kept")
@@ -75,15 +77,19 @@ def attempt(name: str, bundle: Bundle, found: Results, given: argparse.Namespace
 
 def one(name: str, bundle: Bundle, found: Results, given: argparse.Namespace) -> None:
     """Run one sample on fresh machines."""
-    joins = given.workers if name in ("kubeboot", "kubeboot-open", "kubeadm") else 0
-    with machines.booted(joins, name) as lab:
+    is_earlier = name.startswith(EARLIER)
+    tree = earlier.source(name.removeprefix(EARLIER)) if is_earlier else machines.TOP
+    joins = given.workers if is_earlier or name in ("kubeboot", "kubeboot-open", "kubeadm") else 0
+    with machines.booted(joins, name, tree=tree) as lab:
         cp = lab["cp-1"]
         if name == "scripted":  # Here, warming kubeboot's caches cannot affect the sample.
             found.check_limit("preflight", cp.timed("kubeboot", "preflight")[0])
-        made(name, lab, bundle)
+        made(name, lab, bundle, tree)
         time.sleep(1.0)
         try:
-            add(found, RUN[name](cp))
+            add(found, dataclasses.replace(peers.kubeboot(cp), peer=name) if is_earlier else RUN[name](cp))
+            if is_earlier:
+                found.earlier_second.setdefault(name, []).append(cp.timed("kubeboot", "init")[0])
             if name in ("kubeboot", "kubeboot-open"):  # Both joins then meet a cluster of the same age.
                 again(cp, found)
             for worker in (m for n, m in lab.items() if n != "cp-1"):
@@ -123,12 +129,12 @@ RUN: dict[str, Callable[[Machine], Sample]] = {
 }
 
 
-def made(name: str, lab: dict[str, Machine], bundle: Bundle) -> None:
+def made(name: str, lab: dict[str, Machine], bundle: Bundle, tree: Path) -> None:
     """Bring the machines into the initial state for the named contender."""
     catalog, cp = bundle.catalog(), lab["cp-1"]
     if name not in ("kubeboot-empty", "scripted"):
         for machine in lab.values():
-            machines.prepare(machine)
+            machines.prepare(machine, tree=tree)
     if name.startswith("kubeadm"):
         for machine in lab.values():
             tuned = name == "kubeadm-tuned"

@@ -17,6 +17,8 @@ RATIOS = {
     "ratio_empty": ("kubeboot-empty", "scripted"),
 }
 """The ratios that have target limits."""
+EARLIER = "kubeboot-at-"
+"""Precedes the commit in the name of an earlier kubeboot."""
 DIFFERENCES = {
     "restrict_ports_init": ("kubeboot", "kubeboot-open"),
     "restrict_ports_join": ("kubeboot-join", "kubeboot-open-join"),
@@ -49,6 +51,7 @@ class Results:
     samples: dict[str, list[Sample]] = dataclasses.field(default_factory=dict)
     floors: list[float] = dataclasses.field(default_factory=list)
     second: list[float] = dataclasses.field(default_factory=list)
+    earlier_second: dict[str, list[float]] = dataclasses.field(default_factory=dict)
     help_cpu: list[float] = dataclasses.field(default_factory=list)
     failed: list[str] = dataclasses.field(default_factory=list)
 
@@ -125,7 +128,13 @@ def longest(samples: Sequence[Sample], count: int) -> Iterator[str]:
 
 def ratios(found: Results) -> dict[str, float | None]:
     """Return the ratios of kubeboot's medians to those of the other contenders."""
-    return {name: _ratio(found.median(a), found.median(b)) for name, (a, b) in RATIOS.items()}
+    result = {name: _ratio(found.median(a), found.median(b)) for name, (a, b) in RATIOS.items()}
+    for peer, second in found.earlier_second.items():
+        name = f"ratio_{peer.removeprefix(EARLIER)}"
+        result[name] = _ratio(found.median("kubeboot"), found.median(peer))
+        result[f"{name}_join"] = _ratio(found.median("kubeboot-join"), found.median(f"{peer}-join"))
+        result[f"{name}_second"] = _ratio(median(found.second), median(second))
+    return result
 
 
 def differences(found: Results) -> dict[str, float]:

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from lablib import build, lock, machine_state
+from lablib import build, lock, machine_share, machine_state
 
 TOP = Path(__file__).parents[2]
 LAB = TOP / "vagrant" / "lab"
@@ -95,15 +95,29 @@ class VirtualMachine(Machine):
 
 
 @contextmanager
-def booted(workers: int, purpose: str, control_planes: int = 1) -> Iterator[dict[str, Machine]]:
-    """Boot the control planes and workers, and remove them afterwards."""
+def booted(
+    workers: int, purpose: str, control_planes: int = 1, tree: Path = TOP
+) -> Iterator[dict[str, Machine]]:
+    """Boot the machines with the kubeboot of this source tree, and remove them afterwards."""
     name = f"bench-{purpose}-{os.getpid()}"
     counts = ("--control-planes", str(control_planes), "--workers", str(workers))
     try:
         _lab("up", *counts, "--name", name)
+        if tree != TOP:
+            _install(name, tree)
         yield of(name)
     finally:
         _lab("down", "--name", name)
+
+
+def _install(lab: str, tree: Path) -> None:
+    """Replace the lab's kubeboot. An earlier one may default to a Kubernetes patch that the bundle lacks."""
+    first = next(_machines(lab))
+    version = first.run("python3", "-c", "import sysconfig; print(sysconfig.get_python_version())").strip()
+    machine_share.refresh(machine_state.directory(lab) / "share", tree, [machine_share.Python(version)], None)
+    line = f"kubernetesVersion: {lock.load().kubernetes}\n".encode()
+    for machine in _machines(lab):
+        machine.run("tee", "-a", "/etc/kubeboot/cluster.yaml", stdin=line)
 
 
 def of(name: str) -> dict[str, Machine]:
@@ -145,12 +159,12 @@ def network(machine: Machine) -> Path:
     return _process(machine.container) / "ns/net"
 
 
-def prepare(machine: Machine, *version: str) -> None:
+def prepare(machine: Machine, *version: str, tree: Path = TOP) -> None:
     """Set up artifacts, kernel, containerd and images with kubeboot's steps, the same for all contenders.
 
     `version` is the Kubernetes version, if it is not the newest.
     """
-    machine.run("python3", "-I", "-", *version, stdin=(HERE / "prepare.py").read_bytes())
+    machine.run("python3", "-I", "-", *version, stdin=(tree / "tests/bench/prepare.py").read_bytes())
     machine.run("sync")
 
 
