@@ -133,7 +133,8 @@ def _sources(room: str = "") -> str:
 
 def _findings() -> Iterator[str]:
     yield from (f"Unchecked-{check.name}" for check in checks.CHECKS)
-    for row in re.findall(r"^\|([^|]+)\|", (TOP / "docs/preflight.md").read_text(), re.MULTILINE):
+    table = (TOP / "docs/preflight.md").read_text().partition("## Findings")[2]
+    for row in re.findall(r"^\|.*", table, re.MULTILINE):
         yield from re.findall(r"`([A-Z][\w-]+)", row)
 
 

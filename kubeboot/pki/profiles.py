@@ -181,7 +181,7 @@ IDENTITIES = (
 
 
 def component_kubeconfig(name: str) -> str:
-    """Return the file that the pod of a `local` identity mounts at the path of its kubeconfig."""
+    """Return the host path of the kubeconfig that the controller manager's or scheduler's pod mounts."""
     return f"{PKI_DIRECTORY}/{name}/client.conf"
 
 

@@ -86,14 +86,15 @@ def test_at_least_sixty_kinds_of_fault_from_the_catalog_are_covered() -> None:
 
 
 def test_the_documentation_lists_each_finding_once_with_its_levels() -> None:
-    rows = re.findall(r"^\| (`.+?`) \| (error|warning|error, warning) \|", DOCS.read_text(), re.MULTILINE)
-    documented = {
-        (name, level)
-        for names, levels in rows
-        for name in re.findall(r"`(.+?)`", names)
-        for level in levels.split(", ")
-    }
-    assert len({name for name, _ in documented}) == sum(names.count("`") for names, _ in rows) // 2
+    rows = [line.split("|")[2:5] for line in DOCS.read_text().partition("## Findings")[2].splitlines()]
+    cells = [
+        (levels, re.findall(r"`(.+?)`", cell))
+        for row in rows
+        if row and "ExternalEtcd" not in row[0]
+        for levels, cell in zip((["error"], ["warning"], ["error", "warning"]), row, strict=True)
+    ]
+    documented = {(name, level) for levels, names in cells for name in names for level in levels}
+    assert len({name for name, _ in documented}) == sum(len(names) for _, names in cells)
     assert documented == {(_on_the_page(f.finding, documented), f.level) for f in FAULTS}
 
 
