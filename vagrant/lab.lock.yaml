@@ -10,6 +10,9 @@ earlier:
   "1.34": {v1.37.3: v1.34.12, 3.10.2: 3.10.1, "37": "34", v3.7.3: v3.6.16, 3.7.3-0: 3.6.16-0}
   "1.35": {v1.37.3: v1.35.12, 3.10.2: 3.10.1, "37": "35", v3.7.3: v3.6.16, 3.7.3-0: 3.6.16-0}
   "1.36": {v1.37.3: v1.36.8, "37": "36", v3.7.3: v3.6.16, 3.7.3-0: 3.6.16-0}
+# The minor after the default, to try upgrades to (`vagrant/lab build --since 1.37`).
+later:
+  "1.38": {v1.37.3: v1.38.0-rc.0, "37": "38", go1.26.8: go1.27.3}
 
 # Executables from Go modules. From the upstream's release where one can be reached and has a published sum, else
 # from source: `{arch}` is Go's name of the architecture, `{name}` the executable's, `{url}` the release file's.

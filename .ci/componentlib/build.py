@@ -18,7 +18,13 @@ KUBERNETES = "k8s.io/kubernetes"
 PROGRAM = Path(__file__).parent / "dump"
 _STAGED = re.compile(r"^\s*(k8s\.io/\S+) v0\.0\.0$", re.MULTILINE)
 _ENVIRONMENT = {"CGO_ENABLED": "0", "GOFLAGS": "", "GOWORK": "off", "GOOS": "linux"}
-_AS_THE_LAB = ("-trimpath", "-buildvcs=false", "-tags=netgo,osusergo", "-ldflags=-s -w")
+_AS_THE_LAB = (
+    "-trimpath",
+    "-gcflags=all=-dwarf=false",
+    "-buildvcs=false",
+    "-tags=netgo,osusergo",
+    "-ldflags=-s -w",
+)
 """Go does not compile again what the lab has compiled with the same flags."""
 
 
@@ -42,8 +48,9 @@ def accepted(version: str) -> dict[str, Any]:
 def _requirements(version: str, theirs: Path) -> str:
     """Kubernetes names its own libraries without a version."""
     names = sorted(set(_STAGED.findall(theirs.read_text())))
+    (go,) = re.findall(r"^go (\S+)$", theirs.read_text(), re.MULTILINE)
     replaced = "".join(f"replace {name} => {name} {_library(version)}\n" for name in names)
-    return f"module kubeboot.io/components\n\ngo 1.26.0\n\nrequire {KUBERNETES} {version}\n\n{replaced}"
+    return f"module kubeboot.io/components\n\ngo {go}\n\nrequire {KUBERNETES} {version}\n\n{replaced}"
 
 
 def _library(version: str) -> str:

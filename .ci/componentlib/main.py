@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from componentlib import build, controllers
-from kubeboot.config import component_schema
+from kubeboot.config import component_schema, versions
 
 DATA = Path(__file__).parents[2] / "kubeboot" / "artifacts"
 
@@ -32,7 +32,7 @@ def main() -> None:
     if given.removed:
         print("\n".join(removed(*map(component_schema.for_minor, given.removed))))
     elif given.version:
-        minor = given.version.rpartition(".")[0].removeprefix("v")
+        minor = versions.minor_of(given.version).removeprefix("v")
         (DATA / f"components-{minor}.json").write_text(lines(accepted(given.version)))
     else:
         parser.error("give a version, or --removed")

@@ -66,7 +66,7 @@ images:
 #   manifest  the project's own files of that release name the image
 #   in use    public repositories run this image
 releases:
-  "1.37": &newest
+  "1.37": &default
     kubernetes: v1.37.3 # release
     etcd: 3.7.3-0 # in use; no use of 3.7.4 or 3.7.5 from registry.k8s.io was found
     coredns: v1.14.7 # in use
@@ -80,24 +80,28 @@ releases:
     haproxy: "3.0.28" # in use; 3.0 is a long-term series
     keepalived: "2.3.4" # in use
     kube-network-policies: v1.1.1 # manifest: see `known`
+  "1.38":
+    <<: *default
+    kubernetes: v1.38.0-rc.0 # release; no evidence of v1.38.0 was found
+    coredns: v1.15.0 # manifest: kubeadm's constants
   "1.36":
-    <<: *newest
+    <<: *default
     kubernetes: v1.36.8 # release
     etcd: 3.6.16-0 # in use; no use of 3.6.17 or 3.6.18 was found
   "1.35":
-    <<: *newest
+    <<: *default
     kubernetes: v1.35.12 # release
     etcd: 3.6.16-0 # in use
     coredns: v1.13.1 # manifest: kubeadm's constants
     pause: "3.10.1" # manifest: kubeadm's constants
   "1.34":
-    <<: *newest
+    <<: *default
     kubernetes: v1.34.12 # release
     etcd: 3.6.16-0 # in use
     coredns: v1.12.1 # manifest: kubeadm's constants
     pause: "3.10.1" # manifest: kubeadm's constants
   "1.33":
-    <<: *newest
+    <<: *default
     kubernetes: v1.33.13 # release
     etcd: 3.5.33-0 # in use, by way of a mirror of registry.k8s.io
     coredns: v1.12.0 # manifest: kubeadm's constants

@@ -15,7 +15,7 @@ from kubeboot.artifacts.api import Catalog
 from kubeboot.artifacts.lock import Entry, LockData
 from kubeboot.artifacts.releases import Executable, ImageRef, Release
 
-_VERSION = re.compile(r"v\d+\.\d+\.\d+(?:-flannel\d+)?")
+_VERSION = re.compile(r"v\d+\.\d+\.\d+(?:-flannel\d+|-rc\.\d+)?")
 _SAME_MINOR = frozenset({"etcd"})
 """Components whose minor version belongs to the Kubernetes minor. A lock file may hold several."""
 

@@ -57,7 +57,7 @@ def with_available_patch(spec: ClusterSpec) -> ClusterSpec:
     """Return the spec with the Kubernetes patch release in its source, unless a patch release is set."""
     if not spec.leaves_patch_open:
         return spec
-    minor = spec.kubernetes_version.rpartition(".")[0]
+    minor = versions.minor_of(spec.kubernetes_version)
     return existing_cluster.with_open_patch(spec, available_patch(spec.artifacts, minor))
 
 

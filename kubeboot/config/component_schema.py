@@ -54,12 +54,12 @@ class Schema:
     @property
     def minor(self) -> str:
         """The minor version as messages print it: `v1.37`."""
-        return self.version.rpartition(".")[0]
+        return versions.minor_of(self.version)
 
     @property
     def previous_minor(self) -> str:
         """The previous minor version, as components write it: `1.36`."""
-        major, minor, _ = self.version.removeprefix("v").split(".")
+        major, minor = self.minor.removeprefix("v").split(".")
         return f"{major}.{int(minor) - 1}"
 
     def is_on(self, gate: str, chosen: Mapping[str, object]) -> bool:
@@ -72,9 +72,9 @@ class Schema:
 
 
 def for_version(version: str) -> Schema:
-    """Return the schema of this version, or the newest schema if the version is not supported."""
+    """Return the schema of this version, or the default one if the version is not supported."""
     parsed = versions.parse(version)
-    return for_minor(parsed.minor if parsed and versions.is_supported(parsed) else versions.NEWEST)
+    return for_minor(parsed.minor if parsed and versions.is_supported(parsed) else versions.DEFAULT)
 
 
 @functools.cache

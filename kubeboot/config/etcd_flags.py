@@ -61,7 +61,7 @@ def etcd_minor(kubernetes_version: str) -> str:
     """Return the etcd minor version that belongs to this Kubernetes version, such as `3.7`."""
     version = versions.parse(kubernetes_version)
     release = versions.RELEASES.get(version.minor) if version else None
-    return (release or versions.RELEASES[versions.NEWEST]).etcd
+    return (release or versions.RELEASES[versions.DEFAULT]).etcd
 
 
 def spell(flags: Iterable[tuple[str, str]], kubernetes_version: str) -> tuple[tuple[str, str], ...]:

@@ -105,7 +105,8 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
             raise ConfigProblems(problems)
     if versions.is_minor(str(merged.data.get("kubernetesVersion"))):
         spec = spec.naming_minor_only()
-    warnings = (*base.warnings, *named.warnings, *notes)
+    candidate = versions.candidate_warning(spec.kubernetes_version)
+    warnings = (*base.warnings, *named.warnings, *notes, *filter(None, [candidate]))
     names = (*base.sources, *named.sources)
     return LoadedConfig(
         spec.removing(removed),
@@ -124,7 +125,7 @@ def _without_unsupported_version(files: _Content) -> _Content:
         return files
     warning = (
         f"{origins.pop(('kubernetesVersion',))}: kubernetesVersion {quote_value(text)} is left out, because "
-        f"kubeboot supports only {versions.list_supported()}; a new cluster gets the newest of them"
+        f"kubeboot supports only {versions.list_supported()}; a new cluster gets 1.{versions.DEFAULT}"
     )
     return dataclasses.replace(files, layer=Layer(data, origins), warnings=(*files.warnings, warning))
 

@@ -63,6 +63,6 @@ def require_version(spec: ClusterSpec, *, has_ca: bool) -> None:
         raise errors.ConfigInvalid(
             f"cannot create a new cluster with Kubernetes {spec.kubernetes_version}: kubeboot supports this"
             " version only for adopting and upgrading existing clusters",
-            hint=f"set kubernetesVersion to 1.{oldest} or later, or omit it to get 1.{versions.NEWEST}",
+            hint=f"set kubernetesVersion to 1.{oldest} or later, or omit it to get 1.{versions.DEFAULT}",
             reason="KB_VERSION",
         )

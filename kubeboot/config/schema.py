@@ -103,7 +103,7 @@ def _describe(model: str, properties: dict[str, Any]) -> None:
 DESCRIPTIONS: Mapping[str, str] = {
     "ClusterSpec.clusterName": "the cluster's name in certificates and kubeconfigs",
     "ClusterSpec.kubernetesVersion": "the Kubernetes version; a minor version such as `1.37` means its "
-    "newest patch release",
+    "pinned release",
     "ClusterSpec.controlPlaneEndpoint": "a stable `HOST[:PORT]` for all control planes; by default the first "
     "machine's haproxy",
     "ClusterSpec.profile": "the security profile: `default` is designed for audits, `hardened` also rejects "

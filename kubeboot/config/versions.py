@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 @dataclasses.dataclass(frozen=True)
 class Release:
-    """The newest patch release of a minor version, and the etcd minor version that kubeadm uses with it."""
+    """The pinned release of a minor version, and the etcd minor version that kubeadm uses with it."""
 
     version: str
     etcd: str
@@ -21,10 +21,13 @@ RELEASES: Mapping[int, Release] = {
     35: Release("v1.35.12", etcd="3.6"),
     36: Release("v1.36.8", etcd="3.6"),
     37: Release("v1.37.3", etcd="3.7"),
+    38: Release("v1.38.0-rc.0", etcd="3.7"),
 }
 """The supported releases, by minor version."""
 
-OLDEST, NEWEST = min(RELEASES), max(RELEASES)
+OLDEST = min(RELEASES)
+DEFAULT = 37
+"""The minor version of new clusters. A later one is installed only if the user names it."""
 OLDEST_FOR_NEW_CLUSTER = 34
 """Earlier minor versions are supported only for adopting, running and upgrading existing clusters."""
 MAX_KUBELET_SKEW = 3
@@ -33,30 +36,49 @@ OLDEST_CONTAINERD = (2, 0)
 """The oldest containerd for new Nodes."""
 
 _VERSION = re.compile(r"^(?:v|stable-)?([0-9]{1,3})\.([0-9]{1,3})(?:\.([0-9]{1,4}))?\Z")
+_CANDIDATE = "-rc.0"
 
 
 @dataclasses.dataclass(frozen=True, order=True)
 class Version:
-    """A released version; pre-releases are not supported."""
+    """A release, or the release candidate that precedes it."""
 
     major: int
     minor: int
     patch: int
+    is_final: bool = True
 
     def __str__(self) -> str:
-        return f"v{self.major}.{self.minor}.{self.patch}"
+        return f"v{self.major}.{self.minor}.{self.patch}{'' if self.is_final else _CANDIDATE}"
+
+
+_CANDIDATES = {"1.38.0-rc.0": Version(1, 38, 0, is_final=False)}
+"""The only supported pre-releases. An entry must stay for as long as a cluster can be upgraded from it."""
 
 
 def parse(text: str) -> Version | None:
-    """Parse `v1.37.3` or `1.37.3`; `1.37` and `stable-1.37` mean the newest patch. Otherwise None."""
+    """Parse `v1.37.3` or `1.37.3`; `1.37` and `stable-1.37` mean the pinned release. Otherwise None."""
     match = _VERSION.match(text)
     if match is None:
-        return None
+        return _CANDIDATES.get(text.removeprefix("v"))
     major, minor = int(match[1]), int(match[2])
     if match[3] is not None:
         return Version(major, minor, int(match[3]))
-    newest = RELEASES.get(minor) if major == 1 else None
-    return parse(newest.version) if newest else Version(major, minor, 0)
+    pinned = RELEASES.get(minor) if major == 1 else None
+    return parse(pinned.version) if pinned else Version(major, minor, 0)
+
+
+def minor_of(version: str) -> str:
+    """Return `v1.37` for `v1.37.3`."""
+    return ".".join(version.split(".")[:2])
+
+
+def candidate_warning(text: str) -> str | None:
+    """Return a warning if the version is a release candidate."""
+    version = parse(text)
+    if version is None or version.is_final:
+        return None
+    return f"{version} is a release candidate, which is not meant for production"
 
 
 def normalize(text: str) -> str:

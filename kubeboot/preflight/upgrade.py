@@ -180,7 +180,13 @@ def _selinux_volumes(context: UpgradeContext) -> Iterator[Finding]:
         )  # fmt: skip
 
 
-_VERSION_CHECKS: Sequence[Check] = (_removed_apis, _selinux_volumes)
+def _release_candidate(context: UpgradeContext) -> Iterator[Finding]:
+    if warning := versions.candidate_warning(context.target):
+        hint = f"once it is released, name the final version: {context.target.partition('-')[0]}"
+        yield Finding("ReleaseCandidate", warning, hint, "warning")
+
+
+_VERSION_CHECKS: Sequence[Check] = (_removed_apis, _selinux_volumes, _release_candidate)
 """The checks that depend only on the two versions, and not on what happens during the upgrade."""
 CHECKS: Sequence[Check] = (
     _nodes,

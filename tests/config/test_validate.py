@@ -34,7 +34,7 @@ def _paths(at: tuple[str, ...] = ()) -> list[str]:
     return found
 
 
-TYPES = component_schema.for_minor(versions.NEWEST).types
+TYPES = component_schema.for_minor(versions.DEFAULT).types
 PATHS = st.sampled_from(
     [*_paths(), "nonsense", *(f"kubelet.{n}" for n in TYPES["KubeletConfiguration"]),
      *(f"kubeProxy.{n}" for n in TYPES["KubeProxyConfiguration"]), "kubelet.authentication.x509.clientCAFile"]

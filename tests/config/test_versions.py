@@ -7,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kubeboot.config import syntax, versions
+from kubeboot.config.spec import ClusterSpec
 
 
 @pytest.mark.parametrize(
@@ -20,6 +21,9 @@ from kubeboot.config import syntax, versions
         ("nonsense", "nonsense"),
         ("1.35", "v1.35.12"),
         ("1.32", "v1.32.0"),
+        ("1.38", "v1.38.0-rc.0"),
+        ("1.38.0-rc.0", "v1.38.0-rc.0"),
+        ("1.38.0", "v1.38.0"),
     ],
 )
 def test_canonical_versions(text: str, version: str) -> None:
@@ -37,6 +41,19 @@ def _v(text: str) -> versions.Version:
     found = versions.parse(text)
     assert found is not None
     return found
+
+
+def test_a_release_candidate_precedes_its_release_and_no_other_is_accepted() -> None:
+    assert _v("v1.37.99") < _v("v1.38.0-rc.0") < _v("v1.38.0")
+    assert versions.upgrade_path(_v("v1.38.0-rc.0"), _v("v1.38.0")) == (_v("v1.38.0"),)
+    assert versions.minor_of("v1.38.0-rc.0") == versions.minor_of("v1.38.2") == "v1.38"
+    assert versions.parse("v1.37.0-rc.0") is versions.parse("v1.38.0-alpha.1") is None
+    assert versions.candidate_warning("1.38") and not versions.candidate_warning("v1.38.0")
+
+
+def test_the_default_is_a_final_release() -> None:
+    assert ClusterSpec().kubernetes_version == versions.RELEASES[versions.DEFAULT].version
+    assert _v(ClusterSpec().kubernetes_version).is_final
 
 
 @pytest.mark.parametrize(

@@ -45,6 +45,7 @@ update_os: {minutes: 8, paths: [kubeboot/fleet/maintenance/, kubeboot/plans/main
 upgrade_and_restore: {minutes: 5, paths: [kubeboot/fleet/upgrade/, kubeboot/components/node/drain.py, kubeboot/preflight/evictions.py]}
 upgrade_dedicated_machines: {minutes: 4, paths: [kubeboot/fleet/upgrade/stages.py, kubeboot/components/etcd/etcd_version.py]}
 upgrade_from_oldest: {minutes: 35, paths: [kubeboot/fleet/upgrade/kubelet_stops.py, kubeboot/config/etcd_flags.py, kubeboot/components/adoption/held_endpoints.py]}
+upgrade_to_next: {minutes: 6, paths: [kubeboot/config/versions.py, kubeboot/artifacts/components-1.38.json]}
 use_addons: {minutes: 10, paths: [templates/addons/, kubeboot/components/optional_addons/, kubeboot/actions/charts/]}
 use_ipv6: {minutes: 2, paths: [kubeboot/pki/addresses.py, kubeboot/components/node/kernel.py]}
 use_own_runtime: {minutes: 6, paths: [kubeboot/components/runtime/external_runtime/, kubeboot/host/cri/, kubeboot/preflight/external_runtime.py]}

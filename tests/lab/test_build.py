@@ -250,7 +250,8 @@ def test_an_earlier_minor_reuses_executables_with_the_same_version(minor: str) -
 
 
 @pytest.mark.parametrize(
-    ("minor", "etcd"), [*((minor, "") for minor in lock.earlier_minors()), ("1.33", "v3.5.24")]
+    ("minor", "etcd"),
+    [*((minor, "") for minor in (*lock.earlier_minors(), *lock.later_minors())), ("1.33", "v3.5.24")],
 )
 def test_an_earlier_version_is_built_from_a_go_mod_that_requires_that_version(minor: str, etcd: str) -> None:
     made = lock.load(minor=minor, etcd=etcd).executables

@@ -26,6 +26,7 @@ EXCEPTIONS: Mapping[tuple[str, str, str], str] = {
         "distroless-v1.38.9",
         "1.38.3",
     ): "the lab's Python package has an earlier patch",
+    ("coredns", "v1.15.0", "v1.14.7"): "the lab builds one CoreDNS for all Kubernetes minors",
     ("coredns", "v1.13.1", "v1.14.7"): "the lab builds one CoreDNS for all Kubernetes minors",
     ("coredns", "v1.12.1", "v1.14.7"): "the lab builds one CoreDNS for all Kubernetes minors",
     ("coredns", "v1.12.0", "v1.14.7"): "the lab builds one CoreDNS for all Kubernetes minors",
@@ -38,7 +39,7 @@ _NAMES = {"vlagent": "victoria-logs"}
 
 def differences(minor: str) -> Iterator[tuple[str, str, str]]:
     """Yield version differences. Images are compared by their tags and by the programs in them."""
-    lab = lock.load(minor=minor if minor in lock.earlier_minors() else "", addons=True)
+    lab = lock.load(minor="" if minor == lock.first_minors()[-1] else minor, addons=True)
     shipped = pinned_release(versions.normalize(minor), lab.arch)
     pairs = [(each.name, each.version, lab.executables[each.name].version) for each in shipped.executables]
     for image in shipped.images:
@@ -68,8 +69,8 @@ def test_the_cloud_addon_of_the_journeys_uses_the_image_that_the_lab_builds() ->
 
 def test_each_minor_maps_to_the_pinned_patch_version() -> None:
     text = resources.files("kubeboot.artifacts").joinpath("lock.yaml").read_text()
-    assert re.findall(r"^    kubernetes: (\S+)", text, re.MULTILINE) == [
-        release.version for release in reversed(versions.RELEASES.values())
+    assert sorted(re.findall(r"^    kubernetes: (\S+)", text, re.MULTILINE)) == [
+        release.version for release in versions.RELEASES.values()
     ]
 
 

@@ -94,7 +94,7 @@ VALUES = (
     "kubernetesVersion: v1.37.3-rc.0",
     "kubernetesVersion: v1.37.3+k3s1",
     "kubernetesVersion: v1.32.0",
-    "kubernetesVersion: v1.38.0",
+    "kubernetesVersion: v1.39.0",
     "kubernetesVersion: v2.0.0",
     "kubernetesVersion: '1.30'",
     "kubernetesVersion: ''",

@@ -49,6 +49,11 @@ def test_problems_that_would_block_the_upgrade_or_cause_harm_are_reported(
     assert found(*objects) == expected
 
 
+def test_only_an_upgrade_to_a_release_candidate_is_a_warning() -> None:
+    assert found(source="v1.37.3", target="v1.38.0-rc.0") == {"ReleaseCandidate": "warning"}
+    assert found(source="v1.37.3", target="v1.38.0") == {}
+
+
 def test_a_rollback_is_checked_against_the_running_versions() -> None:
     """Days after the upgrade, pods are evicted again, and 1.36 cannot read objects that only 1.37 has."""
     nodes = (node("cp-1", control_plane=True, version="v1.37.3"), node("w-1", version="v1.37.3"))

@@ -39,8 +39,8 @@ def bundle_path(*, since: str = "", addons: bool = False, arch: str = "") -> Pat
     An existing bundle with more Kubernetes minor versions than requested is preferred, unless `addons` is
     set.
     """
-    if addons:
-        return cache.entry("bundle", bundle_key(locks(addons=True, arch=arch))) / BUNDLE
+    if addons or since == lock.first_minors()[-1]:
+        return cache.entry("bundle", bundle_key(locks(since=since, addons=addons, arch=arch))) / BUNDLE
     minors = lock.earlier_minors()
     fewest = 1 + (len(minors) - minors.index(since) if since else 0)
     paths = [cache.entry("bundle", key) / BUNDLE for key in _bundle_keys(arch, fewest)]
@@ -59,11 +59,14 @@ def _bundle_keys(arch: str, fewest: int = 1) -> list[str]:
 def locks(
     *, since: str = "", addons: bool = False, arch: str = "", own_kernel: bool = False
 ) -> tuple[lock.Lock, ...]:
-    """Return a bundle's locks, one per Kubernetes version, newest first. `since` is the oldest minor."""
+    """Return a bundle's locks, one per Kubernetes version, the default first.
+
+    They range from `since` to the default minor. If `since` is the default, the later minors follow it.
+    """
     if addons:
         return (lock.load(arch=arch, addons=True, own_kernel=own_kernel),)
     minors = lock.earlier_minors()
-    others = minors[minors.index(since) :] if since else ()
+    others = minors[minors.index(since) :] if since in minors else lock.later_minors() if since else ()
     return tuple(lock.load(arch=arch, minor=each, own_kernel=own_kernel) for each in ("", *reversed(others)))
 
 
@@ -120,8 +123,13 @@ def prune() -> None:
             lock.load(arch=arch, previous=True),
             lock.load(arch=arch, own_kernel=True),
         )
-        keys["bundle"] |= {*_bundle_keys(arch), *(bundle_key((each,)) for each in variants)}
-        for locked in (*locks(since=lock.earlier_minors()[0], arch=arch), *variants):
+        later = locks(since=lock.first_minors()[-1], arch=arch)
+        keys["bundle"] |= {
+            *_bundle_keys(arch),
+            bundle_key(later),
+            *(bundle_key((each,)) for each in variants),
+        }
+        for locked in (*locks(since=lock.earlier_minors()[0], arch=arch), *later, *variants):
             keys["debian"] |= {debian_key(locked, release) for release in locked.releases}
             for each in locked.executables.values():
                 keys.setdefault(each.name, set()).add(each.key)

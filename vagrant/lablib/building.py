@@ -12,8 +12,8 @@ from lablib import lock, requirements
 @click.option("--prune", is_flag=True, help="Also remove cache entries left by earlier lock files.")
 @click.option(
     "--since",
-    type=click.Choice(lock.earlier_minors()),
-    help="Include all Kubernetes minor versions from this one onward, to test upgrades.",
+    type=click.Choice(lock.first_minors()),
+    help="Include the minor versions from this one to the default, or from the default to the next.",
 )
 @click.option("--addons", is_flag=True, help="Include the addon images instead of earlier minor versions.")
 @click.option(

@@ -202,6 +202,16 @@ def earlier_minors() -> tuple[str, ...]:
     return tuple(_read(LOCK)["earlier"])
 
 
+def later_minors() -> tuple[str, ...]:
+    """Return the minor versions after the default one."""
+    return tuple(_read(LOCK)["later"])
+
+
+def first_minors() -> tuple[str, ...]:
+    """Return the minor versions with which a bundle for upgrades can begin. The last is the default one."""
+    return (*earlier_minors(), _read(LOCK)["kubernetes"].removeprefix("v").rpartition(".")[0])
+
+
 def load(
     path: Path = LOCK,
     arch: str = "",
@@ -214,13 +224,14 @@ def load(
 ) -> Lock:
     """Read a lock file for an architecture, given by its Go name (default: the host's).
 
-    `minor` selects an earlier Kubernetes minor version. With it, `etcd` selects an etcd version that has its
+    `minor` selects another Kubernetes minor version. With it, `etcd` selects an etcd version that has its
     own directory in components/. `addons` adds the addon images. `previous` selects the images of kubeboot's
     previous release. `own_kernel` omits the patches that only containers need, for a virtual machine.
     """
     arch = arch or own_arch()
     data = _read(path)
-    earlier, previous_images, container_patches = map(data.pop, ("earlier", "previous", "own_kernel"))
+    minors = data.pop("earlier") | data.pop("later")
+    previous_images, container_patches = map(data.pop, ("previous", "own_kernel"))
     if addons:
         more = _read(path.with_name("addons.lock.yaml"))
         data |= {section: {**data.get(section, {}), **entries} for section, entries in more.items()}
@@ -229,7 +240,7 @@ def load(
     same: Mapping[str, Executable] = {}
     if minor:
         other_etcd = {data["modules"]["etcd"]["version"]: etcd} if etcd else {}
-        data = _with_versions(data, {**earlier[minor], **other_etcd})
+        data = _with_versions(data, {**minors[minor], **other_etcd})
         same = load(path, arch, addons=addons, own_kernel=own_kernel).executables
     from_go = _go(data, arch, container_patches if own_kernel else {})
     made = {each.name: each for each in (*from_go, *_c(data, arch), *_wheels(data, arch))}

@@ -67,8 +67,8 @@ _ADDONS = click.option("--addons", is_flag=True, help="Use the bundle that inclu
 @click.option("--arch", type=click.Choice(["arm64"]), help="Emulate this architecture (QEMU only).")
 @click.option(
     "--since",
-    type=click.Choice(lock.earlier_minors()),
-    help="Include all Kubernetes minor versions from this one onward in the bundle.",
+    type=click.Choice(lock.first_minors()),
+    help="Include more Kubernetes minor versions in the bundle, as in `lab build`.",
 )
 @_ADDONS
 @click.option("--internet", is_flag=True, help="Let the machines reach addresses outside the lab.")

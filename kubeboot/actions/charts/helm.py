@@ -48,7 +48,7 @@ class Chart:
     assignments: tuple[tuple[str, str], ...] = dataclasses.field(default=(), repr=False)
     """A flag such as --set, and its argument."""
     api_versions: tuple[str, ...] = ()
-    kubernetes_version: str = versions.RELEASES[versions.NEWEST].version
+    kubernetes_version: str = versions.RELEASES[versions.DEFAULT].version
 
     def about(self) -> Mapping[str, Any]:
         """Return the chart's Chart.yaml."""

@@ -124,7 +124,7 @@ def _chart(options: ImportOptions) -> Chart:
     if version is None:
         raise errors.UsageProblem(
             f"--kubernetes-version: `{options.kubernetes_version}` is not a valid version",
-            hint=f"use a version such as 1.{versions.NEWEST} or {Chart.kubernetes_version}",
+            hint=f"use a version such as 1.{versions.DEFAULT} or {Chart.kubernetes_version}",
         )
     api_versions = tuple(name for text in options.api_versions for name in text.split(",") if name)
     files = chart_values.read_files(options.values)

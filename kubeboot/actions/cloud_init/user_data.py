@@ -12,7 +12,7 @@ from typing import Any
 from kubeboot import errors, render
 from kubeboot.actions.cloud_init.credentials import Credentials
 from kubeboot.components.node import first_boot
-from kubeboot.config import endpoint, removals, schema
+from kubeboot.config import endpoint, removals, schema, versions
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.pki import addresses, profiles
 
@@ -95,7 +95,7 @@ def _first_api_server(spec: ClusterSpec) -> str:
 def _init_settings(spec: ClusterSpec) -> dict[str, Any]:
     document = removals.insert(schema.to_document(spec), spec.removed)
     if spec.leaves_patch_open and "kubernetesVersion" in document:  # the machines' bundle decides
-        document["kubernetesVersion"] = spec.kubernetes_version.rpartition(".")[0]
+        document["kubernetesVersion"] = versions.minor_of(spec.kubernetes_version)
     return {name: value for name, value in document.items() if name not in ("hosts", "hooks") and value != {}}
 
 

@@ -17,7 +17,7 @@ from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.kubelet.config import LOCAL_LB, parse_flags, parse_kubeadm_flags
 from kubeboot.components.load_balancer.haproxy import BASE_CONFIG, read_api_servers
 from kubeboot.components.network import restricted_ports, wireguard
-from kubeboot.config import existing_cluster, memory
+from kubeboot.config import existing_cluster, memory, versions
 from kubeboot.config.spec import ClusterSpec, NodeOptions
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
@@ -151,7 +151,7 @@ def _balancer_port(host: HostView) -> int | None:
 def _version(manifest: bytes | None) -> str | None:
     image = str(static_pod.read_container(manifest).get("image", ""))
     tag = image.partition("@")[0].rpartition(":")[2]
-    return tag if re.fullmatch(r"v\d+\.\d+\.\d+", tag) else None
+    return tag if str(versions.parse(tag)) == tag else None
 
 
 def read_node(host: HostView, member: Member | None, nodes: Iterable[NodeInfo] = ()) -> ExistingNode | None:

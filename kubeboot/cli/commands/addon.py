@@ -277,7 +277,9 @@ def _set_options(command: F) -> F:
     help="an API that the cluster serves; repeatable",
 )
 @click.option(
-    "--kubernetes-version", metavar="VERSION", help="the cluster's Kubernetes version; default: the newest"
+    "--kubernetes-version",
+    metavar="VERSION",
+    help="the cluster's Kubernetes version; default: that of new clusters",
 )
 @click.option(
     "--option",

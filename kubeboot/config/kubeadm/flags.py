@@ -36,7 +36,7 @@ def convert_value(path: FieldPath, value: object) -> object:
     converter(work, path, value)
     converted = derived.value_at(work.layer.data, field)
     if converted is None and field == "kubernetesVersion":  # `stable` must override a file's version
-        return f"1.{versions.NEWEST}"
+        return f"1.{versions.DEFAULT}"
     return converted
 
 

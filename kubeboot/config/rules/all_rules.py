@@ -38,16 +38,16 @@ def _cluster_name(spec: ClusterSpec) -> Iterator[Problem]:
 def _version(spec: ClusterSpec) -> Iterator[Problem]:
     text = spec.kubernetes_version
     version = versions.parse(text)
-    newest = versions.RELEASES[versions.NEWEST].version
+    default = versions.RELEASES[versions.DEFAULT].version
     if version is None:
         yield Problem(
-            ("kubernetesVersion",), f"{quote_value(text)} is not a version", f"write it like {newest}"
+            ("kubernetesVersion",), f"{quote_value(text)} is not a version", f"write it like {default}"
         )
     elif not versions.is_supported(version):
         yield Problem(
             ("kubernetesVersion",),
             f"`{text}` is not supported by this kubeboot, which supports {versions.list_supported()}",
-            f"newest: {newest}",
+            f"default: {default}",
         )
 
 

@@ -13,7 +13,7 @@ from typing import Any
 from kubeboot import errors, render, user_files
 from kubeboot.actions.machine import endpoint_check
 from kubeboot.actions.machine.cluster_access import MAX_KUBECONFIG
-from kubeboot.config import layers, loader
+from kubeboot.config import layers, loader, versions
 from kubeboot.config.schema import KIND
 from kubeboot.config.spec import API_VERSION, ClusterSpec, HostEntry
 from kubeboot.fleet.access import api_address
@@ -67,7 +67,7 @@ def document(spec: ClusterSpec) -> dict[str, Any]:
     """Return the specified settings as a Cluster file. Defaults would undo later changes to the cluster."""
     fields = spec.model_dump(mode="json", by_alias=True, exclude_unset=True, exclude_none=True)
     if "kubernetesVersion" in fields and spec.leaves_patch_open:
-        fields["kubernetesVersion"] = spec.kubernetes_version.rpartition(".")[0]
+        fields["kubernetesVersion"] = versions.minor_of(spec.kubernetes_version)
     fields = {name: value for name, value in fields.items() if value != {}}
     hosts = fields.pop("hosts", [])
     return {"apiVersion": API_VERSION, "kind": KIND, **fields, "hosts": hosts}

@@ -85,18 +85,18 @@ def parse_version(text: str) -> Version:
     if version is None or not versions.is_supported(version):
         raise errors.ConfigInvalid(
             f"`{text}` is not a version that this kubeboot can install",
-            hint=f"it supports {versions.list_supported()}; specify a version such as 1.{versions.NEWEST} or"
-            f" {versions.RELEASES[versions.NEWEST].version}",
+            hint=f"it supports {versions.list_supported()}; specify a version such as 1.{versions.DEFAULT} or"
+            f" {versions.RELEASES[versions.DEFAULT].version}",
             reason="KB_VERSION",
         )
     return version
 
 
 def newest_step(run: FleetRun) -> Version:
-    """Return the newest version that the cluster can be upgraded to in one step."""
+    """Return the newest version that the cluster can reach in one step, without passing the default."""
     current = versions.parse(require_cluster(run).facts.spec.kubernetes_version)
-    minor = min(current.minor + 1, versions.NEWEST) if current else versions.NEWEST
-    newest = _available(run, parse_version(versions.RELEASES[max(minor, versions.OLDEST)].version))
+    minor = min(current.minor + 1, max(current.minor, versions.DEFAULT)) if current else versions.DEFAULT
+    newest = _available(run, parse_version(f"1.{max(minor, versions.OLDEST)}"))
     return max(newest, current) if current and current.minor == newest.minor else newest
 
 

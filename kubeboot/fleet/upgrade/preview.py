@@ -66,7 +66,7 @@ class UpgradePlan:
         way = (*self.between, self.target)
         if not versions.is_other_minor(self.source, self.target):
             return dict.fromkeys(way, "")
-        return {version: _NOTES.format(version.removeprefix("v").rpartition(".")[0]) for version in way}
+        return {version: _NOTES.format(versions.minor_of(version).removeprefix("v")) for version in way}
 
     @property
     def has_changes(self) -> bool:

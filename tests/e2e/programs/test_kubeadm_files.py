@@ -26,7 +26,7 @@ CHOSEN_BY_KUBEADM = {"node": ("name", "advertise_address", "taints"), "certifica
 
 
 def kubeadm(minor: int, *arguments: object) -> str:
-    program = build.executables(lock.load(minor="" if minor == versions.NEWEST else f"1.{minor}"), "kubeadm")
+    program = build.executables(lock.load(minor="" if minor == versions.DEFAULT else f"1.{minor}"), "kubeadm")
     return subprocess.check_output((program["kubeadm"], "config", *map(str, arguments)), text=True)
 
 
@@ -49,7 +49,7 @@ def draw_document(draw: random.Random, head: str, *required: str) -> str:
 @every("number", range(60))
 def test_generated_files(number: int, tmp_path: Path) -> None:
     draw, is_old = random.Random(f"{SEED}/{number}"), number % 2 == 0  # noqa: S311
-    minor = LAST_WITH_V1BETA3 if is_old else versions.NEWEST
+    minor = LAST_WITH_V1BETA3 if is_old else versions.DEFAULT
     init, cluster, join = (INIT3, CLUSTER3, JOIN3) if is_old else (INIT, CLUSTER, JOIN)
     text = draw_document(draw, init, NODE, "localAPIEndpoint: {advertiseAddress: 192.0.2.1}")
     text += draw_document(draw, cluster, f"kubernetesVersion: {versions.RELEASES[minor].version}")
@@ -66,7 +66,7 @@ def test_generated_files(number: int, tmp_path: Path) -> None:
     assert read(run("config", "migrate", "-", stdin=text).out).spec == original.spec
 
 
-@pytest.mark.parametrize("minor", [LAST_WITH_V1BETA3, versions.NEWEST])
+@pytest.mark.parametrize("minor", [LAST_WITH_V1BETA3, versions.DEFAULT])
 def test_kubeadms_defaults_give_no_warning(minor: int) -> None:
     text = kubeadm(
         minor, "print", "init-defaults", "--component-configs=KubeletConfiguration,KubeProxyConfiguration"

@@ -86,7 +86,10 @@ def _publish_files(locked: lock.Lock, binaries: Iterable[bundle_writer.Binary], 
     built = {binary.name: b"".join(binary.content.chunks()) for binary in binaries}
     members: dict[str, dict[str, bytes]] = collections.defaultdict(dict)
     listed: dict[str, dict[str, None]] = collections.defaultdict(dict)
-    for each in (locked, *(lock.load(minor=minor) for minor in lock.earlier_minors())):
+    for each in (
+        locked,
+        *(lock.load(minor=minor) for minor in (*lock.earlier_minors(), *lock.later_minors())),
+    ):
         for name, arch in ((name, arch) for name in built for arch in releases.ARCHITECTURES):
             executable = each.executables[name]
             if not isinstance(executable.recipe, lock.GoRecipe) or not (place := executable.recipe.upstream):

@@ -129,6 +129,15 @@ def test_without_the_kubeadm_config_configmap_nothing_is_guessed() -> None:
     assert told.value.reason == NOT_KUBEBOOT
 
 
+def test_a_cluster_with_ml_dsa_keys_is_refused() -> None:
+    """kubeadm 1.38 can create them, but kubeboot cannot renew them."""
+    with pytest.raises(errors.ConfigInvalid) as told:
+        settings.read_spec(cluster({"encryptionAlgorithm": "ML-DSA-65"}))
+    assert all(
+        word in f"{told.value.message}{told.value.output}" for word in ("encryptionAlgorithm", "ML-DSA-65")
+    )
+
+
 def test_any_other_corefile_is_kept_verbatim() -> None:
     edited = coredns.corefile(ClusterSpec()).replace("    ready\n", "    ready\n    log\n")
     for text in (edited, "first.org {\n}\n" + coredns.corefile(ClusterSpec())):
