@@ -3,7 +3,8 @@
 .ci/components v1.37.3            write kubeboot/artifacts/components-1.37.json
 .ci/components --removed 36 37    print which flags, feature gates and APIs 1.36 has and 1.37 has not
 
-It needs Go, and Go's module cache or proxy. A new minor is one more file, and one more entry in
+It needs a Go that is recent enough for that version (see GOTOOLCHAIN), and its module cache or proxy.
+A new minor is one more file, and one more entry in
 kubeboot/config/versions.py.
 """
 
