@@ -134,15 +134,16 @@ dry_run_option = click.option(
 )
 
 
-def _scale_timeouts(ctx: click.Context, param: click.Parameter, factor: float) -> None:
+def _scale_timeouts(ctx: click.Context, param: click.Parameter, factor: float) -> float:
+    """Apply the factor until the command exits. Commands can therefore ignore this parameter."""
     if not ctx.resilient_parsing:
         ctx.find_root().with_resource(timeouts.scaled_by(factor))
+    return factor
 
 
 timeout_scale_option = click.option(
     "--timeout-scale",
     callback=_scale_timeouts,
-    expose_value=False,
     type=Factor(),
     default=1.0,
     metavar="FACTOR",

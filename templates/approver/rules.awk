@@ -145,7 +145,7 @@ function to_hex(address,    halves, left, right, left_count, right_count, hex, i
 # Returns the key of a name or address. The space keeps an address apart from a name that consists of its digits.
 function key_of(name) { return name ~ /^[0-9]+(\.[0-9]+)+$|:/ ? " " to_hex(name) : name }
 
-function digit(hex, position) { return index("0123456789abcdef", substr(hex, position, 1)) - 1 }
+function digit(hex, position) { return index("123456789abcdef", substr(hex, position, 1)) }
 
 function is_within(hex, cidr,    parts, first, whole, size) {
   split(cidr, parts, "/")

@@ -36,7 +36,8 @@ handle_join() { # UID TIME CERTIFICATE
   [ ! -e "$work/joined-$1" ] || return 0
   /bin/sh "$scripts/approver-readmit.sh" "$2" "$3" || return
   : >"$work/joined-$1"
-  /bin/sh "$scripts/approver-spread-dns.sh" &
+  # This script is not installed if the user manages DNS.
+  if [ -e "$scripts/approver-spread-dns.sh" ]; then /bin/sh "$scripts/approver-spread-dns.sh" & fi
 }
 
 # Reads summaries, and fails at the first request that must be retried.

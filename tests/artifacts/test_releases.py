@@ -11,6 +11,7 @@ from kubeboot.components.runtime import containerd
 from kubeboot.config import versions
 
 KUBEADM = {  # cmd/kubeadm/app/constants of each version: CoreDNS, pause, and etcd's minor in its newest patch
+    "v1.38.0-rc.0": ("3.7.3-0", "v1.15.0", "3.10.2"),
     "v1.37.3": ("3.7.3-0", "v1.14.7", "3.10.2"),
     "v1.36.8": ("3.6.16-0", "v1.14.7", "3.10.2"),
     "v1.35.12": ("3.6.16-0", "v1.13.1", "3.10.1"),

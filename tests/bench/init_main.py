@@ -22,9 +22,9 @@ from kubeboot.components.runtime import containerd
 from kubeboot.config.node import NodeSettings
 from tests.bench import floor, init_report, machines, observe, peers
 from tests.bench.init_report import EARLIER, Results
-from tests.e2e.support import earlier
 from tests.bench.machines import Machine, say
 from tests.bench.peers import Sample
+from tests.e2e.support import earlier
 
 CPU = """
 import os, subprocess

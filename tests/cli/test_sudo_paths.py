@@ -130,4 +130,5 @@ def test_every_script_that_runs_an_installed_program_has_an_explicit_path_variab
     assert len(scripts) >= 4
     for script in set(scripts) - included:
         setter = templates / f"systemd/{units[script.name]}.service.j2" if script.name in units else script
+        setter = script.with_name("common.sh") if '/approver-common.sh"' in script.read_text() else setter
         assert re.search(r"^(Environment=)?PATH=.*/usr/local/bin", setter.read_text(), re.MULTILINE), script

@@ -25,7 +25,7 @@ OPTIONS = dict(options_below(cli, "kubeboot"))
 @pytest.mark.parametrize("command", OPTIONS)
 def test_the_timeout_scale_applies_until_the_command_exits(command: str) -> None:
     probe = click.Command(
-        command, params=[OPTIONS[command]], callback=lambda: (timeouts.scaled(1), timeouts.extended(1))
+        command, params=[OPTIONS[command]], callback=lambda **_: (timeouts.scaled(1), timeouts.extended(1))
     )
     assert probe.main(["--timeout-scale", "7"], standalone_mode=False) == (7, 7)
     assert probe.main(["--timeout-scale", "0.2"], standalone_mode=False) == (0.2, 1)

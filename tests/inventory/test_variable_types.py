@@ -38,7 +38,9 @@ def test_any_value_of_any_variable_is_refused_or_spelled_as_in_yaml() -> None:
         except errors.ConfigInvalid:
             continue
         accepted += 1
-        nodes = [(m.node, m.node_name, m.address, m.kubespray_cri_socket) for m in found.machines]
+        nodes = [
+            (m.node.model_dump(), m.node_name, m.address, m.kubespray_cri_socket) for m in found.machines
+        ]
         sent = json.dumps([nodes, [each.value for each in found.kubespray]])
         assert not re.search(r"None|True|False|'|\"v?\[", sent), (name, value)
     assert accepted > len(cases) / 2

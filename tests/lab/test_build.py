@@ -259,7 +259,9 @@ def test_an_earlier_version_is_built_from_a_go_mod_that_requires_that_version(mi
     for name, module in (("kubelet", "k8s.io/kubernetes"), ("etcd", "go.etcd.io/etcd/server/v3")):
         recipe = made[name].recipe
         assert isinstance(recipe, lock.GoRecipe)
-        assert f"{module} {made[name].version} " in (recipe.directory / "go.mod").read_text()
+        assert f"{module} {made[name].version} " in (recipe.directory / "go.mod").read_text().replace(
+            "\n", " "
+        )
 
 
 @pytest.mark.parametrize("name", sorted(lock.load(addons=True).data["modules"]))

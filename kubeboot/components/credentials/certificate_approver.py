@@ -54,6 +54,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
                 render.read(f"approver/{name}"),
             )
             for name, purpose in _HELPERS.items()
+            if name != "spread-dns.sh" or spec.dns.managed
         ],
         requires={"kubeconfig/admin", control_plane_pods.READY},
         after={"node/ready"},

@@ -11,6 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from kubeboot import timeouts
 from kubeboot.kube.clients import client, http, retries
 from kubeboot.kube.clients.api import ApiConnectionError, ApiError, ApiTimeout, ApiUnavailable
 from kubeboot.kube.clients.http import Endpoint, Response
@@ -67,8 +68,8 @@ def test_timeouts_are_retried_only_while_a_server_recovers(monkeypatch: pytest.M
 
 def test_a_slow_machine_is_given_more_time() -> None:
     waits: list[float] = []
-    with pytest.raises(ApiConnectionError):
-        RetryPolicy(True, waits.append, 3.0).call(sends(CUT))
+    with timeouts.scaled_by(3), pytest.raises(ApiConnectionError):
+        RetryPolicy(True, waits.append).call(sends(CUT))
     assert 25.0 < sum(waits) < 31.0
 
 
