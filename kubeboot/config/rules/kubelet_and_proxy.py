@@ -47,7 +47,10 @@ def managed_kubelet_fields(spec: ClusterSpec) -> Owned:
         "rotateCertificates": ("kubelet certificates are always rotated", (True,)),
         "registerWithTaints": (f"set node.taints instead: {_SHARED}", ([],)),
         "registerNode": ("without it the machine does not become a Node", (True,)),
-        "providerID": (f"{_SHARED}; set it on each machine, in /var/lib/kubelet/config.yaml.d/50-local.conf", ("",)),
+        "providerID": (
+            f"{_SHARED}; set it on each machine, in /var/lib/kubelet/config.yaml.d/50-local.conf",
+            ("",),
+        ),
         "podCIDR": ("it is for standalone kubelets", ("",)),
         "enableServer": ("logs, exec and port-forward need it", (True,)),
         "healthzPort": ("kubeboot checks the kubelet's health on this port", (10248,)),
