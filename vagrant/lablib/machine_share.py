@@ -22,11 +22,11 @@ from lablib import cache, tools
 from lablib.machine_state import BUNDLE, SHARE
 from lablib.progress import say
 
+# The benchmarks of earlier commits execute the `sys.path` line alone, so it must be self-contained.
 SCRIPT = """#!/usr/bin/python3 -I
 import sys
 
-packages = {packages!r}
-sys.path[1:1] = [{code!r}, packages["%d.%d" % sys.version_info[:2]]]
+sys.path[1:1] = [{code!r}, {packages!r}["%d.%d" % sys.version_info[:2]]]
 from kubeboot.cli.main import run
 
 if __name__ == "__main__":
