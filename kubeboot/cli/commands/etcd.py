@@ -164,7 +164,7 @@ def snapshot_status(ctx: click.Context, file: str) -> int:
 @options.dry_run_option
 @options.timeout_scale_option
 @click.pass_context
-def restore(ctx: click.Context, file: str, yes: bool, dry_run: bool, **_: float) -> int:
+def restore(ctx: click.Context, /, file: str, yes: bool, dry_run: bool, **_: float) -> int:
     """Print the plan, ask for confirmation, restore, and print what to do on the other machines."""
     from kubeboot.actions.etcd import restore as etcd_restore
     from kubeboot.actions.options import EtcdRestoreOptions
@@ -192,7 +192,7 @@ def restore(ctx: click.Context, file: str, yes: bool, dry_run: bool, **_: float)
 @options.dry_run_option
 @options.timeout_scale_option
 @click.pass_context
-def recover(ctx: click.Context, yes: bool, dry_run: bool, **_: float) -> int:
+def recover(ctx: click.Context, /, yes: bool, dry_run: bool, **_: float) -> int:
     """Print the plan, ask for confirmation, recover, and print what to do with the other machines."""
     from kubeboot.actions.etcd import repair
     from kubeboot.actions.options import EtcdRecoverOptions

@@ -30,7 +30,7 @@ from kubeboot.cli.runtime import current_runtime
 @options.dry_run_option
 @options.timeout_scale_option
 @click.pass_context
-def reset(ctx: click.Context, yes: bool, force: bool, dry_run: bool, **_: float) -> int:
+def reset(ctx: click.Context, /, yes: bool, force: bool, dry_run: bool, **_: float) -> int:
     """Print the plan, ask for confirmation, and reset. The exit code is 1 if anything was not removed."""
     from kubeboot.actions.options import ResetOptions
     from kubeboot.actions.removal import reset as reset_action
