@@ -1,8 +1,8 @@
 """Prepare a machine for a control plane with kubeboot's own steps. This script runs on the machine.
 
 It installs the artifacts, configures the kernel, starts containerd and imports all images. kubeadm and
-kubeboot both start from exactly this state. An optional argument selects a Kubernetes version other than the
-newest.
+kubeboot both start from exactly this state. An optional argument selects the Kubernetes version of a cluster
+that kubeadm will create.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from kubeboot import timeouts  # noqa: E402
 from kubeboot.actions.machine import artifact_source  # noqa: E402
 from kubeboot.actions.machine.run_plan import run_plan  # noqa: E402
 from kubeboot.components.credentials import bootstrap_token  # noqa: E402
-from kubeboot.config import loader  # noqa: E402
+from kubeboot.config import loader, new_cluster  # noqa: E402
 from kubeboot.host.local import LocalHost, LocalView  # noqa: E402
 from kubeboot.kube.clients.api import NoApi  # noqa: E402
 from kubeboot.plans import init, node_settings  # noqa: E402
@@ -42,6 +42,8 @@ def main() -> None:
     spec = loader.load(loader.Sources(default=loader.DEFAULT_FILE)).spec
     if sys.argv[1:]:
         spec = spec.model_copy(update={"kubernetes_version": sys.argv[1]})
+    else:  # without these defaults, `init` would reconfigure and restart containerd
+        spec = new_cluster.with_defaults(spec)
     settings = node_settings.derive(spec, facts, "control_plane")
     source = artifact_source.select(spec, facts.arch, lambda event: None)
     whole = init.plan(spec, settings, source, bootstrap_token.steps(settings, None, datetime.timedelta(1)))
