@@ -108,12 +108,6 @@ def nearest_existing(path: str) -> str:
     return path
 
 
-def free_bytes(path: str) -> int:
-    """Return the space that a user without privileges may use on the file system of a path."""
-    filesystem = os.statvfs(nearest_existing(path))
-    return filesystem.f_bavail * filesystem.f_frsize
-
-
 # Atomic writes: after a crash or a power cut a file has its old bytes or its new ones.
 
 _CHUNK = 1 << 20

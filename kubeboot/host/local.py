@@ -23,7 +23,19 @@ from kubeboot.host import commands, containerd, datagrams, files, locks, parse, 
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.base import CommandTarget, CommandView
 from kubeboot.host.command import NOT_FOUND_STATUS, Result, Runner, timeout_error
-from kubeboot.host.model import UMASK, Listener, Mount, Process, Stat, Unit
+from kubeboot.host.model import UMASK, FileSystemSpace, Listener, Mount, Process, Stat, Unit
+
+
+def _run_once(runner: Runner) -> Runner:
+    """Return a runner that reuses results. A thread waits for a command that another thread has started."""
+    cached = cast(Runner, functools.cache(runner))  # the input of a query is hashable
+    turns: dict[tuple[str, ...], threading.Lock] = {}
+
+    def run_cached(argv: tuple[str, ...], stdin: Iterable[bytes], deadline: float) -> Result:
+        with turns.setdefault(argv, threading.Lock()):
+            return cached(argv, stdin, deadline)
+
+    return run_cached
 
 
 class LocalView(CommandView):
@@ -36,7 +48,7 @@ class LocalView(CommandView):
     def with_cached_commands(self) -> LocalView:
         """Return a view that reuses the result of each command. It must not outlive a change."""
         view = copy.copy(self)
-        view._runner = cast(Runner, functools.cache(self._runner))  # the input of a query is hashable
+        view._runner = _run_once(self._runner)
         return view
 
     def read(self, path: str) -> bytes | None:
@@ -108,8 +120,14 @@ class LocalView(CommandView):
 
     def free_bytes(self, path: str) -> int:
         """Return the space that a user without privileges may use on the file system of `path`."""
+        return self.space(path).free
+
+    def space(self, path: str) -> FileSystemSpace:
+        """Return the size and free space of the file system of `path`, which need not exist yet."""
         with files.wrap_os_errors(path):
-            return files.free_bytes(path)
+            found = os.statvfs(files.nearest_existing(path))
+        block = found.f_frsize
+        return FileSystemSpace(found.f_blocks * block, found.f_bavail * block, found.f_files, found.f_ffree)
 
     def sync_seconds(self, path: str) -> float | None:
         """Return mean seconds of a small synced write."""

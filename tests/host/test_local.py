@@ -11,7 +11,8 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -25,6 +26,25 @@ from kubeboot.host.command import Result
 from kubeboot.host.local import LocalHost, LocalView, run
 
 pytestmark = pytest.mark.needs("linux")
+
+
+def test_concurrent_checks_run_a_cached_command_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    calls = []
+
+    def systemctl(argv: tuple[str, ...], stdin: Iterable[bytes], deadline: float) -> Result:
+        calls.append(argv)
+        return run(("echo", "kubelet.service"), stdin, deadline)
+
+    monkeypatch.setattr("kubeboot.host.local.run", systemctl)
+    view, start = LocalView().with_cached_commands(), threading.Barrier(8)
+
+    def check(_: int) -> frozenset[str]:
+        start.wait()
+        return view.active_units()
+
+    with ThreadPoolExecutor(8) as pool:
+        assert set(pool.map(check, range(8))) == {frozenset({"kubelet.service"})}
+    assert len(calls) == 1
 
 
 def test_a_view_has_no_write_methods() -> None:

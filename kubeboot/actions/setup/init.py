@@ -18,14 +18,7 @@ from kubeboot.actions.machine import (
 )
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import ADMIN_CONF, InitOptions, InitResult
-from kubeboot.actions.setup import (
-    existing_settings,
-    joined_control_plane,
-    kubelet_verification,
-    moved_machine,
-    packages,
-    preflight,
-)
+from kubeboot.actions.setup import existing_settings, kubelet_verification, moved_machine, packages, preflight
 from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Source
 from kubeboot.components.cluster import identity
@@ -185,6 +178,8 @@ def _plan(
     token_steps = bootstrap_token.steps(node, token, options.token_ttl)
     member = membership.find(host) if facts.uid == 0 else None
     if member is not None and not member.founded:
+        from kubeboot.actions.setup import joined_control_plane  # it loads all plans of `up`, which is slow
+
         balanced = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS)
         any_server = next(_ready((balanced,)), api)
         plan, others = joined_control_plane.plan(spec, node, source, host, any_server)
