@@ -42,7 +42,7 @@ def main() -> None:
     spec = loader.load(loader.Sources(default=loader.DEFAULT_FILE)).spec
     if sys.argv[1:]:
         spec = spec.model_copy(update={"kubernetes_version": sys.argv[1]})
-    else:  # without these defaults, `init` would reconfigure and restart containerd
+    elif facts.hostname.startswith("cp-"):  # otherwise `init` would reconfigure and restart containerd
         spec = new_cluster.with_defaults(spec)
     settings = node_settings.derive(spec, facts, "control_plane")
     source = artifact_source.select(spec, facts.arch, lambda event: None)
