@@ -24,7 +24,7 @@ SAID = re.compile(r"`(?:sudo )?(kubeboot [^`\n{]*)`")
 """A command within a sentence."""
 TYPED = re.compile(r"^(?:[\w-]*\$ +)?(?:sudo )?(kubeboot .*)$", re.MULTILINE)
 """A command on its own line, possibly after a prompt."""
-MAX_WORDS = 30_000
+MAX_WORDS = 28_000
 
 
 def reasons_in_the_code() -> set[str]:
