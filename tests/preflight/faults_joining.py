@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import socket
 from typing import Any
+from unittest import mock
 
 from kubeboot.config.spec import LoadBalancer, VirtualIp
 from kubeboot.kube.objects.cluster import NodeInfo
 from tests.preflight.seeds import MACHINE_ID, Fault, Seed, Stage, all_of, cluster, peer, put, spec
 
 _ENDPOINT = ("k8s.example.org", 6443)
+_IN_ARP_TABLE = put("/proc/net/arp", "IP\n192.0.2.100 0x1 0x2 02:00:00:00:00:09 * eth0\n")
 
 
 def _external() -> Seed:
@@ -21,6 +23,11 @@ def _unresolved(stage: Stage) -> None:
         raise socket.gaierror(-2, "Name or service not known")
 
     stage.host.dialers[_ENDPOINT] = fail
+
+
+def _unprobed(stage: Stage) -> None:
+    """Make the address silent, and leave the kernel's probes without a result."""
+    vars(stage.host).update(dial=mock.Mock(side_effect=TimeoutError), neighbour_replies=lambda *_: None)
 
 
 def _virtual(address: str, peers: tuple[str, ...] = ()) -> Seed:
@@ -77,10 +84,14 @@ FAULTS = (
         "VirtualIPTaken",
         "error",
         "a connection, and who answers ARP",
-        all_of(
-            _virtual("192.0.2.100"),
-            put("/proc/net/arp", "IP\n192.0.2.100 0x1 0x2 02:00:00:00:00:09 * eth0\n"),
-        ),
+        all_of(_virtual("192.0.2.100"), _IN_ARP_TABLE),
+    ),
+    Fault(
+        "75",
+        "VirtualIPTaken",
+        "warning",
+        "an ARP entry that cannot be probed",
+        all_of(_virtual("192.0.2.100"), _IN_ARP_TABLE, _unprobed),
     ),
     Fault("75", "VirtualIPNetwork", "error", "addresses", _virtual("198.51.100.1")),
     Fault("75", "VirtualIPOwn", "error", "addresses", _virtual("192.0.2.11")),
