@@ -197,7 +197,9 @@ def run_preflight(spec: ClusterSpec, ignored: frozenset[str]) -> tuple[tuple[Fin
         node, selected = node_settings.derive(spec, facts, "control_plane"), checks.CHECKS
     else:
         stored = member_settings.read_stored(host, member)
-        spec, node = member_settings.resolve(spec, stored, member, host, facts)
+        resolved, node = member_settings.resolve(spec, stored, member, host, facts)
+        # The stored setting would hide a firewall that has been closed again since it was opened.
+        spec = resolved.model_copy(update={"open_firewall": spec.open_firewall})
         selected = checks.CHECKS if stored else checks.CHECKS_WITHOUT_SETTINGS
     context = PreflightContext(spec, node, facts, host, environ=os.environ, is_diagnosis=True)
     return _run(context, selected, ignored), len(selected)
