@@ -12,6 +12,9 @@ def run() -> None:
     """Run this process's command line."""
     hide_arguments.blank()
     gc.set_threshold(50_000, 20, 20)  # hardly anything becomes garbage: collecting takes 0.2 s
+    from kubeboot.cli import lazy_dataclasses
+
+    lazy_dataclasses.enable()
     from kubeboot import system
     from kubeboot.cli import app, runtime
 
