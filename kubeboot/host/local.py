@@ -14,28 +14,30 @@ import shutil
 import socket
 import subprocess
 import threading
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import IO, cast
+from typing import IO, TypeVar, cast
 
 from kubeboot import timeouts
 from kubeboot.host import commands, containerd, datagrams, files, locks, parse, proc, selinux, transfer
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.base import CommandTarget, CommandView
-from kubeboot.host.command import NOT_FOUND_STATUS, Result, Runner, timeout_error
+from kubeboot.host.command import NOT_FOUND_STATUS, Result, timeout_error
 from kubeboot.host.model import UMASK, FileSystemSpace, Listener, Mount, Process, Stat, Unit
 
+_Read = TypeVar("_Read", bound=Callable[..., object])
 
-def _run_once(runner: Runner) -> Runner:
-    """Return a runner that reuses results. A thread waits for a command that another thread has started."""
-    cached = cast(Runner, functools.cache(runner))  # the input of a query is hashable
-    turns: dict[tuple[str, ...], threading.Lock] = {}
 
-    def run_cached(argv: tuple[str, ...], stdin: Iterable[bytes], deadline: float) -> Result:
-        with turns.setdefault(argv, threading.Lock()):
-            return cached(argv, stdin, deadline)
+def _once(read: _Read) -> _Read:
+    """Return a function that reuses results. A thread waits for a read that another thread has started."""
+    cached = functools.cache(read)
+    turns: dict[Hashable, threading.Lock] = {}
 
-    return run_cached
+    def read_cached(*args: Hashable) -> object:
+        with turns.setdefault(args, threading.Lock()):
+            return cached(*args)
+
+    return cast(_Read, read_cached)
 
 
 class LocalView(CommandView):
@@ -44,11 +46,13 @@ class LocalView(CommandView):
     def __init__(self, name: str | None = None) -> None:
         name = name or os.uname().nodename
         super().__init__(name, run)
+        self._processes, self._listeners = proc.processes, proc.listeners
 
     def with_cached_commands(self) -> LocalView:
-        """Return a view that reuses the result of each command. It must not outlive a change."""
+        """Return a view that runs each command and each scan of /proc once. It must not outlive a change."""
         view = copy.copy(self)
-        view._runner = _run_once(self._runner)
+        view._runner = _once(self._runner)
+        view._processes, view._listeners = _once(self._processes), _once(self._listeners)
         return view
 
     def read(self, path: str) -> bytes | None:
@@ -112,11 +116,11 @@ class LocalView(CommandView):
 
     def listeners(self) -> tuple[Listener, ...]:
         """Listening sockets and their processes."""
-        return proc.listeners()
+        return self._listeners()
 
     def processes(self) -> tuple[Process, ...]:
         """Running processes."""
-        return proc.processes()
+        return self._processes()
 
     def free_bytes(self, path: str) -> int:
         """Return the space that a user without privileges may use on the file system of `path`."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 import dataclasses
 import os
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Literal
 
 from kubeboot.host import parse
@@ -97,6 +96,7 @@ def _pids() -> list[int]:
 
 def _read(path: str) -> bytes:
     try:
-        return Path(path).read_bytes()
+        with open(path, "rb", buffering=0) as file:  # A buffer would add two system calls for each file.
+            return file.read()
     except _GONE:
         return b""

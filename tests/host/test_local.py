@@ -47,6 +47,16 @@ def test_concurrent_checks_run_a_cached_command_once(monkeypatch: pytest.MonkeyP
     assert len(calls) == 1
 
 
+@pytest.mark.needs("linux")
+def test_only_the_cached_view_reuses_its_list_of_processes() -> None:
+    view = LocalView()
+    cached = view.with_cached_commands()
+    before = cached.processes()
+    with subprocess.Popen(("cat",), stdin=subprocess.PIPE) as child:
+        assert child.pid in {process.pid for process in view.processes()}
+        assert cached.processes() == before
+
+
 def test_a_view_has_no_write_methods() -> None:
     writes = {name for name in vars(api.HostTarget) if not name.startswith("_")} - {"name"}
     assert len(writes) > 20
