@@ -143,8 +143,16 @@ def test_a_frozen_machine_releases_the_address_when_it_thaws(lab: Lab, virtual: 
 
 
 def test_a_killed_keepalived_restarts_without_duplicating_the_address(lab: Lab, virtual: VirtualIP) -> None:
+    """The address stays on the machine until the kubelet has restarted the container."""
+    holder = lab[virtual.holder()]
+
+    def pids() -> set[str]:
+        return set(holder.run("pidof", "keepalived", check=False).out.split())
+
+    killed = pids()
+    holder.run("sh", "-c", "kill -KILL $(pidof keepalived)")
+    eventually("keepalived to restart", 60, lambda: pids() - killed)
     with virtual.watched() as seen:
-        lab[virtual.holder()].run("sh", "-c", "kill -KILL $(pidof keepalived)")
         time.sleep(1.5 * ELECTION)
     assert shared(seen) <= 1.0 and len(seen[-1][1]) == 1
 
