@@ -204,6 +204,8 @@ def _second_script(node: NodeSettings) -> Helper:
 SERVERS = "load-balancer/servers"
 MANIFEST = "load-balancer/manifest"
 READY = "load-balancer/ready"
+RELOAD_PENDING = f"{STATE}/reload-pending"
+"""Exists from before `write_and_reload` changes the configuration until haproxy has been signalled."""
 LOADED = f"{STATE}/loaded"
 
 
@@ -373,8 +375,10 @@ class UpdateServers(Step):
     def check(self, view: View, values: Values) -> Check:
         listed = parse_servers(view.host.read(CONFIG) or b"")
         wanted = self._wanted(listed)
-        if not listed or not wanted or wanted == listed:
+        if not listed or not wanted:
             return Ok()
+        if wanted == listed:
+            return check_reloaded(view.host)
         return Drift(f"list {', '.join(wanted)} in {CONFIG}", "change")
 
     def undo(self, view: View) -> Sequence[Undo]:
@@ -384,12 +388,25 @@ class UpdateServers(Step):
         current = target.host.read(CONFIG) or b""
         base = current.partition(_SERVER_LINE)[0].removesuffix(_ONLY_SERVER.encode())
         servers = self._wanted(parse_servers(current))
-        target.host.write(CONFIG, base + _render_lines(servers, {self.own} if self.own else servers).encode())
-        reload(target.host)
+        lines = _render_lines(servers, {self.own} if self.own else servers)
+        write_and_reload(target.host, base + lines.encode())
 
     def _wanted(self, listed: Sequence[str]) -> tuple[str, ...]:
         known = dict.fromkeys((*listed, *self.servers))
         return tuple(s for s in known if s in self.servers or addresses.host_of(s) not in self.removed)
+
+
+def write_and_reload(host: HostTarget, data: bytes) -> None:
+    """Replace haproxy.cfg and reload haproxy. `check_reloaded` detects an interruption between the two."""
+    host.write(RELOAD_PENDING, b"")
+    host.write(CONFIG, data)
+    reload(host)
+    host.remove(RELOAD_PENDING)
+
+
+def check_reloaded(host: HostView) -> Check:
+    """Report the reload that an interrupted `write_and_reload` has missed."""
+    return Drift("reload haproxy", "change") if host.stat(RELOAD_PENDING) else Ok()
 
 
 def reload(host: HostTarget) -> None:
