@@ -30,7 +30,7 @@ def _defer(create: Callable[..., _Method], name: str, *source: object, **options
 
     def method(*args: object, **kwargs: object) -> object:
         nonlocal compiled
-        if compiled is None:  # If two threads get here, both compile the same function.
+        if compiled is None:  # No lock is needed, because compiling a method twice is harmless.
             compiled = create(name, *source, **options)
             compiled.__qualname__ = method.__qualname__
         return compiled(*args, **kwargs)
