@@ -147,10 +147,6 @@ class ReplaceMachines(Step):
 class ReplaceServers(haproxy.EnsureServers):
     """Points haproxy at the new API servers only, so that a former one cannot return with old data."""
 
-    def check(self, view: View, values: Values) -> Check:
-        result = super().check(view, values)
-        return haproxy.check_reloaded(view.host) if isinstance(result, Ok) else result
-
     def apply(self, target: Target, values: Values) -> None:
         """Reload haproxy directly, because the updater would wait for an API server that is not running."""
         host = target.host

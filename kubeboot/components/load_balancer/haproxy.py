@@ -321,7 +321,9 @@ class EnsureServers(Step):
         if current == wanted:
             stat = view.host.stat(self.path)
             mode_drift = files.describe_mode_drift(stat, 0o644, "root:root") if stat else None
-            return Drift(f"{self.path}: {mode_drift}", "change", no_impact=True) if mode_drift else Ok()
+            if mode_drift:
+                return Drift(f"{self.path}: {mode_drift}", "change", no_impact=True)
+            return _check_reloaded(view.host)
         summary = f"change {self.path}" if current else f"create {self.path}"
         diff = files.unified_diff(self.path, current or b"", wanted)
         return Drift(summary, "change" if current else "create", diff)
@@ -339,6 +341,8 @@ class EnsureServers(Step):
             if target.host.unit(SERVICE).stale:
                 target.host.daemon_reload()
             target.host.start(SERVICE)
+        if target.host.stat(RELOAD_PENDING):
+            _finish_reload(target.host)
 
     def _wanted(self, host: HostView, current: bytes | None) -> bytes:
         listed = dict.fromkeys((*parse_servers(current), *self.required) if current else ())
@@ -378,7 +382,7 @@ class UpdateServers(Step):
         if not listed or not wanted:
             return Ok()
         if wanted == listed:
-            return check_reloaded(view.host)
+            return _check_reloaded(view.host)
         return Drift(f"list {', '.join(wanted)} in {CONFIG}", "change")
 
     def undo(self, view: View) -> Sequence[Undo]:
@@ -397,14 +401,18 @@ class UpdateServers(Step):
 
 
 def write_and_reload(host: HostTarget, data: bytes) -> None:
-    """Replace haproxy.cfg and reload haproxy. `check_reloaded` detects an interruption between the two."""
+    """Replace haproxy.cfg and reload haproxy. `_check_reloaded` detects an interruption between the two."""
     host.write(RELOAD_PENDING, b"")
     host.write(CONFIG, data)
+    _finish_reload(host)
+
+
+def _finish_reload(host: HostTarget) -> None:
     reload(host)
     host.remove(RELOAD_PENDING)
 
 
-def check_reloaded(host: HostView) -> Check:
+def _check_reloaded(host: HostView) -> Check:
     """Report the reload that an interrupted `write_and_reload` has missed."""
     return Drift("reload haproxy", "change") if host.stat(RELOAD_PENDING) else Ok()
 

@@ -151,6 +151,8 @@ class Clients:
         departing = {each.name for each in self.departures}
         machines = [m for m in run.options.inventory.machines if m.role in roles and m.name not in departing]
         used = server_lists.read_clients(run, machines)
+        if locks is not None:
+            server_lists.finish_reloads(run, locks, used)
         stranded = server_clients.find_stranded(used, departure.addresses, self._staying(departure.role))
         repaired = self._repair(departure, stranded, locks)
         if departure.is_working:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from kubeboot import errors
 from kubeboot.actions.setup import existing_settings
@@ -66,6 +66,11 @@ def update_all(run: FleetRun, locks: Locks, removed: frozenset[str] = frozenset(
     servers, _ = connect.map_parallel(planes, lambda machine: _own_server(run.connector.reuse(machine)))
     if removed or len(run.options.inventory.with_role("control_plane")) > 1:
         update(run, locks, changeable(run), tuple(filter(None, servers.values())), removed)
+
+
+def finish_reloads(run: FleetRun, locks: Locks, names: Collection[str]) -> None:
+    """Make haproxy on these machines use the servers in its file, which an interrupted run has written."""
+    update(run, locks, (machine for machine in changeable(run) if machine.name in names), servers=())
 
 
 def update(

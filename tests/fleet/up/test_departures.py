@@ -91,6 +91,22 @@ def test_a_worker_that_an_earlier_run_left_out_is_updated(after: Any) -> None:
     finish(with_uninformed_worker(), after)
 
 
+@pytest.mark.parametrize(("before", "after"), [(None, DEMOTED), ("cp-1 w-1", "cp-1 cp-2 w-1")])
+def test_the_next_run_makes_up_for_a_missed_reload(before: str | None, after: Any) -> None:
+    centre = created(before) if before else with_uninformed_worker()
+    line = f"up --yes --config {centre.config(after)}"
+    changes = [(getattr(c.where, "name", ""), c.op, c.subject) for c in centre.fork().run(line).changes]
+    assert centre.run(line, kill_after=changes.index(("w-1", "write", haproxy.CONFIG)) + 1).code == KILLED
+    assert centre["w-1"].stat(haproxy.RELOAD_PENDING)
+
+    def check_worker() -> None:
+        assert centre.cluster_of("w-1")
+
+    centre.watch = check_worker
+    finish(centre, after)
+    assert not centre["w-1"].stat(haproxy.RELOAD_PENDING)
+
+
 def test_a_worker_outside_of_the_limit_keeps_its_only_server() -> None:
     centre = with_uninformed_worker()
     assert "would refuse" in centre.run(f"plan --limit cp-1 --config {centre.config(DEMOTED)}").text
