@@ -182,6 +182,8 @@ class SpreadDns(Step):
     anti-affinity of the next pod places it on another machine.
     """
 
+    converges = False  # The remaining pods share a Node until the scheduler has placed the replacement.
+
     def check(self, view: View, values: Values) -> Check:
         pods = _pods_on_one_node(view.api)
         if not pods or not _has_other_node(view.api, pods):

@@ -9,7 +9,10 @@ from typing import Any
 import pytest
 
 from kubeboot.components.network import coredns
-from kubeboot.engine.step import Drift, Ok
+from kubeboot.engine import scheduler
+from kubeboot.engine.journal import Journal
+from kubeboot.engine.plan import Plan
+from kubeboot.engine.step import CLUSTER, Drift, Ok
 from kubeboot.engine.values import Values
 from kubeboot.pki import build, profiles
 from tests.components.credentials.test_approver_script import KEY, Cluster, Request
@@ -50,6 +53,15 @@ def test_one_of_two_pods_is_moved_once_there_is_another_machine() -> None:
     assert STEP.check(do.view, Values()) == Ok()
     STEP.apply(do, Values())
     assert [change.subject for change in api.changes] == ["Pod kube-system/coredns-b"]
+
+
+@pytest.mark.parametrize("replicas", range(2, 6))
+def test_the_run_succeeds_before_the_replacement_pod_exists(replicas: int) -> None:
+    api = FakeApi(node("cp-1"), node("cp-2"), *(pod(f"coredns-{n}") for n in range(replicas)))
+    target, plan = clusters.on(api), Plan("join", "", (coredns.spread_step(),), {})
+    hosts = {CLUSTER: scheduler.HostContext(target, Journal(target.host))}
+    assert scheduler.run(plan, hosts, lambda event: None).failures == ()
+    assert len(api.changes) == 1
 
 
 @pytest.mark.parametrize("phase", ["Succeeded", "Failed"])
