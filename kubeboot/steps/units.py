@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Sequence
 from typing import ClassVar, Protocol
 
-from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, Target, View
+from kubeboot.engine.step import Blocked, Check, Drift, Impact, Ok, Step, Target, View
 from kubeboot.engine.undo import RestoreUnit, Undo
 from kubeboot.engine.values import Values
 from kubeboot.host import api
@@ -14,6 +14,7 @@ from kubeboot.host.model import Unit
 
 INPUTS_VARIABLE = "KUBEBOOT_INPUTS"
 """The environment variable of a unit's process with the digest of the inputs that it was started with."""
+_SEE_JOURNAL = "see `journalctl -u {}`, then run the same command again"
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -27,7 +28,7 @@ class EnsureActive(Step):
     def check(self, view: View, values: Values) -> Check:
         unit = view.host.unit(self.unit)
         if unit.active != "active":
-            return Drift(f"start {self.unit}")
+            return _not_active(self.unit)
         if self._is_stale(view.host):
             return Drift(f"restart {self.unit}: its file has changed", "change")
         return Ok() if unit.enabled else Drift(f"enable {self.unit}", "change")
@@ -75,7 +76,7 @@ class EnsureRunning(Step):
     unit: str
 
     def check(self, view: View, values: Values) -> Check:
-        return Ok() if view.host.unit(self.unit).active == "active" else Drift(f"start {self.unit}")
+        return Ok() if view.host.unit(self.unit).active == "active" else _not_active(self.unit)
 
     def apply(self, target: Target, values: Values) -> None:
         target.host.start(self.unit)
@@ -168,7 +169,7 @@ class EnsureUnit(Step):
     def check(self, view: View, values: Values) -> Check:
         unit = view.host.unit(self.unit)
         if unit.active != "active":
-            return Drift(f"start {self.unit}", "create")
+            return _not_active(self.unit)
         if drift := self.compare_process(view.host, unit):
             return drift
         if self.enable and not unit.enabled:
@@ -197,8 +198,15 @@ class EnsureUnit(Step):
             (target.host.start if unit.active == "inactive" else target.host.restart)(self.unit)
         except api.CommandFailed as error:
             error.output = target.host.journal_tail(self.unit) or error.output
-            error.hint = error.hint or f"see `journalctl -u {self.unit}`, then run the same command again"
+            error.hint = error.hint or _SEE_JOURNAL.format(self.unit)
             raise
+
+
+def _not_active(unit: str) -> Drift:
+    stopped = Blocked(
+        f"{unit} was started, but is no longer active", _SEE_JOURNAL.format(unit), "KB_NOT_CONVERGED"
+    )
+    return Drift(f"start {unit}", if_persistent=stopped)
 
 
 def undo_unit(view: View, unit: str) -> Sequence[Undo]:

@@ -13,6 +13,7 @@ from kubeboot.host.api import CommandFailed
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.steps import files, units
 from kubeboot.steps import undo as undo_steps
+from tests.fakes.engine_steps import go
 from tests.fakes.entries import File
 from tests.fakes.host import FakeHost
 from tests.fakes.step_contract import converges
@@ -51,7 +52,8 @@ def with_unit(digest: str | None = "one", running: bool = False) -> FakeHost:
 
 
 def test_a_first_start_is_reported_as_a_creation_not_a_restart() -> None:
-    assert converges(unit(), with_unit()) == Drift("start x.service", "create")
+    drift = converges(unit(), with_unit())
+    assert (drift.summary, drift.change) == ("start x.service", "create")
     assert unit().impact is Impact.RESTART
 
 
@@ -124,7 +126,7 @@ def test_enabling_alone_restarts_nothing() -> None:
 def test_an_activating_deactivating_or_failed_unit_is_restarted(state: str) -> None:
     host = with_unit(running=True)
     host.systemd.units["x.service"] = dataclasses.replace(host.unit("x.service"), active=state)
-    assert check(unit(), host) == Drift("start x.service", "create")
+    assert check(unit(), host) == check(unit(), with_unit()) != Ok()
     unit().apply(target(host), Values())
     assert check(unit(), host) == Ok()
     assert ("restart", "x.service") in host.changes
@@ -138,6 +140,14 @@ def test_a_unit_that_cannot_start_shows_its_last_log_lines() -> None:
         unit().apply(target(host), Values())
     assert "bad key on line 3" in (failed.value.output or "")
     assert failed.value.hint
+
+
+def test_a_unit_that_exits_after_its_start_is_reported_with_its_journal() -> None:
+    host = with_unit()
+    host.on_start["x.service"] = lambda host: host.systemd.stop("x.service")
+    [error] = go(host, unit())[0].failures
+    assert error.message == "x.service was started, but is no longer active"
+    assert error.reason == "KB_NOT_CONVERGED" and "journalctl -u x.service" in str(error.hint)
 
 
 def test_undo_restores_and_starts_the_distributions_own_unit() -> None:
