@@ -1,11 +1,12 @@
 """An operator creates a cluster by hand, uses and audits it, repairs some damage, and resets the machines.
 
-The control plane has only the released kubeboot.pyz.
+The control plane has only the released kubeboot.pyz. One worker has a newer Debian release.
 """
 
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -27,7 +28,7 @@ from tests.e2e.support.on_machine import join_command
 from tests.e2e.support.workloads import WEB, await_pods, policy, reviewed_user, run_pod
 from tests.pyz_support import build_release
 
-pytestmark = [pytest.mark.cluster, pytest.mark.machines(workers=2)]
+pytestmark = [pytest.mark.cluster, pytest.mark.machines(workers=2, debian=("bookworm", "trixie"))]
 
 Snapshots = dict[str, dict[str, str]]
 FROM_CLIENT = (*KUBECTL, "exec", "client", "--", *FETCH)
@@ -148,6 +149,12 @@ def test_a_network_policy_admits_only_pods_with_its_label(cp: Machine) -> None:
         eventually("both machines to block the client", 60, lambda: not any(answers()))
         kubectl(cp, "label", "pod/client", "is=friend")
         eventually("both machines to admit the client", 60, lambda: all(answers()))
+
+
+def test_no_service_of_kubeboot_has_crashed(lab: Lab) -> None:
+    for machine in lab.machines:
+        shown = machine.run("systemctl", "show", "--property=Id,NRestarts", "kubeboot-*.service").out
+        assert set(re.findall(r"NRestarts=(\d+)", shown)) == {"0"}, f"{machine.name}: {shown}"
 
 
 def test_the_token_of_a_pod_passes_review(cp: Machine) -> None:

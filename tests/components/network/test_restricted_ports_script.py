@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import os
+import shutil
 import signal
 import socket
 import subprocess
@@ -38,6 +39,9 @@ touch asked
 exit $status
 """
 """Answers from files. Without a file, it fails as if the API were down."""
+OLD_NFT = """#!/bin/sh
+if [ "$1" = --version ]; then echo 'nftables v0.9.3 (Topsy)'; else sed s/typeof/unknown/ | {nft} "$@"; fi
+"""
 
 
 class Namespace:
@@ -162,6 +166,21 @@ def test_trusted_ranges_can_overlap_and_can_be_removed(site: Site) -> None:
     assert site.admits(PEER, 10256) and site.admits(PEER6, 10256) and not site.admits(OTHER, 10256)
     site.load()
     assert not site.admits(PEER, 10256)
+
+
+def test_no_set_remains_that_would_crash_the_nft_of_kube_proxy(site: Site) -> None:
+    site.node.run("nft 'table inet kubeboot-ports { set nodes4 { type ipv4_addr; }; }'")
+    site.load()
+    words = site.node.run("nft list sets").split()
+    assert words.count("typeof") == words.count("set") > 0
+
+
+def test_an_nft_without_typeof_restricts_the_ports_too(site: Site) -> None:
+    program = site.directory / "nft"
+    program.write_text(OLD_NFT.format(nft=shutil.which("nft")))
+    program.chmod(0o755)
+    site.load()
+    assert not site.admits(PEER, 8472) and not site.admits(PEER6, 10256)
 
 
 def test_the_table_follows_vxlan_peers_and_survives_a_flush_without_the_api(site: Site) -> None:

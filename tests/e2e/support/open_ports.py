@@ -34,8 +34,8 @@ with ThreadPoolExecutor(32) as pool:
 """
 _RECORDER = b"""
 table inet datagrams {
-  set arrived { type inet_service; flags dynamic; }
-  set delivered { type inet_service; flags dynamic; }
+  set arrived { typeof udp dport; flags dynamic; }
+  set delivered { typeof udp dport; flags dynamic; }
   chain earliest { type filter hook prerouting priority -10000; udp length 9 add @arrived { udp dport }; }
   chain latest { type filter hook input priority 10000; udp length 9 add @delivered { udp dport }; }
 }
