@@ -7,7 +7,7 @@ import dataclasses
 import pytest
 
 from kubeboot.engine.journal import Journal, read_undos
-from kubeboot.engine.step import Drift, Impact, Ok, View
+from kubeboot.engine.step import Blocked, Drift, Impact, Ok, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed
 from kubeboot.kube.clients.api import NoApi
@@ -23,6 +23,15 @@ pytestmark = pytest.mark.sim
 
 UNIT_PATH = "/etc/systemd/system/x.service"
 DROP_IN = f"{UNIT_PATH}.d/10-kubeboot-inputs.conf"
+START = Drift(
+    "start x.service",
+    "create",
+    if_persistent=Blocked(
+        "x.service was started, but is no longer active",
+        "see `journalctl -u x.service`, then run the same command again",
+        "KB_NOT_CONVERGED",
+    ),
+)
 
 
 def unit(digest: str = "one") -> units.EnsureUnit:
@@ -52,8 +61,7 @@ def with_unit(digest: str | None = "one", running: bool = False) -> FakeHost:
 
 
 def test_a_first_start_is_reported_as_a_creation_not_a_restart() -> None:
-    drift = converges(unit(), with_unit())
-    assert (drift.summary, drift.change) == ("start x.service", "create")
+    assert converges(unit(), with_unit()) == START
     assert unit().impact is Impact.RESTART
 
 
@@ -126,7 +134,7 @@ def test_enabling_alone_restarts_nothing() -> None:
 def test_an_activating_deactivating_or_failed_unit_is_restarted(state: str) -> None:
     host = with_unit(running=True)
     host.systemd.units["x.service"] = dataclasses.replace(host.unit("x.service"), active=state)
-    assert check(unit(), host) == check(unit(), with_unit()) != Ok()
+    assert check(unit(), host) == START
     unit().apply(target(host), Values())
     assert check(unit(), host) == Ok()
     assert ("restart", "x.service") in host.changes
