@@ -200,10 +200,19 @@ groups:
     annotations:
       summary: "The target {{ $labels.instance }} of the job {{ $labels.job }} cannot be scraped."
       manual: docs/alerts.md#monitoring
+  # VictoriaMetrics drops the target of a terminated container, so `up` has gaps during a crash loop.
   - alert: OwnRulesFailing
-    expr: up{job="own-rules"} == 0 or rate(vmalert_execution_errors_total{job="own-rules"}[1m]) > 0
+    expr: |-
+      group by (pod) (
+        up{job="own-rules"} == 0
+        or rate(vmalert_execution_errors_total{job="own-rules"}[1m]) > 0
+        or (
+          kube_pod_container_status_ready{namespace="monitoring",pod=~"own-rules-.*"} == 0
+          and on (namespace, pod) kube_pod_status_phase{phase="Running"} == 1
+        )
+      )
     for: 2m
-    labels: {severity: warning}
+    labels: {severity: warning, job: own-rules}
     annotations:
       summary: "Your own rules cannot be loaded or evaluated; `kubectl -n monitoring logs {{ $labels.pod }}` shows why."
       manual: docs/alerts.md#monitoring

@@ -29,7 +29,9 @@ healthy:
   envoy_cluster_upstream_rq_xx{envoy_cluster_name="web",envoy_response_code_class="2"}: 0+100x300
   &errors envoy_cluster_upstream_rq_xx{envoy_cluster_name="web",envoy_response_code_class="5"}: 0+4x300
   &days envoy_server_days_until_first_cert_expiring: 7x300
-  &own up{job="own-rules"}: 1x300
+  &own up{job="own-rules",pod="own-rules-1"}: 1x300
+  &loaded kube_pod_container_status_ready{namespace="monitoring",pod="own-rules-1"}: 1x300
+  &running kube_pod_status_phase{namespace="monitoring",pod="own-rules-1",phase="Running"}: 1x300
   &evaluation vmalert_execution_errors_total{job="own-rules"}: 3x300
 
 cases:
@@ -121,4 +123,10 @@ cases:
     series: {'up{job="kube-state-metrics"}': 0+0x20, *mirror : _, *ready : _}
     firing: [TargetDown]
   an own rule is invalid: {series: {*own : 0+0x20}, firing: [OwnRulesFailing]}
+  an invalid own rule terminates the container, which then is no target:
+    series: {*own : 0+0x3 stale, *loaded : 0+0x20}
+    firing: [OwnRulesFailing]
+  a shutdown left a failed pod of the own rules:
+    series: {*loaded : 0+0x20, *running : 0+0x20}
+    firing: []
   an own rule fails at each evaluation: {series: {*evaluation : 0+1x20}, firing: [OwnRulesFailing]}
