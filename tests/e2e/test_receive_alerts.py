@@ -20,6 +20,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(contro
 MANIFESTS = "/etc/kubernetes/manifests"
 COMPONENTS = ("ApiServerDown", "EtcdMemberDown", "SchedulerDown", "ControllerManagerDown")
 OWN_RULE = {"alert": "Canary", "expr": 'kube_namespace_created{namespace="canary"}'}
+NO_RESTART = "s/failureThreshold: 8$/failureThreshold: 1000/"
+"""The kubelet would restart a frozen program after two minutes, just when its alert is due."""
 EXPIRING = """
 cd /etc/kubernetes/pki
 openssl req -new -key ca.key -subj /CN=expiring | openssl x509 -req -key ca.key -days 0 -out expiring.crt
@@ -43,6 +45,7 @@ def test_a_healthy_cluster_raises_only_the_heartbeat(
     )
     assert addons.enable(cp, "monitoring")["changed"] == 0
     etcd.join_control_planes(lab, "cp-2", "cp-3")
+    lab["cp-2"].run("sed", "-i", NO_RESTART, f"{MANIFESTS}/kube-controller-manager.yaml")
     cp.run("systemctl", "start", "kubeboot-certificates")
     addons.await_scrapes(cp, 3)
     alertmanager.expect("firing", "Heartbeat")
