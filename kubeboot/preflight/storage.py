@@ -90,7 +90,7 @@ def _lack_of_space(
 def pressure(context: PreflightContext) -> Iterable[Finding]:
     for path, disk in read_each(context.host.space, EVICTION_THRESHOLDS).items():
         threshold = EVICTION_THRESHOLDS[path]
-        if is_low_on_bytes(disk, threshold) and not _has_own_thresholds(context):
+        if context.is_node and is_low_on_bytes(disk, threshold) and not _has_own_thresholds(context):
             yield Finding(
                 f"DiskPressure-{path_to_name(path)}",
                 f"{path} is {disk.free / disk.size:.0%} free; the kubelet evicts pods below {threshold:.0%}",
@@ -108,11 +108,12 @@ def _has_own_thresholds(context: PreflightContext) -> bool:
 def inodes(context: PreflightContext) -> Iterable[Finding]:
     """Check for free inodes. Only the first path is reported, as they usually share a file system."""
     paths = ("/var/lib/kubelet", containerd.DATA_DIR, context.spec.etcd.data_dir, "/etc")
+    effect = ", so the kubelet evicts pods" if context.is_node else ""
     for path, disk in read_each(context.host.space, paths).items():
         if is_low_on_inodes(disk):
             yield Finding(
                 "Inodes",
-                f"{path} has {disk.free_inodes} of {disk.inodes} inodes free, so the kubelet evicts pods",
+                f"{path} has {disk.free_inodes} of {disk.inodes} inodes free{effect}",
                 _FIND_FILES.format(path=path),
             )
             return

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from kubeboot.components.effective.kubelet import read_next_value
+from kubeboot.components.effective.kubelet import read_next_value, read_settings
 from kubeboot.preflight import config_dirs
 from kubeboot.preflight.model import Check, Find, Finding, PreflightContext, on_member
 
@@ -127,7 +127,10 @@ def _swap_units(context: PreflightContext, directory: str) -> list[str]:
 
 def _is_allowed(context: PreflightContext) -> bool:
     """Return whether the kubelet will start with swap the next time."""
-    return read_next_value(context.host, context.spec, "failSwapOn", is_managed=context.is_managed) is False
+    host, spec, field = context.host, context.spec, "failSwapOn"
+    if context.is_node:
+        return read_next_value(host, spec, field, is_managed=context.is_managed) is False
+    return context.is_managed and read_settings(host, spec.kubernetes_version, {}).value(field) is False
 
 
 def _unless_allowed(check: Find) -> Check:

@@ -11,6 +11,7 @@ import pytest
 from kubeboot.components.effective import containerd, kubelet, static_pods
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config import component_schema
+from kubeboot.config.node import Role
 from kubeboot.config.spec import Argument, Containerd, NodeOptions
 from kubeboot.host.model import Process, Unit
 from kubeboot.preflight.model import Finding
@@ -103,6 +104,17 @@ def test_swap_follows_the_kubelets_order_of_precedence() -> None:
     for allowed in (in_config, drop_in, as_argument):
         assert not find("Swap", swap, allowed)
         assert find("Swap", swap, allowed, flags_in(DROP_IN, "--fail-swap-on"))
+
+
+@pytest.mark.parametrize("is_managed", [False, True])
+@pytest.mark.parametrize("role", ["worker", "etcd", "load_balancer"])
+def test_a_standalone_kubelet_has_neither_a_nodes_settings_nor_its_pods(role: Role, is_managed: bool) -> None:
+    stage = Stage(seeds.fit(), role=role, touched=is_managed)
+    vars(stage.host).update(free=12 << 30, size=100 << 30)
+    seeds.facts(swap=("/swapfile",), nameservers=())(stage)
+    seeds.spec(kubelet={"failSwapOn": False})(stage)
+    expected = {"DiskPressure-var-lib-containerd", "ResolverEmpty"} if role == "worker" else {"Swap"}
+    assert {each.name for each in stage.findings()} == expected
 
 
 def test_a_runtime_without_the_machines_proxy_is_reported() -> None:
