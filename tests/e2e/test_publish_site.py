@@ -29,6 +29,8 @@ from tests.e2e.support.power import boot, power
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2, addons=True)]
 
 HOST = "web.example.com"
+NAT_ADDRESS = "10.0.2.15"
+"""Every lab machine has this address on its first interface, where the test host cannot reach it."""
 PAGE = TOP / "docs/addons.md"
 SECTION = "### From an empty machine to a page with HTTPS\n"
 WORKS = "It works!"
@@ -95,12 +97,13 @@ def test_every_node_of_a_hardened_cluster_serves_the_page(lab: Lab, cp: Machine)
 def test_the_nodes_own_addresses_serve_the_page_beside_metallb(lab: Lab, cp: Machine, address: str) -> None:
     worker, second = lab["worker-1"], f"{cp.address.rpartition('.')[0]}.199"
     nodes = {machine.address for machine in lab.machines}
-    assert set(gateway.enable(cp, "--set=nodeAddresses=true")) == nodes
+    published = nodes | {NAT_ADDRESS}
+    assert set(gateway.enable(cp, "--set=nodeAddresses=true")) == published
     worker.run("ip", "address", "add", f"{second}/32", "dev", "lo")
     for place in (*nodes, second, address):
         eventually(place, 30, lambda place=place: WORKS in answers(place, HOST))
     worker.run("ip", "address", "delete", f"{second}/32", "dev", "lo")
-    eventually("the address to be withdrawn", 30, lambda: gateway.node_addresses(cp) == nodes)
+    eventually("the address to be withdrawn", 30, lambda: gateway.node_addresses(cp) == published)
     assert addons.enable(cp, "gateway")["changed"] == 0
     assert gateway.enable(cp, "--set=nodeAddresses=false")[0] == address
     eventually("a closed port", 30, lambda: "ConnectionRefused" in answers(worker.address, HOST))
