@@ -27,7 +27,7 @@ manage_packages: {minutes: 5, paths: [kubeboot/host/package_managers/, kubeboot/
 move_machines: {minutes: 19, paths: [kubeboot/fleet/discovery/moved_together.py, kubeboot/fleet/runs/moves.py, kubeboot/fleet/up/moved_members.py, kubeboot/actions/setup/moved_machine.py, kubeboot/components/etcd/moved_members.py, kubeboot/plans/moved_members.py]}
 open_firewalls: {minutes: 4, paths: [kubeboot/components/network/firewall.py, kubeboot/components/load_balancer/haproxy_machine.py, kubeboot/preflight/firewalls.py, templates/firewall/]}
 prepare_machines: {minutes: 6, paths: [kubeboot/preflight/, kubeboot/actions/setup/packages.py, kubeboot/fleet/up/packages.py, kubeboot/host/packages.py, kubeboot/steps/packages.py, kubeboot/components/other_software/]}
-programs: {minutes: 3, paths: [kubeboot/actions/charts/, kubeboot/kube/bootstrap/, kubeboot/config/kubeadm/, templates/etcd/defragment.sh.j2, .ci/package]}
+programs: {minutes: 5, paths: [kubeboot/actions/charts/, kubeboot/components/etcd/raft_snapshot.py, kubeboot/kube/bootstrap/, kubeboot/config/kubeadm/, templates/etcd/defragment.sh.j2, .ci/package]}
 publish_site: {minutes: 15, paths: [docs/addons.md, templates/addons/cert-manager/, templates/addons/gateway/, templates/addons/metallb/]}
 receive_alerts: {minutes: 18, paths: [templates/addons/victoria-metrics/, templates/certificates/expiry.sh]}
 recover_etcd: {minutes: 11, paths: [kubeboot/actions/etcd/, kubeboot/components/etcd/, kubeboot/kube/etcd/, kubeboot/plans/etcd_plans.py, templates/etcd/data.sh]}

@@ -16,6 +16,8 @@ from kubeboot.kube.etcd.etcd_api import EtcdRefused, EtcdUnavailable, Member, Me
 LATER = "etcdserver: can only promote a learner member which is in sync with leader"
 UNHEALTHY = "etcdserver: unhealthy cluster"
 TOO_MANY = "etcdserver: too many learner members in cluster"
+V2_REQUEST = b'&/0/members/8e9e05c52164694d/attributes":{"name":"cp-1"}'
+"""The log entry of a starting etcd 3.5 member."""
 
 
 def member(number: int, *, learner: bool = False, started: bool = True) -> Member:
@@ -35,6 +37,11 @@ def manifest(image: str) -> bytes:
     }
     command = ["etcd", *(f"--{name}={value}" for name, value in flags.items())]
     return render.dump({"spec": {"containers": [{"image": image, "command": command}]}}).encode()
+
+
+def raft_snapshot_of(version: str) -> bytes:
+    """Return the part of a raft snapshot that has the cluster version."""
+    return b'"version":{"Path":"/0/version","CreatedIndex":3,"Value":"%b","Children":null}' % version.encode()
 
 
 def log_of(member_id: int) -> bytes:

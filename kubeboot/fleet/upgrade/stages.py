@@ -12,7 +12,7 @@ import time
 from collections.abc import Collection, Mapping, Sequence
 
 from kubeboot.artifacts.api import Catalog
-from kubeboot.components.etcd import v2_store
+from kubeboot.components.etcd import etcd_version, raft_snapshot, stacked_etcd, v2_store
 from kubeboot.components.kubelet import version_change
 from kubeboot.components.node import drain, placement
 from kubeboot.components.upgrade import upgrade_steps
@@ -123,7 +123,16 @@ class ClusterUpgrade(StagedRun):
         source = self._run.factory.sources.source_for(task.machine)
         plan = plans.plan_preparation(task.plan, node_of(task), source)
         trials = () if self._has_begun() else self._trial_steps(task)
-        return dataclasses.replace(plan, steps=(*plan.steps, *trials))
+        return dataclasses.replace(plan, steps=(*plan.steps, *trials, *self._raft_snapshot_steps(task)))
+
+    def _raft_snapshot_steps(self, task: Task) -> tuple[Step, ...]:
+        """Return the step that an etcd member needs before a version that cannot replay all of its log."""
+        has_member = any(step.id == stacked_etcd.MANIFEST for step in task.plan.steps)
+        after = etcd_version.minor(etcd_flags.etcd_minor(self._record.destination))
+        if not has_member or after <= raft_snapshot.LAST_MINOR:
+            return ()
+        title = "Make etcd take a raft snapshot"
+        return (raft_snapshot.EnsureRaftSnapshot(id="upgrade/raft-snapshot", title=title, on=task.on),)
 
     def _trial_steps(self, task: Task) -> tuple[Step, ...]:
         """Return the checks that run a program on the machine, which `upgrade plan` therefore leaves out."""

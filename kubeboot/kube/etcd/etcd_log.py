@@ -1,11 +1,17 @@
-"""Reads the ID of the member that owns the data from the beginning of etcd's write-ahead log."""
+"""Reads the files of etcd's raft log: the beginning of the write-ahead log, and raft snapshots."""
 
 from __future__ import annotations
+
+import re
 
 from kubeboot.kube.etcd import stored_objects
 
 HEAD = 512
 """The number of bytes of a log file that hold its first records."""
+FIRST_REQUESTS = 1 << 16
+"""The number of bytes of the first log file that include the request with which the first member started."""
+_V2_REQUEST = re.compile(rb"/0/members/[0-9a-f]+/attributes")
+_CLUSTER_VERSION = re.compile(rb'"Path":"/0/version",[^{}]*"Value":"([0-9.]+)"')
 _METADATA = 1
 """The type of the record with the member's ID. In each log file, it follows a checksum record."""
 _LENGTH = 8
@@ -26,3 +32,14 @@ def read_member_id(head: bytes) -> str:
     except ValueError:
         pass
     return ""
+
+
+def has_v2_request(log: bytes) -> bool:
+    """Return whether a member published its name in this part of the log with the v2 API, as 3.5 does."""
+    return _V2_REQUEST.search(log) is not None
+
+
+def read_cluster_version(snapshot: bytes) -> str:
+    """Return the cluster version in a raft snapshot; empty in the one that a restore writes."""
+    match = _CLUSTER_VERSION.search(snapshot)
+    return match[1].decode() if match else ""

@@ -282,6 +282,7 @@ class DataCentre:
         store.id = self.next_number()
         id = str(store.id)
         store.members, store.heard = {id: {"ID": id, "name": name, "peerURLs": [peer_url]}}, {}
+        store.has_v2_requests = False
         self.stores[id] = store
         return id
 

@@ -13,11 +13,13 @@ from kubeboot.kube.etcd import etcd_log
 from tests.fakes.datacentre import trust
 from tests.fakes.datacentre.programs import Crash, Program, Request, answer, split
 from tests.fakes.datacentre.store import Store, locate
-from tests.fakes.etcd import LATER, TOO_MANY, UNHEALTHY, log_of
+from tests.fakes.etcd import LATER, TOO_MANY, UNHEALTHY, V2_REQUEST, log_of, raft_snapshot_of
 
 LOG = "member/wal/0000000000000000-0000000000000000.wal"
 DATABASE = "member/snap/db"
 _REJOIN_SECONDS = 1.0
+_SNAPSHOT_COUNT = 300
+"""Fewer entries than a real member needs. The API servers' writes do not count, as in a quick upgrade."""
 
 
 class _Refused(Exception):
@@ -37,10 +39,14 @@ class Etcd(Program):
             raise Crash("the member has been permanently removed from the cluster")
         if self.minor < self.store.version:
             raise Crash(f"version {self.minor} cannot read data of version {self.store.version}")
+        if self.minor > "3.6" and self.store.has_v2_requests:
+            raise Crash("panic: unmarshal should never fail (proto: cannot parse invalid wire-format data)")
         if "force-new-cluster" in self.flags and len(self.store.members) > 1:
             centre.stores[self.id] = copy.deepcopy(self.store)
             self.store.members = {self.id: self.store.members[self.id]}
-        machine.leave(f"{self.directory}/{LOG}", log_of(int(self.id)))
+        self.store.has_v2_requests |= self.minor == "3.5"
+        first_request = V2_REQUEST if self.store.has_v2_requests else b""
+        machine.leave(f"{self.directory}/{LOG}", log_of(int(self.id)) + first_request)
         machine.leave(f"{self.directory}/{DATABASE}", self.id.encode())
         self.store.members[self.id] |= {
             "name": self.flags["name"],
@@ -180,8 +186,20 @@ class Etcd(Program):
         resource, name = locate(_key(data["key"]))
         self.store.tables[resource][name] = entry
 
-    def _deleterange(self, data: Any) -> None:
+    def _deleterange(self, data: Any) -> Any:
+        revision = self.store.revision
         self.store.delete(*locate(_key(data["key"])))
+        self.store.log_index += 1
+        if self.store.log_index % _SNAPSHOT_COUNT == 0:
+            self._take_raft_snapshots()
+        return {} if self.store.revision == revision else None
+
+    def _take_raft_snapshots(self) -> None:
+        store = self.store
+        store.has_v2_requests = store.version == "3.5"
+        for each in self.peers().values():
+            path = f"{each.directory}/member/snap/{1:016x}-{store.log_index:016x}.snap"
+            each.machine.leave(path, raft_snapshot_of(f"{store.version}.0"))
 
     def _transfer_leadership(self, data: Any) -> None:
         self.store.leader = data["targetID"]
@@ -189,6 +207,8 @@ class Etcd(Program):
     def _downgrade(self, data: Any) -> None:
         if data["action"] == "ENABLE":
             self.store.version, self.store.is_downgrading = data["version"], True
+            self.store.log_index += 1
+            self._take_raft_snapshots()
 
     def _add(self, data: Any) -> None:
         store, centre = self.store, self.machine.centre

@@ -59,6 +59,9 @@ class Store:
     version: str = ""
     """The minor version of the data. An older etcd cannot start with it."""
     is_downgrading: bool = False
+    log_index: int = 0
+    has_v2_requests: bool = False
+    """Whether etcd 3.5 has written to the log since the last raft snapshot."""
     heard: dict[str, float] = dataclasses.field(default_factory=dict)
     """When each Node's kubelet last reported."""
     settled: object = None
