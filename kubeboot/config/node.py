@@ -18,6 +18,8 @@ ROLES: Mapping[str, Role] = {
     "lb": "load_balancer",
 }
 """The roles, by their names in flags and in the Cluster file."""
+NODE_ROLES: tuple[Role, ...] = ("control_plane", "worker")
+"""The roles of the machines whose kubelet registers a Node."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -85,6 +87,15 @@ class NodeSettings:
     """The factor by which the startup timeouts of static pods are extended."""
     keeps_timeouts: bool = False
     """The machine is already part of a running cluster, so `timeout_scale` changes no existing file."""
+
+    @property
+    def is_node(self) -> bool:
+        """Whether the kubelet registers a Node.
+
+        Otherwise it ignores the cluster's kubelet settings. It runs only static pods on the host's network,
+        and never evicts them.
+        """
+        return self.role in NODE_ROLES
 
     @property
     def requested_labels(self) -> tuple[tuple[str, str], ...]:

@@ -17,7 +17,7 @@ from typing import Any
 
 from kubeboot import errors
 from kubeboot.config import syntax
-from kubeboot.config.node import Role
+from kubeboot.config.node import NODE_ROLES, Role
 from kubeboot.config.spec import NodeOptions, Taint
 from kubeboot.inventory import (
     ansible_limits,
@@ -396,7 +396,7 @@ _NO_HOST_KEY_CHECKING = (("StrictHostKeyChecking", "no"), ("UserKnownHostsFile",
 def parse_machine(name: str, roles: Iterable[Role], variables: Variables, folder: Path) -> Machine:
     """Convert a host to a Machine, or raise ValueError. Relative paths are looked up in `folder`."""
     roles = frozenset(roles)
-    is_node = not roles.isdisjoint(("control_plane", "worker"))
+    is_node = not roles.isdisjoint(NODE_ROLES)
     login, labels = access(name, variables, folder), _labels(variables.get(_LABELS))
     return Machine(
         name=name,

@@ -21,7 +21,6 @@ from kubeboot.steps import waits
 from kubeboot.steps.change_record import RecordChange
 
 PHASE = "os"
-NODE_ROLES = ("control_plane", "worker")
 
 
 def plan_record(host: str, record: Maintenance) -> Plan:
@@ -82,7 +81,7 @@ def plan_reboot(spec: ClusterSpec, node: NodeSettings, *, shares_virtual_ip: boo
 
 def plan_return(spec: ClusterSpec, node: NodeSettings, *, is_updated: bool) -> Plan:
     """Wait until everything on the machine is healthy, then uncordon its Node."""
-    name, is_node = node.name, node.role in NODE_ROLES
+    name, is_node = node.name, node.is_node
     balancer = haproxy.ApiServerAnswers(addresses.loopback(node.address), spec.load_balancer.port)
     table: tuple[tuple[bool, str, str, Condition], ...] = (
         (runs_etcd(spec, node), "etcd", "etcd", etcd_version.MemberRuns(name)),

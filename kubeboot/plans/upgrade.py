@@ -131,7 +131,7 @@ def plan_machine(
             or (restarts_pods and (_is_controller_pod(step) or part_of(step) is Part.ETCD))
         )
     )
-    if node.role not in ("control_plane", "worker"):
+    if not node.is_node:
         return _upgrade(kept)
     steps = kept.steps
     if node.role == "control_plane":

@@ -156,7 +156,7 @@ def _as_declared(check: Check, context: PreflightContext) -> Iterator[Finding]:
 
 def _member_hint(finding: Finding, context: PreflightContext) -> str:
     hint = finding.member_hint or finding.hint
-    stops_pods = context.is_node and re.search(r"\breboot\b", hint)
+    stops_pods = context.node.is_node and re.search(r"\breboot\b", hint)
     return f"{hint} (drain the Node before the reboot)" if stops_pods else hint
 
 

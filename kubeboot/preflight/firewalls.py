@@ -88,7 +88,7 @@ def _firewall_finding(context: PreflightContext, name: str, problem: str) -> Fin
     ports = ", ".join(map(str, firewall.ports(context.spec, context.node)))
     udp = ", ".join(map(str, firewall.udp_ports(context.spec, context.node)))
     others = f"UDP {udp}" if udp else "the ports of your pod network"
-    for_pods = f", {others} and forwarding for pods" if context.is_node else ""
+    for_pods = f", {others} and forwarding for pods" if context.node.is_node else ""
     exposed = "these ports" if _is_unrestricted(context) else "these TCP ports"
     return Finding(
         name,
@@ -103,7 +103,7 @@ def _firewall_finding(context: PreflightContext, name: str, problem: str) -> Fin
 def public_ports(context: PreflightContext) -> Iterable[Finding]:
     """Warn about a public address on any interface, because the internal ports listen on all of them."""
     networking = context.spec.networking
-    if not (context.is_node and restricted_ports.ports(context.spec, context.node)):
+    if not (context.node.is_node and restricted_ports.ports(context.spec, context.node)):
         return
     public = [nic.name for nic in context.facts.nics if any(map(_is_public, nic.addresses))]
     if public and _is_unrestricted(context):

@@ -61,7 +61,7 @@ def node_name(context: PreflightContext) -> Iterable[Finding]:
 
 def _overriding(context: PreflightContext, flag: str) -> Iterator[tuple[Kubelet, str | None]]:
     """Yield the next kubelet if a file overrides kubeboot's flag, or the running one if a file did."""
-    if not context.is_node:
+    if not context.node.is_node:
         return
     running = effective_kubelet.read_running(context.host, context.spec.kubernetes_version)
     path = running.origin(flag)
@@ -74,7 +74,7 @@ def _overriding(context: PreflightContext, flag: str) -> Iterator[tuple[Kubelet,
 @on_member("only")
 def managed_fields(context: PreflightContext) -> Iterable[Finding]:
     """Apply the rules for the `kubelet` section to the values in effect. An override may be intended."""
-    if not context.is_node:
+    if not context.node.is_node:
         return
     settings = effective_kubelet.read_settings(context.host, context.spec.kubernetes_version)
     for field, (_, allowed) in kubelet_and_proxy.managed_kubelet_fields(context.spec).items():

@@ -106,19 +106,10 @@ class PreflightContext:
     """The command only reports its findings, so an error stops nothing."""
 
     @property
-    def is_node(self) -> bool:
-        """Whether the kubelet registers a Node.
-
-        Otherwise it ignores the cluster's kubelet settings. It runs only static pods on the host's network,
-        and never evicts them.
-        """
-        return self.node.role in ("control_plane", "worker")
-
-    @property
     def is_member(self) -> bool:
         """Whether the setup got far enough that the machine's name, subnets and data are in use."""
         has_node = any(peer.name == self.node.name for peer in (self.cluster or self.existing).peers)
-        return self.is_managed and (self.facts.joined or has_node or not self.is_node)
+        return self.is_managed and (self.facts.joined or has_node or not self.node.is_node)
 
     @property
     def runs_etcd(self) -> bool:
@@ -129,7 +120,7 @@ class PreflightContext:
     @property
     def backend(self) -> flannel_backends.Backend | None:
         """flannel's backend, or None if this machine does not run flannel."""
-        runs_flannel = self.spec.networking.has_flannel and self.is_node
+        runs_flannel = self.spec.networking.has_flannel and self.node.is_node
         return flannel_backends.of(self.spec) if runs_flannel else None
 
     def file(self, path: str) -> bytes | None:

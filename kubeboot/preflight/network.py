@@ -194,7 +194,7 @@ def _is_public(address: str) -> bool:
 def second_address(context: PreflightContext) -> Iterable[Finding]:
     """In a dual-stack cluster flannel needs both addresses, on one interface."""
     node = context.node
-    is_needed = node_cidrs.is_dual_stack(context.spec) and context.is_node
+    is_needed = node_cidrs.is_dual_stack(context.spec) and context.node.is_node
     if not is_needed or not node.interface or ":" in node.address:
         return
     own = [
@@ -315,7 +315,7 @@ _ADD_NAME_SERVER = (
 
 @on_member("same")
 def resolver(context: PreflightContext) -> Iterable[Finding]:
-    if context.is_node:
+    if context.node.is_node:
         yield from _check_usable(context)
     yield from _check_addresses(context.facts.nameservers)
     yield from _check_count(context)

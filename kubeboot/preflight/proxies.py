@@ -71,7 +71,7 @@ def runtime(context: PreflightContext) -> Iterable[Finding]:
     node, name = context.node, _proxy_name(context.environ)
     files = [path for path, text in _login_files(context).items() if _SHELL_PROXY.search(text)]
     unit, is_ours = _RUNTIME_UNITS.get(node.cri_socket), not (node.cri_socket or node.keeps_containerd)
-    if not (name or files) or not unit or not context.is_node:
+    if not (name or files) or not unit or not context.node.is_node:
         return
     has_mirror = any(each.mirrors or each.server for each in context.spec.registries)
     if has_mirror or (is_ours and context.spec.containerd.https_proxy) or _has_https_proxy(context, unit):

@@ -28,7 +28,7 @@ def inhibit_delay(context: PreflightContext) -> Iterable[Finding]:
         for value in _DELAY.findall(text)
         if posixpath.basename(path) > posixpath.basename(graceful_shutdown.LOGIND_DROP_IN)
     }
-    if not overrides or not context.is_node:
+    if not overrides or not context.node.is_node:
         return
     name = max(overrides)
     (path, limit), period = overrides[name], _grace_period(context)

@@ -88,9 +88,11 @@ def _lack_of_space(
 
 @on_member("same")
 def pressure(context: PreflightContext) -> Iterable[Finding]:
+    if not context.node.is_node:
+        return
     for path, disk in read_each(context.host.space, EVICTION_THRESHOLDS).items():
         threshold = EVICTION_THRESHOLDS[path]
-        if context.is_node and is_low_on_bytes(disk, threshold) and not _has_own_thresholds(context):
+        if is_low_on_bytes(disk, threshold) and not _has_own_thresholds(context):
             yield Finding(
                 f"DiskPressure-{path_to_name(path)}",
                 f"{path} is {disk.free / disk.size:.0%} free; the kubelet evicts pods below {threshold:.0%}",
@@ -108,7 +110,7 @@ def _has_own_thresholds(context: PreflightContext) -> bool:
 def inodes(context: PreflightContext) -> Iterable[Finding]:
     """Check for free inodes. Only the first path is reported, as they usually share a file system."""
     paths = ("/var/lib/kubelet", containerd.DATA_DIR, context.spec.etcd.data_dir, "/etc")
-    effect = ", so the kubelet evicts pods" if context.is_node else ""
+    effect = ", so the kubelet evicts pods" if context.node.is_node else ""
     for path, disk in read_each(context.host.space, paths).items():
         if is_low_on_inodes(disk):
             yield Finding(

@@ -128,7 +128,7 @@ def _swap_units(context: PreflightContext, directory: str) -> list[str]:
 def _is_allowed(context: PreflightContext) -> bool:
     """Return whether the kubelet will start with swap the next time."""
     host, spec, field = context.host, context.spec, "failSwapOn"
-    if context.is_node:
+    if context.node.is_node:
         return read_next_value(host, spec, field, is_managed=context.is_managed) is False
     return context.is_managed and read_settings(host, spec.kubernetes_version, {}).value(field) is False
 

@@ -72,7 +72,7 @@ def udp_ports(spec: ClusterSpec, node: NodeSettings, *, both_backends: bool = Fa
     """Return the UDP ports to open. The ports of a user-managed pod network are not included."""
     backends = flannel_backends.BY_ENCRYPTION.values() if both_backends else (flannel_backends.of(spec),)
     numbers = tuple(port for backend in backends for port in backend.ports(spec))
-    return numbers if spec.networking.has_flannel and _has_pods(node) else ()
+    return numbers if spec.networking.has_flannel and node.is_node else ()
 
 
 def pod_links(spec: ClusterSpec, *, both_backends: bool = False) -> tuple[str, ...]:
@@ -94,7 +94,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         return (CloseFirewalls(id="firewall/close", title="Remove kubeboot's firewall rules", on=node.name),)
     if not spec.open_firewall:
         return ()
-    addons = _addon_steps(node) if _has_pods(node) else ()
+    addons = _addon_steps(node) if node.is_node else ()
     return (*opening_steps(spec, node), *_reopening_steps(node), *addons)
 
 
@@ -180,7 +180,7 @@ def _addon_steps(node: NodeSettings) -> tuple[Step, ...]:
 
 def script(spec: ClusterSpec, node: NodeSettings, *, both_backends: bool = False) -> str:
     """Return the script that adds and removes the rules."""
-    has_pods, networking = _has_pods(node), spec.networking
+    has_pods, networking = node.is_node, spec.networking
     ranges = networking.pod_ranges if has_pods and networking.has_flannel else ()
     return render.template(
         "firewall/firewall.sh.j2",
@@ -198,11 +198,6 @@ def script(spec: ClusterSpec, node: NodeSettings, *, both_backends: bool = False
         node=node.name,
         unit=UNIT,
     )
-
-
-def _has_pods(node: NodeSettings) -> bool:
-    """Return whether the machine is a Node, which has pods on the pod network."""
-    return node.role in ("control_plane", "worker")
 
 
 def is_cluster_table(name: str) -> bool:

@@ -111,7 +111,7 @@ def removal_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
 
 def machine_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Return the step that removes the rules left by a crashed pod, which would reject connections."""
-    if is_used(spec) or node.role not in ("control_plane", "worker"):
+    if is_used(spec) or not node.is_node:
         return ()
     return (
         RemoveRules(

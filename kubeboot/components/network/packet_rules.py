@@ -93,7 +93,7 @@ class EnsurePacketRules(units.EnsureUnit):
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Return the steps for the script and its service, on machines that run pods."""
-    if node.role not in ("control_plane", "worker"):
+    if not node.is_node:
         return ()
     script = render.read("kube-proxy/restore-packet-rules.sh")
     writers = tuple(f"{program}:{table}" for program, table in tables(spec).items())

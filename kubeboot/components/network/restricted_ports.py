@@ -77,7 +77,7 @@ def ports(spec: ClusterSpec, node: NodeSettings) -> tuple[tuple[str, int], ...]:
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Return a Node's steps. There are none in a cluster that has never had the setting."""
-    if spec.networking.restrict_ports is None or node.role not in ("control_plane", "worker"):
+    if spec.networking.restrict_ports is None or not node.is_node:
         return ()
     if not spec.networking.restrict_ports:
         return (RemoveRestriction(id="ports/removed", title="Stop restricting internal ports", on=node.name),)

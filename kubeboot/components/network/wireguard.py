@@ -57,7 +57,7 @@ class RemoveWireGuard(Step):
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Return the steps for a Node with flannel. They belong to a phase that precedes the kubelet."""
-    if not spec.networking.has_flannel or node.role not in ("control_plane", "worker"):
+    if not spec.networking.has_flannel or not node.is_node:
         return ()
     if not is_used(spec):
         title = "Check for unused WireGuard files"

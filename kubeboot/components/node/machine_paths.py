@@ -74,7 +74,7 @@ def list_paths(spec: ClusterSpec, node: NodeSettings) -> tuple[MachinePath, ...]
     """Return the paths for a machine of this role, without the files that kubeboot writes."""
     runs_etcd = node.role == "etcd" or (node.role == "control_plane" and spec.etcd.external is None)
     paths = [
-        *(_node_paths(spec, node) if node.role in ("control_plane", "worker") else ()),
+        *(_node_paths(spec, node) if node.is_node else ()),
         *(_etcd_paths(spec, node) if runs_etcd else ()),
         *(_control_plane_paths(spec, node) if node.role == "control_plane" else ()),
     ]

@@ -16,7 +16,7 @@ from kubeboot.components.runtime.kept_containerd import unit as kept_unit
 from kubeboot.config import endpoint
 from kubeboot.config.addons import IMAGE_PREFIX
 from kubeboot.config.containerd import CONFIG, CONFIG_DIR, KEPT, UNIT
-from kubeboot.config.node import NodeSettings, Role
+from kubeboot.config.node import NODE_ROLES, NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec, Registry
 from kubeboot.engine.step import Blocked, Check, Drift, Ok, Semaphore, Step, Target, View
 from kubeboot.engine.undo import Undo
@@ -338,8 +338,7 @@ def _components(spec: ClusterSpec, role: Role) -> list[str]:
 
 def _is_extra(role: Role, component: str) -> bool:
     """Machines with a Node get the images of all addons that the source has, which are the enabled ones."""
-    has_node = role in ("control_plane", "worker")
-    return has_node and (component in EXTRA_IMAGES or component.startswith(IMAGE_PREFIX))
+    return role in NODE_ROLES and (component in EXTRA_IMAGES or component.startswith(IMAGE_PREFIX))
 
 
 def required_images(spec: ClusterSpec, role: Role, catalog: Catalog) -> tuple[Image, ...]:

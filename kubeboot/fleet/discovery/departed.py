@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from kubeboot import errors
 from kubeboot.actions.machine import affiliation, membership
 from kubeboot.config import syntax
+from kubeboot.config.node import NODE_ROLES
 from kubeboot.fleet.access.connect import ConnectedMachine, Connector
 from kubeboot.fleet.discovery import discover, record
 from kubeboot.fleet.discovery.discover import Cluster
@@ -194,7 +195,7 @@ def _is_node(cluster: Cluster | None, machine: ConnectedMachine) -> bool:
 
 
 def _remedy(machine: Machine, inventory: Inventory) -> str:
-    if inventory.ansible_path and machine.role in ("control_plane", "worker"):
+    if inventory.ansible_path and machine.role in NODE_ROLES:
         return f"set {NODE_NAME_VARIABLE} to a valid name for its Node"
     return "give it another name"
 

@@ -9,6 +9,7 @@ import dataclasses
 from collections.abc import Mapping
 
 from kubeboot.components.network import node_ranges, wireguard
+from kubeboot.config.node import NODE_ROLES
 from kubeboot.engine.events import Notice
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.ipv6 import checks
@@ -35,7 +36,7 @@ class ClusterIpv6(StagedRun):
         The controller manager must know both ranges before a Node has them, and flannel exits on a Node that
         has only one. The record prevents machines from joining meanwhile.
         """
-        planes, nodes = self._names("control_plane"), self._names("control_plane", "worker")
+        planes, nodes = self._names("control_plane"), self._names(*NODE_ROLES)
         others = self._names("etcd", "load_balancer", "worker")
         lead = (self._lead,)
         stages = (
@@ -100,7 +101,7 @@ class ClusterIpv6(StagedRun):
         )
 
     def _nodes(self) -> list[Task]:
-        return self._with_role("control_plane", "worker")
+        return self._with_role(*NODE_ROLES)
 
     def finish(self) -> None:
         """Record that the change has finished."""

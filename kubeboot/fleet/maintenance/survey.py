@@ -11,7 +11,7 @@ from kubeboot.actions.machine import affiliation, cluster_access, membership
 from kubeboot.components.etcd import local_member
 from kubeboot.components.node import os_update_steps, placement
 from kubeboot.config import derived
-from kubeboot.config.node import NodeSettings
+from kubeboot.config.node import NODE_ROLES, NodeSettings
 from kubeboot.engine.events import HostStage
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connect import ConnectedMachine
@@ -274,7 +274,7 @@ def _find_reboot_problems(run: FleetRun, work: list[Needs]) -> Iterator[Finding]
     yield from outages.find(run, {each.task.name for each in work}, "reboots")
     yield from unmanaged_etcd.find_unhealthy(run)
     yield from unmanaged_etcd.find_outages(run, [each.task.name for each in work if each.has_unmanaged_etcd])
-    nodes = (each for each in work if each.task.machine.role in plans.NODE_ROLES)
+    nodes = (each for each in work if each.task.machine.role in NODE_ROLES)
     if undrained := [each.task.on for each in nodes if not each.drains]:
         yield Finding(
             "PodOutage", f"all pods of {shortened(undrained)} are unavailable during a reboot",

@@ -8,6 +8,7 @@ from functools import partial
 
 from kubeboot.actions.machine import cluster_access
 from kubeboot.components.rotation.rotation_steps import Use
+from kubeboot.config.node import NODE_ROLES
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.rotate import checks
 from kubeboot.fleet.rotate.stages import ClusterRotation
@@ -42,7 +43,7 @@ class KubernetesCaRotation(ClusterRotation):
         if not use.accepted:
             patch = checks.publish_only(use, checks.CLIENT_CA)
             self._cluster.api.patch_merge("v1", "ConfigMap", checks.TRUST_MAP, patch, KUBE_SYSTEM)
-        for task in self._with_role("control_plane", "worker"):
+        for task in self._with_role(*NODE_ROLES):
             dial, address = task.machine.host.dial, node_of(task).address
             self._await(partial(checks.kubelet_problem, dial, address, self._pairs, use))
 

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from kubeboot.actions.setup import preflight
 from kubeboot.config import existing_cluster
+from kubeboot.config.node import NODE_ROLES
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access import connect
@@ -52,7 +53,7 @@ def members(tasks: Mapping[str, Task]) -> dict[str, Task]:
 
 def nodes(tasks: Mapping[str, Task]) -> dict[str, Task]:
     """Return the tasks of the machines that run pods."""
-    return {name: task for name, task in tasks.items() if task.machine.role in ("control_plane", "worker")}
+    return {name: task for name, task in tasks.items() if task.machine.role in NODE_ROLES}
 
 
 def with_steps(task: Task, plans: Iterable[Plan]) -> Task:

@@ -202,7 +202,7 @@ class TaskFactory:
         machine = task.machine
         if "preflight" in self.skip or task.node is None:
             return ()
-        if cluster is not None and task.node.role in ("control_plane", "worker"):
+        if cluster is not None and task.node.is_node:
             kube_cluster.require_free_name(cluster.api, task.node.name, machine.facts.machine_id)
         findings = preflight.run_checks(self.preflight_context(task, task.node, cluster), self.ignored)
         if task.is_member and (machine.facts.joined or machine.role in ("etcd", "load_balancer")):

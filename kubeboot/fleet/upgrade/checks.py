@@ -14,6 +14,7 @@ from kubeboot.components.control_plane.static_pod import EnsureStaticPod, Static
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.node.data_locations import KeepDataLocations
 from kubeboot.components.optional_addons.enabled_addons import RequireImages
+from kubeboot.config.node import NODE_ROLES
 from kubeboot.config.patches import user_patches
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.last_working import staged_path
@@ -80,9 +81,7 @@ def find_problems(
         "sudo kubeboot init" if options.is_local else "kubeboot up",
         is_under_way=current is not None and not current.finished,
     )
-    nodes = (
-        task.node.name for task in tasks if task.node and task.machine.role in ("control_plane", "worker")
-    )
+    nodes = (task.node.name for task in tasks if task.node and task.machine.role in NODE_ROLES)
     context = UpgradeContext(
         cluster.api,
         change.source,
@@ -245,7 +244,7 @@ class _MachineChecks:
     def _edited_kubelet(self, view: HostView) -> Iterator[Finding]:
         """Report manual edits of the kubelet's configuration that the upgrade would overwrite."""
         data = view.read(kubelet_service.CONFIG)
-        if not data or not self.kubelets or self.task.machine.role not in ("control_plane", "worker"):
+        if not data or not self.kubelets or self.task.machine.role not in NODE_ROLES:
             return
         patches = user_patches.for_target(self.spec, user_patches.KUBELET)
         try:

@@ -17,6 +17,7 @@ from kubeboot.components.kubelet import version_change
 from kubeboot.components.node import drain, placement
 from kubeboot.components.upgrade import upgrade_steps
 from kubeboot.config import endpoint, etcd_flags, versions
+from kubeboot.config.node import NODE_ROLES
 from kubeboot.engine.events import Notice
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Step
@@ -333,7 +334,7 @@ class ClusterUpgrade(StagedRun):
             self._run_plan(task, plan, "replacing the kubelet")
             if not self._run.results.is_good(task.name):
                 return  # a Node whose kubelet failed keeps its cordon, and gets no pods
-        if task.machine.role in ("control_plane", "worker"):
+        if task.machine.role in NODE_ROLES:
             self._uncordon(task, name)
 
     def _uncordon(self, task: Task, node: str) -> None:
@@ -344,7 +345,7 @@ class ClusterUpgrade(StagedRun):
 
     def _find_draining(self, batch: Sequence[Task]) -> frozenset[str]:
         """Return the machines to drain first. The Nodes are read once for the whole batch."""
-        kubelets = [task for task in batch if task.machine.role in ("control_plane", "worker")]
+        kubelets = [task for task in batch if task.machine.role in NODE_ROLES]
         names = {node_of(task).name: task.name for task in kubelets if self._options.drains}
         if not names:
             return frozenset()

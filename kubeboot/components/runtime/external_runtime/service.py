@@ -52,7 +52,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         part=Part.PREPARATION,
         endpoint=node.cri_socket,
     )
-    has_pod_links = spec.networking.has_flannel and node.role in ("control_plane", "worker")
+    has_pod_links = spec.networking.has_flannel and node.is_node
     return (use, *(_forwarding_steps(spec, node) if has_pod_links else ()))
 
 
