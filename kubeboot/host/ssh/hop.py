@@ -58,6 +58,7 @@ class Hop:
         self.client.set_missing_host_key_policy(verifier)
         self._timeouts: dict[str, Any] = dict(timeouts)
         self._proxy: Proxy | None = None
+        self._earlier_complaint = ""
         self.transport: paramiko.Transport | None = None  # of the last login; it may have been lost
 
     @property
@@ -74,8 +75,11 @@ class Hop:
 
     @property
     def complaint(self) -> str:
-        """The last line that its ProxyCommand printed on stderr."""
-        return self._proxy.complaint if self._proxy else ""
+        """The last line that its ProxyCommand printed on stderr since the last successful login.
+
+        Earlier attempts count, because the deadline may end the last one before it has printed anything.
+        """
+        return (self._proxy.complaint if self._proxy else "") or self._earlier_complaint
 
     def open(self) -> paramiko.Transport:
         """Connect and log in, through the gateways, unless it is open."""
@@ -93,7 +97,7 @@ class Hop:
         transport = self.client.get_transport()
         if transport is None:
             raise EOFError("it was closed during the login")
-        self.transport = transport
+        self.transport, self._earlier_complaint = transport, ""
         return transport
 
     def close(self) -> None:
@@ -114,6 +118,7 @@ class Hop:
         if command := self.settings.get("proxycommand"):
             if self._proxy is not None:
                 self._proxy.close()
+                self._earlier_complaint = self.complaint
             self._proxy = Proxy(self.settings.expand_command(command))
             return self._proxy.socket
         return self._direct()

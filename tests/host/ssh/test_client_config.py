@@ -148,8 +148,13 @@ def test_a_proxy_command_is_run_by_the_users_shell(sshd: Sshd, tmp_path: Path) -
     assert words[:3] == ["127.0.0.1", str(sshd.port), "machine"] and words[3].endswith("%")
 
 
-def test_the_stderr_of_a_failed_proxy_command_is_reported(sshd: Sshd) -> None:
-    config = f"{sshd.ssh_config}  ProxyCommand echo no such gateway >&2; false\n"
+@pytest.mark.parametrize(
+    "command",
+    ["echo no such gateway >&2; false", "sh -c 'mkdir {}/ran 2>/dev/null && echo no such gateway >&2'"],
+    ids=["at every attempt", "only at the first attempt"],
+)
+def test_the_stderr_of_a_failed_proxy_command_is_reported(sshd: Sshd, tmp_path: Path, command: str) -> None:
+    config = f"{sshd.ssh_config}  ProxyCommand {command.format(tmp_path)}\n"
     quick = Login(sshd.name, config, deadlines=PATIENT.scaled(0.1))
     host = SshHost(Connection(quick))
     assert "ProxyCommand, which printed: no such gateway" in str(failing(host))
