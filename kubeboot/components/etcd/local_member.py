@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import json
 import re
+from typing import Literal
 
 from kubeboot import render
 from kubeboot.components.control_plane import static_pod
@@ -115,11 +116,16 @@ def find_member(view: HostView) -> LocalMember | None:
     )
 
 
+def list_raft_files(view: HostView, data_dir: str, kind: Literal["wal", "snap"]) -> list[str]:
+    """Return the paths of a member's write-ahead log files or raft snapshots, the oldest first."""
+    directory = f"{data_dir}/member/{kind}"
+    return sorted(f"{directory}/{name}" for name in view.listdir(directory) if name.endswith(f".{kind}"))
+
+
 def read_member_id(view: HostView, data_dir: str) -> str:
     """Return the ID of the member whose data is on this machine, or "" if there is no data."""
-    directory = f"{data_dir}/member/wal"
-    names = [name for name in view.listdir(directory) if name.endswith(".wal")]
-    head = view.read_part(f"{directory}/{names[-1]}", 0, etcd_log.HEAD) if names else None
+    logs = list_raft_files(view, data_dir, "wal")
+    head = view.read_part(logs[-1], 0, etcd_log.HEAD) if logs else None
     return etcd_log.read_member_id(head or b"")
 
 

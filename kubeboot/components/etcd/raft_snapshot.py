@@ -46,9 +46,11 @@ class EnsureRaftSnapshot(Step):
 
     def apply(self, target: Target, values: Values) -> None:
         member = local_member.find_member(target.host)
+        if member is None:
+            return
         with ThreadPoolExecutor(CONNECTIONS, thread_name_prefix="etcd") as pool:
             for _ in range(MAX_ENTRIES // _BATCH):
-                if member is None or not _needs_snapshot(target.host, member):
+                if not _needs_snapshot(target.host, member):
                     return
                 list(pool.map(target.etcd.write_values, [{UNUSED_KEY: None}] * _BATCH))
 
@@ -62,14 +64,9 @@ def _needs_snapshot(host: HostView, member: LocalMember) -> bool:
     """
     if etcd_version.minor(etcd_version.version_of_image(member.image)) != LAST_MINOR:
         return False
-    snapshots = _files(host, f"{member.data_dir}/member/snap", ".snap")
+    snapshots = local_member.list_raft_files(host, member.data_dir, "snap")
     if snapshots and (version := etcd_log.read_cluster_version(host.read(snapshots[-1]) or b"")):
         return etcd_version.minor(version) < LAST_MINOR
-    logs = _files(host, f"{member.data_dir}/member/wal", ".wal")
+    logs = local_member.list_raft_files(host, member.data_dir, "wal")
     head = host.read_part(logs[0], 0, etcd_log.FIRST_REQUESTS) if logs else None
     return head is None or etcd_log.has_v2_request(head)
-
-
-def _files(host: HostView, directory: str, suffix: str) -> list[str]:
-    """Return the paths of etcd's numbered files, the oldest first."""
-    return sorted(f"{directory}/{name}" for name in host.listdir(directory) if name.endswith(suffix))
