@@ -12,11 +12,7 @@ from tests.e2e.support.harness import Lab, Machine, await_health
 from tests.e2e.support.kube import versions
 from tests.e2e.support.upgrading import NEW, OLD
 from tests.e2e.support.virtual import PATIENCE, SLOW, kubectl
-from tests.e2e.support.vm_ipvs import (
-    PAUSE_CLIENTS,
-    SERVICE,
-    undisturbed,
-)
+from tests.e2e.support.vm_ipvs import SERVICE, undisturbed
 
 pytestmark = [pytest.mark.vm, pytest.mark.machines(provider="qemu", since="1.36")]
 
@@ -27,8 +23,6 @@ def cluster(lab: Lab, cp: Machine) -> None:
     # The cluster gets Debian 12's containerd, whose pods reject signals from Debian 13's profile for runc.
     cp.run("apparmor_parser", "--remove", "/etc/apparmor.d/runc")
     kubeadm_cluster.make(lab, OLD, settings=virtual.WITHOUT_ELECTIONS, proxy_mode="ipvs")
-    cp.put("/run/pause-clients", PAUSE_CLIENTS)
-    cp.run("systemd-run", "sh", "/run/pause-clients")
     kubectl(cp, "taint", "nodes", "--all", "node-role.kubernetes.io/control-plane-")
     virtual.start(cp, virtual.pod("web", virtual.container("web")))
     kubectl(cp, "expose", "pod", "web", "--port=80", f"--cluster-ip={SERVICE}")

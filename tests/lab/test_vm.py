@@ -137,11 +137,12 @@ def test_a_qemu_lab_is_limited_to_one_machine(lab: Lab) -> None:
 
 
 def test_every_script_that_builds_the_disk_is_part_of_its_cache_key() -> None:
-    assert {path.name for path in machine_vm_image.FILES.iterdir()} == {"disk", "emulating", "forward"}
+    on_the_host = set(machine_vm_image.FILES.iterdir()) - set(machine_vm_image.SCRIPTS)
+    assert {path.name for path in on_the_host} == {"emulating", "forward"}
     text = (machine_vm_image.FILES / "disk").read_text()
     subprocess.run(["sh", "-n"], input=text.encode(), check=True)
-    called = set(re.findall(r"^/lab/(\w+)", text, re.MULTILINE))
-    assert called | {"disk"} == {path.name for path in machine_vm_image.SCRIPTS}
+    used = set(re.findall(r"(?:^|\s)/lab/([\w.]+)", text)) - {"key.pub"}
+    assert used | {"disk"} == {path.name for path in machine_vm_image.SCRIPTS}
     assert (machine_image.FILES / "box").stat().st_mode & 0o100
 
 

@@ -13,7 +13,12 @@ from lablib.machine_host import as_root
 from lablib.progress import say
 
 FILES = Path(__file__).parent.parent / "vm"
-SCRIPTS = (FILES / "disk", machine_image.FILES / "box", machine_image.FILES / "prepare")
+SCRIPTS = (
+    FILES / "disk",
+    FILES / "prioritize_api_server.py",
+    machine_image.FILES / "box",
+    machine_image.FILES / "prepare",
+)
 MKFS = "/sbin/mkfs.ext4"
 """Installed on every Debian system, but not on every user's PATH."""
 SUITE = "trixie"

@@ -31,20 +31,20 @@ WITHOUT_ELECTIONS = {
     for name in ("controllerManager", "scheduler")
 }
 """These components exit if a lease renewal takes over ten seconds, and each restart adds more load."""
+_RARE_PROBES = "spec: {containers: [{name: %s, readinessProbe: {periodSeconds: 10}}]}"
+LESS_CPU = {
+    "apiServer": {"extraEnvs": [{"name": "GOGC", "value": "300"}]},
+    "patches": {
+        "inline": [{"target": name, "patch": _RARE_PROBES % name} for name in ("etcd", "kube-apiserver")]
+    },
+}
+"""With the default garbage collection and probes, an idle cluster can occupy both emulated CPUs."""
 
 
 def init(vm: Machine) -> None:
-    """Create a single-node cluster on the machine.
-
-    The API server exits if its startup hooks take more than a minute, so pods get CPU priority. That slows
-    down SSH, so the priority is removed afterwards, until systemd reloads or the machine reboots.
-    """
-    slices = ("system.slice", "user.slice")
-    for unit in slices:
-        vm.run("systemctl", "set-property", unit, "CPUWeight=15")
-    config = json.dumps({"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster", **WITHOUT_ELECTIONS})
-    vm.run("kubeboot", "init", "--single", "--config", "-", *SLOW, stdin=config.encode())
-    vm.run("tee", *(f"/sys/fs/cgroup/{unit}/cpu.weight" for unit in slices), stdin=b"100")
+    """Create a single-node cluster on the machine."""
+    config = {"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster", **WITHOUT_ELECTIONS, **LESS_CPU}
+    vm.run("kubeboot", "init", "--single", "--config", "-", *SLOW, stdin=json.dumps(config).encode())
 
 
 def from_workstation(lab: Lab, *argv: str) -> None:

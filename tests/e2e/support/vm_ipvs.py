@@ -13,16 +13,6 @@ from tests.e2e.support.virtual import kubectl
 SERVICE = "10.96.0.80"
 REQUEST_TIMEOUT = "20"
 """Seconds. It is scaled like kubeboot's own timeouts on this machine."""
-PAUSE_CLIENTS = b"""seen=$(pidof kube-apiserver)
-while sleep 5; do
-  pid=$(pidof kube-apiserver) && [ "$pid" != "$seen" ] || continue
-  seen=$pid clients=$(pidof kube-controller-manager kube-scheduler)
-  kill -STOP $clients
-  timeout 90 sh -c 'until curl -skfm10 https://127.0.0.1:6443/readyz; do sleep 5; done'
-  kill -CONT $clients
-done
-"""
-"""An emulated API server misses its own startup deadlines while these clients reconnect."""
 
 
 def count_ipvs_connections(cp: Machine) -> int:
