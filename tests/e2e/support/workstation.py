@@ -68,6 +68,18 @@ def variables(lab: Lab) -> dict[str, dict[str, str]]:
     return dict(listed["_meta"]["hostvars"])
 
 
+_CAUSES = {"Wait for the API server to exit": "Stop the API server"}
+"""Steps that wait for the effect of another step. They are unchanged if that effect came early enough."""
+
+
+def _has_finished(step: str, lines: list[str]) -> bool:
+    """Return whether the last line reports the step, and either the step or its cause changed something."""
+    if "✓ " not in lines[-1] or step not in lines[-1]:
+        return False
+    changes = (line for line in lines if "✓ " in line and "(unchanged)" not in line)
+    return any(step in line or _CAUSES.get(step, step) in line for line in changes)
+
+
 @contextmanager
 def running_until(
     lab: Lab, argv: tuple[str, ...], step: str, home: Path, inventory: Path = INVENTORY
@@ -84,7 +96,7 @@ def running_until(
         assert run.stderr is not None
         for line in run.stderr:
             seen.append(line)
-            if "✓ " in line and step in line and "(unchanged)" not in line:
+            if _has_finished(step, seen):
                 yield run
                 return
         pytest.fail(f"it ended before `{step}`:\n{''.join(seen[-30:])}")
