@@ -68,12 +68,11 @@ def prioritize(server: set[int]) -> None:
 
 
 def main() -> None:
-    seen: set[int] = set()
     while True:
-        server = find("kube-apiserver")
-        if server - seen:
+        if server := find("kube-apiserver"):
             prioritize(server)
-        seen = server
+            while all(Path(f"/proc/{pid}").exists() for pid in server):  # Cheaper than a search.
+                time.sleep(POLL)
         time.sleep(POLL)
 
 

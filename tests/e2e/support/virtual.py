@@ -31,20 +31,32 @@ WITHOUT_ELECTIONS = {
     for name in ("controllerManager", "scheduler")
 }
 """These components exit if a lease renewal takes over ten seconds, and each restart adds more load."""
-_RARE_PROBES = "spec: {containers: [{name: %s, readinessProbe: {periodSeconds: 10}}]}"
-LESS_CPU = {
+_LIVENESS = {"livenessProbe": {"periodSeconds": 60, "failureThreshold": 30}}
+_READINESS = {"readinessProbe": {"periodSeconds": 10}}
+_PROBES = {
+    "etcd": _LIVENESS | _READINESS,
+    "kube-apiserver": _LIVENESS | _READINESS,
+    "kube-controller-manager": _LIVENESS,
+    "kube-scheduler": _LIVENESS | _READINESS,
+}
+"""With the default probes, the kubelet kills overloaded components, and each restart adds more load."""
+FOR_EMULATION = {
+    **WITHOUT_ELECTIONS,
     "apiServer": {"extraEnvs": [{"name": "GOGC", "value": "300"}]},
+    "etcd": {"extraArgs": [{"name": "log-level", "value": "error"}]},  # Every request is logged as slow.
     "patches": {
-        "inline": [{"target": name, "patch": _RARE_PROBES % name} for name in ("etcd", "kube-apiserver")]
+        "inline": [
+            {"target": name, "patch": json.dumps({"spec": {"containers": [{"name": name, **probes}]}})}
+            for name, probes in _PROBES.items()
+        ]
     },
 }
-"""With the default garbage collection and probes, an idle cluster can occupy both emulated CPUs."""
 
 
 def init(vm: Machine) -> None:
     """Create a single-node cluster on the machine."""
-    config = {"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster", **WITHOUT_ELECTIONS, **LESS_CPU}
-    vm.run("kubeboot", "init", "--single", "--config", "-", *SLOW, stdin=json.dumps(config).encode())
+    config = json.dumps({"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster", **FOR_EMULATION})
+    vm.run("kubeboot", "init", "--single", "--config", "-", *SLOW, stdin=config.encode())
 
 
 def from_workstation(lab: Lab, *argv: str) -> None:
