@@ -25,7 +25,6 @@ server = socket.create_connection(("10.96.0.10", 53), 30)
 print(*query_dns(server, "kubernetes.default.svc.cluster.local"))
 """
 )
-_KUBECTL = ("kubectl", "--kubeconfig", "/etc/kubernetes/admin.conf")
 WITHOUT_ELECTIONS = {
     name: {"extraArgs": [{"name": "leader-elect", "value": "false"}]}
     for name in ("controllerManager", "scheduler")
@@ -40,16 +39,24 @@ _PROBES = {
     "kube-scheduler": _LIVENESS | _READINESS,
 }
 """With the default probes, the kubelet kills overloaded components, and each restart adds more load."""
+_DNS_PROBES = _LIVENESS | {"startupProbe": {"periodSeconds": 10, "timeoutSeconds": 10}}
+_PATCHES = {
+    **{name: {"spec": {"containers": [{"name": name, **probes}]}} for name, probes in _PROBES.items()},
+    "corednsdeployment": {
+        "spec": {"template": {"spec": {"containers": [{"name": "coredns", **_DNS_PROBES}]}}}
+    },
+}
 FOR_EMULATION = {
     **WITHOUT_ELECTIONS,
-    "apiServer": {"extraEnvs": [{"name": "GOGC", "value": "300"}]},
-    "etcd": {"extraArgs": [{"name": "log-level", "value": "error"}]},  # Every request is logged as slow.
-    "patches": {
-        "inline": [
-            {"target": name, "patch": json.dumps({"spec": {"containers": [{"name": name, **probes}]}})}
-            for name, probes in _PROBES.items()
-        ]
+    "apiServer": {
+        # haproxy closes all connections if /readyz fails, and /readyz waits only two seconds for etcd.
+        "extraArgs": [
+            {"name": f"etcd-{check}check-timeout", "value": "30s"} for check in ("health", "ready")
+        ],
+        "extraEnvs": [{"name": "GOGC", "value": "300"}],
     },
+    "etcd": {"extraArgs": [{"name": "log-level", "value": "error"}]},  # Every request is logged as slow.
+    "patches": {"inline": [{"target": name, "patch": json.dumps(patch)} for name, patch in _PATCHES.items()]},
 }
 
 
@@ -76,14 +83,19 @@ def dns(vm: Machine) -> str:
     return done.out.strip() or done.err.strip().rpartition("\n")[2]
 
 
+def _kubectl(vm: Machine) -> tuple[str, ...]:
+    """Return a command that bypasses haproxy, whose health checks can time out on this machine."""
+    return ("kubectl", "--kubeconfig=/etc/kubernetes/admin.conf", f"--server=https://{vm.address}:6443")
+
+
 def kubectl(vm: Machine, *argv: str) -> str:
-    return vm.run(*_KUBECTL, *argv).out
+    return vm.run(*_kubectl(vm), *argv).out
 
 
 def create(vm: Machine, *objects: Mapping[str, Any]) -> None:
     """Create objects without validation: kubectl times out before this API server has built its OpenAPI."""
     text = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
-    vm.run(*_KUBECTL, "create", "--validate=false", "-f", "-", stdin=text.encode())
+    vm.run(*_kubectl(vm), "create", "--validate=false", "-f", "-", stdin=text.encode())
 
 
 def container(name: str, script: str = "", **fields: object) -> dict[str, Any]:
@@ -105,7 +117,7 @@ def pod(name: str, *containers: Mapping[str, Any], **fields: object) -> dict[str
 
 def start(vm: Machine, *pods: Mapping[str, Any]) -> None:
     """Create these pods, and wait until they are ready."""
-    account = (*_KUBECTL, "get", "serviceaccount", "default")
+    account = (*_kubectl(vm), "get", "serviceaccount", "default")
     eventually("the default ServiceAccount", PATIENCE, lambda: vm.run(*account, check=False).code == 0)
     create(vm, *pods)
     names = (f"pod/{each['metadata']['name']}" for each in pods)
