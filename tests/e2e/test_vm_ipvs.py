@@ -22,7 +22,7 @@ def cluster(lab: Lab, cp: Machine) -> None:
     cp.run("modprobe", "--all", "ip_vs", "ip_vs_rr")
     # The cluster gets Debian 12's containerd, whose pods reject signals from Debian 13's profile for runc.
     cp.run("apparmor_parser", "--remove", "/etc/apparmor.d/runc")
-    kubeadm_cluster.make(lab, OLD, settings=virtual.WITHOUT_ELECTIONS, proxy_mode="ipvs")
+    kubeadm_cluster.make(lab, OLD, proxy_mode="ipvs")
     kubectl(cp, "taint", "nodes", "--all", "node-role.kubernetes.io/control-plane-")
     virtual.start(cp, virtual.pod("web", virtual.container("web")))
     kubectl(cp, "expose", "pod", "web", "--port=80", f"--cluster-ip={SERVICE}")

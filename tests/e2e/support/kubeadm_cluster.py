@@ -21,9 +21,11 @@ from kubeboot.artifacts.bundle import Bundle
 from kubeboot.config.derived import deep_merge
 from tests.bench import machines, peers
 from tests.bench.machines import Machine
+from tests.e2e.support import emulation
 from tests.e2e.support.harness import Lab
 
 CONFIG = "/etc/bench/kubeadm.yaml"
+PATCHES = "/etc/bench/patches"
 CONTAINERD = "/etc/containerd/config.toml"
 RUNTIME_FILES = (
     "usr/bin/containerd",
@@ -137,8 +139,9 @@ def make(
 
 def wait_until_ready(cp: Machine) -> None:
     """Wait until all Nodes and CoreDNS are ready."""
-    cp.run(*KUBECTL, "wait", "--for=condition=Ready", "nodes", "--all", "--timeout=300s")
-    cp.run(*KUBECTL, "-n", "kube-system", "rollout", "status", "deployment/coredns", "--timeout=300s")
+    timeout = "--timeout=5m" if cp.container else "--timeout=30m"
+    cp.run(*KUBECTL, "wait", "--for=condition=Ready", "nodes", "--all", timeout)
+    cp.run(*KUBECTL, "-n", "kube-system", "rollout", "status", "deployment/coredns", timeout)
 
 
 def read_catalog(version: str = "") -> Catalog:
@@ -184,6 +187,10 @@ def _configure(cp: Machine, settings: Mapping[str, Any], domain: str, proxy_mode
     kubelet["imageGCHighThresholdPercent"] = 100  # no registry is available to pull an image again
     if not cp.container:  # its CPU may be emulated
         init["timeouts"] = dict.fromkeys(("controlPlaneComponentHealthCheck", "kubernetesAPICall"), "15m")
+        init["patches"] = {"directory": PATCHES}
+        cluster = deep_merge(cluster, emulation.KUBEADM_SETTINGS)
+        for target, patch in emulation.KUBEADM_PATCHES.items():
+            cp.write(f"{PATCHES}/{target}.json", json.dumps(patch).encode())
     proxy = {**PROXY, "mode": proxy_mode}
     documents = (_named(init, cp, domain), _without_none(deep_merge(cluster, settings)), kubelet, proxy)
     cp.write(CONFIG, yaml.safe_dump_all(documents).encode())

@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from tests.e2e.support import harness
+from tests.e2e.support.emulation import KUBEBOOT_SETTINGS
 from tests.e2e.support.harness import TOP, Lab, Machine
 from tests.e2e.support.workstation import INVENTORY
 
@@ -25,44 +26,11 @@ server = socket.create_connection(("10.96.0.10", 53), 30)
 print(*query_dns(server, "kubernetes.default.svc.cluster.local"))
 """
 )
-WITHOUT_ELECTIONS = {
-    name: {"extraArgs": [{"name": "leader-elect", "value": "false"}]}
-    for name in ("controllerManager", "scheduler")
-}
-"""These components exit if a lease renewal takes over ten seconds, and each restart adds more load."""
-_LIVENESS = {"livenessProbe": {"periodSeconds": 60, "failureThreshold": 30}}
-_READINESS = {"readinessProbe": {"periodSeconds": 10}}
-_PROBES = {
-    "etcd": _LIVENESS | _READINESS,
-    "kube-apiserver": _LIVENESS | _READINESS,
-    "kube-controller-manager": _LIVENESS,
-    "kube-scheduler": _LIVENESS | _READINESS,
-}
-"""With the default probes, the kubelet kills overloaded components, and each restart adds more load."""
-_DNS_PROBES = _LIVENESS | {"startupProbe": {"periodSeconds": 10, "timeoutSeconds": 10}}
-_PATCHES = {
-    **{name: {"spec": {"containers": [{"name": name, **probes}]}} for name, probes in _PROBES.items()},
-    "corednsdeployment": {
-        "spec": {"template": {"spec": {"containers": [{"name": "coredns", **_DNS_PROBES}]}}}
-    },
-}
-FOR_EMULATION = {
-    **WITHOUT_ELECTIONS,
-    "apiServer": {
-        # haproxy closes all connections if /readyz fails, and /readyz waits only two seconds for etcd.
-        "extraArgs": [
-            {"name": f"etcd-{check}check-timeout", "value": "30s"} for check in ("health", "ready")
-        ],
-        "extraEnvs": [{"name": "GOGC", "value": "300"}],
-    },
-    "etcd": {"extraArgs": [{"name": "log-level", "value": "error"}]},  # Every request is logged as slow.
-    "patches": {"inline": [{"target": name, "patch": json.dumps(patch)} for name, patch in _PATCHES.items()]},
-}
 
 
 def init(vm: Machine) -> None:
     """Create a single-node cluster on the machine."""
-    config = json.dumps({"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster", **FOR_EMULATION})
+    config = json.dumps({"apiVersion": "kubeboot.io/v1alpha1", "kind": "Cluster", **KUBEBOOT_SETTINGS})
     vm.run("kubeboot", "init", "--single", "--config", "-", *SLOW, stdin=config.encode())
 
 
