@@ -15,7 +15,7 @@ from lablib.progress import say
 FILES = Path(__file__).parent.parent / "vm"
 SCRIPTS = (
     FILES / "disk",
-    FILES / "prioritize_api_server.py",
+    FILES / "share_cpu.py",
     machine_image.FILES / "box",
     machine_image.FILES / "prepare",
 )

@@ -42,7 +42,7 @@ def from_workstation(lab: Lab, *argv: str) -> None:
 
 def eventually(what: str, seconds: float, condition: Callable[[], object]) -> None:
     """Poll slowly, because each attempt takes CPU time from the emulated machine."""
-    harness.eventually(what, seconds, condition, every=2)
+    harness.eventually(what, seconds, condition, every=max(2, seconds / 120))
 
 
 def dns(vm: Machine) -> str:

@@ -1,6 +1,8 @@
-"""Give the CPU of an emulated machine to a starting API server, which exits if its hooks take over a minute.
+"""Share the CPU of an emulated machine, which is never idle, so that every component of a cluster can start.
 
-The priority ends when the server is ready. Otherwise, image imports and the kubelet's probes would starve.
+A starting API server has priority, because it exits if its hooks take over a minute. The priority ends when
+the server is ready; otherwise, image imports and the kubelet's probes would starve. BestEffort pods such as
+kube-proxy get a minimum share, because the kubelet gives them only idle time.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ from pathlib import Path
 
 POLL = 5
 SLICES = ("system.slice", "user.slice")
+BEST_EFFORT = "kubepods.slice/kubepods-besteffort.slice"
 LOW_WEIGHT, DEFAULT_WEIGHT = 15, 100
 CLIENTS = ("kube-controller-manager", "kube-scheduler")
 LONGEST_PAUSE = 90
@@ -41,8 +44,8 @@ def is_ready() -> bool:
         return False
 
 
-def set_weight(weight: int) -> None:
-    for name in SLICES:
+def set_weight(weight: int, *slices: str) -> None:
+    for name in slices:
         with contextlib.suppress(FileNotFoundError):
             Path("/sys/fs/cgroup", name, "cpu.weight").write_text(str(weight))
 
@@ -58,12 +61,12 @@ def prioritize(server: set[int]) -> None:
     started, clients = time.monotonic(), find(*CLIENTS)
     send(clients, signal.SIGSTOP)
     while find("kube-apiserver") == server and not is_ready():
-        set_weight(LOW_WEIGHT)  # systemd resets the weights whenever it reloads.
+        set_weight(LOW_WEIGHT, *SLICES)  # systemd resets the weights whenever it reloads.
         if time.monotonic() - started > LONGEST_PAUSE:
             send(clients, signal.SIGCONT)
         time.sleep(POLL)
     send(clients, signal.SIGCONT)
-    set_weight(DEFAULT_WEIGHT)
+    set_weight(DEFAULT_WEIGHT, *SLICES)
     print(f"The API server had priority for {time.monotonic() - started:.0f} s.", flush=True)
 
 
@@ -72,6 +75,7 @@ def main() -> None:
         if server := find("kube-apiserver"):
             prioritize(server)
             while all(Path(f"/proc/{pid}").exists() for pid in server):  # Cheaper than a search.
+                set_weight(LOW_WEIGHT, BEST_EFFORT)  # The kubelet resets the weight every minute.
                 time.sleep(POLL)
         time.sleep(POLL)
 
