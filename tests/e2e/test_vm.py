@@ -72,6 +72,7 @@ def vm(cp: Machine) -> Machine:
 def before(vm: Machine) -> dict[str, str]:
     """Start a DNS server behind the systemd-resolved stub, and return a snapshot from before kubeboot."""
     vm.run("sh", "-euc", BEHIND_THE_STUB, stdin=(SUPPORT / "name_server.py").read_bytes())
+    reboot(vm)  # Some units are active only during the first boot.
     return snapshot(vm)
 
 

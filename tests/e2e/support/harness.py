@@ -6,6 +6,7 @@ import dataclasses
 import io
 import json
 import os
+import re
 import subprocess
 import tempfile
 import threading
@@ -25,6 +26,8 @@ SUPPORT = Path(__file__).parent
 TOP = SUPPORT.parents[2]
 LAB = TOP / "vagrant" / "lab"
 SNAPSHOT = Path(__file__).with_name("snapshot.sh").read_text()
+_OUTPUT = re.compile(r"/var/log/kubeboot|^/var/lib/etcd-snapshots(/etcd-\d+-\S+\.db)? ")
+"""Logs and scheduled etcd snapshots. Reset keeps both, and the schedule may fall within any test."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -190,7 +193,7 @@ def _machines(name: str) -> tuple[Machine, ...]:
 def snapshot(machine: Machine) -> dict[str, str]:
     """Return the machine's state by section: files, mounts, links, units, processes and so on."""
     found = sections(machine.run("sh", "-s", stdin=SNAPSHOT.encode()).out)
-    return {name: _without_logs(body) for name, body in found.items()}
+    return {name: _without_output(body) for name, body in found.items()}
 
 
 def sections(text: str) -> dict[str, str]:
@@ -209,5 +212,5 @@ def difference(before: dict[str, str], after: dict[str, str]) -> list[str]:
     return found
 
 
-def _without_logs(body: str) -> str:
-    return "\n".join(line for line in body.splitlines() if "/var/log/kubeboot" not in line)
+def _without_output(body: str) -> str:
+    return "\n".join(line for line in body.splitlines() if not _OUTPUT.search(line))
