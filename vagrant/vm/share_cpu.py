@@ -17,7 +17,7 @@ from pathlib import Path
 
 POLL = 5
 SLICES = ("system.slice", "user.slice")
-BEST_EFFORT = "kubepods.slice/kubepods-besteffort.slice"
+BEST_EFFORT, BURSTABLE = (f"kubepods.slice/kubepods-{name}.slice" for name in ("besteffort", "burstable"))
 LOW_WEIGHT, DEFAULT_WEIGHT = 15, 100
 CLIENTS = ("kube-controller-manager", "kube-scheduler")
 LONGEST_PAUSE = 90
@@ -76,6 +76,7 @@ def main() -> None:
             prioritize(server)
             while all(Path(f"/proc/{pid}").exists() for pid in server):  # Cheaper than a search.
                 set_weight(LOW_WEIGHT, BEST_EFFORT)  # The kubelet resets the weight every minute.
+                set_weight(DEFAULT_WEIGHT, BURSTABLE)  # A starting kubelet sets it to 1.
                 time.sleep(POLL)
         time.sleep(POLL)
 

@@ -52,6 +52,7 @@ KUBEBOOT_SETTINGS = {
     "etcd": _ETCD,
     "patches": {"inline": [{"target": name, "patch": json.dumps(patch)} for name, patch in _PATCHES.items()]},
 }
-KUBEADM_SETTINGS = {**_COMPONENTS, "etcd": {"local": _ETCD}}
+KUBEADM_SETTINGS = {**_COMPONENTS, "etcd": {"local": _ETCD}, "encryptionAlgorithm": "ECDSA-P256"}
+"""A TLS handshake costs the server less than with RSA, and clients repeat each one that times out."""
 KUBEADM_PATCHES = _STATIC_PODS | _coredns(_LIVENESS)
 """Strategic merge patches by target."""
