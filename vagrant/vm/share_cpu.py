@@ -50,6 +50,11 @@ def set_weight(weight: int, *slices: str) -> None:
             Path("/sys/fs/cgroup", name, "cpu.weight").write_text(str(weight))
 
 
+def restore_pod_weights() -> None:
+    set_weight(LOW_WEIGHT, BEST_EFFORT)  # The kubelet resets the weight every minute.
+    set_weight(DEFAULT_WEIGHT, BURSTABLE)  # A starting kubelet sets it to 1.
+
+
 def send(pids: set[int], number: signal.Signals) -> None:
     for pid in pids:
         with contextlib.suppress(ProcessLookupError):
@@ -62,6 +67,7 @@ def prioritize(server: set[int]) -> None:
     send(clients, signal.SIGSTOP)
     while find("kube-apiserver") == server and not is_ready():
         set_weight(LOW_WEIGHT, *SLICES)  # systemd resets the weights whenever it reloads.
+        restore_pod_weights()
         if time.monotonic() - started > LONGEST_PAUSE:
             send(clients, signal.SIGCONT)
         time.sleep(POLL)
@@ -75,8 +81,7 @@ def main() -> None:
         if server := find("kube-apiserver"):
             prioritize(server)
             while all(Path(f"/proc/{pid}").exists() for pid in server):  # Cheaper than a search.
-                set_weight(LOW_WEIGHT, BEST_EFFORT)  # The kubelet resets the weight every minute.
-                set_weight(DEFAULT_WEIGHT, BURSTABLE)  # A starting kubelet sets it to 1.
+                restore_pod_weights()
                 time.sleep(POLL)
         time.sleep(POLL)
 
