@@ -110,7 +110,8 @@ def python_version(suite: str) -> str:
 
 def _bootstrap(suite: str, arch: str, into: Path) -> None:
     started = time.monotonic()
-    say(f"building the Debian {suite} base system (first run only, about 30 s)")
+    duration = f"up to 20 min for emulated {arch}" if arch else "about 30 s"
+    say(f"building the Debian {suite} base system (first run only, {duration})")
     variant = SUITES[suite]
     note_python = f'--customize-hook=readlink "$1"/usr/bin/python3 >{shlex.quote(str(into / _PYTHON))}'
     complete = Variant((*PACKAGES, *variant.packages), (*variant.options, note_python), variant.other_suites)
