@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Callable, Mapping
@@ -17,6 +18,7 @@ from tests.e2e.support.workstation import INVENTORY
 SLOW = ("--timeout-scale", "10", "--ignore-preflight-errors", "EtcdDisk")
 """Under QEMU emulation, even a synced write takes a tenth of a second of CPU time."""
 PATIENCE = 1800.0
+_TIMEOUT = re.compile("timed out|timeout|deadline exceeded", re.IGNORECASE)
 IMAGE = "httpd:2.4-alpine"
 """A web server with busybox."""
 ASK = (
@@ -63,7 +65,18 @@ def kubectl(vm: Machine, *argv: str) -> str:
 def create(vm: Machine, *objects: Mapping[str, Any]) -> None:
     """Create objects without validation: kubectl times out before this API server has built its OpenAPI."""
     text = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
-    vm.run(*_kubectl(vm), "create", "--validate=false", "-f", "-", stdin=text.encode())
+    command = (*_kubectl(vm), "create", "--validate=false", "-f", "-")
+
+    def attempt() -> bool:
+        done = vm.run(*command, stdin=text.encode(), check=False)
+        if done.code == 0:
+            return True
+        # A write that timed out may still have been committed.
+        errors = [line for line in done.err.splitlines() if line and "(AlreadyExists)" not in line]
+        assert done.err and all(map(_TIMEOUT.search, errors)), done.err
+        return not errors
+
+    eventually("the objects to be created", PATIENCE, attempt)
 
 
 def container(name: str, script: str = "", **fields: object) -> dict[str, Any]:
