@@ -66,14 +66,18 @@ def create(vm: Machine, *objects: Mapping[str, Any]) -> None:
     """Create objects without validation: kubectl times out before this API server has built its OpenAPI."""
     text = json.dumps({"apiVersion": "v1", "kind": "List", "items": objects})
     command = (*_kubectl(vm), "create", "--validate=false", "-f", "-")
+    timed_out = False
 
     def attempt() -> bool:
+        nonlocal timed_out
         done = vm.run(*command, stdin=text.encode(), check=False)
         if done.code == 0:
             return True
+        lines = [line for line in done.err.splitlines() if line]
         # A write that timed out may still have been committed.
-        errors = [line for line in done.err.splitlines() if line and "(AlreadyExists)" not in line]
-        assert done.err and all(map(_TIMEOUT.search, errors)), done.err
+        errors = [line for line in lines if not (timed_out and "(AlreadyExists)" in line)]
+        assert lines and all(map(_TIMEOUT.search, errors)), f"kubectl exited with {done.code}: {done.err}"
+        timed_out = True
         return not errors
 
     eventually("the objects to be created", PATIENCE, attempt)
