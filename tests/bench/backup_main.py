@@ -30,7 +30,7 @@ def main(argv: Sequence[str]) -> int:
     size = parser.parse_args(argv).mebibytes
     with machines.booted(1, "backup", control_planes=2) as booted, tempfile.TemporaryDirectory() as directory:
         place, lost, spare = Path(directory), booted["cp-1"], booted["cp-2"]
-        lab = Lab(lost.container.removeprefix("kubeboot-").removesuffix("-cp-1"), ())
+        lab = Lab(lost.lab, ())
         old, new = (write_inventory(lab, place / f"{m.name}.json", m.name, "worker-1") for m in (lost, spare))
         measure("up", "--config", write_config(place / "cluster.yaml", etcd=QUOTA), "-i", old)
         lost.run(*fill_command(lost.address, size))

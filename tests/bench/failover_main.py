@@ -29,7 +29,7 @@ def main(argv: Sequence[str]) -> int:
     """Run the benchmark, and return 0 if every limit was met."""
     given = arguments(argv)
     with machines.booted(2, "failover", control_planes=3) as booted:
-        lab = booted["cp-1"].container.removeprefix("kubeboot-").removesuffix("-cp-1")
+        lab = booted["cp-1"].lab
         cluster, commands = failover_cluster.make(lab, MEMBERS, virtual_ip=VIRTUAL_IP.name in given.only)
         failover_cluster.rest(cluster)
         found: list[Measured] = []

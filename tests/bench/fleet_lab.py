@@ -22,7 +22,7 @@ INVENTORY = TOP / "inventories" / "lab"
 def measure(workers: int, samples: int) -> dict[str, Any]:
     """Run the benchmark with one control plane and `workers` workers."""
     with machines.booted(workers, "fleet") as lab:
-        name = lab["cp-1"].container.removeprefix("kubeboot-").removesuffix("-cp-1")
+        name = lab["cp-1"].lab
         whole = kubeboot(name, "up", *failover_cluster.SHARED_DISK)
         average = machines.load()
         looks = {verb: [kubeboot(name, verb) for _ in range(samples)] for verb in ("plan", "up")}
@@ -49,10 +49,10 @@ def measure(workers: int, samples: int) -> dict[str, Any]:
     }
 
 
-def kubeboot(lab: str, *argv: str) -> float:
+def kubeboot(lab: str, *argv: str, tree: Path = TOP) -> float:
     """Run a kubeboot command as a user would on a workstation, and return its duration in seconds."""
-    environment = machines.workstation(KUBEBOOT_LAB=lab)
-    command = (sys.executable, "-m", "kubeboot", *argv, "-i", str(INVENTORY))
+    environment = machines.workstation(KUBEBOOT_LAB=lab, PYTHONPATH=str(tree))
+    command = (sys.executable, "-P", "-m", "kubeboot", *argv, "-i", str(INVENTORY))
     began = time.monotonic()
     done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     if done.returncode:

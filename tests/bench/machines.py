@@ -42,6 +42,11 @@ class Machine:
     address: str
     root: Path
 
+    @property
+    def lab(self) -> str:
+        """The name of the lab that the container belongs to."""
+        return self.container.removeprefix("kubeboot-").removesuffix(f"-{self.name}")
+
     def argv(self, *argv: str) -> tuple[str, ...]:
         return ("docker", "exec", "-i", self.container, *argv)
 

@@ -43,7 +43,7 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument("--pods", type=int, default=100, help="how many idle pods the policy also selects")
     count = parser.parse_args(argv).pods
     with machines.booted(1, "policies") as booted:
-        lab = machine_state.require(booted["cp-1"].container.removeprefix("kubeboot-").removesuffix("-cp-1"))
+        lab = machine_state.require(booted["cp-1"].lab)
         cp, worker = (
             Machine(m.name, m.address, m.role, machine_vagrant.connect(lab, m.name)) for m in lab.machines
         )

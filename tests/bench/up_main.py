@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.bench import failover_cluster, machines, observe, versus
-from tests.bench.machines import TOP, Failed, Machine
+from tests.bench import failover_cluster, fleet_lab, machines, observe, versus
+from tests.bench.machines import Machine
 from tests.bench.versus import Contest, Sample
 
 PLANES, WORKERS = 3, 2
@@ -27,14 +25,7 @@ def sample(name: str) -> Sample:
 
 def up(lab: Mapping[str, Machine]) -> None:
     """Create the cluster with `kubeboot up` from only an inventory."""
-    container = lab["cp-1"].container
-    name = container.removeprefix("kubeboot-").removesuffix("-cp-1")
-    command = (sys.executable, "-m", "kubeboot", "up", "-i", str(TOP / "inventories" / "lab"))
-    environment = machines.workstation(KUBEBOOT_LAB=name)
-    argv = (*command, *failover_cluster.SHARED_DISK)
-    done = subprocess.run(argv, env=environment, capture_output=True, text=True, check=False)
-    if done.returncode:
-        raise Failed(f"up: exit code {done.returncode}\n{done.stdout[-2000:]}\n{done.stderr[-4000:]}")
+    fleet_lab.kubeboot(lab["cp-1"].lab, "up", *failover_cluster.SHARED_DISK)
 
 
 def local(lab: Mapping[str, Machine]) -> None:

@@ -47,7 +47,7 @@ def sample(name: str) -> Sample:
 
 def kubeboot(lab: Mapping[str, Machine], *argv: str, stdin: str = "", tree: Path = TOP) -> None:
     """Run the kubeboot of this source tree on this computer, against the lab's machines."""
-    name = lab["cp-1"].container.removeprefix("kubeboot-").removesuffix("-cp-1")
+    name = lab["cp-1"].lab
     command = (sys.executable, "-P", "-m", "kubeboot", *argv, "-i", str(TOP / "inventories" / "lab"))
     environment = machines.workstation(KUBEBOOT_LAB=name, PYTHONPATH=str(tree))
     done = subprocess.run(command, env=environment, input=stdin, capture_output=True, text=True, check=False)
