@@ -300,6 +300,10 @@ class CommandTarget(CommandView):
         with self._changing_unit_files:
             self._execute(commands.disable(unit))
 
+    def reset_failed(self, unit: str) -> None:
+        """Clear the unit's failed state."""
+        self._execute(commands.reset_failed(unit))
+
     def load_module(self, name: str) -> None:
         """Load a kernel module, unless it is loaded or built in."""
         if not self.has_module(name):

@@ -109,6 +109,7 @@ restart = functools.partial(_systemctl, "restart", ())
 reload_or_restart = functools.partial(_systemctl, "reload-or-restart", ())
 stop = functools.partial(_systemctl, "stop", _WITHOUT_UNIT)
 disable = functools.partial(_systemctl, "disable", _WITHOUT_UNIT)
+reset_failed = functools.partial(_systemctl, "reset-failed", _WITHOUT_UNIT)
 
 
 def enable(name: str, *, reload: bool = True) -> Command:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import hashlib
+import re
 
 from kubeboot import errors
 from kubeboot.engine import undo as engine_undo
@@ -28,6 +29,7 @@ from kubeboot.engine.values import Values
 from kubeboot.steps import files
 
 _SYSTEMD_DIR = "/etc/systemd/"
+_UNIT_FILE = re.compile(rf"{_SYSTEMD_DIR}system/([\w-]+\.(?:service|timer|path))")
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -86,7 +88,8 @@ def is_undone(undo: Undo, view: View) -> bool:
             return stat is None or stat.mode == mode
         case RestoreUnit(unit, active, enabled):
             state = view.host.unit(unit)
-            return state.active == "active" if active else not state.pid and state.enabled <= enabled
+            is_stopped = not state.pid and state.active != "deactivating"  # ExecStopPost has no main PID.
+            return state.active == "active" if active else is_stopped and state.enabled <= enabled
         case RestoreSysctl(key, value):
             return view.host.sysctl(key) in (value, None)
         case RemoveImage() | DeleteObject():
@@ -97,6 +100,7 @@ def undo_change(undo: Undo, target: Target) -> None:
     """Undo one change; safe to repeat. KubebootError names what could not be removed."""
     match undo:
         case RemovePath(path):
+            _reset_failed_unit(path, target)
             target.host.remove(path)
             _reload_systemd(path, target)
         case RestoreLink(path):
@@ -153,6 +157,12 @@ def _restore_file(undo: RestoreFile, target: Target) -> None:
         )
     target.host.write(undo.path, old, undo.mode, undo.owner)
     _reload_systemd(undo.path, target)
+
+
+def _reset_failed_unit(path: str, target: Target) -> None:
+    """systemd keeps a failed unit even after its file is removed, and reports the system as degraded."""
+    if (unit := _UNIT_FILE.fullmatch(path)) and target.host.unit(unit[1]).active == "failed":
+        target.host.reset_failed(unit[1])
 
 
 def _reload_systemd(path: str, target: Target) -> None:

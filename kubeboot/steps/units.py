@@ -37,19 +37,13 @@ class EnsureActive(Step):
         return any(host.unit(unit).stale for unit in (self.unit, self.triggers) if unit)
 
     def undo(self, view: View) -> Sequence[Undo]:
-        return undo_unit(view, self.unit)
+        """Stopping a timer does not stop a run of its service, which could then write files again."""
+        service = undo_unit(view, self.triggers) if self.triggers else ()
+        return (*service, *undo_unit(view, self.unit))
 
     def apply(self, target: Target, values: Values) -> None:
         target.host.enable(self.unit, reload=self._is_stale(target.host))
         target.host.restart(self.unit)
-
-
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class EnsureTimer(EnsureActive):
-    """An active timer. Undoing this step also stops a run of its service that is in progress."""
-
-    def undo(self, view: View) -> Sequence[Undo]:
-        return (*undo_unit(view, self.triggers), *super().undo(view))
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

@@ -226,6 +226,19 @@ def test_a_reset_killed_while_removing_its_state_is_finished_by_the_next_one() -
     assert differing(INIT.before, bare(world)) == {}
 
 
+@by_name
+@pytest.mark.parametrize("state", ["failed", "deactivating"])
+def test_reset_leaves_every_removed_service_inactive(command: Command, state: str) -> None:
+    world = in_random_order(command, 0)
+    systemd = world.host.systemd
+    names = re.findall(r"(?m)^/etc/systemd/system/([^/\n]+\.service)$", "\n".join(world.host.files))
+    assert len(names) > 2
+    for name in names:
+        systemd.units[name] = dataclasses.replace(systemd.show(name), active=state, pid=0)
+    assert go(reset_plan(world), world).failures == ()
+    assert {name: systemd.show(name).active for name in names} == dict.fromkeys(names, "inactive")
+
+
 def test_no_secret_is_in_the_journal_or_in_a_config_map() -> None:
     world = INIT.clean[0]
     token = TOKEN.reveal()

@@ -32,6 +32,17 @@ pytestmark = [pytest.mark.cluster, pytest.mark.machines(workers=2, debian=("book
 
 Snapshots = dict[str, dict[str, str]]
 FROM_CLIENT = (*KUBECTL, "exec", "client", "--", *FETCH)
+FAIL_RENEWAL = r"""
+unit=kubeboot-certificates.service
+systemctl stop $unit
+printf '[Service]\nExecStartPre=/bin/false\nEnvironment=PATH=/nonexistent\n' |
+  install -D -m 644 /dev/stdin /run/systemd/system/$unit.d/fail.conf
+systemctl daemon-reload
+systemctl start $unit || rm -r /run/systemd/system/$unit.d
+systemctl is-failed $unit
+test -e /run/kubeboot-certificates.prom.new
+"""
+"""Leaves a failed unit and a script's partial output."""
 
 
 @pytest.fixture(scope="module")
@@ -261,7 +272,9 @@ def test_clients_of_the_only_api_server_stay_connected_while_it_is_paused(cp: Ma
     assert int(cp.run("bash", "-c", f"({pause}) & {watch} && echo $SECONDS").out) >= 9
 
 
-def test_reset_leaves_nothing_behind_and_is_idempotent(lab: Lab, before: Snapshots) -> None:
+def test_reset_leaves_nothing_behind_and_is_idempotent(lab: Lab, cp: Machine, before: Snapshots) -> None:
+    cp.run("sh", "-euc", FAIL_RENEWAL)
     for machine in lab.machines[::-1] * 2:
         machine.run("kubeboot", "reset", "--yes")
         assert difference(before[machine.name], snapshot(machine)) == []
+        assert machine.run("systemctl", "--failed", "--no-legend", "kube*", "containerd*").out == ""

@@ -243,6 +243,10 @@ class FakeHost(FakeView):
         with self._change("disable", full_name(unit)):
             self.systemd.enable(unit, enabled=False)
 
+    def reset_failed(self, unit: str) -> None:
+        with self._change("reset_failed", full_name(unit)):
+            self.systemd.reset_failed(unit)
+
     def load_module(self, name: str) -> None:
         with self._change("load_module", name):
             if name in self.missing_modules:

@@ -64,7 +64,7 @@ HOST_USES: Mapping[str, Uses] = {
     "restore_snapshot": lambda snapshot, to, tool: (("reads", snapshot), *_tree("changes", to)),
     "unit": _unit("reads"),
     **dict.fromkeys(("start", "restart", "reload_or_restart"), _unit("changes")),
-    "stop": _unit("stops"),
+    **dict.fromkeys(("stop", "reset_failed"), _unit("stops")),
     **dict.fromkeys(
         ("enable", "disable"), lambda unit, **_: (("changes", f"the links of {full_name(unit)}"),)
     ),

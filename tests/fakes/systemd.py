@@ -70,8 +70,14 @@ class FakeSystemd:
         return started
 
     def stop(self, name: str) -> None:
+        """Stop the unit. A failed unit stays failed."""
         unit = self.show(name)
-        self.units[unit.name] = _ended(unit)
+        self.units[unit.name] = unit if unit.active == "failed" else _ended(unit)
+
+    def reset_failed(self, name: str) -> None:
+        unit = self.show(name)
+        if unit.active == "failed":
+            self.units[unit.name] = _ended(unit)
 
     def enable(self, name: str, enabled: bool = True, *, reload: bool = True) -> None:
         """Enable or disable the unit. With `reload`, read all units from disk again."""

@@ -44,6 +44,7 @@ TABLE: dict[str, tuple[Query[object] | Command, str]] = {
     "enable": (commands.enable("a"), "systemctl enable -- a"),
     "enable without a reload": (commands.enable("a", reload=False), "systemctl enable --no-reload -- a"),
     "disable": (commands.disable("a"), "systemctl disable -- a"),
+    "reset failed": (commands.reset_failed("a"), "systemctl reset-failed -- a"),
     "modprobe": (commands.load_module("overlay"), "modprobe -- overlay"),
     "import": (containerd.import_images(False), "ctr -n k8s.io images import --local -"),
     "import pinned": (

@@ -10,7 +10,7 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step, View
 from kubeboot.engine.undo import RemovePath, Undo
-from kubeboot.steps import files, units
+from kubeboot.steps import files
 from kubeboot.steps.node_service import NodeService
 
 SCRIPT = "/usr/local/lib/kubeboot/renew-certificates"
@@ -37,10 +37,10 @@ script renews a certificate when a third remains, or up to a tenth of that later
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureExpiryScript(files.EnsureFile):
-    """Installs the script that exports expiry dates. Its undo also removes the script's output."""
+    """Installs the script that exports expiry dates. Its undo also removes its complete or partial output."""
 
     def undo(self, view: View) -> Sequence[Undo]:
-        return (RemovePath(_METRICS), *super().undo(view))
+        return (RemovePath(_METRICS), RemovePath(f"{_METRICS}.new"), *super().undo(view))
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
@@ -63,5 +63,5 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         "metrics": _METRICS,
     }
     requires = {"pki/", expiry.id}
-    renewal = _RENEWAL.triggered_steps(node.name, script, values, requires=requires, kind=units.EnsureTimer)
+    renewal = _RENEWAL.triggered_steps(node.name, script, values, requires=requires)
     return (expiry, *renewal)

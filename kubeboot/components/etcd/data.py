@@ -189,9 +189,6 @@ class WatchData(units.EnsureActive):
         is_due = isinstance(watch, Ok) and view.host.unit(SERVICE).never_ran
         return Drift(f"run {SERVICE}") if is_due else watch
 
-    def undo(self, view: View) -> Sequence[Undo]:
-        return (*units.undo_unit(view, SERVICE), *super().undo(view))
-
     def apply(self, target: Target, values: Values) -> None:
         super().apply(target, values)
         target.host.start(SERVICE)

@@ -13,7 +13,6 @@ from kubeboot.engine import journal
 from kubeboot.engine.step import Step, StepRef
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
 from kubeboot.pki import addresses
-from kubeboot.steps import units
 from kubeboot.steps.node_service import NodeService
 
 SCRIPT = "/usr/local/lib/kubeboot/etcd-defrag"
@@ -53,6 +52,4 @@ def steps(spec: ClusterSpec, node: NodeSettings, after: Iterable[StepRef]) -> tu
     if not settings.enabled:
         return (_DEFRAGMENTATION.disable_step(node.name),)
     times = cron.to_calendar(cron.parse(settings.schedule), 0)
-    return _DEFRAGMENTATION.triggered_steps(
-        node.name, script(spec, node), {"times": times}, after=after, kind=units.EnsureTimer
-    )
+    return _DEFRAGMENTATION.triggered_steps(node.name, script(spec, node), {"times": times}, after=after)

@@ -22,7 +22,7 @@ from kubeboot.config import cron
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, ObjectStore, Snapshots
 from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, StepRef, Target, View
-from kubeboot.engine.undo import RemoveDir, RemovePath, RestoreMode, RestoreUnit, Undo
+from kubeboot.engine.undo import RemoveDir, RemovePath, RestoreMode, Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.host.cri.commands import ETCD_TOOL
@@ -329,7 +329,7 @@ class EnsurePrivateFile(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureTimer(units.EnsureActive):
-    """The timer is active. Undoing this step also stops a snapshot that is in progress."""
+    """The timer is active. Undoing this step also removes the record of its last run."""
 
     def undo(self, view: View) -> Sequence[Undo]:
-        return (RemovePath(_STAMP), RestoreUnit(SERVICE, active=False, enabled=False), *super().undo(view))
+        return (RemovePath(_STAMP), *super().undo(view))
