@@ -277,4 +277,5 @@ def test_reset_leaves_nothing_behind_and_is_idempotent(lab: Lab, cp: Machine, be
     for machine in lab.machines[::-1] * 2:
         machine.run("kubeboot", "reset", "--yes")
         assert difference(before[machine.name], snapshot(machine)) == []
-        assert machine.run("systemctl", "--failed", "--no-legend", "kube*", "containerd*").out == ""
+        failed = machine.run("systemctl", "list-units", "--failed", "--no-legend", "kube*", "containerd*")
+        assert failed.out == ""
