@@ -235,6 +235,9 @@ def test_tokens_are_listed_and_deleted(cp: Machine) -> None:
 def test_a_second_run_changes_nothing(cp: Machine, workers: tuple[Machine, ...]) -> None:
     # One CoreDNS pod moves after the first join. The kubelet then removes its sandbox, and finally its logs.
     eventually("CoreDNS to move", 180, lambda: cp.run("ls", "/var/log/pods").out.count("_coredns-") == 1)
+    # The renewal writes files five minutes after its timer starts. Postpone it, and finish a run in progress.
+    cp.run("systemctl", "restart", "kubeboot-certificates.timer")
+    cp.run("systemctl", "start", "kubeboot-certificates.service")
     for machine, argv in ((cp, ["kubeboot", "init"]), (workers[0], join_command(cp))):
         containerd_snapshots.await_collection(machine)
         state = snapshot(machine)
