@@ -9,7 +9,6 @@ from kubeboot import render
 from kubeboot.engine.step import Step, StepRef
 from kubeboot.steps import files, units
 
-UNIT_DIRECTORY = "/etc/systemd/system"
 SCRIPT_DIRECTORY = "/usr/local/lib/kubeboot"
 
 
@@ -112,7 +111,7 @@ class NodeService:
             title=self._title("Write", self.service),
             on=host,
             requires=frozenset({"trees/"}),
-            path=f"{UNIT_DIRECTORY}/{self.service}",
+            path=f"{units.UNIT_DIRECTORY}/{self.service}",
             data=self._render(self.service, {**values, "digest": digest}),
             unit=self.service,
             reader=reader,
@@ -162,7 +161,7 @@ class NodeService:
             title=self._title("Write", unit),
             on=host,
             requires=frozenset({"trees/"}),
-            path=f"{UNIT_DIRECTORY}/{unit}",
+            path=f"{units.UNIT_DIRECTORY}/{unit}",
             data=self._render(unit, values),
         )
 

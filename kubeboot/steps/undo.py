@@ -26,10 +26,10 @@ from kubeboot.engine.undo import (
     Undo,
 )
 from kubeboot.engine.values import Values
-from kubeboot.steps import files
+from kubeboot.steps import files, units
 
 _SYSTEMD_DIR = "/etc/systemd/"
-_UNIT_FILE = re.compile(rf"{_SYSTEMD_DIR}system/([\w-]+\.(?:service|timer|path))")
+_UNIT_FILE = re.compile(rf"{units.UNIT_DIRECTORY}/([\w-]+\.(?:service|timer|path))")
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -99,8 +99,9 @@ def is_undone(undo: Undo, view: View) -> bool:
 def undo_change(undo: Undo, target: Target) -> None:
     """Undo one change; safe to repeat. KubebootError names what could not be removed."""
     match undo:
+        case RemovePath(path) if unit := _UNIT_FILE.fullmatch(path):
+            units.remove_unit_file(target.host, unit[1])
         case RemovePath(path):
-            _reset_failed_unit(path, target)
             target.host.remove(path)
             _reload_systemd(path, target)
         case RestoreLink(path):
@@ -157,12 +158,6 @@ def _restore_file(undo: RestoreFile, target: Target) -> None:
         )
     target.host.write(undo.path, old, undo.mode, undo.owner)
     _reload_systemd(undo.path, target)
-
-
-def _reset_failed_unit(path: str, target: Target) -> None:
-    """systemd keeps a failed unit even after its file is removed, and reports the system as degraded."""
-    if (unit := _UNIT_FILE.fullmatch(path)) and target.host.unit(unit[1]).active == "failed":
-        target.host.reset_failed(unit[1])
 
 
 def _reload_systemd(path: str, target: Target) -> None:

@@ -12,6 +12,7 @@ from kubeboot.engine.values import Values
 from kubeboot.host import api
 from kubeboot.host.model import Unit
 
+UNIT_DIRECTORY = "/etc/systemd/system"
 INPUTS_VARIABLE = "KUBEBOOT_INPUTS"
 """The environment variable of a unit's process with the digest of the inputs that it was started with."""
 _SEE_JOURNAL = "see `journalctl -u {}`, then run the same command again"
@@ -201,6 +202,22 @@ def _not_active(unit: str) -> Drift:
         f"{unit} was started, but is no longer active", _SEE_JOURNAL.format(unit), "KB_NOT_CONVERGED"
     )
     return Drift(f"start {unit}", if_persistent=stopped)
+
+
+def remove_unit(host: api.Host, unit: str) -> None:
+    """Stop, disable and remove one of kubeboot's units, if its file exists."""
+    if host.stat(f"{UNIT_DIRECTORY}/{unit}"):
+        host.stop(unit)
+        host.disable(unit)
+        remove_unit_file(host, unit)
+
+
+def remove_unit_file(host: api.Host, unit: str) -> None:
+    """Remove a unit's file and its failed state, which would otherwise keep the system degraded."""
+    if host.unit(unit).active == "failed":
+        host.reset_failed(unit)
+    host.remove(f"{UNIT_DIRECTORY}/{unit}")
+    host.daemon_reload()
 
 
 def undo_unit(view: View, unit: str) -> Sequence[Undo]:

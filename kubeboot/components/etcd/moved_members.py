@@ -194,10 +194,7 @@ class RemoveTranslation(Step):
             if name == TABLE:
                 target.host.delete_nft_table(family, name)
         target.host.remove(RULES)
-        if target.host.stat(UNIT_FILE):
-            target.host.disable(UNIT)
-            target.host.remove(UNIT_FILE)
-            target.host.daemon_reload()
+        units.remove_unit(target.host, UNIT)
 
     def _remains(self, host: HostView) -> bool:
         return host.stat(UNIT_FILE) is not None or any(name == TABLE for _, name in host.nft_tables())

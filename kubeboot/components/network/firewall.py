@@ -295,10 +295,6 @@ class CloseFirewalls(Step):
         """Remove the script last, so that the next run repeats an interrupted removal."""
         host = target.host
         for unit in _UNITS:
-            if host.stat(path := f"/etc/systemd/system/{unit}"):
-                host.stop(unit)
-                host.disable(unit)
-                host.remove(path)
-        host.daemon_reload()
+            units.remove_unit(host, unit)
         host.remove_tree(ADDONS_STATE)
         host.remove(SCRIPT)

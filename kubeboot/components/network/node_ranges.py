@@ -26,7 +26,7 @@ from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import Api, ApiError, ApiView, Object
-from kubeboot.steps import files
+from kubeboot.steps import files, units
 from kubeboot.steps.objects import check_api
 
 DIRECTORY = "/var/lib/kubeboot/nodes"
@@ -163,7 +163,7 @@ class AddRange(Step):
         if node is not None and has_both(node):
             for dependent in _dependents(api, self.node):
                 dependent.give_to(api, node)
-            host.remove(UNIT_FILE)
+            units.remove_unit_file(host, UNIT)
             host.remove(self._path)
 
     def _await_endpoints(self, api: ApiView, served: int) -> None:

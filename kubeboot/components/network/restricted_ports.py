@@ -26,12 +26,12 @@ from kubeboot.host.model import Unit
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.records.addon_records import LABEL
 from kubeboot.steps import files, objects, units
-from kubeboot.steps.node_service import UNIT_DIRECTORY, NodeService
+from kubeboot.steps.node_service import NodeService
 
 TABLE = ("inet", "kubeboot-ports")
 SCRIPT = "/usr/local/lib/kubeboot/restrict-ports"
 UNIT = "kubeboot-ports.service"
-UNIT_FILE = f"{UNIT_DIRECTORY}/{UNIT}"
+UNIT_FILE = f"{units.UNIT_DIRECTORY}/{UNIT}"
 STATE_DIR = "/var/lib/kubeboot-ports"
 SERVICE_STEP = "ports/service"
 ROLE = "kubeboot:watch-nodes"
@@ -158,12 +158,8 @@ class RemoveRestriction(Step):
     def apply(self, target: Target, values: Values) -> None:
         """Stop the service first, because it would restore the table."""
         host = target.host
-        if host.stat(UNIT_FILE):
-            host.stop(UNIT)
-            host.disable(UNIT)
-            host.remove(UNIT_FILE)
+        units.remove_unit(host, UNIT)
         host.delete_nft_table(*TABLE)
-        host.daemon_reload()
         host.remove(SCRIPT)
         host.remove_tree(STATE_DIR)
 

@@ -48,10 +48,7 @@ class RemoveWireGuard(Step):
         return Drift(f"remove {paths}", "remove") if paths else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
-        if target.host.stat(UNIT_FILE):
-            target.host.stop(UNIT)
-            target.host.disable(UNIT)
-            target.host.remove(UNIT_FILE)
+        units.remove_unit(target.host, UNIT)
         target.host.remove_tree(KEY_DIR)
 
 
