@@ -49,12 +49,12 @@ def measure(workers: int, samples: int) -> dict[str, Any]:
     }
 
 
-def kubeboot(lab: str, *argv: str, tree: Path = TOP) -> float:
+def kubeboot(lab: str, *argv: str, stdin: str = "", tree: Path = TOP) -> float:
     """Run a kubeboot command as a user would on a workstation, and return its duration in seconds."""
     environment = machines.workstation(KUBEBOOT_LAB=lab, PYTHONPATH=str(tree))
     command = (sys.executable, "-P", "-m", "kubeboot", *argv, "-i", str(INVENTORY))
     began = time.monotonic()
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    done = subprocess.run(command, env=environment, input=stdin, capture_output=True, text=True, check=False)
     if done.returncode:
         raise Failed(f"{argv}: exit code {done.returncode}\n{done.stdout[-2000:]}\n{done.stderr[-4000:]}")
     return time.monotonic() - began

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kubeboot.config import versions
-from tests.bench import machines, versus
-from tests.bench.upgrade_main import KUBECTL, kubeboot, lacking
+from tests.bench import fleet_lab, machines, versus
+from tests.bench.upgrade_main import KUBECTL, lacking
 from tests.bench.versus import Contest, Sample
 from tests.e2e.support import earlier
 from tests.e2e.support.traffic import WEB
@@ -36,9 +36,9 @@ def sample(name: str) -> Sample:
 
         def upgrade() -> None:
             for version in WAY[-1:] if is_ours else WAY:
-                kubeboot(lab, "upgrade", "apply", version, tree=tree)
+                fleet_lab.kubeboot(lab["cp-1"].lab, "upgrade", "apply", version, tree=tree)
 
-        kubeboot(lab, "up", "--config", "-", stdin=CONFIG, tree=tree)
+        fleet_lab.kubeboot(lab["cp-1"].lab, "up", "--config", "-", stdin=CONFIG, tree=tree)
         lab["cp-1"].run(*KUBECTL, "apply", "-f", "-", stdin=WEB.encode())
         lab["cp-1"].run(*KUBECTL, "rollout", "status", "deployment/web", "--timeout=120s")
         return versus.timed(upgrade, lambda: lacking(lab), "the new version on every Node")

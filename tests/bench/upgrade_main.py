@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 import subprocess
-import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from pathlib import Path
 
 from lablib import build
 
 from kubeboot import render
 from kubeboot.artifacts.api import Catalog
 from kubeboot.artifacts.bundle import Bundle
-from tests.bench import failover_cluster, machines, observe, versus
-from tests.bench.machines import TOP, Failed, Machine
+from tests.bench import failover_cluster, fleet_lab, machines, observe, versus
+from tests.bench.machines import Failed, Machine
 from tests.bench.versus import Contest, Sample
 
 PLANES, WORKERS = 3, 2
@@ -41,23 +39,13 @@ def sample(name: str) -> Sample:
     """Create a cluster of the old version with kubeboot on fresh machines, and time the tool's upgrade."""
     config = f"{CONFIG}profile: {PROFILES[name]}\n"
     with machines.booted(WORKERS, f"upgrade-{name}", control_planes=PLANES) as lab:
-        kubeboot(lab, "up", "--config", "-", stdin=config)
+        fleet_lab.kubeboot(lab["cp-1"].lab, "up", "--config", "-", stdin=config)
         return versus.timed(lambda: WAYS[name](lab), lambda: lacking(lab), "the new version on every Node")
-
-
-def kubeboot(lab: Mapping[str, Machine], *argv: str, stdin: str = "", tree: Path = TOP) -> None:
-    """Run the kubeboot of this source tree on this computer, against the lab's machines."""
-    name = lab["cp-1"].lab
-    command = (sys.executable, "-P", "-m", "kubeboot", *argv, "-i", str(TOP / "inventories" / "lab"))
-    environment = machines.workstation(KUBEBOOT_LAB=name, PYTHONPATH=str(tree))
-    done = subprocess.run(command, env=environment, input=stdin, capture_output=True, text=True, check=False)
-    if done.returncode:
-        raise Failed(f"{argv}: exit code {done.returncode}\n{done.stdout[-2000:]}\n{done.stderr[-4000:]}")
 
 
 def upgrade(lab: Mapping[str, Machine]) -> None:
     """Upgrade the cluster with a single kubeboot command."""
-    kubeboot(lab, "upgrade", "apply", NEW)
+    fleet_lab.kubeboot(lab["cp-1"].lab, "upgrade", "apply", NEW)
 
 
 def documented(lab: Mapping[str, Machine]) -> None:
