@@ -204,7 +204,7 @@ def _not_active(unit: str) -> Drift:
     return Drift(f"start {unit}", if_persistent=stopped)
 
 
-def remove_unit(host: api.Host, unit: str) -> None:
+def remove_unit(host: api.HostTarget, unit: str) -> None:
     """Stop, disable and remove one of kubeboot's units, if its file exists."""
     if host.stat(f"{UNIT_DIRECTORY}/{unit}"):
         host.stop(unit)
@@ -212,7 +212,7 @@ def remove_unit(host: api.Host, unit: str) -> None:
         remove_unit_file(host, unit)
 
 
-def remove_unit_file(host: api.Host, unit: str) -> None:
+def remove_unit_file(host: api.HostTarget, unit: str) -> None:
     """Remove a unit's file and its failed state, which would otherwise keep the system degraded."""
     if host.unit(unit).active == "failed":
         host.reset_failed(unit)
