@@ -13,6 +13,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 from kubeboot import system
+from tests.runner import WORKERS
 
 # Test machines are busy with other work, so the duration of an example says nothing about the code.
 TIMELESS = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
@@ -30,7 +31,6 @@ system.PLATFORM = "linux"
 
 pytest_plugins = ["pytester", "tests.selection", "tests.needs", "tests.fakes.caches", "tests.fakes.fixtures"]
 
-MAX_WORKERS = 6  # each collects all tests and creates its own simulated clusters
 # Seconds for each test with one of these marks. pyproject.toml has the default.
 # A long test may first have to compile several versions of Kubernetes.
 TIMEOUTS = {"cluster": 1200, "long": 5400, "upstream": 5400, "vm": 7200, "chaos": 6 * 3600}
@@ -38,12 +38,12 @@ TIMEOUTS = {"cluster": 1200, "long": 5400, "upstream": 5400, "vm": 7200, "chaos"
 
 @pytest.hookimpl(tryfirst=True)  # before xdist reads its options
 def pytest_cmdline_main(config: pytest.Config) -> None:
-    """Run pytest without arguments on all cores, with one more worker because some tests only wait."""
+    """Run pytest without arguments on all cores."""
     is_bare = set(config.invocation_params.args) <= {"-q", "-v", "-x"} and not os.environ.get(
         "PYTEST_ADDOPTS"
     )
     if is_bare and not hasattr(config, "workerinput"):
-        config.option.numprocesses = min((os.cpu_count() or 1) + 1, MAX_WORKERS)
+        config.option.numprocesses = WORKERS
         config.option.dist = "worksteal"
 
 

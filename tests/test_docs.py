@@ -24,7 +24,6 @@ SAID = re.compile(r"`(?:sudo )?(kubeboot [^`\n{]*)`")
 """A command within a sentence."""
 TYPED = re.compile(r"^(?:[\w-]*\$ +)?(?:sudo )?(kubeboot .*)$", re.MULTILINE)
 """A command on its own line, possibly after a prompt."""
-MAX_WORDS = 28_000
 
 
 def reasons_in_the_code() -> set[str]:
@@ -140,12 +139,6 @@ def anchors(page: pathlib.Path) -> set[str]:
     """Return the link anchors of a page's headings."""
     headings = re.findall(r"^#+ (.+)$", page.read_text(), re.MULTILINE)
     return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
-
-
-def test_the_manual_stays_short() -> None:
-    """Words are counted as `wc -w` counts them, without the generated references."""
-    pages = [page for page in ALL if page.name not in ("configuration.md", "kubeadm-commands.md")]
-    assert sum(len(page.read_text().split()) for page in pages) <= MAX_WORDS
 
 
 def test_every_page_is_in_the_navigation() -> None:

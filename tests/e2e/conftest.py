@@ -17,6 +17,7 @@ from tests.e2e.support.stages import (  # noqa: F401
     pytest_collection_modifyitems,
     pytest_runtest_makereport,
     pytest_runtest_setup,
+    pytest_terminal_summary,
 )
 
 SEED = 606

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from pytest import ExitCode
 
-from tests.runner import TOP, changes, phases
+from tests.runner import TOP, changes, journeys, phases
 from tests.runner.options import Options, parse
 from tests.runner.phases import Phase
 
@@ -73,7 +73,7 @@ def _run(options: Options, planned: Sequence[Phase]) -> list[bool]:
         results = []
         for phase in planned:
             if phase.has_machines and options.suite not in ("vm", "upstream"):
-                subprocess.run(("vagrant/lab", "build", "--since", "1.36"), check=True)
+                subprocess.run(("vagrant/lab", "build", *journeys.build_options(phase.paths)), check=True)
             with _static_checks() if has_checks and not phase.has_machines else contextlib.nullcontext():
                 results.append(_pytest(phase))
         return results

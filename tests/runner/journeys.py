@@ -10,6 +10,7 @@ import yaml
 from tests.runner import TOP
 
 DIRECTORY = "tests/e2e"
+_PREVIOUS_MINOR = "1.36"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -20,6 +21,7 @@ class Journey:
     minutes: float
     paths: Sequence[str] = ()
     default: bool = False
+    core: bool = False
 
     @property
     def location(self) -> str:
@@ -27,10 +29,22 @@ class Journey:
         is_directory = (TOP / DIRECTORY / self.name).is_dir()
         return f"{DIRECTORY}/{self.name}" if is_directory else f"{DIRECTORY}/test_{self.name}.py"
 
+    def contains(self, test: str) -> bool:
+        """Return whether a path or a test ID is part of the journey."""
+        return f"{test.partition('::')[0]}/".startswith(f"{self.location}/")
+
 
 def load() -> list[Journey]:
     table = yaml.safe_load((TOP / DIRECTORY / "journeys.yaml").read_text())
     return [Journey(name, **row) for name, row in table.items()]
+
+
+def build_options(paths: Iterable[str]) -> tuple[str, ...]:
+    """Return the options of `lab build` for these tests. Long journeys build further versions themselves."""
+    places = (TOP / path.partition("::")[0] for path in paths)
+    files = (file for each in places for file in (each.glob("*.py") if each.is_dir() else (each,)))
+    is_needed = any(f'since="{_PREVIOUS_MINOR}"' in file.read_text() for file in files)
+    return ("--since", _PREVIOUS_MINOR) if is_needed else ()
 
 
 def divide(journeys: Iterable[Journey], count: int, reserved: float) -> list[list[Journey]]:

@@ -12,11 +12,13 @@ from tests.runner import TOP
 
 SUITES = {
     "fast": "linters, type checks and the quick tests without machines",
+    "core": "also the core journeys; up to four hours",
     "all": "also the long journeys and the long tests without machines",
     "chaos": "exhaustive kills, power losses and malformed input; several hours",
     "vm": "clusters on amd64 and emulated arm64 virtual machines",
     "upstream": "a cluster from upstream's own files and images; needs internet access",
 }
+WITH_JOURNEYS = ("default", "core", "all")
 _DESCRIPTION = """Run the linters, the tests without machines, and the default journeys on real clusters.
 Paths, -k and -m narrow the run, and skip the linters. Other options are passed to pytest."""
 _EXCLUSIONS = ("--ignore", "--deselect")
@@ -47,7 +49,7 @@ def parse(argv: Sequence[str]) -> Options:
     known, others = parser.parse_known_args(argv)
     if known.stand_ins and known.suite != "upstream":
         parser.error("--stand-ins needs --upstream")
-    if known.suite not in ("default", "all") and (known.shard or known.changed is not None):
+    if known.suite not in WITH_JOURNEYS and (known.shard or known.changed is not None):
         parser.error(f"--shard and --changed select journeys, which --{known.suite} does not run")
     paths, for_pytest = [], []
     for previous, word in zip(("", *others), others, strict=False):

@@ -5,20 +5,21 @@ from __future__ import annotations
 import dataclasses
 from pathlib import Path
 
-from tests.runner import changes, journeys
-from tests.runner.options import Options
+from tests.runner import WORKERS, changes, journeys
+from tests.runner.options import WITH_JOURNEYS, Options
 
 MINUTES_WITHOUT_MACHINES = 10
-_WORKERS = ("-n", "3", "--dist", "worksteal")
-"""Two cores are enough for three workers, because some tests wait. Each worker repeats the collection."""
+_WORKERS = ("-n", str(WORKERS), "--dist", "worksteal")
 _WITHOUT_MACHINES = {
     "fast": "not slow and not long",
     "default": "not long",
+    "core": "not long",
     "all": "long or not long",
     "chaos": "chaos",
 }
 _WITH_MACHINES = {
     "default": "cluster",
+    "core": "cluster",
     "all": "cluster",
     "chaos": "cluster and chaos",
     "vm": "vm",
@@ -65,7 +66,7 @@ def _with_machines(options: Options) -> Phase:
     given = options.paths or ("tests",)
     paths = [path for path in given if _is_within(path, journeys.DIRECTORY) and path != journeys.DIRECTORY]
     if any(_is_within(journeys.DIRECTORY, path) for path in given):
-        paths += _journeys(options) if options.suite in ("default", "all") else [journeys.DIRECTORY]
+        paths += _journeys(options) if options.suite in WITH_JOURNEYS else [journeys.DIRECTORY]
     parallel = ("-n", str(options.labs), "--dist", "loadfile") if options.labs > 1 else ()
     own = ("-vv", "--durations=0", "--durations-min=10", *parallel)
     return Phase(True, tuple(dict.fromkeys(paths)), (*own, *_selection(options, _WITH_MACHINES)))
@@ -77,6 +78,8 @@ def _journeys(options: Options) -> list[str]:
         selected = changes.covering(changes.since(options.changed), selected)
     elif options.suite == "default":
         selected = [journey for journey in selected if journey.default]
+    if options.suite == "core":
+        selected = [journey for journey in selected if journey.core]
     if options.shard:
         number, count = options.shard
         selected = journeys.divide(selected, count, MINUTES_WITHOUT_MACHINES)[number - 1]

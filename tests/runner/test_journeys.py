@@ -61,3 +61,8 @@ def test_a_failure_skips_the_rest_of_its_journey_and_keeps_its_own_logs(suite: p
 
 def test_a_selected_stage_runs_after_the_stages_before_it(suite: pytest.Pytester) -> None:
     suite.runpytest("-k", "test_one and second").assert_outcomes(passed=1, failed=1)
+
+
+def test_the_duration_of_a_journey_is_printed_beside_its_estimate(suite: pytest.Pytester) -> None:
+    suite.makepyfile(**{"tests/e2e/test_use_ipv6": JOURNEY})
+    suite.runpytest("tests").stdout.fnmatch_lines(["use_ipv6: 0.? minutes (estimate: *)"])

@@ -41,6 +41,17 @@ def test_suites_and_paths_select_the_tests(line: str, paths: list[str]) -> None:
     assert selected(line) == paths
 
 
+def test_the_core_includes_the_default_run_and_fits_four_hours() -> None:
+    core = set(selected("--core"))
+    assert set(selected("")) < core < set(selected("--all"))
+    assert sum(journey.minutes for journey in TABLE if journey.location in core) <= 240
+
+
+def test_the_previous_kubernetes_is_built_only_for_journeys_that_use_it() -> None:
+    assert journeys.build_options(["tests/e2e/test_init_and_join.py::test_a"]) == ()
+    assert journeys.build_options(DEFAULT) == ("--since", "1.36")
+
+
 def test_a_path_may_be_relative_to_the_current_directory(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(TOP / "tests")
     assert selected("pki") == ["tests/pki"]
@@ -80,6 +91,8 @@ def test_a_change_selects_the_journeys_that_cover_it() -> None:
 
     assert covering("LICENSE") == []
     assert covering("kubeboot/unlisted.py") == DEFAULT
+    assert covering("kubeboot/components/control_plane/availability.py") == DEFAULT
+    assert covering("kubeboot/plans/reconnection.py") == ["tests/e2e/test_restore_backup.py"]
     assert covering(LIFECYCLE) == [LIFECYCLE]
     assert covering("tests/e2e/support/outside_client.py") == ["tests/e2e/test_encrypt_traffic.py", LIFECYCLE]
     assert {LIFECYCLE} < set(covering("kubeboot/fleet/upgrade/new.py")) < set(ALL)

@@ -7,6 +7,7 @@ from collections.abc import Generator
 import pytest
 
 from tests.e2e.support import failure_logs
+from tests.runner import journeys
 
 _FAILED_STAGE = pytest.StashKey[str]()
 
@@ -46,3 +47,12 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
         directory = failure_logs.save(item.nodeid, text, item.config.stash.get(failure_logs.RUNNING_LABS, ()))
         report.sections.append(("Logs of this failure", str(directory)))
     return report
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """Print the duration of each journey, including its lab, beside the estimate in journeys.yaml."""
+    groups = terminalreporter.stats.values()
+    reports = [each for group in groups for each in group if isinstance(each, pytest.TestReport)]
+    for journey in journeys.load():
+        if seconds := sum(each.duration for each in reports if journey.contains(each.nodeid)):
+            terminalreporter.line(f"{journey.name}: {seconds / 60:.1f} minutes (estimate: {journey.minutes})")
