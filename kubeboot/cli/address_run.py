@@ -48,7 +48,7 @@ def build_options(ctx: click.Context, params: Mapping[str, Any]) -> tuple[FleetO
         _report_unsaved(runtime, path, saved, spec)
     else:
         save = functools.partial(saved_files.save_cluster_file, path, spec)
-        options = dataclasses.replace(options, before_changes=save)
+        options = dataclasses.replace(options, before_changes=lambda cluster_id="": save())
         for entry in spec.hosts:
             runtime.say(f"{addresses.describe(entry.ssh)} is the {entry.role.replace('-', ' ')} {entry.name}")
     return dataclasses.replace(options, from_addresses=True), prompter

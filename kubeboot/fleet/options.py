@@ -39,8 +39,8 @@ class FleetOptions:
     """Whether a kubeadm file in the configuration has `dryRun: true`."""
     from_addresses: bool = False
     """Whether the machines were given on the command line. Such a run never removes one."""
-    before_changes: Callable[[], None] = lambda: None
-    """Called once, when `up` has accepted the request and is about to change machines."""
+    before_changes: Callable[..., None] = lambda cluster_id="": None
+    """Called with the cluster's ID when `up` or `restore` is about to change machines."""
 
 
 @dataclasses.dataclass(frozen=True)
