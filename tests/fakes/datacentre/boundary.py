@@ -7,6 +7,7 @@ import datetime
 import functools
 import importlib
 import inspect
+import json
 import logging
 import pkgutil
 import platform
@@ -25,6 +26,7 @@ from kubeboot.artifacts import sources
 from kubeboot.components.kubelet import serving
 from kubeboot.fleet.access import login
 from kubeboot.host.local import LocalHost, LocalView
+from kubeboot.inventory import ansible
 from kubeboot.kube.clients import http
 from kubeboot.kube.etcd import etcd_snapshot
 from kubeboot.pki import age
@@ -154,6 +156,7 @@ def connected(centre: DataCentre, here: Machine) -> contextlib.AbstractContextMa
         (http.Session, "request", request),
         (http.Session, "stream", stream),
         (serving, "problem", _kubelet_problem),
+        (ansible, "_run_ansible_inventory", lambda path: json.loads(path.read_text())),
         (sources, "select_source", releases.select),
         (user_files, "read_part", lambda path, *more, **options: read(real_path(path), *more, **options)),
         (etcd_snapshot, "Path", real_path),

@@ -46,6 +46,7 @@ KILLED = 137
 PASSPHRASE = "--passphrase-file passphrase"
 """The option for `backup` and `restore`. The file exists in every data centre."""
 _ROLES = {"cp": "control-plane", "w": "worker", "e": "etcd", "lb": "lb"}
+_GROUPS = {"control-plane": "kube_control_plane", "worker": "kube_node", "etcd": "etcd", "lb": "lb"}
 _WATCHED = (
     "nodes/",
     "pods/",
@@ -109,6 +110,11 @@ class Result:
         return self
 
 
+class _Terminal(io.StringIO):
+    def isatty(self) -> bool:
+        return True
+
+
 class DataCentre:
     def __init__(self) -> None:
         self.machines: dict[str, Machine] = {}
@@ -119,10 +125,13 @@ class DataCentre:
         """The entries whose stored bytes have been read, and may be written back."""
         self.names: dict[str, str] = {}
         """DNS names and their addresses."""
+        self.has_ipv6 = False
+        """Whether each machine also has an IPv6 address."""
         self.now = 1000.0
         self.watch: Callable[[], None] | None = None
         """Called during a command, whenever programs may have started or stopped."""
         self._number, self._is_settled, self._is_watched = 0, True, True
+        self._addresses = 0
         self._known: dict[object, Any] = {}
         self._virtual: dict[str, str] = {}
         self._begin(None)
@@ -149,11 +158,19 @@ class DataCentre:
     def install(self, name: str) -> Machine:
         """Install a new operating system. A known machine keeps its address, and loses everything else."""
         old = self.machines.get(name)
-        self.machines[name] = Machine(
-            self, name, old.address if old else f"192.0.2.{len(self.machines) + 11}"
-        )
+        self.machines[name] = Machine(self, name, old.address if old else self._unused_address())
         self.invalidate()
         return self.machines[name]
+
+    def move(self, name: str, address: str = "") -> None:
+        """Give a machine this address, or an unused one. A previous holder gets an unused one."""
+        if address and (holder := self.owner(address)):
+            self.move(holder.name)
+        self[name].set_address(address or self._unused_address())
+
+    def _unused_address(self) -> str:
+        self._addresses += 1
+        return f"192.0.2.{self._addresses + 10}"
 
     def fork(self) -> DataCentre:
         """Return an independent copy, in a few milliseconds."""
@@ -161,6 +178,9 @@ class DataCentre:
         twin = copy.deepcopy(self)
         twin._make_directory()
         shutil.copytree(self.directory, twin.directory, dirs_exist_ok=True)
+        for path in Path(twin.directory).rglob("*config*"):  # a kubeconfig links to its Cluster file
+            if path.is_file():
+                path.write_bytes(path.read_bytes().replace(self.directory.encode(), twin.directory.encode()))
         return twin
 
     def write(self, name: str, text: str) -> str:
@@ -183,6 +203,17 @@ class DataCentre:
         }
         return self.write(f"cluster-{self.next_number()}.yaml", json.dumps(document))
 
+    def inventory(self, machines: str | Mapping[str, str]) -> str:
+        """Write an inventory for `-i`, as `ansible-inventory --list` prints it, and return its name."""
+        machines = roles(machines) if isinstance(machines, str) else machines
+        groups = {
+            group: {"hosts": [name for name in machines if machines[name] == role]}
+            for role, group in _GROUPS.items()
+        }
+        variables = {name: {"ip": self[name].address} for name in machines}
+        listed = {**groups, "_meta": {"hostvars": variables}}
+        return self.write(f"inventory-{self.next_number()}.json", json.dumps(listed))
+
     def run(
         self,
         line: str,
@@ -190,14 +221,18 @@ class DataCentre:
         on: str = "workstation",
         kill_after: KillPoint | None = None,
         env: Mapping[str, str] | None = None,
+        answers: str | None = None,
     ) -> Result:
-        """Run `kubeboot LINE`. With `kill_after`, it is killed after that many changes. A bug is raised."""
+        """Run `kubeboot LINE`. With `kill_after`, it is killed after that many changes. A bug is raised.
+
+        With `answers`, standard input is a terminal at which the operator types these lines.
+        """
         out, err, code = io.StringIO(), io.StringIO(), KILLED
         self._begin(kill_after)
         with (
             boundary.connected(self, self[on]),
             boundary.replacing(
-                (sys, "stdin", io.StringIO()),
+                (sys, "stdin", io.StringIO() if answers is None else _Terminal(answers)),
                 (sys, "stdout", out),
                 (sys, "stderr", err),
                 (app, "unexpected_error", _raise),
@@ -250,7 +285,7 @@ class DataCentre:
         return self.remember(address, lambda: self._find_owner(address))
 
     def _find_owner(self, address: str) -> Machine | None:
-        if found := next((each for each in self.machines.values() if each.address == address), None):
+        if found := next((each for each in self.machines.values() if address in each.addresses), None):
             return found
         able = [
             each.machine.name

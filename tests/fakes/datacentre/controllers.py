@@ -109,10 +109,8 @@ class ControllerManager(Program):
         now = self.machine.centre.now
         for node in store.list("nodes"):
             if "podCIDR" not in node["spec"] and "cluster-cidr" in self.flags:
-                used = {each["spec"].get("podCIDR") for each in store.list("nodes")}
-                ranges = ipaddress.ip_network(self.flags["cluster-cidr"].split(",")[0]).subnets(new_prefix=24)
-                free = next(each for each in map(str, ranges) if each not in used)
-                store.put("nodes", {**node, "spec": {**node["spec"], "podCIDR": free, "podCIDRs": [free]}})
+                free = [_free_range(store, network) for network in self.flags["cluster-cidr"].split(",")]
+                store.put("nodes", {**node, "spec": {**node["spec"], "podCIDR": free[0], "podCIDRs": free}})
             elif now - store.heard.setdefault(name_of(node), now) > NODE_GRACE:
                 unknown = {
                     "type": "Ready",
@@ -144,6 +142,12 @@ class ControllerManager(Program):
                     "certificate": base64.b64encode(made).decode(),
                 }
                 store.put("certificatesigningrequests", {**found, "status": status})
+
+
+def _free_range(store: Store, network: str) -> str:
+    used = {each for node in store.list("nodes") for each in node["spec"].get("podCIDRs", ())}
+    ranges = ipaddress.ip_network(network).subnets(new_prefix=64 if ":" in network else 24)
+    return next(each for each in map(str, ranges) if each not in used)
 
 
 def _sign_tokens(store: Store) -> None:

@@ -40,6 +40,7 @@ class Kubelet(Program):
         self.taints = (parsed(self.machine.content(kubelet_service.NODE_CONFIG)) or {}).get(
             "registerWithTaints"
         )
+        self.config = parsed(self.machine.content(kubelet_service.CONFIG)) or {}
         self.listens = {("", 10250), ("127.0.0.1", 10248)}
         self.has_registered = False
 
@@ -65,8 +66,9 @@ class Kubelet(Program):
             annotations = {**node["metadata"].get("annotations", {}), **added}
             node = {**node, "metadata": {**node["metadata"], "annotations": annotations}}
         is_ready = cni_config.PATH in machine.files or cni_config.PATH in machine.symlinks
+        families = len(self.flags.get("node-ip", "").split(","))
         status = {
-            "addresses": [{"type": "InternalIP", "address": machine.address}],
+            "addresses": [{"type": "InternalIP", "address": each} for each in machine.addresses[:families]],
             "conditions": [
                 {
                     "type": "Ready",

@@ -72,18 +72,18 @@ _RESTART_SECONDS = 1.0
 class Machine(FakeHost):
     def __init__(self, centre: DataCentre, name: str, address: str) -> None:
         machine_id = hashlib.sha256(f"{name} {centre.next_number()}".encode()).hexdigest()[:32]
-        facts = dataclasses.replace(seeds.FIT, hostname=name, machine_id=machine_id, default_source=address)
+        facts = dataclasses.replace(seeds.FIT, hostname=name, machine_id=machine_id)
         vars(self).update(vars(seeds.fit(FakeHost(name, facts))))
         self.systemd.files = lambda: self.files
         self.files["/etc/machine-id"] = File(f"{machine_id}\n".encode())
         self.files["/etc/hosts"] = File(f"127.0.0.1 localhost\n127.0.1.1 {name}\n".encode())
-        self.link_table["eth0"] = Link("eth0", addresses=(f"{address}/24",))
         modules = "".join(
             f"kernel/net/netfilter/xt_{each}.ko:\n" for each in ("comment", "conntrack", "mark", "statistic")
         )
         modules += "kernel/drivers/net/wireguard/wireguard.ko:\n"
         self.files[seeds.MODULES] = File(self.content(seeds.MODULES) + modules.encode())
-        self.centre, self.address = centre, address
+        self.centre = centre
+        self.set_address(address)
         self.programs: dict[str, Any] = {}
         """By the name of the static pod, the ID of the container, or `kubelet`."""
         self.crashes: dict[str, str] = {}
@@ -128,6 +128,18 @@ class Machine(FakeHost):
         """Create a missing file, as a running program would."""
         if not self._exists(path):
             self.files[self._parents(path)] = File(data)
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        ipv6 = f"2001:db8::{self.address.rpartition('.')[2]}"
+        return (self.address, ipv6) if self.centre.has_ipv6 else (self.address,)
+
+    def set_address(self, address: str) -> None:
+        self.address = address
+        self.known_facts = dataclasses.replace(self.known_facts, default_source=address)
+        networks = tuple(f"{each}/{64 if ':' in each else 24}" for each in self.addresses)
+        self.link_table["eth0"] = Link("eth0", addresses=networks)
+        self.centre.invalidate()
 
     def running(self, kind: type[Program]) -> list[Any]:
         return [each for each in self.programs.values() if type(each) is kind]
@@ -353,7 +365,9 @@ class Machine(FakeHost):
         )
         return dataclasses.replace(
             super().facts(),
-            nics=(Nic("eth0", (f"{self.address}/24", *virtual)),),
+            nics=(
+                Nic("eth0", (f"{self.address}/24", *(f"{each}/64" for each in self.addresses[1:]), *virtual)),
+            ),
             clock=time.time(),
             joined=kubeconfig.PATH in self.files,
             kubelet_certificate="".join(pem.partition("-----")[0].split()),
