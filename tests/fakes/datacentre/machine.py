@@ -352,6 +352,14 @@ class Machine(FakeHost):
             else super().kubelet_version(path)
         )
 
+    def callers(self, address: str, ports: tuple[int, ...], seconds: float) -> tuple[str, ...]:
+        """haproxy keeps checking its servers, and etcd keeps connecting to its peers."""
+        calls = [(each, to.server) for each in self.centre.running(Haproxy) for to in each.servers]
+        for each in self.centre.running(Etcd):
+            calls += ((each, peer["peerURLs"][0]) for peer in each.store.members.values())
+        own = {(address, port) for port in ports}
+        return tuple(dict.fromkeys(each.machine.address for each, url in calls if split(url) in own))
+
     def neighbour_replies(self, address: str, seconds: int) -> bool:
         owner = self.centre.owner(address)
         return owner is not None and not owner.unreachable
