@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Literal
 
 State = Literal["ok", "changed", "failed", "skipped", "later", "drift", "blocked"]
@@ -68,6 +68,16 @@ class Notice:
     level: Literal["info", "warning", "error"]
     message: str
     host: str = ""
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class UndoneProtection(Notice):
+    """A protection that a restore undoes, or may undo. The `commands` need `settings` in the Cluster file."""
+
+    protection: str
+    certain: bool
+    commands: tuple[str, ...]
+    settings: Mapping[str, object] = dataclasses.field(hash=False)
 
 
 STOPPING = Notice("warning", "stopping after the current steps; press Ctrl-C again to stop at once")

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from kubeboot.components.backup import restore_steps
 from kubeboot.components.cluster import identity
 from kubeboot.components.load_balancer import haproxy
+from kubeboot.components.network import former_backend
 from kubeboot.config import endpoint
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -16,12 +17,14 @@ from kubeboot.engine.step import Step
 from kubeboot.pki import addresses
 from kubeboot.plans import up
 from kubeboot.plans.pause import Pause
-from kubeboot.plans.restore import COMMAND, with_steps
+from kubeboot.plans.restore import COMMAND, with_last_step, with_steps
 from kubeboot.steps import waits
 
 _CREDENTIALS = ("pki/", "kubeconfig/", "kubelet/certificate-request", "kubelet/client-certificate")
 _NODE = ("node/registered", "node/ready", "node/mark", "node/address", "node/flannel-address")
 _ENDPOINT = ("virtual-ip/", "load-balancer/serves")
+_BACKEND = ("kernel/", "firewall/", "ports/", "runtime/forwarding", "node/mtu", "node/backend")
+"""The steps that depend on flannel's backend."""
 
 
 def plan_redirection(plan: Plan, spec: ClusterSpec, node: NodeSettings, api_servers: Iterable[str]) -> Plan:
@@ -46,11 +49,12 @@ def plan_redirection(plan: Plan, spec: ClusterSpec, node: NodeSettings, api_serv
 
 
 def plan_reconnection(
-    plan: Plan, node: NodeSettings, revision: int, kubelet: str, *, rotates_ca: bool
+    plan: Plan, node: NodeSettings, revision: int, kubelet: str, *, rotates_ca: bool, switches: bool = False
 ) -> Plan:
     """Select what a machine needs to reach the restored cluster, and wait until it has done so.
 
     `kubelet` is its version, if known. With `rotates_ca`, haproxy may have to restart to trust both CAs.
+    With `switches`, the machine is set up for another backend than the restored flannel.
     """
     wanted = (
         identity.RECORD,
@@ -58,8 +62,9 @@ def plan_reconnection(
         *_NODE,
         *_ENDPOINT,
         *(("load-balancer/",) if rotates_ca else ()),
+        *(_BACKEND if switches else ()),
     )
-    kept = plan.only(lambda step: step.id.startswith(wanted))
+    kept = plan.only(lambda step: step.id.startswith(wanted) and step.id != "ports/removed")
     start = Pause(COMMAND, node).start_kubelet(*(s.id for s in kept.steps if s.id.startswith(_CREDENTIALS)))
     kept = with_steps(kept, (start,), (step.id for step in kept.steps if "kubelet/service" in step.requires))
     if node.role != "worker":
@@ -71,7 +76,11 @@ def plan_reconnection(
         requires=frozenset({"node/registered"}),
         condition=restore_steps.KubeletReconnected(node.name, revision, kubelet),
     )
-    return with_steps(kept, (reconnected,), ("node/ready",))
+    kept = with_steps(kept, (reconnected,), ("node/ready",))
+    if not switches:
+        return kept
+    # The former devices go last, because they tell a resumed run that the other steps are still needed.
+    return with_last_step(kept, next(step for step in plan.steps if step.id == former_backend.DELETED))
 
 
 def endpoint_step(spec: ClusterSpec, node: NodeSettings) -> Step:

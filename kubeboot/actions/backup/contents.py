@@ -30,7 +30,6 @@ from kubeboot.kube.etcd.stored_objects import StoredCluster
 from kubeboot.kube.objects import cluster, configmaps, environment
 from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.kube.objects.names import shortened
-from kubeboot.kube.objects.personal_access import Holder
 from kubeboot.kube.records import unfinished_changes
 from kubeboot.kube.records.change_record import ChangeRecord
 from kubeboot.pki import build, pem, stored_secret
@@ -40,7 +39,7 @@ _LEASES = re.compile(rf"/masterleases/|/leases/{KUBE_SYSTEM}/kube-(controller-ma
 _PODS = f"/pods/{KUBE_SYSTEM}/"
 _READ = re.compile(
     rf"{stored_api.KEYS.pattern}|{_LEASES.pattern}|/secrets/|/{stored_objects.NAMESPACE}$|/configmaps/kube-"
-    rf"|{_PODS}|{stored_objects.BINDING_KEYS.pattern}"
+    rf"|{_PODS}|{stored_objects.BINDING_KEYS.pattern}|/{stored_objects.POLICIES}"
 )
 """The keys that are read. All others are skipped, because memory use grows with the number of keys."""
 
@@ -74,8 +73,7 @@ class Backup:
     """The machine's own kubelet flags, which are known only while the backup is created."""
     provided_keys: tuple[str, ...] = ()
     """The CA keys in `files` that the user has provided."""
-    holders: frozenset[Holder] = frozenset()
-    """The personal kubeconfigs that have rights in the snapshot."""
+    stored: StoredCluster = dataclasses.field(default_factory=StoredCluster, repr=False)
 
     @property
     def missing_keys(self) -> tuple[str, ...]:
@@ -131,7 +129,7 @@ def examine(content: Archive, open_key_copy: Callable[[bytes], Archive] | None =
         encryption=encryption,
         unreadable=tuple(sorted(found.unreadable(encryption))),
         static_pods=tuple(sorted({name for node, name in found.static_pods if node in planes})),
-        holders=stored.holders,
+        stored=stored,
     )
     _require_keys(backup, stored)
     return backup

@@ -19,7 +19,7 @@ from kubeboot.kube.clients.api import Api, LazyApi
 from kubeboot.kube.etcd import etcd_snapshot, stored_objects
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, PEER_PORT, Member
 from kubeboot.kube.etcd.etcd_client import Client
-from kubeboot.kube.etcd.stored_objects import BINDINGS, NAMESPACE, NODES, StoredCluster
+from kubeboot.kube.etcd.stored_objects import StoredCluster
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 
@@ -96,7 +96,7 @@ def known_members(member: LocalMember, etcd: Client) -> tuple[Member, ...]:
 
 
 def read_cluster(member: LocalMember, etcd: Client, unfinished: Note | None, prefix: str) -> StoredCluster:
-    """Return the cluster's UID, Nodes and personal access; nothing if neither etcd nor its files can be read.
+    """Return the cluster's UID, Nodes and protections; nothing if neither etcd nor its files can be read.
 
     `unfinished` is a restore that may have moved the data. `prefix` is the key prefix of all objects.
     """
@@ -104,7 +104,7 @@ def read_cluster(member: LocalMember, etcd: Client, unfinished: Note | None, pre
     if not Path(database).is_file():
         database = member.database
         with contextlib.suppress(errors.KubebootError):
-            found = (etcd.read_values(f"{prefix}{name}") for name in (NODES, NAMESPACE, *BINDINGS))
+            found = (etcd.read_values(f"{prefix}{name}") for name in stored_objects.KEYS)
             return stored_objects.read_cluster(value for values in found for value in values.items())
     try:
         return stored_objects.read_cluster(etcd_snapshot.read_values(database))

@@ -11,11 +11,12 @@ import time
 from collections.abc import Iterable
 
 from kubeboot import errors
-from kubeboot.actions.etcd import local, remote_control_planes, scheduled
+from kubeboot.actions.etcd import local, protections, remote_control_planes, scheduled
 from kubeboot.actions.etcd import snapshot as etcd_snapshot
 from kubeboot.actions.machine import cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import EtcdRepairResult, EtcdRestoreOptions
+from kubeboot.actions.protections import report
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.cluster import foreign_cluster, identity
 from kubeboot.components.credentials.shared_certs import ENCRYPTION_CONFIG
@@ -69,7 +70,8 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
     if unfinished is None and not has_leader:
         require_silent_members(host, others)
     record = unfinished or local.new_repair_note(host, RESTORE, path, member)
-    bump = repair.revision_bump(snapshot.revision, local.last_revision(member, unfinished), time.time())
+    revision = local.last_revision(member, unfinished)
+    bump = repair.revision_bump(snapshot.revision, revision, time.time())
     plan = etcd_plans.plan_restore(
         host.name, member, record, f"kubeboot-{snapshot.sha256[:16]}", has_leader=has_leader,
         revision_bump=bump, nodes=nodes.kept_nodes(current, stored),
@@ -82,10 +84,15 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
         plan = dataclasses.replace(plan, steps=(*plan.steps, publish))
     for warning in () if member.control_plane else remote_control_planes.check(stored, current, etcd):
         emit(Notice("warning", warning))
-    # Without a leader, this member may have missed a revocation.
-    is_current = has_leader and unfinished is None and current.uid == stored.uid
-    for warning in personal_access.restore_warnings(stored.holders, current.holders if is_current else None):
-        emit(Notice("warning", warning))
+    # Without a leader, this member may have missed a revocation, or even be behind the snapshot.
+    is_complete = has_leader and unfinished is None
+    is_newer = current.uid == stored.uid and (is_complete or revision >= snapshot.revision)
+    compared = protections.compare(
+        host, stored, current if is_newer else None, is_complete=is_complete, is_new=is_new
+    )
+    undone = report.warnings(compared)
+    for notice in (*undone, *(_lost_access(stored, current) if is_newer else ())):
+        emit(notice)
     access = ClusterAccess(api, etcd)
     if options.dry_run:
         dry_run(plan, host.name, host, api or NoApi(), emit, cluster=access)
@@ -97,6 +104,8 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
         emit(
             Notice("warning", f"{name} ({address}) still has the old data: reset it before it is used again")
         )
+    for notice in report.reminder(undone):
+        emit(notice)
     lost, workers = _stranded_nodes(api, host.name) if api and is_new else ((), ())
     return EtcdRepairResult(
         outcome.changed,
@@ -108,6 +117,12 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
         lost,
         workers,
     )
+
+
+def _lost_access(stored: StoredCluster, current: StoredCluster) -> Iterable[Notice]:
+    if newer := current.holders - stored.holders:
+        text = f"{personal_access.describe(newer)} that are newer than the restored data lose their rights"
+        yield Notice("warning", f"{text}; issue them again")
 
 
 def _was_member(host: HostView, members: Iterable[Member], own: LocalMember) -> bool:
@@ -149,9 +164,9 @@ def require_same_cluster(host: HostView, stored: StoredCluster, current: StoredC
 
     One matching CA of the two is enough, because the other may have been rotated since the snapshot.
     """
-    files = (host.read(f"{profiles.PKI_DIRECTORY}/{name}.crt") or b"" for name in ("ca", "front-proxy-ca"))
+    files = protections.read_authorities(host)
     try:
-        own, others = set(pem.certificates(b"".join(files))), set(pem.certificates(stored.authorities))
+        own, others = set(pem.certificates(files)), set(pem.certificates(stored.authorities))
     except ValueError:
         return
     if own.isdisjoint(others) and (not stored.uid or stored.uid != current.uid):
@@ -231,17 +246,13 @@ def require_same_settings(own: ClusterSpec, stored: ClusterSpec) -> None:
 
 
 def find_encryption_keys(host: HostView, encrypted: Iterable[bytes]) -> Use | None:
-    """Return the keys that encryption.yaml needs to decrypt these values; None if it has them already.
-
-    Each earlier key rotation has left the previous file next to encryption.yaml.
-    """
+    """Return the keys that encryption.yaml needs to decrypt these values; None if it has them already."""
     directory = profiles.PKI_DIRECTORY
     current = host.read(ENCRYPTION_CONFIG) or b""
     unreadable = [value for value in encrypted if not stored_secret.can_decrypt(current, value)]
     if not unreadable:
         return None
-    names = (name for name in host.listdir(directory) if name.startswith("encryption-"))
-    former = [host.read(f"{directory}/{name}") or b"" for name in sorted(names)]
+    former = protections.former_encryption(host)
     needed = {next((f for f in former if stored_secret.can_decrypt(f, value)), b"") for value in unreadable}
     if b"" in needed:
         raise errors.KubebootError(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 
-from kubeboot.components.network import flannel, flannel_backends
+from kubeboot.components.network import flannel, flannel_backends, handover
 from kubeboot.components.network.flannel_backends import Backend
 from kubeboot.components.network.flannel_routes import SEE_LOG
 from kubeboot.config.node import NodeSettings
@@ -15,6 +15,8 @@ from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import ApiUnavailable
 from kubeboot.kube.records.network_switch_record import NetworkSwitch
 from kubeboot.steps import waits
+
+DELETED = "node/former-backend"
 
 
 def _devices(host: HostView, backend: Backend) -> list[str]:
@@ -57,6 +59,8 @@ class DeleteLeftovers(DeleteFormerDevices):
     def apply(self, target: Target, values: Values) -> None:
         """Also restart flannel if WireGuard's IPv6 route has kept it from adding VXLAN's routes."""
         former = _devices(target.host, flannel_backends.other(self.backend))
+        if handover.NFT_TABLE in target.host.nft_tables():  # the restore has cut a switch short
+            handover.remove_rules(target.host)
         super().apply(target, values)
         for process in target.host.processes() if flannel_backends.WIREGUARD.ipv6.name in former else ():
             if process.name == flannel.PROGRAM:
@@ -94,7 +98,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         condition=FormerFlannelEnded(backend),
     )
     deleted = DeleteLeftovers(
-        id="node/former-backend",
+        id=DELETED,
         title="Check for devices that flannel no longer uses",
         on=node.name,
         requires=frozenset({started.id}),

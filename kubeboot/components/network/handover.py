@@ -19,7 +19,7 @@ from kubeboot.components.network.flannel_backends import Backend
 from kubeboot.components.network.flannel_routes import BACKEND_TYPE, SEE_LOG
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.host.api import HostView
+from kubeboot.host.api import HostTarget, HostView
 from kubeboot.host.model import MAIN_TABLE, DeviceRoute, RoutingRule
 from kubeboot.kube.clients.api import ApiUnavailable, Object
 from kubeboot.kube.objects.names import shortened
@@ -279,11 +279,15 @@ class RemoveRules(Step):
         return Drift("remove the temporary rules of the network switch", "remove") if is_left else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
-        host = target.host
-        host.delete_routes(tuple(route for route in host.device_routes() if _is_own(route)))
-        for rule in _own_rules(host):
-            host.delete_routing_rule(rule)
-        host.delete_nft_table(*NFT_TABLE)
+        remove_rules(target.host)
+
+
+def remove_rules(host: HostTarget) -> None:
+    """Delete the temporary routes, routing rules and nftables table."""
+    host.delete_routes(tuple(route for route in host.device_routes() if _is_own(route)))
+    for rule in _own_rules(host):
+        host.delete_routing_rule(rule)
+    host.delete_nft_table(*NFT_TABLE)
 
 
 def _own_rules(host: HostView) -> list[RoutingRule]:

@@ -20,7 +20,6 @@ from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.run import FleetRun, Request
 from kubeboot.inventory.model import Machine
-from kubeboot.kube.objects import personal_access
 
 
 class Machines:
@@ -103,8 +102,6 @@ def _find_data(backup: Backup, machines: Machines, etcd: EtcdMachines | None, em
     own = tuple(settings.locate(machine, backup).address for machine in machines.control_planes)
     has_new_etcd = etcd is not None and all(each.role != "etcd" for each in machines.survivors)
     restores_data = backup.spec.etcd.external is None or has_new_etcd
-    for warning in personal_access.restore_warnings(backup.holders) if restores_data else ():
-        emit(Notice("warning", warning))
     if machines.states[first.name].has_settings:
         running = discover.first_ready_api([machine_state.read_control_plane(first)])
         members = current.control_plane_addresses(running) if running else ()

@@ -68,9 +68,6 @@ def from_etcd(backup: Backup, read: ReadValues, emit: Emit) -> Backup:
         return backup
     newer = _with_objects(backup, api)
     emit(Notice("warning", f"{text}, and {newer.spec.kubernetes_version} and the settings come from etcd"))
-    if rotation is not None and rotation.finished and not rotation.undone:
-        again = f"its retired key returns; run `{rotation.resume_command}` afterwards"
-        emit(Notice("warning", f"the backup precedes the rotation of {rotation.subject}, so {again}"))
     return newer
 
 

@@ -5,13 +5,15 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Iterable
 
+from kubeboot.actions.backup.contents import Backup
+from kubeboot.actions.protections import report as undone
 from kubeboot.components.cluster import identity
-from kubeboot.engine.events import HostFinished, Notice, StepFinished
+from kubeboot.engine.events import HostFinished, Notice, StepFinished, UndoneProtection
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connect import DISCOVERY_ROLES, ConnectedMachine
 from kubeboot.fleet.access.locks import Locks
-from kubeboot.fleet.backup import report, settings
+from kubeboot.fleet.backup import protections, report, settings
 from kubeboot.fleet.backup.tasks import RestoreTasks
 from kubeboot.fleet.discovery import discover, machine_state, record
 from kubeboot.fleet.discovery.discover import Cluster
@@ -35,6 +37,7 @@ class RestoredCluster(NewCluster):
         super().__init__(run, locks)
         self._factory, self._backup, self._upgrade = factory, factory.backup, upgrade
         self._comparisons: dict[str, report.Comparison] = {}
+        self._undone: tuple[UndoneProtection, ...] = ()
 
     @property
     def lost_nodes(self) -> tuple[NodeInfo, ...]:
@@ -74,6 +77,15 @@ class RestoredCluster(NewCluster):
             text = f"these workers are not part of this run, so they were not checked: {shortened(absent)}"
             version = run.factory.spec.kubernetes_version
             run.runner.emit(Notice("warning", f"{text}; their kubelets must not be newer than {version}"))
+
+    def report_protections(self, saved: Backup, cluster_flags: str) -> None:
+        """Report the protections that the restore undoes, with the commands that reinstate them."""
+        nodes = {task.on for task in self._tasks.values()}
+        workers = [self._factory.survivors[n] for n, m in self._survivors.items() if m.role == "worker"]
+        compared = protections.compare(saved, self._factory, nodes, workers)
+        self._undone = undone.warnings(compared, cluster_flags)
+        for notice in self._undone:
+            self._run.runner.emit(notice)
 
     @property
     def _survivors(self) -> dict[str, ConnectedMachine]:
@@ -211,6 +223,8 @@ class RestoredCluster(NewCluster):
         run.results.add(HostFinished(first.name, "ok"))
         for change in self._backup.changes:
             run.runner.emit(Notice("warning", f"{change.progress}; {change.hint}"))
+        for notice in undone.reminder(self._undone):
+            run.runner.emit(notice)
 
     def _run_on_first(self, cluster: Cluster, plan: Plan) -> None:
         if plan.steps:

@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 
 from kubeboot.components.load_balancer import haproxy
+from kubeboot.components.network import flannel_backends, former_backend
 from kubeboot.config import versions
 from kubeboot.engine.events import StepFinished
 from kubeboot.engine.plan import Plan
@@ -41,6 +42,10 @@ def compare(factory: RestoreTasks, redirection: Task, *, drains: bool) -> Compar
     warnings = list(_describe_restarts(factory, task, changes))
     title, impact = "Reconnect to the restored cluster", Impact.RESTART if warnings else Impact.NONE
     steps.append(StepFinished("restore/reconnected", task.on, title, "later", 0.0, 0.0, impact=impact))
+    if factory.changes_backend(task):
+        steps += later(reconnection.only(lambda step: step.id == former_backend.DELETED), task.on)
+        backend = flannel_backends.of(factory.spec).title
+        warnings.append(f"the pod network returns to {backend}, which interrupts pod traffic between Nodes")
     planned = {step.id for plan in (redirection.plan, reconnection) for step in plan.steps}
     others = [step for step in changes.values() if step.step not in planned]
     own, target = factory.survivors[task.name].kubelet, factory.spec.kubernetes_version

@@ -38,6 +38,8 @@ class RestoreOptions:
     is_local: bool = False
     upgrade: UpgradeOptions | None = None
     """How to replace the kubelets of another version."""
+    cluster_flags: str = ""
+    """The flags that name the machines, for the commands that the restore prints."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -74,6 +76,7 @@ def restore(options: RestoreOptions, emit: Emit, opener: login.OpenHost = login.
             cluster.run_preflight()
             cluster.require_members()
             cluster.compare_survivors()
+            cluster.report_protections(options.backup, options.cluster_flags)
             if options.dry_run:
                 cluster.preview()
             else:

@@ -13,6 +13,7 @@ from kubeboot.actions.machine import membership
 from kubeboot.components.backup import restore_steps
 from kubeboot.components.cluster import cluster_description, drill_machine, identity
 from kubeboot.components.etcd import etcd_machine, local_member
+from kubeboot.components.network import restricted_ports, wireguard
 from kubeboot.config.spec import ClusterSpec, ExternalEtcd
 from kubeboot.engine import journal
 from kubeboot.fleet.access import connect
@@ -50,6 +51,9 @@ class MachineState:
     """Whether an earlier run of this restore has started to replace the kubelet."""
     was_rotated: bool = False
     """Whether the machine has taken part in a rotation since it joined."""
+    has_wireguard: bool = False
+    restricts_ports: bool = False
+    links: frozenset[str] = frozenset()
 
     @property
     def survived(self) -> bool:
@@ -62,7 +66,8 @@ def read_machine(machine: ConnectedMachine, backup: Backup) -> MachineState:
     require_root(machine)
     view, identifier = machine.view(), backup.sha256
     drill_machine.require_none(view, machine.name)
-    started, finished, pending, described, _ = batch_reads.fetch_and_read(view, lambda: _read_records(view))
+    records = batch_reads.fetch_and_read(view, lambda: _read_records(view))
+    started, finished, pending, described, _, wireguard_unit, ports_unit = records
     member = membership.find(view)
     if started not in ("", identifier) and member is None:
         raise errors.Occupied(
@@ -81,12 +86,15 @@ def read_machine(machine: ConnectedMachine, backup: Backup) -> MachineState:
         kubelet=(machine.host.kubelet_version() or machine.host.kubelet_version(_KUBELET)) if member else "",
         is_replacing=pending == f"kubelet {identifier}",
         was_rotated=any(entry.get("run") == rotation.COMMAND for entry in journal.read_entries(view)),
+        has_wireguard=bool(wireguard_unit),
+        restricts_ports=bool(ports_unit),
+        links=frozenset(link.name for link in view.links()) if member else frozenset(),
     )
 
 
 def _read_records(view: HostView) -> list[str]:
     own = (restore_steps.STARTED, restore_steps.FINISHED, restore_steps.PENDING)
-    paths = (*own, cluster_description.PATH, identity.PATH)
+    paths = (*own, cluster_description.PATH, identity.PATH, wireguard.UNIT_FILE, restricted_ports.UNIT_FILE)
     contents = batch_reads.read_together(functools.partial(view.read, path) for path in paths)
     return [(data or b"").decode(errors="replace") for data in contents]
 

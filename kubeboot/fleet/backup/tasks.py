@@ -13,6 +13,7 @@ from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.components.backup import restore_steps, saved_files
 from kubeboot.components.backup.archive import SavedFile
 from kubeboot.components.etcd import repair
+from kubeboot.components.network import flannel_backends, wireguard
 from kubeboot.components.rotation import rotation_steps
 from kubeboot.config import versions
 from kubeboot.config.node import NodeSettings
@@ -30,6 +31,7 @@ from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.etcd.etcd_api import Member
 from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.kube.objects.names import shortened
+from kubeboot.kube.records.network_switch_record import NetworkSwitch
 from kubeboot.kube.records.rotation_record import Rotation
 from kubeboot.kube.records.upgrade_record import Upgrade
 from kubeboot.pki import addresses, authority_chain
@@ -119,7 +121,12 @@ class RestoreTasks(TaskFactory):
         """Return the part of a survivor's whole task that connects it to the restored cluster."""
         node, kubelet = node_of(task), self.survivors[task.name].kubelet
         plan = reconnection.plan_reconnection(
-            task.plan, node, self.backup.revision, kubelet, rotates_ca=self._is_rotating("ca")
+            task.plan,
+            node,
+            self.backup.revision,
+            kubelet,
+            rotates_ca=self._is_rotating("ca"),
+            switches=self.changes_backend(task),
         )
         if node.role == "worker" and not self.restores_data:
             plan = restore.with_last_step(plan, reconnection.endpoint_step(self.spec, node))
@@ -128,6 +135,14 @@ class RestoreTasks(TaskFactory):
         key_id = rotation_steps.key_id(self.backup.shared_files["sa.pub"])
         (step,) = rotation.plan_tokens(node, self.spec, key_id).steps
         return restore.with_last_step(plan, step)
+
+    def changes_backend(self, task: Task) -> bool:
+        """Return whether a survivor is set up for flannel's other backend, and no switch will finish that."""
+        is_switching = any(isinstance(change, NetworkSwitch) for change in self.backup.changes)
+        if task.machine.role != "worker" or not self.spec.networking.has_flannel or is_switching:
+            return False
+        state, former = self.survivors[task.name], flannel_backends.other(flannel_backends.of(self.spec))
+        return state.has_wireguard != wireguard.is_used(self.spec) or not state.links.isdisjoint(former.links)
 
     def renews_tokens(self, name: str) -> bool:
         """Return whether a survivor may have ServiceAccount tokens that a newer key has signed."""

@@ -10,21 +10,34 @@ import dataclasses
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
+from kubeboot.kube.bootstrap import uploaded_certs
 from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
 from kubeboot.kube.objects import configmaps, personal_access
 from kubeboot.kube.objects.personal_access import Holder
-from kubeboot.pki import build, kubeconfig
+from kubeboot.pki import build, kubeconfig, tokens
 
 NODES = "minions/"
 NAMESPACE = f"namespaces/{KUBE_SYSTEM}"
 """The Namespace whose UID identifies a cluster."""
-BINDINGS = ("clusterrolebindings/", "rolebindings/")
+TOKENS = f"secrets/{KUBE_SYSTEM}/{tokens.SECRET_PREFIX}"
+UPLOAD = f"secrets/{KUBE_SYSTEM}/{uploaded_certs.NAME}"
+POLICIES = "validatingadmissionpolicies/"
+PROTECTIONS = (
+    TOKENS, UPLOAD, POLICIES, f"configmaps/{KUBE_SYSTEM}/kubeboot-", f"secrets/{KUBE_SYSTEM}/kubeboot-",
+    "clusterrolebindings/", "rolebindings/", "clusterroles/", "roles/", "serviceaccounts/", "namespaces/",
+    "networkpolicies/", "validatingadmissionpolicybindings/", "validatingwebhookconfigurations/",
+)  # fmt: skip
+"""The starts of the keys that `actions/protections` compares."""
+_PROTECTION_KEYS = re.compile(f"/({'|'.join(PROTECTIONS)})")
+TRUSTED_AUTHORITIES = "extension-apiserver-authentication"
 BINDING_KEYS = re.compile("/(cluster)?rolebindings/")
 _MARK = b"k8s\0"
 _ENCRYPTED = b"k8s:enc:"
 _CLUSTER_INFO = f"configmaps/{KUBE_PUBLIC}/{configmaps.CLUSTER_INFO}"
 _SETTINGS = f"configmaps/{KUBE_SYSTEM}/{configmaps.KUBEBOOT}"
-_AUTHENTICATION = f"configmaps/{KUBE_SYSTEM}/extension-apiserver-authentication"
+_AUTHENTICATION = f"configmaps/{KUBE_SYSTEM}/{TRUSTED_AUTHORITIES}"
+KEYS = (NODES, _CLUSTER_INFO, _AUTHENTICATION, *PROTECTIONS)
+"""The starts of all keys that `read_cluster` needs."""
 _SINGLE = tuple(f"/{key}" for key in (NAMESPACE, _CLUSTER_INFO, _SETTINGS, _AUTHENTICATION))
 
 
@@ -45,6 +58,8 @@ class StoredCluster:
     """One sample value for each encryption key that is in use."""
     holders: frozenset[Holder] = frozenset()
     """The personal kubeconfigs that have a binding, and are not known to have expired."""
+    protections: Mapping[str, bytes] = dataclasses.field(default_factory=dict, repr=False)
+    """The values for `PROTECTIONS`, by key."""
 
 
 def read_cluster(values: Iterable[tuple[str, bytes]]) -> StoredCluster:
@@ -52,7 +67,10 @@ def read_cluster(values: Iterable[tuple[str, bytes]]) -> StoredCluster:
     objects: dict[str, bytes] = {}
     encrypted: dict[bytes, bytes] = {}
     holders: set[Holder] = set()
+    protections: dict[str, bytes] = {}
     for key, value in values:
+        if _PROTECTION_KEYS.search(key):
+            protections[key] = value
         if BINDING_KEYS.search(key):
             with contextlib.suppress(ValueError):  # another kind, in a namespace with the resource's name
                 holders.update(_holders(key, value))
@@ -70,6 +88,7 @@ def read_cluster(values: Iterable[tuple[str, bytes]]) -> StoredCluster:
         {key.removeprefix(nodes): value for key, value in objects.items() if key.startswith(nodes)},
         tuple(encrypted.values()),
         frozenset(holders),
+        protections,
     )
 
 

@@ -167,17 +167,3 @@ def revoke(api: Api, grant: Grant) -> None:
 def describe(holders: Collection[Holder]) -> str:
     """`the personal kubeconfigs of alice, bob`."""
     return f"the personal kubeconfigs of {shortened(sorted({each.name for each in holders}), 10)}"
-
-
-def restore_warnings(saved: frozenset[Holder], current: frozenset[Holder] | None = None) -> Iterator[str]:
-    """Say what a restore of data with the `saved` holders undoes. `current` is None if it is unknown."""
-    if current is not None and (revoked := saved - current):
-        ids = " ".join(holder.id for holder in sorted(revoked))
-        yield f"the restore brings revoked access back; afterwards, run `kubeboot access revoke {ids}`"
-    elif current is None and saved:
-        yield (
-            f"the restore brings revoked access back: {describe(saved)} get the rights that they had when "
-            "the data was saved; afterwards, check `kubeboot access list`, and repeat any later revocation"
-        )
-    if current and (newer := current - saved):
-        yield f"{describe(newer)} that are newer than the restored data lose their rights; issue them again"
