@@ -6,7 +6,7 @@ import dataclasses
 import functools
 
 from kubeboot import errors
-from kubeboot.actions.machine import artifact_source, cluster_access, membership
+from kubeboot.actions.machine import artifact_source, cluster_access, membership, unfinished_repair
 from kubeboot.actions.machine.run_plan import dry_run, run_plan, without_frame
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import existing_settings
@@ -46,6 +46,7 @@ def control_plane_version() -> str | None:
     member = membership.find(host) if host.facts().uid == 0 else None
     if member is None or member.role != "control_plane":
         return None
+    unfinished_repair.require_none(host)
     api = cluster_access.lazy_api(host, (ADMIN_CONF,), existing_settings.local_api_server(host))
     record = Upgrade.read(api)
     if record is not None and not record.finished:

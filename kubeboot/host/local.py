@@ -19,7 +19,18 @@ from pathlib import Path
 from typing import IO, TypeVar, cast
 
 from kubeboot import timeouts
-from kubeboot.host import commands, containerd, datagrams, files, locks, parse, proc, selinux, transfer
+from kubeboot.host import (
+    callers,
+    commands,
+    containerd,
+    datagrams,
+    files,
+    locks,
+    parse,
+    proc,
+    selinux,
+    transfer,
+)
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.base import CommandTarget, CommandView
 from kubeboot.host.command import NOT_FOUND_STATUS, Result, timeout_error
@@ -140,6 +151,10 @@ class LocalView(CommandView):
     def dial(self, address: str, port: int, timeout: float = 5.0) -> socket.socket:
         """Open a TCP connection; OSError if that fails."""
         return socket.create_connection((address, port), timeouts.scaled(timeout))
+
+    def callers(self, address: str, ports: tuple[int, ...], seconds: float) -> tuple[str, ...]:
+        """Return the addresses that connect to these unused ports of this machine within the time."""
+        return callers.listen(address, ports, seconds)
 
     def ping(self, address: str, size: int) -> bool:
         """Return whether an ICMP echo request of this size is answered."""

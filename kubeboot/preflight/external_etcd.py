@@ -136,12 +136,12 @@ def data(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _fix_used_prefix(used: str) -> str:
-    """Return the hint for a prefix that is in use. It never suggests deleting everything in etcd."""
-    fix = "use a dedicated etcd for this cluster, or set another etcd-prefix in apiServer.extraArgs"
-    if used == "/":
-        return fix
-    info = f"etcdctl get {used}{etcd_client.CLUSTER_INFO}"
-    return f"{fix}; `{info}` identifies the other cluster; to delete its data: etcdctl del --prefix {used}"
+    """Return the hint for a prefix that is in use. The data may be all that is left of a cluster."""
+    return (
+        "if that cluster has lost its control planes, `kubeboot restore FILE` gives it new ones and keeps "
+        f"the data; `etcdctl get {used}{etcd_client.CLUSTER_INFO}` identifies it; for a new cluster, use a "
+        "dedicated etcd, or set another etcd-prefix in apiServer.extraArgs"
+    )
 
 
 def servers(spec: ClusterSpec) -> tuple[str, ...]:

@@ -107,6 +107,7 @@ class Machine:
     def seed(self, role: str) -> None:
         for name, content in files_of(role).items():
             moved = content.replace("/usr/local/", f"{self.root}/").replace("/etc/kubernetes", str(self.root))
+            moved = moved.replace("/var/lib/kubeboot/", f"{self.root}/")
             (self.root / name).write_text(moved.replace('"192.0.2.11", 8443', '"127.0.0.1", 0'))
 
     def start_unit(self) -> subprocess.CompletedProcess[str]:
@@ -137,3 +138,19 @@ def test_the_script_verifies_the_download_and_can_be_repeated_until_it_succeeds(
     assert not any(
         Path(name).exists() for name in ("token", "certificate-key", "ca.key", "ca-key.sh", "run.sh")
     )
+
+
+@pytest.mark.slow
+@pytest.mark.needs("linux")
+@pytest.mark.parametrize("has_begun", [False, True])
+def test_a_refusal_is_final_unless_init_has_begun(tmp_path: Path, has_begun: bool) -> None:
+    run(*COMMAND)
+    machine, program = Machine(tmp_path), Path("bin/kubeboot")
+    machine.seed(FIRST)
+    program.parent.mkdir()
+    program.write_text("#!/bin/sh\nexit 7\n")
+    program.chmod(0o755)
+    if has_begun:
+        Path("journal.jsonl").write_text('{"run": "init"}\n')
+    assert machine.start_unit().returncode == (7 if has_begun else 78)
+    assert {Path(name).exists() for name in ("token", "ca.key", "pki/ca.key", "pki/ca.crt")} == {has_begun}

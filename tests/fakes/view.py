@@ -320,6 +320,9 @@ class FakeView:
         self._reach()
         return self.namespaces
 
+    def callers(self, address: str, ports: tuple[int, ...], seconds: float) -> tuple[str, ...]:
+        return ()
+
     def neighbour_replies(self, address: str, seconds: int) -> bool | None:
         return any(host == address for host, _ in self.dialers)
 

@@ -14,11 +14,13 @@ from kubeboot.actions.cloud_init.credentials import Credentials
 from kubeboot.components.node import first_boot
 from kubeboot.config import endpoint, removals, schema, versions
 from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine import journal
 from kubeboot.pki import addresses, profiles
 
 MAX_BYTES = 16_000
 """EC2 accepts 16 KB of user data."""
 _JOIN_FIELDS = ("apiVersion", "kind", "artifacts", "openFirewall")
+_FLEET_FIELDS = ("hosts", "hooks", "clusterID", "clusterState")
 _SHARED_NODE_FIELDS = ("criSocket", "kubeletExtraArgs")
 
 
@@ -96,7 +98,7 @@ def _init_settings(spec: ClusterSpec) -> dict[str, Any]:
     document = removals.insert(schema.to_document(spec), spec.removed)
     if spec.leaves_patch_open and "kubernetesVersion" in document:  # the machines' bundle decides
         document["kubernetesVersion"] = versions.minor_of(spec.kubernetes_version)
-    return {name: value for name, value in document.items() if name not in ("hosts", "hooks") and value != {}}
+    return {name: value for name, value in document.items() if name not in _FLEET_FIELDS and value != {}}
 
 
 def _join_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
@@ -119,6 +121,7 @@ def _cloud_config(request: Request, arguments: Sequence[str], files: Mapping[str
         ca_key_command=request.ca_key_command,
         ca_marker=first_boot.CA_MARKER,
         pki=profiles.PKI_DIRECTORY,
+        journal=journal.PATH,
         host=host,
         port=port,
     )

@@ -89,12 +89,17 @@ _KUBELET_CERTIFICATE = "KubeletCertificate-* KubeletRequest-*"
 _ETCD_WAITS = "Drift-etcd/ready Drift-etcd/started Drift-etcd/serves Drift-etcd/copied"
 _API_WAITS = "Drift-control-plane/ready Drift-control-plane/rights"
 _HAPROXY_WAITS = "Drift-load-balancer/ready Drift-load-balancer/listens Drift-load-balancer/stand-in"
+_MANIFESTS = f"File-{path_to_name(MANIFEST_DIR)}-* Drift-etcd/* Drift-control-plane/*"
 _FLANNEL = "Pod-kube-flannel-*"
 _TUNNEL = "Flannel Route-* Neighbour-* Overlay-* TunnelRoute"
 _POD_TRAFFIC = "NodeUnreachable PodUnreachable-*"
 _DNS = "DNS Drift-dns/answers"
 
 RULES = (
+    # States in which the usual fixes would do harm
+    Rule("UnfinishedRepair", f"Etcd EtcdData EtcdLeader APIServer ExternalEtcd-* {_MANIFESTS} {_NODE}"),
+    Rule("UnfinishedRepair", f"Backend-* {_API}", "outage"),
+    Rule("BackendClusters", f"Drift-* Missing-* ServiceAccountKeys-* {_TUNNEL} {_API} {_DNS}", "observer"),
     # The machine
     Rule("NotExamined", f"{_NODE} {_CONNECTIONS} KubeletCertificate-* API APIEndpoint EndpointUnreachable"),
     Rule("KubeletOverride-node-ip", f"Address {_KUBELET_CERTIFICATE}"),

@@ -11,6 +11,7 @@ from kubeboot.actions.doctor import (
     control_plane,
     extensions,
     kubelets,
+    mixed_clusters,
     network,
     packet_filters,
     packets,
@@ -301,5 +302,5 @@ CHECKS: tuple[Callable[[DoctorContext], Iterable[Finding]], ...] = (
     addons.enabled_addons, missing_parts, tunnel.tunnel,
     packet_filters.restricted_ports, packet_filters.bypassed_tables,
     packets.full_size_packets, network.free_addresses, resolver.external_names, resolver.stale_name_servers,
-    stale_inputs.changed_files, stale_inputs.changed_memory,
+    stale_inputs.changed_files, stale_inputs.changed_memory, mixed_clusters.backend_clusters,
 )  # fmt: skip

@@ -20,7 +20,7 @@ from kubeboot.actions.doctor import (
 )
 from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext, MachineAccess
 from kubeboot.actions.health import status
-from kubeboot.actions.machine import artifact_source, cluster_access, membership
+from kubeboot.actions.machine import artifact_source, cluster_access, membership, unfinished_repair
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import existing_settings, joined_control_plane, preflight
@@ -30,7 +30,7 @@ from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec, LoadBalancer
 from kubeboot.engine import journal
 from kubeboot.engine.plan import Plan
-from kubeboot.host.api import HostView
+from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.local import LocalView
 from kubeboot.host.model import Facts
 from kubeboot.kube.clients import client
@@ -46,6 +46,7 @@ from kubeboot.preflight.model import ClusterToJoin, Finding
 
 _API_SERVER_FILES = (f"{profiles.PKI_DIRECTORY}/apiserver.crt", f"{profiles.PKI_DIRECTORY}/apiserver.key")
 _DEFAULT_HINT = "see `kubectl get nodes,pods -A -o wide`; `kubeboot support` collects the logs"
+_MOVED_BY_REPAIR = ("EtcdData", "Drift-etcd/", "File-etc-kubernetes-manifests-")
 _NEED_CONFIGURATION = (
     "DNS",
     "RestrictedPorts",
@@ -112,6 +113,24 @@ class _Machine:
 def examine(spec: ClusterSpec, kubeconfig: str, access: MachineAccess | None = None) -> Diagnosis:
     """Run all checks on a machine, by default this one, and its cluster. `spec` has the artifact sources."""
     access = access or MachineAccess(LocalView())
+    repair = None
+    with contextlib.suppress(CommandFailed):  # Only root can read the records.
+        repair = unfinished_repair.find(access.host)
+    if repair is None:
+        return _examine(spec, kubeconfig, access)
+    others = Diagnosis((), 1, (access.host.name,))
+    if unfinished_repair.holds_manifests(repair):  # Otherwise, the machine is not set up yet.
+        others = _examine(spec, kubeconfig, access)
+    cause = Finding("UnfinishedRepair", repair.message, repair.hint or "", host=others.machines[0])
+    # The repair has moved the data and the manifests, so only its own command may bring them back.
+    rest = (
+        dataclasses.replace(each, hint=cause.hint) if each.name.startswith(_MOVED_BY_REPAIR) else each
+        for each in others.findings
+    )
+    return dataclasses.replace(others, findings=(cause, *rest))
+
+
+def _examine(spec: ClusterSpec, kubeconfig: str, access: MachineAccess) -> Diagnosis:
     host = access.host
     if load_balancer_machine.is_load_balancer(host):
         count = len(checks.CHECKS) + len(load_balancer_machine.CHECKS)

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Iterable
 
 from kubeboot import errors
-from kubeboot.actions.doctor import cluster_checks, drift, network
+from kubeboot.actions.doctor import cluster_checks, drift, mixed_clusters, network
 from kubeboot.actions.doctor.context import RERUN_COMMANDS
 from kubeboot.actions.setup import preflight
 from kubeboot.components.load_balancer import haproxy, haproxy_machine
@@ -61,7 +61,7 @@ def _units(host: HostView, spec: ClusterSpec, api: Client) -> Iterable[Finding]:
 
 
 def _haproxy(host: HostView, spec: ClusterSpec, api: Client) -> Iterable[Finding]:
-    return network.haproxy(host, "127.0.0.1", haproxy.health_port(spec))
+    return (*network.haproxy(host, "127.0.0.1", haproxy.health_port(spec)), *mixed_clusters.check(host))
 
 
 def _token(host: HostView, spec: ClusterSpec, api: Client) -> Iterable[Finding]:

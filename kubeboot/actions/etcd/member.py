@@ -6,8 +6,8 @@ import os
 from collections.abc import Mapping
 
 from kubeboot import errors
-from kubeboot.actions.etcd.local import require_data
-from kubeboot.actions.machine import artifact_source, cluster_access, membership
+from kubeboot.actions.etcd import local
+from kubeboot.actions.machine import artifact_source, cluster_access, membership, unfinished_repair
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import EtcdMachineOptions, EtcdMachineResult, EtcdRemoveOptions
 from kubeboot.actions.removal import own_cluster
@@ -127,7 +127,10 @@ def _existing_node_options(host: HostView, facts: Facts) -> dict[str, str | None
 def _require_same_etcd(host: HostView, invited: EtcdInvitation | None) -> None:
     """Raise Occupied if this machine has another role or is a member of another etcd cluster."""
     if invited is None:
-        require_data(host)
+        unfinished_repair.require_none(host)
+        local.require_data(host)
+    else:
+        local.unfinished_repair(host)
     existing = membership.find(host)
     membership.require_role(existing, "etcd")
     if existing is None or invited is None:

@@ -15,10 +15,18 @@ from kubeboot.actions.machine import (
     endpoint_check,
     membership,
     stored_version,
+    unfinished_repair,
 )
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import ADMIN_CONF, InitOptions, InitResult
-from kubeboot.actions.setup import existing_settings, kubelet_verification, moved_machine, packages, preflight
+from kubeboot.actions.setup import (
+    existing_settings,
+    kubelet_verification,
+    moved_machine,
+    packages,
+    preflight,
+    second_cluster,
+)
 from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Source
 from kubeboot.components.cluster import identity
@@ -60,6 +68,8 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     facts = preflight.require_ip(options.spec, "control_plane", host.facts(), host, options, emit)
     spec, node, existing = _resolve_settings(options, host, facts, emit)
     options = dataclasses.replace(options, spec=spec)
+    if facts.uid == 0:
+        second_cluster.refuse(options, host, node.address)
     source = artifact_source.select(spec, facts.arch, emit, dry=options.dry_run)
     installation = _run_preflight(options, node, existing, host, facts, emit)
     own_server = addresses.url(node.address, spec.api_server.bind_port)
@@ -108,6 +118,7 @@ def _resolve_settings(
     if facts.uid != 0:  # only root can read either; preflight reports that
         spec = settings.resolve_cluster(request, settings.NoCluster(has_ca=True))
         return *settings.resolve_machine(spec, settings.Machine(facts, "control_plane")), ClusterToJoin()
+    unfinished_repair.require_none(host)
     etcd_local.require_data(host)
     member = membership.find(host)
     membership.require_init_allowed(member)

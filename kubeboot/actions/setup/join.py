@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import functools
 import os
 from collections.abc import Mapping
 
 from kubeboot import errors
+from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.etcd import member as etcd_member
 from kubeboot.actions.machine import (
     affiliation,
@@ -32,6 +34,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Step
+from kubeboot.host.api import CommandFailed
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.host.model import Facts, machine_addresses
 from kubeboot.kube.bootstrap import discovery
@@ -54,11 +57,13 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
     are opening firewalls that block access to the cluster, and installing packages that preflight needs.
     """
     drill_machine.refuse_early(LocalView())
+    with contextlib.suppress(CommandFailed):  # Preflight reports that the user is not root.
+        etcd_local.unfinished_repair(LocalView())
     sources.require_paths(options.spec.artifacts)
     if not options.dry_run:
         open_firewalls_if_blocked(options.host, options.port, options.spec, options.role, emit, "join")
     wait = ClusterWait(options.wait, emit, awaits_token=options.awaits_token)
-    api, authority = wait.until(lambda: discovery.discover(_discovery(options, wait)))
+    api, authority = _discover(options, wait)
     cluster = wait.until(lambda: kube_cluster.read_facts(api, authority))
     machine = _read_machine(options, api, cluster, emit)
     moved_machine.require_original(machine.host, machine.node.name, machine.former_addresses, authority)
@@ -137,9 +142,16 @@ class _Machine:
         return cluster_access.connect_with_ca_key(self.shared_files, f"https://{server}", known=True)
 
 
-def _discovery(options: JoinOptions, wait: ClusterWait) -> discovery.Discovery:
+def _discover(options: JoinOptions, wait: ClusterWait) -> tuple[client.Client, bytes]:
     address, token = addresses.join(options.host, options.port), tokens.parse(options.token.reveal())
-    return discovery.Discovery(address, token, options.ca_pins, tell=wait.report)
+    search = discovery.Discovery(address, token, options.ca_pins, tell=wait.report)
+    try:
+        return wait.until(lambda: discovery.discover(search))
+    except errors.Unreachable as error:
+        is_silent = error.reason == "KB_DISCOVERY_UNREACHABLE"
+        if is_silent and options.host in machine_addresses(LocalView().facts()):
+            error.hint = f"{options.host} is this machine; join through the address of another control plane"
+        raise
 
 
 def _read_machine(

@@ -62,7 +62,7 @@ class EnsureDataDir(files.EnsureDir):
             return True
         link = host.stat(data.LINK)
         is_marked = link is not None and posixpath.dirname(link.target or "") == self.path.rstrip("/")
-        return is_marked and host.stat(local_member.REPAIR_DIR) is None
+        return is_marked and host.stat(local_member.NOTE_FILE) is None
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

@@ -8,6 +8,7 @@ import functools
 import posixpath
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
+from types import MappingProxyType
 
 from kubeboot import errors
 from kubeboot.actions.machine import affiliation, cluster_access
@@ -23,7 +24,7 @@ from kubeboot.fleet.access.connect import (
     SshDialler,
     map_parallel,
 )
-from kubeboot.fleet.discovery import moved_together
+from kubeboot.fleet.discovery import moved_together, silent_cluster
 from kubeboot.fleet.discovery.machine_state import (
     ControlPlaneState,
     address_of,
@@ -121,7 +122,8 @@ def read_cluster(inventory: Inventory, connected: ConnectResult) -> Discovery:
     """Read all connected control planes. Raise Unreachable if their cluster does not respond."""
     names = {machine.name for machine in inventory.with_role("control_plane")}
     planes = {reached.name: reached for reached in connected.machines if reached.name in names}
-    states, _ = map_parallel(planes, read_control_plane)
+    states, failures = map_parallel(planes, read_control_plane)
+    connected = _with_failures(connected, failures)
     return _evaluate(inventory, connected, list(states.values()), None, corrected=True)
 
 
@@ -146,14 +148,17 @@ def _evaluate(
     connected: ConnectResult,
     states: list[ControlPlaneState],
     read_foreign: ReadForeign | None,
+    others: Mapping[Machine, str] = MappingProxyType({}),
     *,
     corrected: bool = False,
 ) -> Discovery:
-    existing, etcd = first_ready_api(states, read_foreign), read_etcd_machines(connected)
+    existing, (etcd, unread) = first_ready_api(states, read_foreign), read_etcd_machines(connected)
     if existing is not None:
         return _existing(existing, states, etcd, corrected=corrected)
     for machine in connected.machines:
         drill_machine.require_none(machine.view(), machine.name)
+    silent_cluster.require_no_repair((*states, *etcd), is_running=False)
+    silent_cluster.require_no_other_control_plane(others)
     if read_foreign is not None:
         _require_readable_foreign(states)
     require_own(states)
@@ -164,8 +169,11 @@ def _evaluate(
     moved = [state for state in states if state.has_lost_address]
     if moved and not etcd:
         moved_together.require_only_one(moved, states)
+    nodes = [machine.name for machine, role in others.items() if role]
+    silent_cluster.require_responses(inventory, (*states, *etcd), {**connected.failures, **unread}, nodes)
+    silent_cluster.require_etcd(states, etcd)
     unfinished = [*moved, *(state for state in states if state.is_first)]
-    lead = unfinished[0].machine if unfinished else _first_control_plane(inventory, connected, states)
+    lead = unfinished[0].machine if unfinished else _first_control_plane(connected, states, nodes)
     return Discovery(None, lead, moved_addresses(states))
 
 
@@ -214,6 +222,7 @@ def _existing(
     *,
     corrected: bool,
 ) -> Discovery:
+    silent_cluster.require_no_repair((*states, *etcd), is_running=True)
     if not corrected:
         moved_together.require_no_exchange(etcd or states, states if etcd else ())
     return Discovery(existing, existing.lead, existing.moved)
@@ -238,42 +247,16 @@ def require_own(states: Iterable[ControlPlaneState]) -> None:
 
 
 def _first_control_plane(
-    inventory: Inventory, connected: ConnectResult, states: Iterable[ControlPlaneState]
+    connected: ConnectResult, states: Sequence[ControlPlaneState], nodes: Sequence[str]
 ) -> ConnectedMachine:
     """Return the machine for a new cluster. Raise if a cluster exists whose API servers are just down."""
     members = [state.machine.name for state in states if state.shared_files]
     members += [reached.name for reached in connected.machines if reached.facts.joined]
-    first = inventory.with_role("control_plane")[0].name
+    if nodes and not any(state.shared_files for state in states):
+        raise silent_cluster.no_control_plane(nodes)
     if members:
         raise existing_cluster_error(dict.fromkeys(members))
-    if first in connected.failures:
-        raise connected.failures[first]
-    return next(reached for reached in connected.machines if reached.name == first)
-
-
-def require_no_cluster(others: Mapping[Machine, str]) -> None:
-    """Refuse to create a second cluster if the existing control planes are not in their inventory group.
-
-    `others`: machines outside the group, with their roles in a cluster.
-    """
-    planes = ", ".join(machine.name for machine, role in others.items() if role == "control_plane")
-    if planes:
-        raise errors.Occupied(
-            f"an existing cluster has its control plane on {planes}, but not on any machine in the group "
-            "kube_control_plane; no second cluster is created, and nothing was changed",
-            hint=f"put {planes} back into the group kube_control_plane, next to the new machines, and run "
-            "the same command; you can take it out again once the new control planes have joined",
-            reason="KB_MEMBER",
-        )
-    nodes = ", ".join(machine.name for machine, role in others.items() if role)
-    if nodes:
-        raise errors.Unreachable(
-            f"a cluster already exists ({nodes}), but none of its control planes is in the group "
-            "kube_control_plane; no second cluster is created, and nothing was changed",
-            hint="put that cluster's control planes into the group kube_control_plane; if that cluster no "
-            f"longer exists, run `sudo kubeboot reset` on {nodes} first",
-            reason="KB_NO_CONTROL_PLANE",
-        )
+    return states[0].machine
 
 
 def existing_cluster_error(names: Iterable[str]) -> errors.Unreachable:
@@ -393,13 +376,20 @@ def discover(
         if existing is not None and not _may_lead(missing, planes, existing):
             present = [machine for machine in planes if machine not in missing]
             reached, states = _combined(connector.connect_all(present), etcd), _finished(reading)
-            return reached, _existing(existing, states, read_etcd_machines(etcd), corrected=corrected)
+            return reached, _existing(existing, states, read_etcd_machines(etcd)[0], corrected=corrected)
         wait((reading[machine.name] for machine in missing), return_when=FIRST_COMPLETED)
     connected, states = _combined(connector.connect_all(planes), etcd), _finished(reading)
     require_same_time(connected.machines)
-    if not any(state.has_api_server or state.is_first for state in states):
-        require_no_cluster(_other_roles(inventory, connector))
-    return connected, _evaluate(inventory, connected, states, read_foreign, corrected=corrected)
+    has_cluster = any(state.has_api_server or state.is_first for state in states)
+    others = {} if has_cluster else _other_roles(inventory, connector)
+    read = _with_failures(connected, map_parallel(reading, lambda future: future.result())[1])
+    return connected, _evaluate(inventory, read, states, read_foreign, others, corrected=corrected)
+
+
+def _with_failures(connected: ConnectResult, failures: silent_cluster.Failures) -> ConnectResult:
+    """A machine that accepts the login, but cannot be read, has not shown that it is empty either."""
+    machines = tuple(machine for machine in connected.machines if machine.name not in failures)
+    return ConnectResult(machines, {**connected.failures, **failures})
 
 
 def _other_roles(inventory: Inventory, connector: Connector) -> dict[Machine, str]:

@@ -6,10 +6,12 @@ import dataclasses
 import functools
 from collections.abc import Mapping
 
-from kubeboot.actions.machine import cluster_access
+from kubeboot import errors
+from kubeboot.actions.machine import cluster_access, unfinished_repair
 from kubeboot.components.cluster import drill_machine, foreign_cluster
 from kubeboot.components.cluster.foreign_cluster import ForeignCluster
 from kubeboot.components.etcd import external_etcd, local_member, moved_members
+from kubeboot.components.load_balancer import haproxy_machine
 from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult, map_parallel
 from kubeboot.host import batch_reads, model
 from kubeboot.host.api import HostView
@@ -37,6 +39,13 @@ class ControlPlaneState:
     """The address that the machine's API server, or its dedicated etcd member, advertises."""
     translates_etcd: bool = False
     """Whether an interrupted run has not finished correcting the addresses of the etcd members."""
+    repair: errors.Occupied | None = None
+    """The refusal that an unfinished repair or restore on the machine calls for."""
+
+    @property
+    def is_member(self) -> bool:
+        """Whether the machine belongs to a cluster, or has begun to."""
+        return bool(self.shared_files or self.announced) or self.machine.facts.joined
 
     @property
     def address(self) -> str:
@@ -72,7 +81,8 @@ def _read_control_plane(reached: ConnectedMachine, view: HostView) -> ControlPla
     )
     external = external_etcd.read_manifest(view)
     read_shared = functools.partial(cluster_access.read_shared_files, view, external)
-    batch_reads.read_together((read_shared, functools.partial(foreign_cluster.find, view)))
+    find_repair = functools.partial(unfinished_repair.find, view)
+    batch_reads.read_together((read_shared, find_repair, functools.partial(foreign_cluster.find, view)))
     shared, foreign = read_shared(), foreign_cluster.find(view)
     serves = manifest is not None and cluster_access.has_all_shared_files(shared, external)
     flags = local_member.manifest_flags(manifest) if manifest else {}
@@ -85,6 +95,7 @@ def _read_control_plane(reached: ConnectedMachine, view: HostView) -> ControlPla
         foreign,
         flags.get("advertise-address", ""),
         translation is not None,
+        find_repair(),
     )
 
 
@@ -98,7 +109,8 @@ def _read_etcd_machine(reached: ConnectedMachine, view: HostView) -> ControlPlan
     find_member = functools.partial(local_member.find_member, view)
     find_translation = functools.partial(view.stat, moved_members.UNIT_FILE)
     read_shared = functools.partial(cluster_access.read_shared_files, view)
-    batch_reads.read_together((find_member, find_translation, read_shared))
+    find_repair = functools.partial(unfinished_repair.find, view)
+    batch_reads.read_together((find_member, find_repair, find_translation, read_shared))
     member = find_member()
     return ControlPlaneState(
         reached,
@@ -107,19 +119,24 @@ def _read_etcd_machine(reached: ConnectedMachine, view: HostView) -> ControlPlan
         is_first=False,
         announced=member.address if member else "",
         translates_etcd=find_translation() is not None,
+        repair=find_repair(),
     )
 
 
-def read_etcd_machines(connected: ConnectResult) -> list[ControlPlaneState]:
-    """Read all dedicated etcd machines that are connected."""
+def read_etcd_machines(
+    connected: ConnectResult,
+) -> tuple[list[ControlPlaneState], dict[str, errors.KubebootError]]:
+    """Read all dedicated etcd machines that are connected. Also return the errors of those that fail."""
     machines = {reached.name: reached for reached in connected.machines if reached.role == "etcd"}
-    return list(map_parallel(machines, read_etcd_machine)[0].values())
+    states, failures = map_parallel(machines, read_etcd_machine)
+    return list(states.values()), failures
 
 
 def role_in_cluster(reached: ConnectedMachine) -> str:
     """Return the machine's role in a cluster, or "". Raise Occupied for another installer's cluster."""
     if not reached.facts.joined:
-        return ""
+        is_balancer = reached.role == "load_balancer" and reached.host.stat(haproxy_machine.KUBECONFIG)
+        return "load_balancer" if is_balancer else ""
     view = reached.view()
     foreign_cluster.require_none(view, reached.name)
     return "control_plane" if has_api_server(view) else "worker"

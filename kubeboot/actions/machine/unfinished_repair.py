@@ -1,0 +1,62 @@
+"""Finds an interrupted etcd repair or restore, during which a machine can look new or damaged."""
+
+from __future__ import annotations
+
+import functools
+
+from kubeboot import errors
+from kubeboot.actions.etcd import local as etcd_local
+from kubeboot.components.cluster import cluster_description, drill_machine, identity
+from kubeboot.components.control_plane import control_plane_pods
+from kubeboot.components.etcd import etcd_machine, stacked_etcd
+from kubeboot.engine import journal
+from kubeboot.host import batch_reads
+from kubeboot.host.api import HostView
+
+
+def find(host: HostView) -> errors.Occupied | None:
+    """Return the error that says how to finish this machine's repair or restore, if it has one."""
+    reads = (functools.partial(each, host) for each in (_find_repair, _find_restore))
+    return next(filter(None, batch_reads.read_together(reads)), None)
+
+
+def require_none(host: HostView) -> None:
+    """Raise Occupied if a repair or restore is unfinished on this machine."""
+    if error := find(host):
+        raise error
+
+
+def holds_manifests(error: errors.Occupied) -> bool:
+    """Return whether this is a repair, which undoes other changes of the manifests when it finishes."""
+    return error.reason == "KB_ETCD_REPAIR"
+
+
+def _find_repair(host: HostView) -> errors.Occupied | None:
+    try:
+        etcd_local.unfinished_repair(host)
+    except errors.Occupied as error:
+        return error
+    return None
+
+
+def _find_restore(host: HostView) -> errors.Occupied | None:
+    if host.stat(identity.RESTORED) is None or _has_keys_and_data(host) or drill_machine.is_drill(host):
+        return None
+    return errors.Occupied(
+        f"`kubeboot restore` was started on {host.name} and did not finish",
+        hint="repeat that `kubeboot restore` command with the same backup",
+        reason="KB_RESTORE_UNFINISHED",
+        host=host.name,
+    )
+
+
+def _has_keys_and_data(host: HostView) -> bool:
+    """A restore starts the steps that write the manifests only after it has installed both."""
+    started = {entry.get("step") for entry in journal.read_entries(host)}
+    has_data = stacked_etcd.MANIFEST in started
+    if host.stat(etcd_machine.DESCRIPTION):
+        return has_data
+    if control_plane_pods.API_SERVER not in started:
+        return False
+    spec = None if has_data else cluster_description.read_description(host)
+    return has_data or (spec is not None and spec.etcd.external is not None)

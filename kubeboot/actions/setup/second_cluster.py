@@ -1,0 +1,79 @@
+"""Keeps a recreated first control plane from starting a second cluster with the credentials of the first.
+
+The first cluster's machines would trust it, and their kubelets would stop all pods that it does not know.
+The endpoint may be this machine itself. The other machines still reveal themselves, because their haproxy and
+etcd keep connecting to the lost control plane's address. Only a certificate from the same CA counts as proof.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+
+from kubeboot import errors, timeouts
+from kubeboot.actions.options import InitOptions
+from kubeboot.components.kubelet import serving
+from kubeboot.config import endpoint
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.host.local import LocalView
+from kubeboot.kube.clients.http import Endpoint, Session
+from kubeboot.kube.etcd.etcd_api import PEER_PORT
+from kubeboot.pki import addresses, profiles
+
+_LISTEN_SECONDS = 4.0
+"""haproxy checks a server that is down twice a second."""
+_TIMEOUT = 2.0
+_PARALLEL = 32
+
+
+def refuse(options: InitOptions, host: LocalView, address: str) -> None:
+    """Raise Occupied if the CA and token were prepared for this run, and a cluster already has that CA.
+
+    A machine that has the ServiceAccount key too is resuming its `init`, or is being prepared for a restore.
+    """
+    authority = host.read(f"{profiles.PKI_DIRECTORY}/ca.crt")
+    if not (options.token and authority) or host.stat(f"{profiles.PKI_DIRECTORY}/sa.key"):
+        return
+    if found := _find_member(options.spec, host, address, authority):
+        raise errors.Occupied(
+            f"this cluster already runs at {found}, which has the same CA; no second cluster is created",
+            hint="to replace a control plane, run `sudo kubeboot node remove NAME` on another one, and then "
+            "`sudo kubeboot join ... --control-plane` here; if none is left, use `kubeboot restore FILE`; "
+            "a new cluster needs its own CA, for example from a new run of `kubeboot cloud-init`",
+            reason="KB_CLUSTER_EXISTS",
+        )
+
+
+def _find_member(spec: ClusterSpec, host: LocalView, address: str, authority: bytes) -> str | None:
+    port = spec.api_server.bind_port
+
+    def is_api_server(server: str) -> bool:
+        target = Endpoint(f"https://{server}", authority, tls_server_name=profiles.SERVER_NAME)
+        try:
+            with contextlib.closing(Session(target, host.dial)) as session:
+                session.request("GET", "/version", timeout=_TIMEOUT)  # It responds even without etcd.
+        except errors.KubebootError:
+            return False
+        return True
+
+    def is_member(caller: str) -> bool:
+        servers = (addresses.join(caller, each) for each in (port, spec.load_balancer.port))
+        return serving.problem(host, caller, authority) is None or any(map(is_api_server, servers))
+
+    return _first(is_api_server, _declared_servers(spec, address)) or _first(
+        is_member, host.callers(address, (port, PEER_PORT), timeouts.scaled(_LISTEN_SECONDS))
+    )
+
+
+def _declared_servers(spec: ClusterSpec, address: str) -> Iterable[str]:
+    yield endpoint.control_plane_endpoint(spec, address)
+    virtual_ip = spec.load_balancer.virtual_ip
+    for name in (*spec.api_server.cert_sans, *(virtual_ip.peers if virtual_ip else ())):
+        if not name.startswith("*"):
+            yield addresses.join(name, spec.api_server.bind_port)
+
+
+def _first(matches: Callable[[str], bool], candidates: Iterable[str]) -> str | None:
+    with ThreadPoolExecutor(_PARALLEL) as pool:
+        return next(filter(None, pool.map(lambda each: each if matches(each) else None, candidates)), None)
