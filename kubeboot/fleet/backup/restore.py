@@ -83,6 +83,7 @@ def restore(options: RestoreOptions, emit: Emit, opener: login.OpenHost = login.
                 cluster.lock_machines()
                 cluster.install_packages()
                 cluster.require_members()
+                options.fleet.before_changes(factory.cluster_id)
                 cluster.record_start()
                 cluster.start_first_machine()
                 cluster.join_etcd_machines()
