@@ -6,7 +6,7 @@ import contextlib
 import dataclasses
 import datetime
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from typing import TypeVar
 
 from kubeboot import errors, log
@@ -22,7 +22,8 @@ from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.config.spec import ClusterSpec, NodeOptions
 from kubeboot.fleet.access import admin_api, connect, login
 from kubeboot.fleet.access.connect import ConnectedMachine
-from kubeboot.fleet.discovery import departed, record
+from kubeboot.fleet.discovery import left_out, members, record
+from kubeboot.fleet.discovery.members import Member
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.clients.api import Object
@@ -50,6 +51,7 @@ def diagnose(
         done, failed = _read_all(
             connector, machines, lambda machine: _diagnose(machine, spec, catalogs, nodes)
         )
+        unlisted = () if limit else _find_unlisted(connector, inventory, done, spec)
     findings = [
         dataclasses.replace(finding, hint=_LOCAL_RERUN.sub(_UP, finding.hint))
         for diagnosis in done.values()
@@ -61,8 +63,7 @@ def diagnose(
         kind = Finding if error.reason == errors.Unreachable.reason else NeverCause
         findings.append(kind("NotExamined", message, hint, host=name))
     examined = tuple(name for diagnosis in done.values() for name in diagnosis.machines)
-    if not limit:
-        findings += _unlisted(nodes, {*examined, *map(departed.node_name, machines)})
+    findings += map(_not_examined, unlisted)
     checks = sum(diagnosis.checks for diagnosis in done.values())
     reaches_api = any(diagnosis.reaches_api for diagnosis in done.values())
     return Diagnosis(tuple(findings), checks, examined, _names(machines, done.values()), reaches_api)
@@ -71,7 +72,7 @@ def diagnose(
 def _names(machines: Iterable[Machine], diagnoses: Iterable[Diagnosis]) -> dict[str, str]:
     """Map the addresses and inventory names of the machines to their Node names."""
     names = {
-        alias: departed.node_name(machine)
+        alias: members.node_name(machine)
         for machine in machines
         for alias in (machine.name, machine.address or machine.access.host)
         if alias
@@ -114,11 +115,26 @@ def _diagnose(
     return examination.examine(requested, ADMIN_CONF, access)
 
 
-def _unlisted(nodes: Iterable[Object], listed: set[str]) -> Iterator[Finding]:
-    for name in (node["metadata"]["name"] for node in nodes):
-        if name not in listed:
-            hint = "add it to the inventory and run kubeboot up, or run `sudo kubeboot doctor` on it"
-            yield Finding("NotExamined", "the Node is not in the inventory", hint, "warning", name)
+def _find_unlisted(
+    connector: connect.Connector, inventory: Inventory, read: Container[str], spec: ClusterSpec
+) -> tuple[Member, ...]:
+    """Return the members that the inventory lacks, as a control plane that has been `read` lists them."""
+    reached = [connector.reuse(machine) for machine in inventory.machines if machine.name in read]
+    try:
+        plane, api = admin_api.choose([machine for machine in reached if machine.role == "control_plane"])
+        with contextlib.closing(api):
+            if api.readiness_problem() is not None:
+                return ()
+            found = members.read(api, cluster.cluster_spec(api), plane.view())
+    except errors.KubebootError:
+        return ()
+    return left_out.find(found, inventory.machines, {each.name: each.facts for each in reached}, spec)
+
+
+def _not_examined(member: Member) -> Finding:
+    message = "the Node is not in the inventory" if member.node else f"the inventory lacks {member.label}"
+    hint = "add it to the inventory and run kubeboot up, or run `sudo kubeboot doctor` on it"
+    return Finding("NotExamined", message, hint, "warning", member.name)
 
 
 def collect_parts(
@@ -132,11 +148,13 @@ def collect_parts(
 
     with connect.Connector(lambda event: None, opener) as connector:
         done, failed = _read_all(connector, inventory.select(limit), collect)
+        unlisted = () if limit else _find_unlisted(connector, inventory, done, ClusterSpec())
     if failed and not done:
         raise next(iter(failed.values()))
     parts = {f"{name}/{part}": text for name, (own, _) in done.items() for part, text in own.items()}
     problems = [f"{name}: {problem}" for name, (_, missed) in done.items() for problem in missed]
     problems += (f"{name}: {error.message.removeprefix(f'{name}: ')}" for name, error in failed.items())
+    problems += (f"{member.label}: not in the inventory" for member in unlisted)
     return parts, problems
 
 

@@ -68,6 +68,12 @@ class Machine:
     """The socket according to kubespray's variables. An existing Node may use a different one."""
     removed_labels: tuple[str, ...] = ()
     """The labels that the inventory sets to `null`."""
+    machine_id: str = dataclasses.field(default="", compare=False)
+    """In the stored inventory: the /etc/machine-id with which the machine has joined."""
+    member_name: str = dataclasses.field(default="", compare=False)
+    """In the stored inventory: the name with which the machine has joined."""
+    is_discovered: bool = dataclasses.field(default=False, compare=False)
+    """Whether --from has added this member to the machines that `up` has stored."""
 
     @property
     def role(self) -> Role:
@@ -96,6 +102,8 @@ class Inventory:
     """The names of the ignored variables that have kubespray's default or belong to a disabled feature."""
     added_to_groups: Mapping[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
     """The members of `groups` that kubespray adds at run time, and that are not in the inventory's files."""
+    is_from_cluster: bool = False
+    """Whether the cluster has listed the machines, so that omitting one does not request its removal."""
 
     def with_role(self, role: Role) -> tuple[Machine, ...]:
         """Return the machines with this main role."""
@@ -162,6 +170,7 @@ def unsafe_values(machine: Machine) -> Iterator[str]:
     for what, is_valid, value in (
         ("name", is_name, machine.name),
         ("Node name", is_name, machine.node_name),
+        ("member name", is_name, machine.member_name or None),
         ("host", is_host, access.host),
         ("user", is_user, access.user),
         ("address", is_host, machine.address),

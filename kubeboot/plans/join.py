@@ -23,6 +23,7 @@ from kubeboot.components.load_balancer import (
     haproxy_machine,
     haproxy_stand_in,
     keepalived,
+    registration,
 )
 from kubeboot.components.load_balancer.haproxy import MANIFEST, Backend
 from kubeboot.components.network import coredns, flannel
@@ -211,6 +212,7 @@ def plan_load_balancer(spec: ClusterSpec, node: NodeSettings, source: Source, cl
         *every_machine.steps(spec, node, source),
         *certificates.worker_steps(node, cluster.authority),
         *haproxy_machine.steps(spec, node, cluster.authority),
+        registration.register_step(node),
         *haproxy.steps(spec, node, known_backends(cluster), catalog),
         *keepalived.steps(spec, node, catalog),
         artifacts.binary_step("kubelet/kubectl", node, catalog, source, "kubectl"),

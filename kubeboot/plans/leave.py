@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 
 from kubeboot import errors
-from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
+from kubeboot.components.load_balancer import haproxy_kubeadm_nodes, registration
 from kubeboot.components.node import cleanup, server_clients
 from kubeboot.components.node import drain as drain_component
 from kubeboot.components.node import leave as leave_component
@@ -19,6 +19,7 @@ from kubeboot.engine.step import CLUSTER, Blocked, Step, StepRef, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.objects.machine_identity import MachineIdentity
+from kubeboot.kube.records import load_balancers
 from kubeboot.steps import undo
 
 LOCAL_VOLUMES = "remove/local-volumes"
@@ -130,6 +131,12 @@ def plan_removal(host: str, leaving: LeavingMachine, drain_seconds: float | None
     )
     title = f"{node}: remove it from the cluster"
     return Plan("node-remove", title, (*drain, *leave, delete_pods), {host: "control_plane"})
+
+
+def plan_load_balancer_removal(host: str, entry: load_balancers.Entry) -> Plan:
+    """Plan the removal of a dedicated load balancer, which is in neither etcd nor the list of Nodes."""
+    step = registration.deregister_step("remove", entry)
+    return Plan("node-remove", f"{entry.name}: remove it from the cluster", (step,), {host: "control_plane"})
 
 
 def _refuse_kubelet(node: str, requires: frozenset[StepRef]) -> tuple[Step, ...]:

@@ -32,6 +32,7 @@ _DIAL_TIMEOUT = 3.5
 _PATIENCE, _INTERVAL = 3.0, 0.25
 """Seconds. A load balancer needs a few health checks to notice an API server that has just started."""
 _CLUSTER_INFO = f"/api/v1/namespaces/{rbac.KUBE_PUBLIC}/configmaps/{configmaps.CLUSTER_INFO}"
+_LISTEN_TIMEOUT = 2.0
 
 
 def check(api: ApiView, host: HostView, spec: ClusterSpec, emit: Emit, *, waits: bool) -> str:
@@ -125,3 +126,12 @@ def read_cluster_id(config: Kubeconfig, dial: http.Dialler = http.dial_directly)
 
     with contextlib.closing(client.from_kubeconfig(kubeconfig.encode(config), dial_briefly)) as api:
         return cluster.read_identity(api)
+
+
+def is_listening(host: HostView, address: str, port: int) -> bool:
+    """Return whether the machine can open a connection to this port."""
+    try:
+        host.dial(address, port, timeouts.extended(_LISTEN_TIMEOUT)).close()
+    except (OSError, errors.Unreachable):
+        return False
+    return True

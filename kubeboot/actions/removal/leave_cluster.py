@@ -8,12 +8,12 @@ from collections.abc import Iterable, Mapping
 from kubeboot import errors
 from kubeboot.actions.machine import cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess
-from kubeboot.actions.removal import own_cluster
+from kubeboot.actions.removal import load_balancer, own_cluster
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.cluster import drill_machine
 from kubeboot.components.etcd import etcd_machine, external_etcd, local_member
 from kubeboot.components.etcd.stored_members import read_stored_members
-from kubeboot.components.load_balancer import haproxy, haproxy_machine
+from kubeboot.components.load_balancer import haproxy, haproxy_machine, registration
 from kubeboot.components.node.server_clients import CheckedClients
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step
@@ -53,8 +53,18 @@ def plan_leaving(
     if etcd_machine.read_description(host) is not None:
         return _leave_etcd_machine(host, dialler, force)
     if host.stat(haproxy_machine.KUBECONFIG):
-        return LeavePlan(remark="kubeboot cannot check that another load balancer serves the endpoint")
+        return _leave_load_balancer(host, dialler)
     return _leave_control_plane(host, dialler, force) if own_cluster.is_control_plane(host) else LeavePlan()
+
+
+def _leave_load_balancer(host: HostView, dialler: http.Dialler) -> LeavePlan:
+    remark = "kubeboot cannot check that another load balancer serves the endpoint"
+    found = load_balancer.find_own(host, dialler)
+    if found is None:
+        advice = f"run `kubeboot node remove {host.name}` on a control plane"
+        return LeavePlan(remark=f"{remark}; if the cluster still lists this one, {advice}")
+    entry, api = found
+    return LeavePlan((registration.deregister_step("leave", entry),), ClusterAccess(api), remark)
 
 
 def _leave_control_plane(host: HostView, dialler: http.Dialler, force: bool) -> LeavePlan:

@@ -11,7 +11,7 @@ from kubeboot.actions.etcd import member
 from kubeboot.actions.machine import affiliation, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import ADMIN_CONF, NodeRemoveOptions, NodeRemoveResult
-from kubeboot.actions.removal import own_cluster
+from kubeboot.actions.removal import load_balancer, own_cluster
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.etcd import external_etcd, local_member
@@ -42,9 +42,10 @@ def remove(options: NodeRemoveOptions, emit: Emit) -> NodeRemoveResult:
     host, api, etcd = cluster.host, cluster.api, cluster.etcd
     removed = find_removed_node(options.node, api, etcd.members() if cluster.stacked else ())
     _require_another(removed, cluster)
-    if not removed.exists:
-        emit(Notice("info", f"there is no Node and no etcd member named {options.node}"))
-    plan, access = _plan(options, cluster, removed), ClusterAccess(api, etcd)
+    plan = (
+        _plan(options, cluster, removed) if removed.exists else _plan_other(options, cluster, removed, emit)
+    )
+    access = ClusterAccess(api, etcd)
     if options.dry_run:
         dry_run(plan, host.name, host, api, emit, cluster=access)
         return NodeRemoveResult(0, 0, 0.0, 0)
@@ -139,6 +140,18 @@ def _plan(options: NodeRemoveOptions, cluster: _Cluster, removed: RemovedNode) -
     drain_seconds = None if options.force else options.drain_timeout.total_seconds()
     title = f"{removed.name}: remove it from {affiliation.describe(cluster_spec(cluster.api))}"
     return dataclasses.replace(leave.plan_removal(cluster.host.name, leaving, drain_seconds), title=title)
+
+
+def _plan_other(options: NodeRemoveOptions, cluster: _Cluster, removed: RemovedNode, emit: Emit) -> Plan:
+    """Plan for a load balancer, or for a machine of which the cluster has no trace."""
+    plan, spec, host = _plan(options, cluster, removed), cluster_spec(cluster.api), cluster.host
+    if entry := load_balancer.find_meant(options.node, cluster.api, spec):
+        load_balancer.check_removal(entry, spec, host, emit, force=options.force)
+        return dataclasses.replace(leave.plan_load_balancer_removal(host.name, entry), title=plan.title)
+    emit(Notice("info", f"there is no Node and no etcd member named {options.node}"))
+    entry = load_balancer.unregistered(options.node, spec)
+    steps = leave.plan_load_balancer_removal(host.name, entry).steps if entry else ()
+    return dataclasses.replace(plan, steps=(*plan.steps, *steps))
 
 
 def local_api_or_endpoint(host: HostView, kubeconfig: str) -> Client:

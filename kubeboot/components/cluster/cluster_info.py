@@ -14,6 +14,7 @@ from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects import configmaps, environment
+from kubeboot.kube.records import load_balancers
 from kubeboot.steps import objects
 
 NAMESPACES = ("default", rbac.KUBE_PUBLIC, rbac.KUBE_SYSTEM)
@@ -100,7 +101,8 @@ def steps(
         on=CLUSTER,
         requires=frozenset({*requires, _IDS[configmaps.KUBEBOOT]}),
     )
-    balancers = rbac.load_balancer_objects() if spec.load_balancer.mode == "machines" else ()
+    has_balancers = spec.load_balancer.mode == "machines"
+    balancers = (load_balancers.CONFIG_MAP, *rbac.load_balancer_objects()) if has_balancers else ()
     return (
         *(objects.ensure_object(_namespace(name), requires=requires) for name in NAMESPACES),
         *(_object_step(obj, requires) for obj in (*rbac.objects(), *balancers)),

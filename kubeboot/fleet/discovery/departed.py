@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import datetime
 import ipaddress
 from collections.abc import Iterable
@@ -11,8 +12,10 @@ from kubeboot.actions.machine import affiliation, membership
 from kubeboot.config import syntax
 from kubeboot.config.node import NODE_ROLES
 from kubeboot.fleet.access.connect import ConnectedMachine, Connector
-from kubeboot.fleet.discovery import discover, record
+from kubeboot.fleet.discovery import discover, members, record
 from kubeboot.fleet.discovery.discover import Cluster
+from kubeboot.fleet.discovery.members import Members
+from kubeboot.fleet.discovery.members import node_name as node_name
 from kubeboot.host import model
 from kubeboot.inventory.ansible import NODE_NAME_VARIABLE
 from kubeboot.inventory.model import Inventory, Machine, inventory_error
@@ -26,19 +29,31 @@ _LEASE_SECONDS = 40.0
 """How long a Node's Lease is valid. Kubelets renew it every ten seconds."""
 
 
-def find_removed(cluster: Cluster, inventory: Inventory, connector: Connector) -> tuple[Machine, ...]:
-    """Return the machines that an earlier run stored in the cluster and that left the inventory."""
-    stored, names = record.read_machines(cluster.api), {machine.name for machine in inventory.machines}
+def find_removed(
+    cluster: Cluster, found: Members, inventory: Inventory, connector: Connector
+) -> tuple[Machine, ...]:
+    """Return the machines that an earlier run stored in the cluster and that left the inventory.
+
+    Nothing remains to be removed of a machine whose place another member has taken.
+    """
+    if inventory.is_from_cluster:
+        return ()
+    names = {machine.name for machine in inventory.machines}
+    stored = [_identified(m, found) for m in found.stored if m.name not in names and not found.successor(m)]
     left = not_in_inventory(cluster, stored, inventory)
-    left = _without_moved(cluster, left, stored, inventory, connector) if left else ()
-    removed = tuple(
-        m
-        for m in stored
-        if m in left or (m.name not in names and _is_replaced(cluster, m, inventory, connector))
-    )
+    left = _without_moved(found, left, inventory, connector) if left else ()
+    removed = tuple(m for m in stored if m in left or _is_replaced(cluster, m, inventory, connector))
     if removed:
         _require_own_inventory(cluster, inventory.machines, connector)
     return tuple(record.with_common_ssh_options(machine, inventory) for machine in removed)
+
+
+def _identified(stored: Machine, found: Members) -> Machine:
+    """Add what the cluster knows about the machine. An earlier version recorded no identity."""
+    if stored.name in found.removed:
+        return dataclasses.replace(stored, member_name=members.recorded_name(stored))
+    member = found.of_stored.get(stored.name)
+    return dataclasses.replace(stored, member_name=member.name) if member and stored.machine_id else stored
 
 
 def _require_own_inventory(cluster: Cluster, machines: Iterable[Machine], connector: Connector) -> None:
@@ -47,30 +62,26 @@ def _require_own_inventory(cluster: Cluster, machines: Iterable[Machine], connec
 
 
 def _without_moved(
-    cluster: Cluster,
-    left: Iterable[Machine],
-    stored: Iterable[Machine],
-    inventory: Inventory,
-    connector: Connector,
+    found: Members, left: Iterable[Machine], inventory: Inventory, connector: Connector
 ) -> tuple[Machine, ...]:
     """Drop the machines that are still in the inventory under another name and address (by machine ID)."""
-    known = {machine.name for machine in stored}
+    known = {machine.name for machine in found.stored}
     reached = connector.connect_all(m for m in inventory.machines if m.name not in known).machines
-    present = [node for machine in reached if (node := cluster.node_of(machine.facts)) is not None]
-    return tuple(
-        m for m in left if not any(_share_address(_addresses(cluster, m), node.addresses) for node in present)
-    )
+    matches = ((found.identify(each.entry, each.facts), each.facts) for each in reached)
+    present = {member for member, facts in matches if member and member.machine_id in ("", facts.machine_id)}
+    return tuple(machine for machine in left if found.of_stored.get(machine.name) not in present)
 
 
 def _is_replaced(cluster: Cluster, machine: Machine, inventory: Inventory, connector: Connector) -> bool:
     """Return whether the inventory has a different machine (by machine ID) at this machine's address."""
     node = _node_by_name(cluster, machine)
-    if node is None or not node.machine_id:
+    machine_id = node.machine_id if node else machine.machine_id if machine.role == "etcd" else ""
+    if not machine_id:
         return False
     own = _addresses(cluster, machine)
     successors = [each for each in inventory.machines if not own.isdisjoint(_addresses(cluster, each))]
     reached = connector.connect_all(successors).machines
-    return bool(reached) and all(each.facts.machine_id != node.machine_id for each in reached)
+    return bool(reached) and all(each.facts.machine_id != machine_id for each in reached)
 
 
 def find_demoted(cluster: Cluster, machines: Iterable[Machine], connector: Connector) -> tuple[Machine, ...]:
@@ -93,9 +104,19 @@ def find_demoted(cluster: Cluster, machines: Iterable[Machine], connector: Conne
 
 def is_still_there(cluster: Cluster, reached: ConnectedMachine, inventory: Inventory) -> bool:
     """Return whether a removed machine's address still leads to it, and not to a machine that must stay."""
-    if not affiliation.classify(reached.view(), cluster.known).may_reset:
+    view, stored = reached.view(), reached.entry
+    if stored.machine_id not in ("", reached.facts.machine_id):
         return False
-    own, expected = cluster.node_of(reached.facts), _node_by_name(cluster, reached.entry)
+    roles = NODE_ROLES if stored.role in NODE_ROLES else (stored.role,)
+    if affiliation.read_files(view).role not in (None, *roles):
+        return False
+    if not affiliation.classify(view, cluster.known).may_reset:
+        return False
+    own, expected = cluster.node_of(reached.facts), _node_by_name(cluster, stored)
+    if own is not None and (
+        stored.member_name or (expected and _share_address(own.addresses, expected.addresses))
+    ):
+        return own == expected
     if own is not None:
         return own == expected or own.name not in {node_name(machine) for machine in inventory.machines}
     return expected is None or expected.machine_id in ("", reached.facts.machine_id)
@@ -116,6 +137,11 @@ def find_node(
         return own
     addresses, same_name = known_addresses(machine, connected), _node_by_name(cluster, machine)
     at_address = [peer for peer in cluster.surroundings.peers if _share_address(addresses, peer.addresses)]
+    taken = {_normalized(text) for peer in at_address for text in peer.addresses}
+    free = tuple(text for text in addresses if text not in taken)
+    placeholder = kube_cluster.NodeInfo(members.recorded_name(machine), addresses=free)
+    if machine.member_name and not (same_name and same_name.control_plane and is_ready(cluster, same_name)):
+        return same_name or placeholder
     silent = [peer for peer in at_address if not is_ready(cluster, peer)]
     if same_name in silent:
         return same_name
@@ -124,17 +150,14 @@ def find_node(
     if not silent:
         has_address = connected is not None or machine.address is not None
         if same_name is None and has_address:
-            taken = {_normalized(text) for peer in at_address for text in peer.addresses}
-            return kube_cluster.NodeInfo(
-                node_name(machine), addresses=tuple(text for text in addresses if text not in taken)
-            )
+            return placeholder
         if same_name and (not same_name.addresses or not (has_address or is_ready(cluster, same_name))):
             return same_name
     raise _unknown_node(machine, addresses)
 
 
 def _node_by_name(cluster: Cluster, machine: Machine) -> kube_cluster.NodeInfo | None:
-    name = node_name(machine)
+    name = members.recorded_name(machine)
     return next((peer for peer in cluster.surroundings.peers if peer.name == name), None)
 
 
@@ -158,11 +181,6 @@ def _addresses(cluster: Cluster, machine: Machine) -> frozenset[str]:
     name = node_name(machine)
     nodes = (peer for peer in cluster.surroundings.peers if peer.name == name)
     return own or frozenset(_normalized(text) for node in nodes for text in node.addresses)
-
-
-def node_name(machine: Machine) -> str:
-    """Return the name that a new Node for the machine would get."""
-    return (machine.node_name or machine.name).lower()
 
 
 def require_node_names(

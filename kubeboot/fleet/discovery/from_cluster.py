@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from kubeboot import errors
-from kubeboot.actions.machine import cluster_access
+from kubeboot.actions.machine import affiliation, cluster_access
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import existing_settings
 from kubeboot.artifacts.api import Catalog
@@ -17,7 +17,7 @@ from kubeboot.components.cluster import drill_machine, identity
 from kubeboot.config import included_files
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.access import connect, login
-from kubeboot.fleet.discovery import departed, record
+from kubeboot.fleet.discovery import departed, members, reachable, record
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts, machine_addresses
 from kubeboot.inventory import ansible, host_keys
@@ -40,6 +40,7 @@ class StoredFleet:
     """Host keys that other workstations verified, by the machines' names in known-hosts files."""
     origin: Facts
     """The facts of the control plane from which all this was read."""
+    is_restored: bool = False
 
 
 def fetch(where: str, opener: login.OpenHost = login.open_host) -> StoredFleet:
@@ -59,21 +60,24 @@ def fetch(where: str, opener: login.OpenHost = login.open_host) -> StoredFleet:
             )
         api = _connect(host)
         spec, stored = _without_local_files(cluster.cluster_spec(api)), record.read_record(api)
-        machines = stored.machines or _machines_of_nodes(api, origin)
+        machines = _read_machines(api, spec, origin, opener)
+        is_restored = host.stat(identity.RESTORED) is not None
     has_etcd_machines = any(machine.role == "etcd" for machine in machines)
     settings = {**_settings(spec, has_etcd_machines=has_etcd_machines), "node": stored.node}
-    inventory = Inventory(where, machines, _groups(machines), settings)
-    return StoredFleet(inventory, stored.catalogs, host_keys.keys_by_host(stored.host_keys), origin.facts)
+    inventory = Inventory(where, machines, _groups(machines), settings, is_from_cluster=True)
+    keys = host_keys.keys_by_host(stored.host_keys)
+    return StoredFleet(inventory, stored.catalogs, keys, origin.facts, is_restored)
 
 
 def read_inventory(api: ApiView) -> tuple[Inventory, Mapping[str, tuple[str, ...]], str]:
     """Read the machines, their host keys and the cluster's name through the API alone.
 
-    If `up` has never run, the machines are the Nodes, with the logins in the user's ssh_config.
+    Members that `up` has not stored get the logins in the user's ssh_config.
     """
-    name, stored = cluster.cluster_spec(api).cluster_name, record.read_record(api)
-    machines = stored.machines or tuple(_machine_of(node, Access()) for node in cluster.list_nodes(api))
-    inventory = Inventory(f"the cluster {name}", machines, _groups(machines))
+    spec, stored = cluster.cluster_spec(api), record.read_record(api)
+    origin = reachable.Origin(spec, Access(), lambda node: departed.is_reporting(api, node, None))
+    name, machines = spec.cluster_name, reachable.machines(members.read(api, spec, None), origin)
+    inventory = Inventory(f"the cluster {name}", machines, _groups(machines), is_from_cluster=True)
     return inventory, host_keys.keys_by_host(stored.host_keys), name
 
 
@@ -92,6 +96,8 @@ def require_listed(stored: StoredFleet, opener: login.OpenHost = login.open_host
     Otherwise it may describe the original of a restored copy, in which even the names can be the same.
     """
     where, planes = stored.inventory.source, stored.inventory.with_role("control_plane")
+    if stored.is_restored:
+        planes = tuple(machine for machine in planes if not machine.is_discovered)
     if _ssh_target(machine_at(where)) in map(_ssh_target, planes):
         return
     with connect.connect_all(planes, lambda event: None, opener) as connected:
@@ -150,29 +156,16 @@ def machine_at(where: str) -> Machine:
     return Machine(address["host"].strip("[]"), frozenset({"control_plane"}), access)
 
 
-def _machines_of_nodes(api: ApiView, origin: connect.ConnectedMachine) -> tuple[Machine, ...]:
-    """Return a machine for each Node, with the control plane's login, if no inventory was stored.
-
-    In a restored cluster, a worker that does not report may still be a machine of the original.
-    """
-    is_restored, now = origin.host.stat(identity.RESTORED) is not None, time.time() + origin.clock_offset
-    return tuple(
-        _machine_of(node, origin.entry.access)
-        for node in cluster.list_nodes(api)
-        if node.control_plane or not is_restored or departed.is_reporting(api, node.name, now)
+def _read_machines(
+    api: ApiView, spec: ClusterSpec, plane: connect.ConnectedMachine, opener: login.OpenHost
+) -> tuple[Machine, ...]:
+    """Return the cluster's machines. Those that `up` has not stored get the control plane's login."""
+    view, now = plane.view(), time.time() + plane.clock_offset
+    known = affiliation.read_known(view, affiliation.ask(api))
+    origin = reachable.Origin(
+        spec, plane.entry.access, lambda node: departed.is_reporting(api, node, now), known, opener
     )
-
-
-def _machine_of(node: cluster.NodeInfo, access: Access) -> Machine:
-    address = next(iter(node.addresses), None)
-    return record.validated(
-        Machine(
-            node.name,
-            frozenset({"control_plane" if node.control_plane else "worker"}),
-            dataclasses.replace(access, host=address or node.name),
-            address=address,
-        )
-    )
+    return reachable.machines(members.read(api, spec, view), origin)
 
 
 def _groups(machines: tuple[Machine, ...]) -> dict[str, tuple[str, ...]]:

@@ -175,6 +175,7 @@ def with_common_ssh_options(machine: Machine, inventory: Inventory) -> Machine:
 
 def _data(machine: Machine) -> dict[str, Any]:
     access, node = machine.access, machine.node
+    joined = {"machine_id": machine.machine_id, "member_name": machine.member_name}
     return {
         "name": machine.name,
         "roles": sorted(GROUPS[role] for role in machine.roles),
@@ -184,6 +185,7 @@ def _data(machine: Machine) -> dict[str, Any]:
         "bundle": machine.bundle,
         "node_name": machine.node_name,
         **({"cri_socket": node.cri_socket} if node.cri_socket else {}),
+        **(joined if machine.machine_id else {}),
         "access": {
             "host": access.host or (machine.address if access.local else None),
             "user": access.user,
@@ -237,4 +239,6 @@ def _machine(data: Mapping[str, Any]) -> Machine:
         ),
         bundle=data.get("bundle"),
         node_name=_node_name(data.get("node_name")),
+        machine_id=str(data.get("machine_id", "")),
+        member_name=str(data.get("member_name", "")),
     )

@@ -23,7 +23,7 @@ def rotate(options: RotateOptions, emit: Emit, opener: login.OpenHost = login.op
     def change(run: FleetRun, locks: Locks) -> None:
         begin.connect(run, options.subject)
         record, pairs = begin.begin(run, options)
-        tasks = staged_run.plan_tasks(run, "KB_ROTATION")
+        tasks = begin.plan_tasks(run, record)
         rotation = _KINDS.get(options.subject, ClusterRotation)(run, tasks, record, pairs)
         rotation.run(rotation.stages(options.until), locks)
 

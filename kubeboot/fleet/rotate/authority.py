@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterator
 from functools import partial
 
 from kubeboot.actions.machine import cluster_access
 from kubeboot.components.rotation.rotation_steps import Use
 from kubeboot.config.node import NODE_ROLES
 from kubeboot.engine.plan import Plan
-from kubeboot.fleet.rotate import checks
+from kubeboot.fleet.discovery import left_out, members
+from kubeboot.fleet.rotate import begin, checks
 from kubeboot.fleet.rotate.stages import ClusterRotation
 from kubeboot.fleet.runs.batches import worker_batches
-from kubeboot.fleet.runs.staged_run import RunStopped, Stage, node_of, plan_tasks
+from kubeboot.fleet.runs.staged_run import RunStopped, node_of, plan_tasks
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.pki import build
@@ -22,10 +22,6 @@ from kubeboot.plans import rotation_ca as plans
 
 class KubernetesCaRotation(ClusterRotation):
     """A rotation of `ca`. It affects every machine, so none may be left out."""
-
-    def _forward_stages(self, until: str) -> Iterator[Stage]:
-        yield Stage(self._require_renewed_elsewhere)
-        yield from super()._forward_stages(until)
 
     def finish(self) -> None:
         self._spread_dns()
@@ -85,9 +81,8 @@ class KubernetesCaRotation(ClusterRotation):
         return self._with_role("load_balancer", "worker")
 
     def _require_renewed_elsewhere(self) -> None:
-        """Stop if a Node is not part of this run, because it would be locked out of the cluster."""
-        if others := self._unreached_nodes():
-            raise RunStopped(
-                f"these Nodes are not part of this run and would be locked out: {', '.join(others)}; "
-                "specify all machines with -i or --from, and remove those that are unreachable"
-            )
+        """Stop if a machine has joined during this run, because it may have only the old CA."""
+        cluster = self._cluster
+        current = members.read(cluster.api, cluster.facts.spec, cluster.lead.view())
+        if absent := [each for each in self._run.find_absent(self._tasks, current) if each.role != "etcd"]:
+            raise RunStopped(f"{begin.describe_lockout(absent)}; {left_out.remedy(absent)}")

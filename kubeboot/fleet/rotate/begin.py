@@ -3,18 +3,29 @@
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Mapping, Sequence
 
 from kubeboot import errors
 from kubeboot.components.rotation import rotation_steps, secret_encryption
 from kubeboot.components.rotation.rotation_steps import Pairs
+from kubeboot.config.node import Role
+from kubeboot.fleet.discovery import left_out, members
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.options import RotateOptions
+from kubeboot.fleet.runs import staged_run
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import require_cluster, use_version
+from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.records.change_record import started_now
 from kubeboot.kube.records.rotation_record import Rotation
 from kubeboot.pki import build
 from kubeboot.preflight import external_etcd
+
+_LOCKED_OUT: Mapping[str, tuple[Role, ...]] = {
+    rotation_steps.CA: ("control_plane", "worker", "load_balancer"),
+    rotation_steps.SA: ("control_plane", "load_balancer"),
+}
+"""The members that a rotation locks out unless it reaches them. The other rotations need control planes."""
 
 
 def connect(run: FleetRun, subject: str, *, dry_run: bool = False) -> None:
@@ -34,6 +45,26 @@ def begin(run: FleetRun, options: RotateOptions) -> tuple[Rotation, Pairs | None
     if record.subject == rotation_steps.CA and pairs and not (record.undone or record.has_begun("sign")):
         rotation_steps.require_bridge(pairs)
     return record, pairs
+
+
+def plan_tasks(run: FleetRun, record: Rotation) -> dict[str, Task]:
+    """Return each machine's task. Raise KB_ROTATION unless the run has every member that needs the change."""
+    tasks = staged_run.plan_tasks(run, "KB_ROTATION")
+    if record.has_begun("clean") or (record.undone and not record.has_begun("sign")):
+        return tasks
+    roles = _LOCKED_OUT.get(record.subject, ("control_plane",))
+    if absent := [member for member in run.find_absent(tasks, run.members) if member.role in roles]:
+        raise errors.KubebootError(
+            f"{describe_lockout(absent)}; nothing was changed",
+            hint=f"start them, and use --from or {left_out.remedy(absent)}",
+            reason="KB_ROTATION",
+        )
+    return tasks
+
+
+def describe_lockout(absent: Sequence[members.Member]) -> str:
+    """Return why a rotation does not continue without these members."""
+    return f"these members are not part of this run and would be locked out: {members.describe(absent)}"
 
 
 def _record_and_pairs(run: FleetRun, options: RotateOptions) -> tuple[Rotation, Pairs | None]:

@@ -48,15 +48,17 @@ def plan(options: RotateOptions, emit: Emit, opener: login.OpenHost = login.open
     with staged_run.preview_cluster(purpose.ROTATION, options.fleet, emit, opener) as run:
         begin.connect(run, options.subject, dry_run=True)
         record, _ = begin.begin(run, options)
-        staged_run.plan_tasks(run, "KB_ROTATION")  # refuses machines that are not in the cluster
+        tasks = begin.plan_tasks(run, record)
         api = staged_run.require_cluster(run).api
         planes = [name for name, machine in run.selected.items() if machine.role == "control_plane"]
         is_front_proxy = options.subject == rotation_steps.FRONT_PROXY
         has_aggregated = is_front_proxy and bool(checks.aggregated_services(api))
         stops_etcd = options.subject == rotation_steps.ETCD
+        balancers = [name for name, task in tasks.items() if task.machine.role == "load_balancer"]
+        restarted = (*planes, *(balancers if options.subject == rotation_steps.CA else ()))
         gaps = [
             each.message
-            for each in outages.find(run, planes, "restarts its components", stops_etcd=stops_etcd)
+            for each in outages.find(run, restarted, "restarts its components", stops_etcd=stops_etcd)
         ]
     roles = ("worker", "load_balancer") if options.subject in (rotation_steps.SA, rotation_steps.CA) else ()
     others = [name for name, machine in run.selected.items() if machine.role in roles]

@@ -18,7 +18,7 @@ from kubeboot.steps import objects
 def create(
     cluster: Cluster, machines: Sequence[Machine], factory: TaskFactory, verified_keys: KnownHostsLines
 ) -> Task:
-    """Return the task. `machines` includes those that have left the inventory and are still to be reset."""
+    """Return the task."""
     secret = record.secret(
         cluster.api, machines, verified_keys, factory.sources.catalogs(), factory.spec.node
     )

@@ -11,7 +11,7 @@ from kubeboot.components.etcd import joining_member
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import StepFinished
 from kubeboot.fleet.access.connect import Connector
-from kubeboot.fleet.discovery import departed, machine_state
+from kubeboot.fleet.discovery import machine_state, members
 from kubeboot.fleet.discovery.discover import Cluster, Discovery
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host import batch_reads, model
@@ -43,7 +43,7 @@ def require_possible(task: Task, cluster: Cluster, inventory: Inventory, connect
     moved_machine.require_original(task.machine.host, task.on, task.former_addresses, authority)
     address, peers = task.node.address if task.node else "", cluster.surroundings.peers
     owners = {peer.name for peer in peers if address in peer.addresses} - {task.on}
-    reached = connector.connect_all(m for m in inventory.machines if departed.node_name(m) in owners).machines
+    reached = connector.connect_all(m for m in inventory.machines if members.node_name(m) in owners).machines
     elsewhere = [
         cluster.node_of(machine.facts)
         for machine in reached

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import itertools
 import threading
 import time
@@ -22,13 +23,17 @@ from kubeboot.fleet.access.connect import ConnectedMachine, Connector, ConnectRe
 from kubeboot.fleet.discovery import (
     departed,
     discover,
+    left_out,
     machine_state,
+    next_record,
     owners_etcd,
     owners_parts,
     record,
     topology,
 )
+from kubeboot.fleet.discovery import members as cluster_members
 from kubeboot.fleet.discovery.discover import Cluster, Discovery
+from kubeboot.fleet.discovery.members import Member, Members
 from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.fleet.runs import etcd, execute, hooks, kubespray_settings, last_task, moves
 from kubeboot.fleet.runs.delivery import ArtifactSources
@@ -36,9 +41,10 @@ from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.hooks import Hooks
 from kubeboot.fleet.runs.purpose import UP, Purpose
-from kubeboot.fleet.runs.results import MachineResults, run_finished
+from kubeboot.fleet.runs.results import GOOD, MachineResults, run_finished
 from kubeboot.fleet.runs.tasks import Task, TaskFactory
 from kubeboot.host import batch_reads
+from kubeboot.host.model import Facts
 from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.clients.cached import ReadCache
@@ -236,6 +242,8 @@ class FleetRun:
         self.arrivals = NewMachines()
         self._installations: dict[str, tuple[Step, Cluster | None]] = {}
         """The step that installs each machine's missing packages, and the cluster used for that check."""
+        self._facts: dict[str, Facts] = {each.name: each.facts for each in self.discovered.machines}
+        """The facts of the machines that have been discovered or planned."""
         self.results.fail(self.discovered.failures)
         selected = self.options.inventory.select(self.options.limit)
         names = {machine.name for machine in selected}
@@ -244,6 +252,45 @@ class FleetRun:
         contacted = {*self.discovered.failures, *(reached.name for reached in self.discovered.machines)}
         self.pending = tuple(machine for machine in selected if machine.name not in contacted)
         """Selected machines still to be connected: workers, load balancers and slow control planes."""
+
+    @functools.cached_property
+    def members(self) -> Members:
+        """The cluster's members before this run."""
+        found = self.cluster
+        if found is None:
+            return Members()
+        return cluster_members.read(found.api, found.facts.spec, found.lead.view(), found.surroundings.peers)
+
+    @functools.cached_property
+    def departed(self) -> tuple[Machine, ...]:
+        """The machines that left the inventory, and that this run offers to remove."""
+        options = self.options
+        if (
+            self.cluster is None
+            or options.limit
+            or options.from_addresses
+            or not self.purpose.changes_settings
+        ):
+            return ()
+        return departed.find_removed(self.cluster, self.members, options.inventory, self.connector)
+
+    @functools.cached_property
+    def left_out(self) -> tuple[Member, ...]:
+        """The members that are neither in the inventory nor among the `departed`."""
+        facts = left_out.read_doubtful(self.members, self.machines, self.connector) | self._facts
+        missing = left_out.find(self.members, self.options.inventory.machines, facts, self.given_spec)
+        leaving = {self.members.of_stored.get(machine.name) for machine in self.departed}
+        return tuple(member for member in missing if member not in leaving)
+
+    def report_left_out(self) -> None:
+        """Name the members that this run does not work on."""
+        left_out.report(self.left_out, self.options.inventory, self.runner.emit)
+        left_out.report_limit(self.options.inventory, self.options.limit, self.runner.emit)
+
+    def find_absent(self, tasks: Mapping[str, Task], found: Members) -> tuple[Member, ...]:
+        """Return the members without a task: those that are unlisted, excluded, unreachable or refused."""
+        machines = [task.machine for task in self.results.without_failed(tasks).values()]
+        return found.without([m.entry for m in machines], {m.name: m.facts for m in machines})
 
     def discover_etcd(self) -> None:
         """Read which dedicated etcd machines are members. An existing cluster tolerates no response."""
@@ -302,7 +349,9 @@ class FleetRun:
         """Return a machine's task in an existing cluster."""
         if machine.role == "etcd" and self.etcd is not None:
             return self.factory.set_up_etcd(machine, self.etcd)
-        return self.factory.join(machine, cluster)
+        task = self.factory.join(machine, cluster)
+        self._facts[machine.name] = machine.facts
+        return task
 
     def plan_etcd_machines(self, cluster: Cluster) -> dict[str, Task]:
         """Return a task for each dedicated etcd machine."""
@@ -463,25 +512,23 @@ class FleetRun:
     def preview_inventory(self, cluster: Cluster) -> execute.Preview:
         """Return what would change in the inventory that the cluster stores."""
         with ReadCache() as answers:
-            return execute.preview(self._record_task(cluster), answers)
+            return execute.preview(self._record_task(cluster, self.members), answers)
 
-    def save_inventory(self, cluster: Cluster, leaving: tuple[Machine, ...] = ()) -> None:
-        """Store the inventory in the cluster. `leaving`: removed machines that are still to be reset."""
-        result = self.runner.run(self._record_task(cluster, leaving), "finishing")
+    def save_inventory(self, cluster: Cluster) -> None:
+        """Store the inventory in the cluster, together with the stored machines that it omits."""
+        current = cluster_members.read(cluster.api, self.factory.spec, cluster.lead.view())
+        result = self.runner.run(self._record_task(cluster, current), "finishing")
         if result.message:
             message = f"the inventory could not be stored in the cluster: {result.message}"
             self.runner.emit(Notice("warning", message))
 
-    def _record_task(self, cluster: Cluster, leaving: tuple[Machine, ...] = ()) -> Task:
+    def _record_task(self, cluster: Cluster, found: Members) -> Task:
         """Leave out a machine of another cluster that the inventory has listed by mistake."""
-        inventory = self.options.inventory
-        if strangers := {
-            each.host for each in self.final_results() if each.reason == affiliation.OTHER_CLUSTER
-        }:
-            strangers -= {machine.name for machine in record.read_machines(cluster.api)}
-            own = tuple(machine for machine in inventory.machines if machine.name not in strangers)
-            inventory = dataclasses.replace(inventory, machines=own)
-        machines = (*inventory.machines, *leaving)
+        strangers = {each.host for each in self.final_results() if each.reason == affiliation.OTHER_CLUSTER}
+        strangers -= {machine.name for machine in found.stored}
+        own = [machine for machine in self.options.inventory.machines if machine.name not in strangers]
+        removals = {each.host: each.state in (*GOOD, "drift") for each in self.removal_results}
+        machines = next_record.machines(found, own, self._facts, removals)
         return last_task.create(cluster, machines, self.factory, self.connector.verified_keys())
 
 

@@ -95,6 +95,7 @@ def _discover(
     run = discover_cluster(request, connector, runner, purpose, dry_run=dry_run)
     require_cluster(run)
     run.discover_etcd()
+    run.report_left_out()
     return run
 
 

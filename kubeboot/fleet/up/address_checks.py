@@ -28,10 +28,14 @@ def check(run: FleetRun) -> None:
 
 def _require_all_members(run: FleetRun, cluster: Cluster) -> None:
     inventory = run.options.inventory
-    removed = departed.find_removed(cluster, inventory, run.connector)
+    removed = departed.find_removed(cluster, run.members, inventory, run.connector)
     demoted = departed.find_demoted(cluster, inventory.machines, run.connector)
     problems = (
-        *(f"{machine.name} is in the cluster, but not among the addresses" for machine in removed),
+        *(
+            f"{machine.name} is in the cluster, but not among the addresses"
+            for machine in removed
+            if machine.name not in run.members.removed
+        ),
         *(f"{machine.name} is a control plane, but is given as a worker" for machine in demoted),
     )
     if problems:

@@ -48,6 +48,7 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
         connector.connect_early(workers.first_to_connect(run.cluster, run.pending))
         run.discover_etcd()
         address_checks.check(run)
+        run.report_left_out()
         if ipv6.is_wanted(run):
             if not add_ipv6.add(run):
                 return run.finish(start)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 
 from kubeboot import errors
 from kubeboot.actions.machine import affiliation
@@ -16,7 +16,7 @@ from kubeboot.config.node import Role
 from kubeboot.engine.events import Notice
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.locks import Locks
-from kubeboot.fleet.discovery import departed
+from kubeboot.fleet.discovery import departed, left_out, members
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.up import leaving, server_lists
@@ -49,7 +49,10 @@ def _as_control_plane(machine: Machine) -> Machine:
 def _verified(run: FleetRun, cluster: Cluster, departure: Departure) -> Departure:
     """Drop the connection if it leads to a machine that this cluster must not reset."""
     reached = departure.reached
-    if reached is None or departed.is_still_there(cluster, reached, run.options.inventory):
+    if reached is None:
+        return departure
+    as_member = dataclasses.replace(reached, entry=departure.machine)
+    if departed.is_still_there(cluster, as_member, run.options.inventory):
         return departure
     found = affiliation.classify(reached.view(), cluster.known)
     if found.may_reset:
@@ -59,7 +62,7 @@ def _verified(run: FleetRun, cluster: Cluster, departure: Departure) -> Departur
         departure,
         reached=None,
         absence=found.describe("the machine", cluster.known),
-        abandoned_node=node if node and node.name == departed.node_name(departure.machine) else None,
+        abandoned_node=node if node and node.name == members.recorded_name(departure.machine) else None,
     )
 
 
@@ -83,6 +86,27 @@ def _with_state(run: FleetRun, cluster: Cluster, departure: Departure) -> Depart
         is_working = is_working and serves and departed.is_ready(cluster, node)
     own.discard(endpoint.virtual_ip(cluster.facts.spec))
     return dataclasses.replace(departure, addresses=frozenset(own), is_working=is_working)
+
+
+def require_clients(run: FleetRun, cluster: Cluster, departures: tuple[Departure, ...]) -> None:
+    """Raise KB_ENDPOINT_IN_USE if members that the run leaves out have only servers that it removes."""
+    spec = cluster.facts.spec
+    servers: Mapping[tuple[Role, Role], Sequence[str]] = {
+        ("worker", "load_balancer"): (endpoint.worker_api_url(spec),),
+        ("control_plane", "etcd"): spec.etcd.external.endpoints if spec.etcd.external else (),
+    }
+    for (client, server), urls in servers.items():
+        used = {*map(local_member.host_of, urls)}
+        going = [each for each in departures if each.role == server and each.addresses & used]
+        stranded = [member for member in run.left_out if member.role == client]
+        if (
+            stranded
+            and any(d.is_working for d in going)
+            and not used.difference(*(d.addresses for d in going))
+        ):
+            names = ", ".join(each.name for each in going)
+            blocked = server_clients.refusal(names, [m.name for m in stranded], left_out.remedy(stranded))
+            raise errors.KubebootError(blocked.message, hint=blocked.hint, reason=blocked.reason)
 
 
 def leaves_first(run: FleetRun, cluster: Cluster, departure: Departure) -> bool:
@@ -197,7 +221,8 @@ class Clients:
         read = [self.run.connector.reuse(machine) for machine in machines if machine.name in used]
         read += [each.reached for each in self.departures if each.reached]
         nodes = ((self.cluster.node_of(each.facts), each.entry) for each in read)
-        names = frozenset(node.name if node else departed.node_name(entry) for node, entry in nodes)
-        names |= {departed.node_name(each.machine) for each in self.departures}
+        names = frozenset(node.name if node else members.node_name(entry) for node, entry in nodes)
+        names |= {members.node_name(each.machine) for each in self.departures}
         balancers = {machine.name for machine in machines if machine.role == "load_balancer"}
-        return CheckedClients(names, bool(balancers) and balancers <= used.keys())
+        is_complete = all(member.role != "load_balancer" for member in self.run.left_out)
+        return CheckedClients(names, is_complete and bool(balancers) and balancers <= used.keys())

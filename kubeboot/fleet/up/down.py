@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterable
 
 from kubeboot import errors
 from kubeboot.actions.machine import affiliation
 from kubeboot.actions.machine.run_plan import interruptible
+from kubeboot.components.node import first_boot
 from kubeboot.engine.events import Emit, HostFinished, Notice
 from kubeboot.fleet.access import connect, locks, login
 from kubeboot.fleet.access.connect import ConnectedMachine, Connector, ConnectResult
@@ -54,12 +56,10 @@ def down(
             return leaving.reset_task(machine, playbooks, scope)
 
         def reset(machine: ConnectedMachine) -> HostFinished:
-            if not leave.has_kubeboot_files(machine.host):  # such as the members of a user-managed etcd
-                return HostFinished(machine.name, "ok")
             with locks.locked(machine, "down"):
                 return runner.run(plan(machine), "resetting")
 
-        reached = {machine.name: machine for machine in connected.machines}
+        reached = _with_work(connected.machines, results)
         if dry_run:
             with ReadCache() as answers:
                 previews, failed = connect.map_parallel(reached, lambda m: execute.preview(plan(m), answers))
@@ -94,6 +94,18 @@ def _read_machines(options: FleetOptions, connector: Connector, emit: Emit) -> t
     machines = tuple(machine for machine in connected.machines if machine.name in files)
     cluster = down_checks.identify_cluster(options, machines, files, emit)
     return ConnectResult(machines, {**connected.failures, **unreadable}), cluster
+
+
+def _with_work(machines: Iterable[ConnectedMachine], results: MachineResults) -> dict[str, ConnectedMachine]:
+    """Return the machines with something to reset. Others, such as a user's etcd, get no lock and no hook."""
+    by_name = {machine.name: machine for machine in machines}
+    has_work, failed = connect.map_parallel(
+        by_name, lambda each: leave.has_kubeboot_files(each.host) or bool(first_boot.read_undos(each.host))
+    )
+    results.fail(failed)
+    for name in (name for name, answer in has_work.items() if not answer):
+        results.add(HostFinished(name, "ok"))
+    return {name: machine for name, machine in by_name.items() if has_work.get(name)}
 
 
 def _report(preview: execute.Preview, emit: Emit) -> HostFinished:

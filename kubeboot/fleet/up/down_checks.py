@@ -6,21 +6,23 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 
 from kubeboot import errors
-from kubeboot.actions.machine import affiliation, cluster_access
+from kubeboot.actions.machine import affiliation, cluster_access, endpoint_check
 from kubeboot.actions.machine.affiliation import MachineFiles
 from kubeboot.actions.setup.init import ADMIN_KUBECONFIGS
-from kubeboot.components.cluster import cluster_description, foreign_cluster
+from kubeboot.components.cluster import cluster_description, foreign_cluster, identity
 from kubeboot.components.etcd import etcd_machine, local_member
+from kubeboot.config.node import NODE_ROLES
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access.connect import DISCOVERY_ROLES, ConnectedMachine, map_parallel
-from kubeboot.fleet.discovery import departed
+from kubeboot.fleet.discovery import departed, left_out
+from kubeboot.fleet.discovery import members as cluster_members
 from kubeboot.fleet.options import FleetOptions
 from kubeboot.inventory.model import GROUPS, Inventory
 from kubeboot.kube.clients.api import Api
+from kubeboot.kube.etcd import etcd_api
 from kubeboot.kube.objects import cluster as kube_cluster
-from kubeboot.kube.objects import own_node
 from kubeboot.pki import addresses
 from kubeboot.steps.restarts import KUBELET_UNIT
 
@@ -82,16 +84,37 @@ def _check_cluster(
         message = f"the Nodes of {known.name} cannot be read, so the inventory may lack some of its machines"
         emit(Notice("warning", message))
         return known.name
-    now = time.time() + lead.clock_offset
-    unlisted = _find_unlisted(nodes, options.inventory, machines)
-    if missing := [name for name in unlisted if departed.is_reporting(api, name, now)]:
+    spec, facts = spec or ClusterSpec(), {machine.name: machine.facts for machine in machines}
+    found = cluster_members.read(api, spec, lead.view(), nodes)
+    missing = left_out.find(found, options.inventory.machines, facts, options.spec)
+    if running := [member for member in missing if _is_running(member, lead, api, spec)]:
         raise errors.ConfigInvalid(
-            f"the inventory lacks machines of this cluster: {', '.join(missing)}; nothing was changed",
+            f"the inventory lacks machines of this cluster: {cluster_members.describe(running)}; nothing was "
+            "changed",
             hint="add them to the inventory; to remove only some machines, take those out of the inventory "
             "and run `kubeboot up`",
             reason="KB_FLEET_PART",
         )
+    if missing:
+        message = (
+            f"these members are not in the inventory, and are not reset: {cluster_members.describe(missing)}"
+        )
+        emit(
+            Notice(
+                "warning", f"{message}; run `sudo kubeboot reset` on those that still belong to this cluster"
+            )
+        )
     return known.name
+
+
+def _is_running(member: cluster_members.Member, lead: ConnectedMachine, api: Api, spec: ClusterSpec) -> bool:
+    """Return whether the member is known to serve this cluster, and not the original of a restored copy."""
+    if member.role in NODE_ROLES:
+        return departed.is_reporting(api, member.name, time.time() + lead.clock_offset)
+    if member.is_presumed or (member.role == "load_balancer" and lead.host.stat(identity.RESTORED)):
+        return False
+    port = etcd_api.CLIENT_PORT if member.role == "etcd" else spec.load_balancer.port
+    return any(endpoint_check.is_listening(lead.host, address, port) for address in member.addresses[:1])
 
 
 def _own_api(plane: ConnectedMachine, files: MachineFiles) -> Api | None:
@@ -143,18 +166,6 @@ def _require_role(machine: ConnectedMachine, files: MachineFiles) -> None:
             hint=_CHECK_INVENTORY,
             reason="KB_MEMBER",
         )
-
-
-def _find_unlisted(
-    nodes: Sequence[kube_cluster.NodeInfo], inventory: Inventory, machines: Sequence[ConnectedMachine]
-) -> list[str]:
-    """Return the Nodes that match no machine of the inventory by name, address or machine ID."""
-    names = {departed.node_name(machine) for machine in inventory.machines}
-    names |= {node.name for machine in machines if (node := own_node.find(nodes, machine.facts))}
-    listed = {
-        address for machine in inventory.machines for address in departed.known_addresses(machine, None)
-    }
-    return [node.name for node in nodes if node.name not in names and listed.isdisjoint(node.addresses)]
 
 
 def _check_remains(

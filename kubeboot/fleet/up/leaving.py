@@ -16,13 +16,14 @@ from kubeboot.engine.events import Emit, Event, HostFinished, HostStage, Notice
 from kubeboot.engine.step import View
 from kubeboot.fleet.access import locks
 from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.discovery import members
 from kubeboot.fleet.discovery.departed import find_node, known_addresses
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.discovery.machine_state import address_of
 from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.hooks import Hooks
-from kubeboot.fleet.runs.results import GOOD, MachineResults
+from kubeboot.fleet.runs.results import MachineResults
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host.model import machine_addresses
 from kubeboot.inventory.model import Machine
@@ -30,6 +31,7 @@ from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.etcd.etcd_api import EtcdView
 from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.kube.objects.machine_identity import MachineIdentity
+from kubeboot.kube.records import load_balancers
 from kubeboot.plans import etcd_plans, leave
 
 HOOK = "before_reset"
@@ -109,23 +111,27 @@ def remove_machine(
     return results.in_order((machine.name,))[0]
 
 
-def names_of_removed(results: tuple[HostFinished, ...]) -> frozenset[str]:
-    """Return the names of the machines whose removal succeeded."""
-    return frozenset(result.host for result in results if result.state in GOOD)
-
-
 def leave_tasks(
     cluster: Cluster,
     etcd: EtcdMachines | None,
     departure: Departure,
     clients: CheckedClients | None = None,
 ) -> tuple[Task, ...]:
-    """Return the tasks to run on other machines. A load balancer is in neither the cluster nor etcd."""
+    """Return the tasks to run on other machines."""
     if departure.role == "load_balancer":
-        return ()
+        return (_leave_load_balancers(cluster, departure),)
     if departure.role == "etcd":
         return (_leave_etcd(etcd, departure.machine, departure.reached),)
     return (_leave_cluster(cluster, departure, clients),)
+
+
+def _leave_load_balancers(cluster: Cluster, departure: Departure) -> Task:
+    machine, lead = departure.machine, cluster.lead
+    name, registered = members.recorded_name(machine), load_balancers.read(cluster.api)
+    same = [each for each in registered if machine.machine_id in ("", each.machine_id)]
+    own = (*(e for e in same if e.address in departure.addresses), *(e for e in same if e.name == name))
+    plan = leave.plan_load_balancer_removal(lead.name, own[0] if own else load_balancers.Entry(name))
+    return Task(lead, lead.name, dataclasses.replace(plan, title="leaving the cluster"), cluster.api)
 
 
 def _leave_etcd(etcd: EtcdMachines | None, machine: Machine, reached: ConnectedMachine | None) -> Task:
@@ -150,10 +156,10 @@ def identify_member(etcd: EtcdView, machine: Machine, reached: ConnectedMachine 
     addresses = known_addresses(machine, reached)
     if reached is not None and (own := local_member.find_member(reached.host)) is not None:
         return local_member.identify(reached.host, own.name, addresses)
-    identity = MachineIdentity(machine.name, addresses=addresses)
-    members = etcd.members()
-    if identity.find_member(members) is None:
-        silent = (member for member in members if identity.is_at(member) and etcd.health_problem(member))
+    identity = MachineIdentity(machine.member_name or machine.name, addresses=addresses)
+    listed = etcd.members()
+    if identity.find_member(listed) is None and not machine.member_name:
+        silent = (member for member in listed if identity.is_at(member) and etcd.health_problem(member))
         identity = dataclasses.replace(identity, member_id=next((member.id for member in silent), ""))
     return identity
 

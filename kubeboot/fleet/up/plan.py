@@ -13,7 +13,7 @@ from kubeboot.engine.events import Emit, HostFinished, Notice, StepFinished
 from kubeboot.engine.step import CLUSTER
 from kubeboot.fleet.access import connect, login
 from kubeboot.fleet.access.connect import ConnectedMachine
-from kubeboot.fleet.discovery import departed
+from kubeboot.fleet.discovery import departed, members
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.ipv6 import apply as add_ipv6
 from kubeboot.fleet.ipv6 import begin as ipv6
@@ -49,6 +49,7 @@ def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
         run = discover_cluster(request, connector, runner, PLAN, dry_run=True)
         run.discover_etcd()
         address_checks.check(run)
+        run.report_left_out()
         listed = _ListedSteps()
         if run.cluster is None:
             _report_all(run, _new_cluster_tasks(run), (), listed)
@@ -77,10 +78,11 @@ class _ListedSteps:
 
 
 def _report_update(run: FleetRun, cluster: Cluster, listed: _ListedSteps) -> None:
-    removed = update.removed_machines(run, cluster)
+    removed = update.removed_machines(run)
     demoted = departed.find_demoted(cluster, run.pending, run.connector)
     run.pending = tuple(machine for machine in run.pending if machine not in demoted)
     with departures.connecting(run, cluster, removed, demoted) as leaving:
+        departures.require_clients(run, cluster, leaving)
         departures.move_endpoint(run, cluster, leaving)
         if departures.replaces_load_balancer(leaving):
             ignored = run.factory.ignored | {"endpointunreachable"}
@@ -170,7 +172,7 @@ def _without_nodes(cluster: Cluster | None, names: set[str]) -> Cluster | None:
 def _nodes_of(run: FleetRun, machine: Machine) -> Iterator[NodeInfo]:
     """Yield the Nodes with the machine's name or address."""
     for peer in run.cluster.surroundings.peers if run.cluster else ():
-        if peer.name == departed.node_name(machine) or machine.address in peer.addresses:
+        if peer.name == members.recorded_name(machine) or machine.address in peer.addresses:
             yield peer
 
 

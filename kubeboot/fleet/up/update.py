@@ -54,9 +54,10 @@ class ClusterUpdate:
     def connecting_leaving_machines(self) -> Iterator[None]:
         """Connect to machines that left the inventory or the control plane, if the user confirms that."""
         run = self._run
-        self._removed = _confirm_removal(run, self._cluster, removed_machines(run, self._cluster))
+        self._removed = _confirm_removal(run, self._cluster, removed_machines(run))
         demoted = _confirm_demotion(run, self._cluster)
         with departures.connecting(run, self._cluster, self._removed, demoted) as self._departures:
+            departures.require_clients(run, self._cluster, self._departures)
             self._endpoint_holder = departures.move_endpoint(run, self._cluster, self._departures)
             yield
 
@@ -215,7 +216,7 @@ class ClusterUpdate:
             server_lists.update_all(self._run, self._locks, self._removed_servers)
 
     def save_inventory(self) -> None:
-        """Store the inventory in the cluster, with removed machines that are still to be reset.
+        """Store the inventory in the cluster.
 
         Nothing is stored if a machine is a clone, because the inventory then has a wrong address.
         """
@@ -226,10 +227,7 @@ class ClusterUpdate:
         if not self._has_changes and not self._removed and run.preview_inventory(self._cluster).clean:
             return
         self._locks.lock_fleet()
-        done = leaving.names_of_removed(run.removal_results)
-        run.save_inventory(
-            self._cluster, tuple(machine for machine in self._removed if machine.name not in done)
-        )
+        run.save_inventory(self._cluster)
 
     def _remove(self, departure: Departure) -> None:
         run, cluster = self._run, self._cluster
@@ -267,10 +265,9 @@ def expecting_new_members(tasks: dict[str, Task]) -> dict[str, Task]:
     return {name: dataclasses.replace(task, etcd_is_later=True) for name, task in tasks.items()}
 
 
-def removed_machines(run: FleetRun, cluster: Cluster) -> tuple[Machine, ...]:
+def removed_machines(run: FleetRun) -> tuple[Machine, ...]:
     """Return the machines that left the inventory. Raise ConfigInvalid if the cluster needs them."""
-    options = run.options
-    removed = () if options.limit else departed.find_removed(cluster, options.inventory, run.connector)
+    options, removed = run.options, run.departed
     for role, (kind, use) in _ESSENTIAL.items():
         names = ", ".join(machine.name for machine in removed if machine.role == role)
         if names and not options.inventory.with_role(role):
@@ -288,11 +285,15 @@ def _confirm_removal(run: FleetRun, cluster: Cluster, removed: tuple[Machine, ..
     names = tuple(machine.name for machine in removed)
     if not removed or run.options.confirm_reset(names, cluster.known.name):
         return removed
-    message = (
-        f"these machines are no longer in the inventory and were left unchanged: {', '.join(names)}; "
-        "pass --yes to remove them"
-    )
-    run.runner.emit(Notice("warning", message))
+    if pending := [name for name in names if name not in run.members.removed]:
+        message = (
+            f"these machines are no longer in the inventory and were left unchanged: {', '.join(pending)}; "
+            "pass --yes to remove them, or list them again if your inventory is outdated"
+        )
+        run.runner.emit(Notice("warning", message))
+    if gone := [name for name in names if name in run.members.removed]:
+        message = f"{', '.join(gone)} left the cluster earlier; `sudo kubeboot reset` cleans such a machine"
+        run.runner.emit(Notice("info", message))
     return ()
 
 

@@ -22,6 +22,8 @@ NODES = ("Group", "system:nodes")
 LOAD_BALANCER = "kubeboot-load-balancer"
 LOAD_BALANCER_USER = f"system:serviceaccount:{KUBE_SYSTEM}:{LOAD_BALANCER}"
 """The user of dedicated load balancer machines."""
+LOAD_BALANCERS = "kubeboot-load-balancers"
+"""The ConfigMap in which they register."""
 
 ADMINISTRATORS = "kubeadm:cluster-admins"
 """The group of admin.conf's user, and the ClusterRoleBinding that gives it its permissions."""
@@ -124,11 +126,12 @@ def objects() -> tuple[Object, ...]:
 def load_balancer_objects() -> tuple[Object, ...]:
     """Return the ServiceAccount of dedicated load balancers, which may read endpoints and renew its token.
 
-    Joining machines may request the first token.
+    Joining machines may request the first token. Both may change the list of load balancers.
     """
     user = ("User", LOAD_BALANCER_USER)
     endpoints, tokens = "kubeboot:balancer-endpoints", "kubeboot:balancer-tokens"
     token_request: Rule = {**_get_rule("serviceaccounts/token", LOAD_BALANCER), "verbs": ["create"]}
+    registration: Rule = {**_get_rule("configmaps", LOAD_BALANCERS), "verbs": ["get", "patch"]}
     account = {"apiVersion": "v1", "kind": "ServiceAccount"}
     return (
         {
@@ -138,7 +141,7 @@ def load_balancer_objects() -> tuple[Object, ...]:
         },
         _role("Role", endpoints, _get_rule("endpointslices", "kubernetes", "discovery.k8s.io"), "default"),
         binding("RoleBinding", endpoints, "Role", endpoints, (user,), "default"),
-        _role("Role", tokens, token_request, KUBE_SYSTEM),
+        {**_metadata("Role", tokens, KUBE_SYSTEM), "rules": [token_request, registration]},
         binding("RoleBinding", tokens, "Role", tokens, (BOOTSTRAPPERS, user), KUBE_SYSTEM),
     )
 

@@ -240,10 +240,15 @@ class NodeInfo:
     labels: Mapping[str, str] = dataclasses.field(default_factory=dict, compare=False)
 
 
+def read_nodes(api: ApiView) -> tuple[NodeInfo, ...]:
+    """Return all Nodes. Raise ApiUnavailable if they cannot be read."""
+    return tuple(api.list("v1", "Node", keep=_node_info))
+
+
 def list_nodes(api: ApiView) -> tuple[NodeInfo, ...]:
     """All Nodes; none if they cannot be read, as with a bootstrap token in a cluster that kubeadm created."""
     try:
-        return tuple(api.list("v1", "Node", keep=_node_info))
+        return read_nodes(api)
     except ApiUnavailable:
         return ()
 

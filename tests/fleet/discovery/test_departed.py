@@ -12,8 +12,9 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.actions.machine.affiliation import KnownCluster
+from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult
-from kubeboot.fleet.discovery import departed, record
+from kubeboot.fleet.discovery import departed, members, record
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.host.model import Facts, Nic
 from kubeboot.inventory.model import Access, Inventory, Machine
@@ -158,6 +159,10 @@ def of_planes() -> Any:
     return dataclasses.replace(cluster(), surroundings=Around(PLANES))
 
 
+def read_members() -> members.Members:
+    return members.read(FakeApi(), ClusterSpec(), None, PLANES)
+
+
 def test_a_worker_at_a_control_planes_address_is_demoted_only_if_it_is_that_machine() -> None:
     """Either cp-2 is powered off and w-9 has its address, or w-9 is cp-2 under another name."""
     worker = Machine("w-9", WORKER, address="10.0.0.2")
@@ -174,7 +179,7 @@ def test_a_machine_counts_as_removed_even_if_another_one_has_its_address(
     heir = dataclasses.replace(stored, name="cp-4")
     for machine_id, removed in (("id-4", (stored,)), ("id-2", ())):
         way: Any = Reached(**{"cp-4": machine_id})
-        assert departed.find_removed(of_planes(), Inventory("hosts", (heir,)), way) == removed
+        assert departed.find_removed(of_planes(), read_members(), Inventory("hosts", (heir,)), way) == removed
 
 
 def test_a_machine_named_after_its_address_is_not_removed_when_the_address_changes(
@@ -185,7 +190,9 @@ def test_a_machine_named_after_its_address_is_not_removed_when_the_address_chang
     listed = dataclasses.replace(stored, name="10.0.0.62", address="10.0.0.62")
     for machine_id, removed in (("id-2", ()), ("id-9", (stored,))):
         way: Any = Reached(**{"10.0.0.62": machine_id})
-        assert departed.find_removed(of_planes(), Inventory("hosts", (listed,)), way) == removed
+        assert (
+            departed.find_removed(of_planes(), read_members(), Inventory("hosts", (listed,)), way) == removed
+        )
 
 
 @pytest.mark.parametrize(
@@ -262,4 +269,4 @@ def test_a_machine_that_is_already_a_node_may_have_any_inventory_name() -> None:
 
 def test_a_removed_machine_is_identified_by_its_stored_node_name() -> None:
     gone = Machine("web_1", WORKER, node_name="w-2", address="2001:db8::9")
-    assert departed.node_name(gone) == "w-2"
+    assert members.node_name(gone) == "w-2"

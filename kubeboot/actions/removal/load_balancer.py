@@ -1,0 +1,77 @@
+"""Identifies the dedicated load balancer that `reset` or `node remove` takes out of its cluster."""
+
+from __future__ import annotations
+
+import contextlib
+
+from kubeboot import errors
+from kubeboot.actions.machine import cluster_access, endpoint_check
+from kubeboot.components.load_balancer import haproxy, haproxy_machine
+from kubeboot.components.node.server_clients import IN_USE
+from kubeboot.config import endpoint
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.events import Emit, Notice
+from kubeboot.host.api import HostView
+from kubeboot.host.model import machine_addresses
+from kubeboot.inventory import model
+from kubeboot.kube.clients import http
+from kubeboot.kube.clients.api import Api, ApiView
+from kubeboot.kube.records import load_balancers
+from kubeboot.kube.records.load_balancers import Entry
+from kubeboot.pki import addresses
+
+
+def find_own(host: HostView, dialler: http.Dialler) -> tuple[Entry, Api] | None:
+    """Return this machine's entry, and an API server that lets it change that. Its haproxy may be down."""
+    facts = host.facts()
+    for server in (None, *(addresses.url(*each) for each in haproxy.read_api_servers(host))):
+        api = cluster_access.lazy_api(host, (haproxy_machine.KUBECONFIG,), server, dialler=dialler)
+        with contextlib.suppress(errors.KubebootError):
+            if api.readiness_problem() is None:
+                own = (each for each in load_balancers.read(api) if each.machine_id == facts.machine_id)
+                return next(((each, api) for each in own if each.address in machine_addresses(facts)), None)
+    return None
+
+
+def find_meant(text: str, api: ApiView, spec: ClusterSpec) -> Entry | None:
+    """Return the load balancer with this name or address. Raise UsageProblem if several have the name."""
+    if not endpoint.runs_haproxy(spec, "load_balancer"):
+        return None
+    named = [each for each in load_balancers.read(api) if text in (each.name, each.address)]
+    members = [each for each in named if not each.is_removed]
+    if len(members) > 1:
+        raise errors.UsageProblem(
+            f"the load balancers at {' and '.join(each.address for each in members)} are named {text}",
+            hint=f"specify the machine by address: `sudo kubeboot node remove {members[0].address}`",
+            reason="KB_WHICH_NODE",
+        )
+    known = members or [each for each in named if each.machine_id]
+    return known[0] if known else (unregistered(text, spec) if text == _endpoint_host(spec) else None)
+
+
+def unregistered(text: str, spec: ClusterSpec) -> Entry | None:
+    """Return the entry for a name or address that may be a load balancer of an earlier version."""
+    if not (endpoint.runs_haproxy(spec, "load_balancer") and model.is_name(text)):
+        return None
+    return Entry(text, text if addresses.is_ip(text) else "")
+
+
+def check_removal(entry: Entry, spec: ClusterSpec, host: HostView, emit: Emit, *, force: bool) -> None:
+    """Refuse to forget a load balancer that still runs, because it would keep its clients."""
+    where = entry.address or entry.name
+    if not (force or entry.is_removed) and endpoint_check.is_listening(host, where, spec.load_balancer.port):
+        raise errors.KubebootError(
+            f"the load balancer {entry.name} still accepts connections at {where}; nothing was changed",
+            hint="run `sudo kubeboot reset` on it; if another machine has that address now, pass --force",
+            reason=IN_USE,
+        )
+    if entry.machine_id and entry.address == _endpoint_host(spec):
+        message = (
+            f"the cluster's endpoint is still {entry.address}; give that address to another load balancer, "
+            "or set controlPlaneEndpoint to the address of one and run `kubeboot up`"
+        )
+        emit(Notice("warning", message))
+
+
+def _endpoint_host(spec: ClusterSpec) -> str:
+    return addresses.host_of(spec.control_plane_endpoint or "")

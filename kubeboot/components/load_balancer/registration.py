@@ -1,0 +1,76 @@
+"""The steps by which a dedicated load balancer, which has no Node, becomes and ceases to be a member."""
+
+from __future__ import annotations
+
+import dataclasses
+
+from kubeboot.config.node import NodeSettings
+from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.host.api import HostView
+from kubeboot.kube.records import load_balancers
+from kubeboot.kube.records.load_balancers import Entry
+from kubeboot.steps import objects
+
+NOT_PERMITTED = (
+    "the cluster does not let load balancers register yet, so fleet commands may overlook this one; repeat "
+    "`kubeboot up` or `kubeboot init` with this version of kubeboot, and then this command"
+)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Register(Step):
+    """The cluster lists this machine at its address. Like a Node, it keeps the name that it joined with."""
+
+    address: str
+
+    def check(self, view: View, values: Values) -> Check:
+        return objects.check_api(view, lambda: self._check(view))
+
+    def _check(self, view: View) -> Check:
+        entries, own = load_balancers.read_if_permitted(view.api), self._entry(view.host)
+        if entries is None or any(dataclasses.replace(each, name=own.name) == own for each in entries):
+            return Ok()
+        return Drift(f"add {own.name} ({own.address}) to the cluster's load balancers")
+
+    def apply(self, target: Target, values: Values) -> None:
+        own = self._entry(target.host)
+        namesakes = (each for each in load_balancers.read(target.api) if each.name == own.name)
+        former = [each for each in namesakes if each.is_removed or each.machine_id == own.machine_id]
+        load_balancers.write(target.api, own, former)
+
+    def _entry(self, host: HostView) -> Entry:
+        machine_id = (host.read("/etc/machine-id") or b"").decode(errors="replace").strip()
+        return Entry(self.on, self.address, machine_id)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Deregister(Step):
+    """The cluster has recorded the removal of a load balancer."""
+
+    entry: Entry
+
+    def check(self, view: View, values: Values) -> Check:
+        if any(each.is_removed and each.key == self.entry.key for each in load_balancers.read(view.api)):
+            return Ok()
+        return Drift(f"record that {self.entry.name} is not a load balancer of the cluster", "remove")
+
+    def apply(self, target: Target, values: Values) -> None:
+        load_balancers.write(target.api, dataclasses.replace(self.entry, is_removed=True))
+
+
+def register_step(node: NodeSettings) -> Step:
+    """Return the step that registers the machine. The Role that grants its token also permits this."""
+    return Register(
+        id="load-balancer/member",
+        title=f"Register {node.name} with the cluster",
+        on=node.name,
+        requires=frozenset({"kubeconfig/load-balancer-token"}),
+        address=node.address,
+    )
+
+
+def deregister_step(prefix: str, entry: Entry) -> Step:
+    """Return the step that ends a load balancer's membership."""
+    title = f"Remove {entry.name} from the cluster's load balancers"
+    return Deregister(id=f"{prefix}/load-balancer", title=title, on=CLUSTER, entry=entry)

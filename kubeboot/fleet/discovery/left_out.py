@@ -1,0 +1,69 @@
+"""Finds and names the members that a command leaves out."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping, Sequence
+
+from kubeboot import errors
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.events import Emit, Notice
+from kubeboot.fleet.access.connect import Connector
+from kubeboot.fleet.discovery import members
+from kubeboot.fleet.discovery.members import Member, Members
+from kubeboot.host.model import Facts
+from kubeboot.inventory.model import Inventory, Machine
+from kubeboot.kube.objects.names import shortened
+
+
+def read_doubtful(found: Members, machines: Sequence[Machine], connector: Connector) -> dict[str, Facts]:
+    """Return the facts of the machines whose name and address do not show which member they are."""
+    if not found.without(machines, {}):
+        return {}
+    doubtful = (machine for machine in machines if len(found.candidates(machine)) != 1)
+    readings = {m.name: connector.connect_and_read(m, lambda reached: reached.facts) for m in doubtful}
+    facts = {}
+    for name, reading in readings.items():
+        with contextlib.suppress(errors.KubebootError):
+            facts[name] = reading.result()
+    return facts
+
+
+def find(
+    found: Members, machines: Sequence[Machine], facts: Mapping[str, Facts], given: ClusterSpec
+) -> tuple[Member, ...]:
+    """Return the members that are not among the machines. Whoever sets `etcd.external` manages that etcd."""
+    is_external = given.etcd.external is not None
+    missing = found.without(machines, facts)
+    return tuple(each for each in missing if not (is_external and each.is_presumed and each.role == "etcd"))
+
+
+def report(missing: Sequence[Member], inventory: Inventory, emit: Emit) -> None:
+    """Name the members that the inventory lacks."""
+    if not missing:
+        return
+    names = members.describe(missing)
+    if all(machine.access.local for machine in inventory.machines):
+        emit(Notice("info", f"this run works only on this machine, and leaves out {names}"))
+    else:
+        message = f"these members are not in the inventory, and are left out: {names}"
+        emit(Notice("warning", f"{message}; {remedy(missing)}"))
+
+
+def report_limit(inventory: Inventory, limit: Sequence[str], emit: Emit) -> None:
+    """Name the machines that --limit excludes."""
+    selected = {machine.name for machine in inventory.select(limit)}
+    if others := [machine.name for machine in inventory.machines if machine.name not in selected]:
+        emit(Notice("info", f"--limit leaves out {shortened(others, members.SHOWN)}"))
+
+
+def remedy(missing: Sequence[Member]) -> str:
+    """Return how to include or remove these members."""
+    name = missing[0].name if len(missing) == 1 else "NAME"
+    commands = dict.fromkeys(
+        f"`sudo kubeboot etcd remove {name}` on another etcd machine"
+        if each.role == "etcd"
+        else f"`sudo kubeboot node remove {name}` on a control plane"
+        for each in missing
+    )
+    return f"list them in the inventory; if one no longer exists, run {' or '.join(commands)}"
