@@ -78,7 +78,9 @@ def discover(inventory: Inventory, connected: ConnectResult) -> EtcdMachines | N
         return None
     names = {machine.name for machine in machines}
     reached = {reached.name: reached for reached in connected.machines if reached.name in names}
-    is_member, _ = map_parallel(reached, lambda each: etcd_machine.read_description(each.host) is not None)
+    is_member, unread = map_parallel(
+        reached, lambda each: etcd_machine.read_description(each.host) is not None
+    )
     members = {name: reached[name] for name, answer in is_member.items() if answer}
     dialler = SshDialler(
         {at: each.host for each in reached.values() for at in model.machine_addresses(each.facts)}
@@ -89,8 +91,9 @@ def discover(inventory: Inventory, connected: ConnectResult) -> EtcdMachines | N
         if (invitation := _invitation(each, lost)) is not None:
             return EtcdMachines(each, frozenset(members), dialler, invitation, moved_addresses(states))
     first = _unfinished_first(members) or machines[0].name
-    if first in connected.failures:
-        raise connected.failures[first]
+    for name, error in {**connected.failures, **unread}.items():
+        if name in names:  # It may have the data, so no other machine may start an empty etcd.
+            raise error
     return EtcdMachines(reached[first], frozenset(members), dialler)
 
 

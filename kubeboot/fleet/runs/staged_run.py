@@ -13,9 +13,9 @@ import time
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 
 from kubeboot import errors
-from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.machine.run_plan import ClusterAccess, interruptible
 from kubeboot.artifacts.api import Catalog
+from kubeboot.components.etcd import etcd_machine
 from kubeboot.components.network import coredns
 from kubeboot.components.upgrade import upgrade_steps
 from kubeboot.config import existing_cluster
@@ -104,9 +104,15 @@ def require_cluster(run: FleetRun) -> Cluster:
     if run.cluster is None and run.lead.facts.joined:
         raise existing_cluster_error([run.lead.name])
     if run.cluster is None:
+        advice = "create one with `kubeboot up` or `kubeboot init`, in any supported version"
+        if any(etcd_machine.read_description(each.host) for each in run.discovered.machines):
+            advice = (
+                "its etcd machines are set up: if the control planes were lost, use `kubeboot restore FILE`; "
+                "if `kubeboot up` was interrupted, repeat it"
+            )
         raise errors.Unreachable(
             f"there is no cluster on the control planes of {run.options.inventory.source}",
-            hint="create one with `kubeboot up` or `kubeboot init`, in any supported version",
+            hint=advice,
             reason="KB_NO_CONTROL_PLANE",
         )
     return run.cluster
@@ -321,8 +327,6 @@ def node_of(task: Task) -> NodeSettings:
 def plan_tasks(run: FleetRun, reason: str) -> dict[str, Task]:
     """Return each machine's whole plan, for stages to run in parts. Raise ConfigInvalid for a new one."""
     cluster = require_cluster(run)
-    for machine in run.discovered.machines:
-        etcd_local.unfinished_repair(machine.host)  # it would put back the manifests that it has saved
     tasks = run.plan_machines(cluster, run.plan_etcd_machines(cluster))
     newcomers = [task.name for task in tasks.values() if not task.is_member]
     if newcomers:

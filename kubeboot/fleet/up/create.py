@@ -34,6 +34,7 @@ class NewCluster:
         self._control_plane = run.lead
         self._first = run.etcd.first if run.etcd else run.lead
         self._machines = {m.name: m for m in (self._first, self._control_plane, *run.selected.values())}
+        self._stage = "starting the cluster" if run.lead.facts.joined else "creating the cluster"
         self._tasks: dict[str, Task] = {}
 
     def __enter__(self) -> Self:
@@ -86,7 +87,7 @@ class NewCluster:
     def create_first_machine(self) -> None:
         """Create the first control plane or etcd member; prepare all other connected machines."""
         first = self._first.name
-        stage = "creating etcd" if self._run.etcd else "creating the cluster"
+        stage = "creating etcd" if self._run.etcd else self._stage
         if self._run.moved:
             stage = "correcting its address"
         tasks = self._run.results.without_failed(self._tasks)
@@ -118,7 +119,7 @@ class NewCluster:
         run.factory = run.factory.with_etcd_members(etcd, run.factory.spec)
         first = {self._control_plane.name: self._control_plane}
         tasks = run.plan_tasks(first, lambda machine: run.factory.create_cluster(machine, etcd.client_files))
-        run.run_tasks(tasks, lambda task: "creating the cluster")
+        run.run_tasks(tasks, lambda task: self._stage)
 
     def join_machines(self) -> None:
         """Join all other machines; a playbook that failed on the first control plane does not prevent it."""
