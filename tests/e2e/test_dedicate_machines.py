@@ -19,7 +19,7 @@ from tests.e2e.support.harness import Lab, Machine, difference, members, snapsho
 from tests.e2e.support.ip_families import DUAL_STACK, check_network
 from tests.e2e.support.kube import kubectl, nodes
 from tests.e2e.support.moving import BETWEEN, Site
-from tests.e2e.support.on_machine import journal
+from tests.e2e.support.on_machine import join_command, journal
 from tests.e2e.support.pod_network import deploy_web, undisturbed
 from tests.e2e.support.workstation import ANYBODY, kubeboot, variables
 
@@ -112,6 +112,18 @@ def test_another_workstation_needs_nothing_but_ssh(lab: Lab, tmp_path: Path) -> 
     source = "--from={ansible_user}@{ansible_host}:{ansible_port}".format_map(login)
     assert "nothing would change" in kubeboot(lab, "plan", source, inventory=None, home=tmp_path).out
     assert "7 unchanged" in kubeboot(lab, "up", source, inventory=None, home=tmp_path).err
+
+
+def test_a_load_balancer_registers_and_leaves_with_its_own_credentials(
+    site: Site, cp: Machine, config: str
+) -> None:
+    spare, command = site.lab["worker-2"], join_command(cp)
+    command[command.index("join") + 1] = f"{cp.address}:6443"
+    spare.run(*command, "--role", "lb")
+    refused = site.kubeboot("certs", "rotate-ca", "ca", "--dry-run", config, code=1).err
+    assert "KB_ROTATION" in refused and spare.address in refused
+    spare.run("kubeboot", "reset", "--yes")
+    assert "worker-2" not in site.kubeboot("certs", "rotate-ca", "ca", "--dry-run", config).err
 
 
 def test_ipv6_is_added_without_disturbing_pods(site: Site, cp: Machine, place: Path) -> None:

@@ -22,7 +22,7 @@ def machines(
     listed = [machine for machine in listed if not machine.is_discovered]
     stored, matched = {machine.name: machine for machine in found.stored}, found.match(listed, facts)
     entries = [
-        _identified(m, stored.get(m.name), matched.get(m.name), facts[m.name])
+        _identified(found, m, stored.get(m.name), matched.get(m.name), facts[m.name])
         if m.name in facts
         else _unchecked(m, stored.get(m.name), found.of_stored.get(m.name))
         for m in listed
@@ -40,11 +40,14 @@ def machines(
     return (*entries, *(m for m in found.stored if m.name not in names and stays(m)))
 
 
-def _identified(machine: Machine, before: Machine | None, member: Member | None, facts: Facts) -> Machine:
+def _identified(
+    found: Members, machine: Machine, before: Machine | None, member: Member | None, facts: Facts
+) -> Machine:
     """Record the member that the machine is, unless that has merely inherited the entry's address."""
     if member is None or (member.node and member.machine_id != facts.machine_id):
         return _with_identity_of(before, machine)
-    if before and before.machine_id not in ("", facts.machine_id):
+    was_another = machine.name in found.removed or found.of_stored.get(machine.name, member) != member
+    if before and was_another and before.machine_id != facts.machine_id:
         is_unchanged = (before.address, before.access.host) == (machine.address, machine.access.host)
         if is_unchanged and member.name not in (before.member_name, members.node_name(machine)):
             return _with_identity_of(before, machine)

@@ -61,7 +61,7 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
             if run.cluster is None:
                 with NewCluster(run, locks) as new:
                     new.run_preflight()
-                    options.before_changes()
+                    options.before_changes(run.factory.cluster_id)
                     new.lock_machines()
                     new.install_packages()
                     with new.preparing_workers():
@@ -73,7 +73,7 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
                     new.save_inventory()
             else:
                 update = ClusterUpdate(run, run.cluster, locks)
-                options.before_changes()
+                options.before_changes(run.factory.cluster_id)
                 with update.connecting_leaving_machines():
                     update.remove_first_machines()
                     update.join_replacing_load_balancers()
