@@ -30,7 +30,7 @@ from kubeboot.inventory import ansible
 from kubeboot.kube.clients import http
 from kubeboot.kube.etcd import etcd_snapshot
 from kubeboot.pki import age
-from tests.fakes.datacentre import releases, threads
+from tests.fakes.datacentre import releases, threads, trust
 from tests.fakes.datacentre.programs import Request, split
 
 if TYPE_CHECKING:
@@ -101,7 +101,9 @@ def _forbidden(*arguments: object, **_: object) -> None:
 
 def _kubelet_problem(host: Machine, address: str, authority: bytes) -> str | None:
     try:
-        return None if host.dial(address, serving.PORT).program.server() else "it has no certificate yet"
+        kubelet = host.dial(address, serving.PORT).program
+        has_kept_one = kubelet.has_registered and trust.is_trusted(kubelet.client.certificate, authority)
+        return None if kubelet.server() or has_kept_one else "it has no certificate yet"
     except OSError as error:
         return f"it does not respond: {error.strerror}"
 
