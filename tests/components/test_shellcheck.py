@@ -38,7 +38,14 @@ NODES = (
     NodeSettings("worker-1", "192.0.2.21", "worker"),
     NodeSettings("etcd-1", "192.0.2.31", "etcd"),
 )
-FIRST_BOOT = {"command": "kubeboot init", "ca_marker": "marker", "pki": "/pki", "host": "h", "port": 1}
+FIRST_BOOT = {
+    "journal": "/journal",
+    "command": "kubeboot init",
+    "ca_marker": "marker",
+    "pki": "/pki",
+    "host": "h",
+    "port": 1,
+}
 
 
 def rendered() -> Iterator[str]:

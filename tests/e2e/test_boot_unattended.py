@@ -164,3 +164,12 @@ def test_a_second_first_control_plane_does_not_create_another_cluster(lab: Lab, 
 def test_reset_removes_the_ca_that_came_with_the_user_data(cp: Machine) -> None:
     cp.run("kubeboot", "reset", "--yes", "--force")
     assert not any(exists(cp, path) for path in (DIRECTORY, UNIT_FILE, "/etc/kubernetes/pki/ca.key"))
+
+
+def test_a_recreated_endpoint_finds_the_cluster_by_its_health_checks(cp: Machine, place: Path) -> None:
+    for name in ("ca.crt", "ca.key"):
+        cp.put(f"/etc/kubernetes/pki/{name}", (place / name).read_bytes())
+    flags = ("--token-file=-", f"--control-plane-endpoint={cp.address}", "--timeout-scale=3")
+    done = cp.run("kubeboot", "init", *flags, stdin=(place / "token").read_bytes(), check=False)
+    assert done.code == 7 and "KB_CLUSTER_EXISTS" in done.err
+    assert not exists(cp, "/etc/kubernetes/manifests")

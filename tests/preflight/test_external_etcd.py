@@ -198,10 +198,8 @@ def test_a_custom_etcd_prefix_is_used() -> None:
     assert (external_etcd.prefix(spec), external_etcd.prefix(ClusterSpec())) == ("/a/b/", "/registry/")
 
 
-@pytest.mark.parametrize(
-    ("prefix", "deletes"), [("/cluster-b", "etcdctl del --prefix /cluster-b/"), ("/", "")]
-)
-def test_hints_refer_only_to_the_prefix_that_was_inspected(prefix: str, deletes: str, server: Server) -> None:
+@pytest.mark.parametrize("prefix", ["/cluster-b", "/"])
+def test_hints_refer_only_to_the_prefix_that_was_inspected(prefix: str, server: Server) -> None:
     """Another live cluster may be stored under /registry/, and the prefix / covers all clusters."""
     from kubeboot.config.spec import ApiServer, Argument
 
@@ -214,8 +212,8 @@ def test_hints_refer_only_to_the_prefix_that_was_inspected(prefix: str, deletes:
     scene = PreflightContext(spec, NODE, Facts("cp-1"), Host(), False, {}, None, given)
     (found,) = external_etcd.data(scene)
     assert found.name == "ExternalEtcdData"
-    assert "/registry" not in found.message + found.hint and deletes in found.hint
-    assert ("del --prefix" in found.hint) is bool(deletes)
+    assert "/registry" not in found.message + found.hint and "kubeboot restore" in found.hint
+    assert "del --prefix" not in found.hint
     server.answer = lambda request: tls.Reply(404)
     (unseen,) = external_etcd.data(scene)
     assert f"etcdctl get {external_etcd.prefix(spec)} --prefix" in unseen.hint

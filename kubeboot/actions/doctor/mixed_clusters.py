@@ -19,6 +19,7 @@ from kubeboot.kube.clients.http import Endpoint, Session
 from kubeboot.kube.objects import cluster, configmaps
 from kubeboot.pki import addresses, profiles
 from kubeboot.preflight.model import Finding
+from kubeboot.steps import restarts
 
 
 def backend_clusters(context: DoctorContext) -> Iterable[Finding]:
@@ -42,7 +43,7 @@ def check(host: HostView) -> Iterable[Finding]:
             f"switch off the control plane of {wrong} now; if it was recreated from its user data, replace "
             "it with a machine that joins the original cluster",
         )
-    elif own and own not in clusters:
+    elif own and own not in clusters and not restarts.has_api_server(host):
         yield Finding(
             "BackendClusters",
             f"this machine has the cluster ID {own}, but haproxy's API servers have another ({listing})",
