@@ -47,6 +47,7 @@ nav:
       - runtimes.md
       - security.md
   - Operate:
+      - choosing.md
       - changing.md
       - upgrade.md
       - os.md

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import functools
 import shlex
 from collections.abc import Mapping
 from pathlib import Path
@@ -13,49 +12,59 @@ from urllib.parse import urlsplit
 import click
 
 from kubeboot import errors, user_files
-from kubeboot.cli import config_flags, fleet_options
+from kubeboot.cli import fleet_options, fleet_selection
+from kubeboot.cli.cluster_files import SavedFiles
+from kubeboot.cli.cluster_resolver import Resolver
+from kubeboot.cli.cluster_sources import Kind
+from kubeboot.cli.fleet_selection import Fleet
 from kubeboot.cli.runtime import Runtime, current_runtime
-from kubeboot.config import layers
 from kubeboot.config.spec import ClusterSpec, HostEntry
 from kubeboot.fleet.access import kubeconfig
 from kubeboot.fleet.access.login import LoginPrompter
 from kubeboot.fleet.discovery import from_addresses
 from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.fleet.up import saved_files
+from kubeboot.fleet.up import saved_files, saved_identity
+from kubeboot.host.local import LocalView
 from kubeboot.inventory import addresses, model
 
 _ROLES: tuple[Literal["control-plane", "worker"], ...] = ("control-plane", "worker")
 
 
-def build_options(ctx: click.Context, params: Mapping[str, Any]) -> tuple[FleetOptions, LoginPrompter]:
-    """Examine the machines, and return the options of a run that saves them before its first change."""
-    runtime, given, path = current_runtime(ctx), _given_hosts(params), _cluster_file(params)
+def select(ctx: click.Context) -> Fleet:
+    """Examine the machines, and return the fleet of a run that saves them before its first change."""
+    runtime, given, path = current_runtime(ctx), _given_hosts(ctx.params), _cluster_file(ctx.params)
     saved = saved_files.read_cluster_file(path, given)
-    files = (str(path), *params["config"]) if saved else params["config"]
-    loaded = config_flags.load_config(ctx, files, layers.CREATE)
+    resolver = Resolver(ctx, LocalView(), (str(path),) if saved else ())
+    loaded, files = resolver.lists.config(Kind.ADDRESSES), SavedFiles(runtime, resolver.files)
     if loaded.spec.hosts != (saved.hosts if saved else ()):
         raise errors.UsageProblem(
             "--control-plane cannot be used with a configuration that lists `hosts`",
             hint="list all machines under `hosts`, and omit --control-plane and --worker",
         )
-    prompter = fleet_options.cluster_prompter(ctx, params, loaded.spec.cluster_name)
+    prompter = resolver.lists.use_logins(model.Inventory(str(path), ()), loaded.spec.cluster_name)
     spec = loaded.spec if saved else from_addresses.with_hosts(loaded.spec, given, prompter)
     inventory = model.from_cluster_file(spec, str(path))
-    options = fleet_options.options_for(ctx, params, inventory, dataclasses.replace(loaded, spec=spec))
+    options = fleet_selection.options_for(ctx, inventory, dataclasses.replace(loaded, spec=spec))
     if saved:
         runtime.say(f"continuing with the machines and settings in {path}")
         from_addresses.examine(inventory.select(options.limit), prompter)
         _report_unsaved(runtime, path, saved, spec)
     else:
-        save = functools.partial(saved_files.save_cluster_file, path, spec)
-        options = dataclasses.replace(options, before_changes=lambda cluster_id="": save())
         for entry in spec.hosts:
             runtime.say(f"{addresses.describe(entry.ssh)} is the {entry.role.replace('-', ' ')} {entry.name}")
-    return dataclasses.replace(options, from_addresses=True), prompter
+    resolver.verify_inventory(inventory)
+
+    def save(cluster_id: str) -> None:
+        if not saved:
+            saved_files.save_cluster_file(path, spec, cluster_id)
+        files.add(path, cluster_id)
+        files.begin(cluster_id)
+
+    return Fleet(dataclasses.replace(options, from_addresses=True, before_changes=save), prompter, files)
 
 
 def _cluster_file(params: Mapping[str, Any]) -> Path:
-    return _path(params["save_to"] or ".") / saved_files.CLUSTER_FILE
+    return _path(params["save_to"] or ".") / saved_identity.CLUSTER_FILE
 
 
 def _path(text: str) -> Path:
@@ -65,12 +74,6 @@ def _path(text: str) -> Path:
 
 def _given_hosts(params: Mapping[str, Any]) -> list[HostEntry]:
     """Return an entry for each address, which also serves as its name for now."""
-    for other, hint in (
-        ("inventory", "use only one of them; a private key is given with --ssh-key FILE"),
-        ("from", "use only one of them"),
-    ):
-        if params[other] is not None:
-            raise errors.UsageProblem(f"--control-plane and --{other} cannot be used together", hint=hint)
     key = {} if params["ssh_key"] is None else {"key_file": _key_file(params["ssh_key"])}
     hosts = []
     for role in _ROLES:
@@ -119,7 +122,7 @@ def finish(ctx: click.Context, options: FleetOptions, prompter: LoginPrompter, r
     saved = saved_files.save_kubeconfig(path, access)
     if not runtime.settings.json:
         runtime.say(
-            f"\nThe machines and settings are in {path}; pass {config} to later commands.\n"
+            f"\nThe machines and settings are in {path}; in other directories, pass it with --config.\n"
             "The kubeconfig was tested from this computer. To use the cluster, run:\n\n"
             f"  export KUBECONFIG={shlex.quote(str(saved))}\n"
             "  kubectl get nodes\n  kubeboot status\n  kubeboot doctor"

@@ -1,47 +1,39 @@
-"""Decides which cluster a command means, and connects to it. The first of these rules that applies wins:
-
-1. --kubeconfig or --context; or --inventory or --from, which lead to a control plane over SSH.
-2. The `hosts` of --config, over SSH, unless this machine is in a cluster and is one of them.
-3. On a machine of a cluster, that cluster. Without a readable admin.conf, the user's kubeconfig provides
-   the credentials, but only if it trusts this machine's CA.
-4. KUBECONFIG, or else ~/.kube/config.
-
-Commands that change the local machine or use its keys never come here, and ignore the user's kubeconfig.
-"""
+"""Connects a command that needs only the API, such as `status`, to the cluster that the resolver chose."""
 
 from __future__ import annotations
 
 import contextlib
 import dataclasses
-import functools
+import shlex
 from typing import TYPE_CHECKING
 
 import click
 from click.core import ParameterSource
 
 from kubeboot import errors
-from kubeboot.actions.machine import affiliation, cluster_access, user_kubeconfig
+from kubeboot.actions.machine import cluster_access, named_cluster, user_kubeconfig
+from kubeboot.actions.machine.named_cluster import Named
 from kubeboot.actions.machine.user_kubeconfig import UserKubeconfig
 from kubeboot.actions.options import ADMIN_CONF
-from kubeboot.cli import config_flags, fleet_options
+from kubeboot.cli import cluster_files
+from kubeboot.cli.cluster_resolver import Resolver
+from kubeboot.cli.cluster_sources import BY_KUBECONFIG, BY_SSH, Kind
+from kubeboot.cli.machine_lists import MachineLists
 from kubeboot.cli.runtime import current_runtime
 from kubeboot.components.cluster import drill_machine
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.local import LocalView
-from kubeboot.host.model import Listener, machine_addresses
-from kubeboot.inventory import model
+from kubeboot.host.model import Listener
 from kubeboot.inventory.model import Inventory
-from kubeboot.kube.clients.api import Api, ApiError
+from kubeboot.kube.clients import http
+from kubeboot.kube.clients.api import Api, ApiAccessDenied, ApiError, ApiUnavailable
 from kubeboot.kube.clients.client import Client
 from kubeboot.log import escape_control_characters
 from kubeboot.pki import profiles
 
 if TYPE_CHECKING:
     from kubeboot.fleet.access.login import LoginPrompter
-    from kubeboot.fleet.options import FleetOptions
-
-_BY_KUBECONFIG, _BY_SSH = ("kubeconfig", "context"), ("inventory", "from")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -55,66 +47,51 @@ class Remote:
 
 
 class Selection:
-    """The cluster of one invocation. Nothing is read or connected until it is needed."""
+    """The cluster of one invocation. Nothing is connected until it is needed."""
 
     def __init__(self, ctx: click.Context) -> None:
         self._ctx, self._runtime = ctx, current_runtime(ctx)
         self.host = LocalView()
-        self._is_member = affiliation.has_cluster_files(self.host)
-        self._given = self._read_options()
-        self.kubeconfig: str = self._given.get("kubeconfig", ADMIN_CONF)
+        self._resolver = Resolver(ctx, self.host)
+        self._kind, self._lists = self._resolver.kind, self._resolver.lists
+        self.is_explicit = self._resolver.is_explicit
+        self.kubeconfig: str = ctx.params["kubeconfig"] if self._kind is Kind.KUBECONFIG else ADMIN_CONF
         """The file to use if there is no `remote`."""
         self.context: str | None = None
         """The context of the user's kubeconfig, once it has been used."""
 
-    def _read_options(self) -> dict[str, str]:
-        """Return the options that select the cluster. The command line overrides KUBEBOOT_* variables."""
-        ctx = self._ctx
-        given = [name for name in (*_BY_KUBECONFIG, *_BY_SSH) if ctx.params[name] is not None]
-        typed = {name for name in given if ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE}
-        if not typed.isdisjoint(_BY_SSH):
-            given = sorted(typed)
-        elif self._is_member or not set(given).isdisjoint(_BY_KUBECONFIG):
-            given = [name for name in given if name in _BY_KUBECONFIG]
-        if len(given) > 1 and not set(given).isdisjoint(_BY_SSH):
-            names = " and ".join(f"--{name}" for name in given)
-            raise errors.UsageProblem(f"{names} cannot be used together", hint="use only one of them")
-        if empty := [name for name in given if not ctx.params[name]]:
-            message, hint = f"--{empty[0]} is empty", "give it a value, or omit it"
-            if empty[0] in _BY_KUBECONFIG:
-                raise errors.ConfigInvalid(message, hint=hint, reason="KB_KUBECONFIG")
-            raise errors.UsageProblem(message, hint=hint)
-        return {name: ctx.params[name] for name in given}
-
-    @functools.cached_property
+    @property
     def spec(self) -> ClusterSpec:
         """The configuration from the user's files, inventory and flags."""
-        if "inventory" in self._given:
-            return self._ansible[0].spec
-        return config_flags.load_config(self._ctx, self._ctx.params["config"]).spec
-
-    @property
-    def is_explicit(self) -> bool:
-        """Whether an option other than --config names the cluster."""
-        return bool(self._given)
+        return self._lists.config(self._kind).spec
 
     def connect(self) -> Client:
         """Return a client for the selected cluster."""
         remote = self.remote()
-        return remote.api if remote else cluster_access.connect_with_kubeconfig(self.kubeconfig)
+        return remote.api if remote else self.connect_locally()
+
+    def connect_locally(self) -> Client:
+        """Return the client for a command without a `remote`."""
+        api = cluster_access.connect_with_kubeconfig(self.kubeconfig)
+        if self._kind is Kind.LOCAL:
+            named_cluster.require_own_api(self.host, api, self.kubeconfig)
+        return api
 
     def remote(self) -> Remote | None:
         """Connect to the cluster. Return None if the command runs on this machine, with `kubeconfig`."""
-        if self._given.keys().isdisjoint(_BY_KUBECONFIG) and (listed := self._listed_machines()):
-            return self._through_control_plane(*listed)
-        if self._is_member and self._given.keys() == {"kubeconfig"} and self._is_root():
-            return None
-        found = self._user_kubeconfig()
+        if self._kind in BY_SSH:
+            return self._through_control_plane(self._lists.entry_points(self._kind))
+        if self._kind in BY_KUBECONFIG and not (self._is_about_this_machine() and self._is_root()):
+            return Remote(self._connect(self._resolver.kubeconfig))
+        self._verify_local()
+        self.require_member()
+        found = self._for_own_cluster() if self._kind is Kind.LOCAL else None
         if found is None:
-            self.require_member()
             return None
-        is_own = self._is_member and not self._given and self._is_root()
-        return Remote(self._connect(found), self.host if is_own else None)
+        api = self._connect(found)
+        with contextlib.suppress(ApiAccessDenied):
+            named_cluster.require_own_api(self.host, api, found.source)
+        return Remote(api, self.host if self._is_root() else None)
 
     def local_api(self) -> Api:
         """Return a client for a command that examines this machine, which may be a worker."""
@@ -125,32 +102,22 @@ class Selection:
 
     def plugin_api(self) -> Client | None:
         """Return a client if --kubeconfig has `exec`, which is refused in a machine's files."""
-        try:
-            found = self._user_kubeconfig() if "kubeconfig" in self._given else None
-        except errors.ConfigInvalid:
-            return None  # the command reports it when it reads the file
+        found = self._given_file()
         return self._connect(found) if found and found.has_plugin else None
 
     def machines(self) -> tuple[Inventory, LoginPrompter] | None:
         """Return the machines to examine over SSH, or None if the command is about this machine."""
-        if self._is_member and self._given.keys() <= {"kubeconfig"} and self._configured_hosts is None:
-            if self._ctx.get_parameter_source("limit") is ParameterSource.COMMANDLINE:
-                hint = "to examine other machines from this one, add -i INVENTORY or --from HOST"
-                raise errors.UsageProblem("--limit needs an inventory", hint=hint)
-            return None
-        from kubeboot.fleet.discovery import from_cluster
-
-        if listed := self._listed_machines():
-            if "from" not in self._given:
-                return listed
-            prompter = listed[1]
-            fetched = from_cluster.fetch(self._given["from"], prompter)
-            prompter.trust_host_keys(fetched.host_keys)
-            from_cluster.require_listed(fetched, prompter)
-            name = fetched.inventory.cluster.get("clusterName", ClusterSpec().cluster_name)
-            return fetched.inventory, fleet_options.prompter_for(self._ctx, fetched.inventory, name, prompter)
-        found = self._user_kubeconfig()
-        return self._stored_machines(found) if found else None
+        if self._kind in BY_SSH:
+            inventory = self._lists.inventory(self._kind)
+            stored_name = inventory.cluster.get("clusterName") if self._kind is Kind.FROM else None
+            return self._verified(inventory, stored_name or self.spec.cluster_name)
+        if self._kind in BY_KUBECONFIG and not self._is_about_this_machine():
+            return self._machines_of(self._resolver.kubeconfig)
+        if self._kind and self._ctx.get_parameter_source("limit") is ParameterSource.COMMANDLINE:
+            hint = "to examine other machines from this one, add -i INVENTORY or --from HOST"
+            raise errors.UsageProblem("--limit needs an inventory", hint=hint)
+        self._verify_local()
+        return None
 
     def read_listeners(self, nodes: frozenset[str]) -> dict[str, tuple[Listener, ...]]:
         """Read the listening sockets of these Nodes over SSH. Nodes without a working login are omitted."""
@@ -169,7 +136,7 @@ class Selection:
 
     def require_member(self) -> None:
         """Raise ConfigInvalid on a workstation, for which no cluster was found."""
-        if self._is_member:
+        if self._resolver.is_member:
             return
         paths = " or ".join(user_kubeconfig.search_paths(self._runtime.environ)) or "KUBECONFIG"
         raise NoCluster(
@@ -182,81 +149,78 @@ class Selection:
     def _is_root(self) -> bool:
         return self.host.facts().uid == 0
 
-    @functools.cached_property
-    def _ansible(self) -> tuple[FleetOptions, LoginPrompter]:
-        return fleet_options.build_cluster_options(self._ctx, {**self._ctx.params, "from": None})[:2]
+    def _is_about_this_machine(self) -> bool:
+        """On a machine of a cluster, --kubeconfig without a context only replaces admin.conf."""
+        if not self._resolver.is_member or self._kind is not Kind.KUBECONFIG:
+            return False
+        found = self._given_file()
+        return found is None or found.context != self._ctx.params["context"]
 
-    def _listed_machines(self) -> tuple[Inventory, LoginPrompter] | None:
-        if "inventory" in self._given:
-            return self._ansible[0].inventory, self._ansible[1]
-        if where := self._given.get("from"):
-            from kubeboot.fleet.discovery import from_cluster
+    def _given_file(self) -> UserKubeconfig | None:
+        with contextlib.suppress(errors.ConfigInvalid):  # The command reports it when it reads the file.
+            return self._resolver.kubeconfig if self._kind is Kind.KUBECONFIG else None
+        return None
 
-            return self._with_login(Inventory(where, (from_cluster.machine_at(where),)), "")
-        hosts = self._configured_hosts
-        return self._with_login(hosts, self.spec.cluster_name) if hosts else None
+    def _verify_local(self) -> None:
+        found = self._given_file()
+        if found is None:
+            self._resolver.verify_local()
+        elif self._resolver.named or found.link.id:
+            with contextlib.suppress(*(() if self._resolver.is_changing else (ApiUnavailable,))):
+                self._connect(found)
 
-    @functools.cached_property
-    def _configured_hosts(self) -> Inventory | None:
-        """The machines in --config, unless they are the local machine's own cluster."""
-        files = self._ctx.params["config"]
-        if not (files and self.spec.hosts):
-            return None
-        inventory = model.from_cluster_file(self.spec, ", ".join(files))
-        return None if self._is_member and self._is_listed(inventory) else inventory
+    def _verified(self, inventory: Inventory, cluster: str, *more: Named) -> tuple[Inventory, LoginPrompter]:
+        prompter = self._lists.use_logins(inventory, cluster)
+        self._resolver.verify_inventory(inventory, *more)
+        return inventory, prompter
 
-    def _is_listed(self, inventory: Inventory) -> bool:
-        """A name counts only without an address, because clusters often use the same names."""
-        name, own = self.host.name.lower(), machine_addresses(self.host.facts())
-        return any(
-            machine.access.local
-            or (machine.address or machine.access.host) in own
-            or (not machine.address and machine.name in (name, name.partition(".")[0]))
-            for machine in inventory.machines
-        )
-
-    def _with_login(self, inventory: Inventory, cluster: str) -> tuple[Inventory, LoginPrompter]:
-        return inventory, fleet_options.prompter_for(self._ctx, inventory, cluster)
-
-    def _through_control_plane(self, inventory: Inventory, prompter: LoginPrompter) -> Remote:
+    def _through_control_plane(self, inventory: Inventory) -> Remote:
         from kubeboot.fleet.access import admin_api
 
-        machine, api = self._ctx.with_resource(admin_api.connected(inventory, prompter))
+        over_ssh = self._verified(inventory, "" if self._kind is Kind.FROM else self.spec.cluster_name)
+        machine, api = self._ctx.with_resource(admin_api.connected(*over_ssh))
         self._runtime.say(f"using the control plane {machine.name} over SSH")
-        return Remote(api, machine.host, (inventory, prompter))
+        return Remote(api, machine.host, over_ssh)
 
-    def _stored_machines(self, found: UserKubeconfig) -> tuple[Inventory, LoginPrompter]:
+    def _machines_of(self, found: UserKubeconfig) -> tuple[Inventory, LoginPrompter]:
         """Read the machines from the cluster or, if its API is down, from the file that `up` saved."""
         from kubeboot.fleet.discovery import from_cluster
 
+        hint = "to examine the machines without the API, pass --config FILE or -i INVENTORY"
+        named = Named(found.source, hint, found.link.id, authority=found.authority)
+        if any(each.has_hosts for each in self._resolver.files):
+            return self._verified(self._lists.inventory(Kind.HOSTS), self.spec.cluster_name, named)
         try:
             inventory, host_keys, name = from_cluster.read_inventory(self._connect(found))
         except (errors.Unreachable, ApiError) as error:
-            if (file := found.cluster_file()) is None:
-                hint = "to examine the machines without the API, pass --config FILE or -i INVENTORY"
+            renewal = error.hint if isinstance(error, OutdatedKubeconfig) else None
+            file = self._linked_file(found)
+            if file is None or found.link.retired:
                 message = f"the cluster's list of machines cannot be read: {error.message}"
-                raise errors.Unreachable(message, hint=hint, reason=error.reason) from error
-            self._runtime.say(f"warning: {error.message}; using the machines in {file}")
-            spec = config_flags.load_config(self._ctx, (file,)).spec
-            return self._with_login(model.from_cluster_file(spec, file), spec.cluster_name)
-        _, prompter = self._with_login(inventory, name)
-        prompter.trust_host_keys(host_keys)
-        return inventory, prompter
+                raise errors.Unreachable(message, hint=renewal or hint, reason=error.reason) from error
+            parts = (error.message, renewal, f"using the machines in {file.path}")
+            self._runtime.say(f"warning: {'; '.join(filter(None, parts))}")
+            saved = MachineLists(self._ctx, (file.path,), self._resolver.traits)
+            return self._verified(
+                saved.inventory(Kind.HOSTS), saved.config(Kind.HOSTS).spec.cluster_name, named
+            )
+        self._lists.prompter.trust_host_keys(host_keys)
+        return inventory, self._lists.use_logins(inventory, name)
 
-    def _user_kubeconfig(self) -> UserKubeconfig | None:
-        context = self._given.get("context")
-        if "kubeconfig" in self._given:
-            return user_kubeconfig.load(self.kubeconfig, context=context)
-        if context:
-            environ = self._runtime.environ
-            found = user_kubeconfig.find(environ, context)
-            return found or user_kubeconfig.load(*user_kubeconfig.search_paths(environ), context=context)
-        return self._for_own_cluster() if self._is_member else user_kubeconfig.find(self._runtime.environ)
+    def _linked_file(
+        self, found: UserKubeconfig, successor: str | None = None
+    ) -> cluster_files.ClusterFile | None:
+        """Return the kubeconfig's Cluster file, unless another cluster's file has taken its name."""
+        path = found.cluster_file()
+        files = cluster_files.read(self._ctx, (path,) if path else ())
+        return next(
+            (each for each in files if found.link.retired or each.id in ("", found.link.id, successor)), None
+        )
 
     def _for_own_cluster(self) -> UserKubeconfig | None:
-        """A drill has the CA of the cluster that it copies, so the CA proves nothing there."""
-        with contextlib.suppress(CommandFailed):
-            if self.host.stat(drill_machine.KUBECONFIG) or self.host.read(ADMIN_CONF) is not None:
+        """Without a readable admin.conf, return the user's kubeconfig if it trusts this machine's CA."""
+        with contextlib.suppress(CommandFailed):  # A drill has the CA of the cluster that it copies.
+            if self._resolver.is_admin or self.host.stat(drill_machine.KUBECONFIG):
                 return None
         with contextlib.suppress(CommandFailed, errors.ConfigInvalid):
             found = user_kubeconfig.find(self._runtime.environ)
@@ -271,11 +235,51 @@ class Selection:
     def _connect(self, found: UserKubeconfig) -> Client:
         api = found.connect()
         self._ctx.call_on_close(api.close)
-        text = f"using the context {found.context or '(unnamed)'} of {found.source}: {api.server}"
         if self.context is None:
+            text = f"using the context {found.context or '(unnamed)'} of {found.source}: {api.server}"
             self._runtime.say(escape_control_characters(text))
-        self.context = found.context
+            self.context = found.context
+            self._verify(found, api)
         return api
+
+    def _verify(self, found: UserKubeconfig, api: Client) -> None:
+        """Compare the cluster with the one for which the kubeconfig was saved, and with the other sources."""
+        named, place = self._resolver.named, f"the server {api.server}"
+        own = Named(found.source, "", found.link.id, authority=found.authority)
+        if not (own.id or named):
+            return
+        try:
+            reached = named_cluster.read_api(api, place, own.authority, (own, *named))
+        except ApiUnavailable as error:
+            status = error.status if isinstance(error, ApiAccessDenied) else None
+            is_rejected = (
+                status == 401 and not found.has_plugin
+            ) or error.reason == http.UNTRUSTED_CERTIFICATE
+            if found.link.retired or (found.link.id and is_rejected):
+                cause = "its cluster was removed or restored" if found.link.retired else error.message
+                message = f"{found.source} is outdated: {cause}"
+                raise OutdatedKubeconfig(message, hint=self._renewal(found), reason=error.reason) from None
+            if status != 403 or (named and self._resolver.is_changing):
+                raise
+            self._runtime.say("warning: your roles do not allow checking which cluster this is")
+        else:
+            if own.id and own.id != reached.id:
+                cause = "the kubeconfig is outdated if the cluster was restored"
+                own = dataclasses.replace(own, hint=f"{cause}; {self._renewal(found, reached.id)}")
+            named_cluster.require_same((own, *named), reached)
+
+    def _renewal(self, found: UserKubeconfig, successor: str | None = None) -> str:
+        file = self._linked_file(found, successor)
+        if file and file.state == "removed":
+            return f"`kubeboot up {file.option}` creates a new cluster, and renews the kubeconfig"
+        return (
+            f"renew it with `KUBECONFIG={shlex.quote(found.user_path)} kubeboot kubeconfig --merge "
+            f"{file.option if file else '--config FILE'} --context {shlex.quote(found.context)}`"
+        )
+
+
+class OutdatedKubeconfig(ApiUnavailable):
+    """A kubeconfig that kubeboot wrote no longer fits its cluster."""
 
 
 class NoCluster(errors.ConfigInvalid):

@@ -17,7 +17,8 @@ from kubeboot.config.layers import INSPECT, Purpose
 
 if TYPE_CHECKING:
     from kubeboot.config.layers import RunSettings, Setting
-    from kubeboot.config.loader import LoadedConfig
+    from kubeboot.config.loader import LoadedConfig, Read
+    from kubeboot.config.spec import ClusterSpec
 
 
 def load_config(
@@ -44,7 +45,7 @@ def load_config(
         environment=[*inventory, *environment],
         files=files,
         flags=[*flags, *extra_flags],
-        stdin=getattr(sys.stdin, "buffer", None),
+        read=reader(ctx),
     )
     loaded = loader.load(sources, purpose)
     for warning in loaded.warnings:
@@ -56,6 +57,22 @@ def load_config(
 
         return dataclasses.replace(loaded, spec=artifact_sources.with_available_patch(loaded.spec))
     return loaded
+
+
+def require_own_cluster(spec: ClusterSpec) -> None:
+    """Raise Occupied if `clusterID` is set, and this machine is not in that cluster."""
+    if spec.cluster_id:
+        from kubeboot.actions.machine import named_cluster
+
+        named_cluster.require_configured(spec, named_cluster.read_this_machine())
+
+
+def reader(ctx: click.Context) -> Read:
+    """Return the function with which this invocation reads its configuration files."""
+    from kubeboot.config import loader
+
+    read: Read = ctx.meta.setdefault(__name__, loader.reader(getattr(sys.stdin, "buffer", None)))
+    return read
 
 
 def _settings(ctx: click.Context) -> tuple[list[Setting], list[Setting]]:

@@ -32,6 +32,16 @@ def confirm(runtime: Runtime, question: str) -> bool:
     return ask(runtime, f"{question} type `yes`: ") in ("yes", "y")
 
 
+def confirm_at_terminal(runtime: Runtime, action: str, *, yes: bool) -> bool:
+    """Ask before a destructive action. Without a terminal, only announce it: scripts need no --yes."""
+    if yes or not is_interactive(runtime):
+        runtime.say(f"about to {action}")
+    elif not confirm(runtime, f"{action}?"):
+        runtime.say("nothing was changed")
+        return False
+    return True
+
+
 def confirm_data_loss(
     runtime: Runtime,
     consequence: str,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 import pathlib
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, BinaryIO
 
 from kubeboot import user_files
@@ -39,6 +39,7 @@ from kubeboot.config.yaml_document import Document
 from kubeboot.pki import addresses
 
 DEFAULT_FILE = pathlib.Path("/etc/kubeboot/cluster.yaml")
+Read = Callable[[str], list[tuple[str, bytes, Problem | None]]]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -46,7 +47,7 @@ class Sources:
     """The sources of a configuration, in ascending order of precedence.
 
     `default` need not exist. Later `files` win; `-` is `stdin`, and a directory stands for its files.
-    `texts` are documents by their names, such as ConfigMaps of a cluster.
+    `texts` are documents by their names, such as ConfigMaps of a cluster. `read` replaces `stdin`.
     """
 
     default: pathlib.Path | None = None
@@ -55,6 +56,7 @@ class Sources:
     flags: Sequence[Setting] = ()
     stdin: BinaryIO | None = None
     texts: Sequence[tuple[str, bytes]] = ()
+    read: Read | None = None
 
 
 @dataclasses.dataclass(frozen=True)
@@ -76,8 +78,9 @@ class LoadedConfig:
 def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
     """Load, merge and validate a configuration. Raise ConfigProblems with all problems."""
     default = [str(sources.default)] if sources.default is not None and sources.default.exists() else []
-    base = _read_all(default, None, purpose.ignored_kinds)
-    named = _read_all(sources.files, sources.stdin, purpose.ignored_kinds, sources.texts)
+    read = sources.read or reader(sources.stdin)
+    base = _read_all(default, read, purpose.ignored_kinds)
+    named = _read_all(sources.files, read, purpose.ignored_kinds, sources.texts)
     if purpose.omits_unsupported_version:
         named = _without_unsupported_version(named)
     environment, flags = layers.from_settings(sources.environment), layers.from_settings(sources.flags)
@@ -181,16 +184,29 @@ class _Content:
     sources: tuple[str, ...] = ()
 
 
+def reader(stdin: BinaryIO | None) -> Read:
+    """Return a function that reads each source only once, because it may be a pipe."""
+    return functools.cache(lambda source: _read_source(source, stdin))
+
+
+def read_each(sources: Iterable[str], read: Read) -> Iterator[tuple[str, Mapping[str, Any]]]:
+    """Yield the name and the fields of each readable file, without validating them."""
+    for source in sources:
+        for name, text, problem in read(source):
+            if problem is None:
+                yield name, _parse(name, text, frozenset()).layer.data
+
+
 def _read_all(
     sources: Iterable[str],
-    stdin: BinaryIO | None,
+    read: Read,
     unwanted: frozenset[str],
     texts: Iterable[tuple[str, bytes]] = (),
 ) -> _Content:
     """Read and merge files, with errors as problems. Documents of `unwanted` kinds give a warning."""
     parts = [_parse(name, text, unwanted) for name, text in texts]
     for source in sources:
-        for name, text, problem in _read_source(source, stdin):
+        for name, text, problem in read(source):
             part = _Content(problems=(problem,)) if problem else _parse(name, text, unwanted)
             parts.append(dataclasses.replace(part, sources=(name,)))
     content = _merge(parts)

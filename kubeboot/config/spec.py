@@ -453,6 +453,12 @@ class _Notation:
 class ClusterSpec(Model):
     """The configuration of a cluster."""
 
+    cluster_id: Annotated[str, Field(pattern=r"^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$")] | None = Field(
+        default=None, alias="clusterID", exclude_if=lambda value: value is None
+    )
+    cluster_state: Literal["creating", "removed"] | None = Field(
+        default=None, exclude_if=lambda value: value is None
+    )
     cluster_name: str = "kubernetes"
     kubernetes_version: str = DEFAULT_VERSION
     control_plane_endpoint: str | None = None

@@ -39,7 +39,7 @@ class FleetOptions:
     """Whether a kubeadm file in the configuration has `dryRun: true`."""
     from_addresses: bool = False
     """Whether the machines were given on the command line. Such a run never removes one."""
-    before_changes: Callable[..., None] = lambda cluster_id="": None
+    before_changes: Callable[[str], None] = lambda cluster_id: None
     """Called with the cluster's ID when `up` or `restore` is about to change machines."""
 
 
@@ -123,3 +123,5 @@ class MergeOptions:
     server: str | None = None
     context: str | None = None
     """The name of the new context; by default the cluster's."""
+    cluster_file: str = ""
+    """The saved Cluster file, in which `doctor` finds the machines while the API is down."""

@@ -38,7 +38,8 @@ def worker(lab: Lab) -> Machine:
 def only_error(machine: Machine, name: str) -> Any:
     """Require this to be doctor's only error, and return it. Disk errors depend on the test host."""
     findings = json.loads(machine.run("kubeboot", "doctor", "-o", "json", check=False).out)["findings"]
-    errors = [each for each in findings if each["level"] == "error" and not each["name"].startswith("Disk")]
+    causes = (each for each in findings if not each["cause"])
+    errors = [each for each in causes if each["level"] == "error" and not each["name"].startswith("Disk")]
     assert [each["name"] for each in errors] == [name], json.dumps(errors, indent=1)
     return errors[0]
 

@@ -19,6 +19,19 @@ from tests.e2e.support.new_user import User
 from tests.fakes.example_addon import write_files
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2)]
+FROM_HOME = "--ssh-key ~/key --bundle ~/bundle"
+DISAGREEMENTS = (
+    "kubeboot down --yes --config cluster.yaml",
+    "kubeboot exec --config cluster.yaml --sudo -- true",
+    "kubeboot down --yes --config staging/cluster.yaml --from first --accept-new-host-keys",
+    "KUBEBOOT_FROM=first KUBEBOOT_CONFIG=staging/cluster.yaml kubeboot down --yes",
+    "KUBEBOOT_FROM=first kubeboot up --yes --config settings.yaml",
+    "KUBECONFIG=prod/kubeconfig kubeboot access issue eve --role cluster-admin --config settings.yaml",
+    "kubeboot token create --kubeconfig prod/kubeconfig --config hosts.yaml",
+    "kubeboot up --config staging/cluster.yaml --config prod/cluster.yaml",
+    "cd prod && KUBECONFIG=../staging/kubeconfig kubeboot os reboot --yes",
+)
+"""Commands that reach `prod`, although they also name `staging` or the removed first cluster."""
 OPEN_PAGE = """
 rm -f address && mkfifo address
 kubeboot open hello --no-browser >address &
@@ -128,3 +141,31 @@ def test_down_needs_the_saved_file(lab: Lab, user: User) -> None:
     user.run("kubeboot down --yes --config cluster.yaml")
     for machine in lab.machines:
         machine.run("test", "!", "-e", "/etc/kubernetes/kubelet.conf")
+    assert "was removed" in user.run("kubeboot status", 1).out
+
+
+def test_two_clusters_are_created_on_the_same_machines(lab: Lab, user: User) -> None:
+    user.exports = ""
+    for directory, machines, nodes in (
+        ("prod", f"first --worker vagrant@{nat.public(lab['worker-1'])}", ["node/cp-1", "node/worker-1"]),
+        ("staging", f"vagrant@{nat.public(lab['worker-2'])}", ["node/worker-2"]),
+    ):
+        user.run(f"mkdir {directory} && cd {directory} && kubeboot up --control-plane {machines} {FROM_HOME}")
+        assert user.run(f"KUBECONFIG={directory}/kubeconfig kubectl get nodes -o name").out.split() == nodes
+        assert "./cluster.yaml" in user.run(f"cd {directory} && kubeboot plan").err
+
+
+def test_no_mix_of_their_files_and_variables_changes_the_wrong_one(lab: Lab, user: User) -> None:
+    secrets = "KUBECONFIG=prod/kubeconfig kubectl get secrets -A -o name"
+    before = user.run(f"echo '  IdentityFile ~/key' >>.ssh/config; {secrets}").out
+    user.run("sed '/^hosts:/,$d' staging/cluster.yaml >settings.yaml")
+    user.run("sed /^clusterID/d staging/cluster.yaml >hosts.yaml")
+    for line in DISAGREEMENTS:
+        assert "KB_OTHER_CLUSTER" in user.run(line, 7).err
+    user.exports = "export KUBEBOOT_FROM=first KUBECONFIG=prod/kubeconfig KUBEBOOT_CONTEXT=kubernetes"
+    token = user.run("kubeboot token create --config staging/cluster.yaml").out
+    assert token[:6] in user.run("kubeboot token list --kubeconfig staging/kubeconfig").out
+    user.run("kubeboot down --yes --config staging/cluster.yaml")
+    lab["worker-2"].run("test", "!", "-e", "/etc/kubernetes/kubelet.conf")
+    assert user.run(secrets).out == before
+    user.run("cd prod && env -u KUBEBOOT_FROM kubeboot plan")

@@ -9,7 +9,7 @@ from typing import Any
 
 from kubeboot import errors
 from kubeboot.actions.addons import conflicts
-from kubeboot.actions.machine import artifact_source, membership
+from kubeboot.actions.machine import affiliation, artifact_source, membership
 from kubeboot.actions.machine.run_plan import dry_run, interruptible, run_plan
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.removal.remove_node import local_api_or_endpoint
@@ -174,6 +174,11 @@ def disable(options: AddonOptions, emit: Emit) -> AddonResult:
     volumes = 0 if options.delete_volumes else removal.count_volumes(api, record)
     plan = plans.plan_disable(host.name, options.name, delete_volumes=options.delete_volumes)
     return dataclasses.replace(_run(plan, options, host, api, emit), volumes=volumes)
+
+
+def describe_cluster(options: AddonOptions) -> str:
+    """Return the name and the endpoint of the cluster that a change would affect."""
+    return affiliation.describe(cluster.cluster_spec(_open(options)[1]))
 
 
 def _require_unused(spec: ClusterSpec, name: str) -> None:

@@ -20,6 +20,34 @@ _FILE_FIELDS = {
     "context": (),
 }
 """The kinds of entries, each with the fields that are paths relative to the entry's own file."""
+_EXTENSION = "kubeboot.io/cluster"
+
+
+@dataclasses.dataclass(frozen=True)
+class Link:
+    """What kubeboot records in a cluster's entry. Unlike the CA, the cluster ID survives a rotation."""
+
+    id: str = ""
+    config: str = ""
+    """The path of the Cluster file."""
+    retired: bool = False
+    """Whether the cluster was removed or restored, so that its successor may take over the entry."""
+
+
+def read_link(entry: Mapping[str, Any]) -> Link:
+    """Return the link in an entry of `clusters`, or an empty one."""
+    try:
+        data = _entry(entry, "extension", _EXTENSION)
+        return Link(str(data["id"]), str(data.get("config", "")), data.get("retired") is True)
+    except (KeyError, TypeError):
+        return Link()
+
+
+def with_link(entry: Mapping[str, Any], link: Link) -> dict[str, Any]:
+    """Return an entry of `clusters` with this link."""
+    others = [row for row in entry.get("extensions", ()) if row["name"] != _EXTENSION]
+    data = {name: value for name, value in dataclasses.asdict(link).items() if value}
+    return {**entry, "extensions": [*others, {"name": _EXTENSION, "extension": data}]}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -34,6 +62,35 @@ class UserKubeconfig:
     @property
     def context(self) -> str:
         return str(self.document["current-context"])
+
+    @property
+    def has_context(self) -> bool:
+        return bool(self.cluster_entry)
+
+    @property
+    def cluster_entry(self) -> Mapping[str, Any]:
+        """The current context's entry in `clusters`, which is empty if either is missing."""
+        try:
+            return _entry(self.document, "cluster", _entry(self.document, "context", self.context)["cluster"])
+        except (KeyError, TypeError):
+            return {}
+
+    @property
+    def link(self) -> Link:
+        return read_link(self.cluster_entry)
+
+    @property
+    def authority(self) -> bytes:
+        """The CA certificates with which the current context verifies its server."""
+        with kubeconfig.errors_with_path(self.source):
+            return self._endpoint().authority
+
+    @property
+    def user_path(self) -> str:
+        """The file with the credentials of the current context."""
+        return self.user_paths.get(
+            _entry(self.document, "context", self.context).get("user", ""), self.source
+        )
 
     @property
     def has_plugin(self) -> bool:
@@ -52,7 +109,7 @@ class UserKubeconfig:
 
     def trusts(self, authority: bytes) -> bool:
         """Return whether the current context verifies its server with this CA."""
-        trusted = self._endpoint().authority
+        trusted = self.authority
         try:
             return not set(pem.certificates(trusted)).isdisjoint(pem.certificates(authority))
         except ValueError:
@@ -60,13 +117,8 @@ class UserKubeconfig:
 
     def cluster_file(self) -> str | None:
         """Return the Cluster file that `up` saved together with the current context, if it still exists."""
-        try:
-            context = _entry(self.document, "context", self.context)
-            cluster = _entry(self.document, "cluster", context["cluster"])
-            path = str(_entry(cluster, "extension", "kubeboot.io/cluster")["config"])
-            return path if Path(path).is_file() else None
-        except (KeyError, TypeError, OSError):
-            return None
+        moved = Path(self.user_path).absolute().parent / Path(self.link.config).name
+        return next(filter(os.path.isfile, (self.link.config, str(moved))), None)
 
     def _endpoint(self) -> Endpoint:
         return kubeconfig.to_own_endpoint(

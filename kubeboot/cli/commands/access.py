@@ -93,12 +93,11 @@ def issue(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 
 def _connect(ctx: click.Context, server: str | None, warn: Callable[[str], None]) -> tuple[Client, str, str]:
     """Return the administrator's client, and the server and TLS server name for the new kubeconfig."""
-    from kubeboot.actions.machine import cluster_access
     from kubeboot.cli.cluster_selection import Selection
 
     selection = Selection(ctx)
     remote = selection.remote()
-    api = remote.api if remote else cluster_access.connect_with_kubeconfig(selection.kubeconfig)
+    api = remote.api if remote else selection.connect_locally()
     if server:
         return api, server, ""
     if remote and remote.over_ssh:

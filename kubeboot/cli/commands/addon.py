@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from kubeboot import errors
-from kubeboot.cli import options
+from kubeboot.cli import options, prompt
 from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output
@@ -355,6 +355,7 @@ def import_(
 )
 @click.argument("name", metavar="NAME")
 @click.option("--delete-volumes", is_flag=True, help="also delete the addon's volumes and their data")
+@click.option("-y", "--yes", is_flag=True, help="do not ask before deleting volumes")
 @_change_options
 @click.pass_context
 def disable(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN401 - click's parameters
@@ -362,6 +363,10 @@ def disable(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: AN
     from kubeboot.actions.addons import addon as action
 
     change = _read_options(ctx, name, params, delete_volumes=params["delete_volumes"])
+    if change.delete_volumes and not change.dry_run:
+        question = f"remove {name} from {action.describe_cluster(change)}, and delete its volumes"
+        if not prompt.confirm_at_terminal(current_runtime(ctx), question, yes=params["yes"]):
+            return 0
     with command_output.open_output(ctx, dry_run=change.dry_run) as emit:
         result = action.disable(change, emit)
     if not change.dry_run:

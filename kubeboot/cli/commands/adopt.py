@@ -42,7 +42,10 @@ if TYPE_CHECKING:
 @click.pass_context
 def adopt(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Adopt the cluster. The exit code is 1 if any machine did not finish."""
-    run_options, prompter, _ = fleet_options.build_cluster_options(ctx, params)
+    from kubeboot.cli import fleet_selection
+
+    fleet = fleet_selection.select(ctx)
+    run_options, prompter = fleet.options, fleet.prompter
     if params["dry_run"]:
         return (_print_rollback if params["undo"] else _print_plan)(ctx, run_options, prompter)
     from kubeboot.fleet.adopt import apply, rollback

@@ -63,12 +63,13 @@ def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
     runtime = current_runtime(ctx)
     passphrase = backup_options.read_passphrase(runtime, params)
     recipients = backup_options.read_recipients(params)
-    fleet, prompter, _ = fleet_options.build_cluster_options(ctx, params)
+    from kubeboot.cli import fleet_selection
     from kubeboot.fleet.backup import create as create_backup
 
+    fleet = fleet_selection.select(ctx)
     request = create_backup.CreateOptions(
         params["file"],
-        fleet.inventory,
+        fleet.options.inventory,
         lambda: backup_options.ask_new_passphrase(runtime),
         recipients,
         passphrase,
@@ -76,7 +77,7 @@ def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
         params["dry_run"],
     )
     with command_output.open_output(ctx, dry_run=request.dry_run) as emit:
-        data = _data(params["file"], create_backup.create(request, emit, prompter))
+        data = _data(params["file"], create_backup.create(request, emit, fleet.prompter))
     if request.dry_run:
         content = f"an etcd snapshot and {len(data['files'])} files from {data['createdOn']}"
         return command_output.print_preview(

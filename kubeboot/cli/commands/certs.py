@@ -46,7 +46,7 @@ def certs() -> None:
 @click.pass_context
 def upload(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Upload the certificates, and print only the key on stdout."""
-    from kubeboot.actions.machine import cluster_access
+    from kubeboot.actions.machine import cluster_access, named_cluster
     from kubeboot.engine.values import Secret
     from kubeboot.host.local import LocalView
     from kubeboot.kube.bootstrap import rbac, uploaded_certs
@@ -57,6 +57,7 @@ def upload(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
     runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
     runtime.redactor.add_secret(key.reveal())
     api = cluster_access.connect_with_kubeconfig(params["kubeconfig"])
+    named_cluster.require_own_api(LocalView(), api, params["kubeconfig"])
     names = cluster_access.upload_shared_files(api, LocalView(), key.reveal(), dry_run=params["dry_run"])
     if params["dry_run"]:
         secret = f"the Secret {rbac.KUBE_SYSTEM}/{uploaded_certs.NAME}"

@@ -60,8 +60,13 @@ def doctor(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
         "context": selection.context,
         "machines": diagnosis.machines,
         "findings": [
-            {**results.finding_data(each), "consequences": list(map(results.finding_data, each.consequences))}
-            for each in causes
+            {
+                **results.finding_data(each),
+                "consequences": list(map(results.finding_data, each.consequences)),
+                "cause": None if each is cause else {"name": cause.name, "host": cause.host},
+            }
+            for cause in causes
+            for each in (cause, *cause.consequences)
         ],
     }
     command_output.print_output(

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from kubeboot import errors
-from kubeboot.cli import config_flags, options, secret_options
+from kubeboot.cli import config_flags, options, prompt, secret_options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import Runtime, current_runtime
@@ -199,12 +199,17 @@ def _write(path: str, data: bytes, *, dry_run: bool) -> None:
 )
 @click.argument("name", metavar="NAME|ADDRESS")
 @options.dry_run_option
+@click.option("-y", "--yes", is_flag=True, help="do not ask for confirmation")
 @click.pass_context
-def remove(ctx: click.Context, name: str, dry_run: bool) -> int:
+def remove(ctx: click.Context, name: str, yes: bool, dry_run: bool) -> int:
     """Remove the member, and print how many are left."""
     from kubeboot.actions.etcd import member
     from kubeboot.actions.options import EtcdRemoveOptions
+    from kubeboot.actions.removal import reset
 
+    action = f"remove the member {name} from {reset.describe_cluster()}"
+    if not (dry_run or prompt.confirm_at_terminal(current_runtime(ctx), action, yes=yes)):
+        return 0
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
         result = member.remove(EtcdRemoveOptions(name, dry_run), emit)
     if not dry_run:

@@ -34,7 +34,10 @@ def exec_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
     """Prefix each output line with its machine. The exit code is 1 if the command failed on any machine."""
     if not params["argv"]:
         raise errors.UsageProblem("no command was given: put it after `--`")
-    inventory, prompter = fleet_options.load_inventory(ctx, params)
+    from kubeboot.cli import fleet_selection
+
+    fleet = fleet_selection.select(ctx, lambda listed: listed.select(params["limit"]))
+    inventory = fleet.options.inventory
     runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
     if params["dry_run"]:
         command = f"`{shlex.join(params['argv'])}`{' as root' if params['sudo'] else ''}"
@@ -49,7 +52,7 @@ def exec_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
     from kubeboot.fleet.options import ExecOptions
 
     exec_options = ExecOptions(inventory, tuple(params["argv"]), params["limit"], params["sudo"])
-    results = fleet_exec.execute(exec_options, print_line, prompter)
+    results = fleet_exec.execute(exec_options, print_line, fleet.prompter)
     for result in results:
         if result.message:
             runtime.console.say(f"{result.host:<{width}}  {result.message}")

@@ -6,7 +6,7 @@ import datetime
 
 import click
 
-from kubeboot.cli import options
+from kubeboot.cli import options, prompt
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
@@ -36,6 +36,7 @@ def node() -> None:
 )
 @options.drain_timeout_option
 @options.kubeconfig_option
+@click.option("-y", "--yes", is_flag=True, help="do not ask for confirmation")
 @options.dry_run_option
 @click.pass_context
 def remove(
@@ -44,12 +45,16 @@ def remove(
     force: bool,
     drain_timeout: datetime.timedelta,
     kubeconfig: str,
+    yes: bool,
     dry_run: bool,
 ) -> int:
     """Remove the machine, and print how many members etcd has left."""
     from kubeboot.actions.options import NodeRemoveOptions
-    from kubeboot.actions.removal import remove_node
+    from kubeboot.actions.removal import remove_node, reset
 
+    action = f"remove {name} from {reset.describe_cluster()}"
+    if not (dry_run or prompt.confirm_at_terminal(current_runtime(ctx), action, yes=yes)):
+        return 0
     remove_options = NodeRemoveOptions(name, kubeconfig, force, drain_timeout, dry_run)
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
         result = remove_node.remove(remove_options, emit)

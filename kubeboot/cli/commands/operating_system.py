@@ -114,13 +114,13 @@ def reboot(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
 
 
 def _run(ctx: click.Context, params: dict[str, Any], *, updates_packages: bool) -> int:
-    fleet, prompter = fleet_options.build_options(ctx, {**params, "skip_phases": ()})
+    from kubeboot.cli import fleet_selection
     from kubeboot.fleet.maintenance import apply
     from kubeboot.fleet.maintenance.options import MaintenanceOptions
 
-    runtime = current_runtime(ctx)
+    runtime, fleet = current_runtime(ctx), fleet_selection.select(ctx)
     chosen = MaintenanceOptions(
-        fleet,
+        fleet.options,
         drain_seconds=params["drain_timeout"].total_seconds(),
         drains=not params["no_drain"],
         max_unavailable=params["max_unavailable"],
@@ -130,7 +130,7 @@ def _run(ctx: click.Context, params: dict[str, Any], *, updates_packages: bool) 
     )
     if params["dry_run"]:
         with command_output.open_output(ctx, dry_run=True) as emit:
-            plan = apply.preview(chosen, emit, prompter)
+            plan = apply.preview(chosen, emit, fleet.prompter)
         _print_plan(runtime, plan, with_findings=True)
         return 1 if plan.failures else 0
 
@@ -141,7 +141,7 @@ def _run(ctx: click.Context, params: dict[str, Any], *, updates_packages: bool) 
         return not asks or prompt.confirm(runtime, f"carry out this plan on {plan.cluster}?")
 
     with command_output.open_output(ctx) as emit:
-        result = apply.apply(chosen, confirm, emit, prompter)
+        result = apply.apply(chosen, confirm, emit, fleet.prompter)
     return fleet_options.print_result(runtime, "OsResult", result)
 
 

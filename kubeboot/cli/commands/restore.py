@@ -67,7 +67,12 @@ def restore(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - clic
     """Verify the backup, then restore it. The exit code is 1 if any machine did not finish."""
     runtime, dry_run = current_runtime(ctx), params["dry_run"]
     credentials = backup_options.read_credentials(runtime, params)
-    fleet, prompter, is_local = fleet_options.build_cluster_options(ctx, params)
+    from kubeboot.cli import fleet_selection
+
+    # The restore itself refuses any machine that is neither empty nor part of the backup's cluster.
+    selected = fleet_selection.select(ctx, only=lambda inventory: ())
+    fleet = dataclasses.replace(selected.options, before_changes=selected.files.begin_restore)
+    prompter, is_local = selected.prompter, selected.is_local
     if is_local:
         fleet = _on_this_machine(fleet, install_packages=params["install_packages"])
     elif params["node_name"] or params["apiserver_advertise_address"]:
@@ -90,8 +95,14 @@ def restore(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - clic
     ):
         complete = backup_file.with_ca_keys(backup, params["ca_keys"])
         result = fleet_restore.restore(
-            fleet_restore.RestoreOptions(fleet, complete, dry_run, is_local, upgrade), emit, prompter
+            fleet_restore.RestoreOptions(
+                fleet, complete, dry_run, is_local, upgrade, cluster_flags=selected.flags
+            ),
+            emit,
+            prompter,
         )
+    if not dry_run and (result.endpoint or not result.fleet.failed):
+        selected.files.renew_kubeconfigs(fleet.inventory, prompter)
     return _print_result(runtime, result)
 
 
@@ -122,8 +133,9 @@ def _print_result(runtime: Runtime, result: RestoreResult) -> int:
     if result.absent_workers:
         runtime.say(
             f"these workers were not reconnected: {', '.join(result.absent_workers)}\n"
-            "  run `kubeboot up` with an inventory that lists them, or run on each of them the command that\n"
-            "  `sudo kubeboot token create --print-join-command` prints; Kubernetes may evict their pods\n"
-            "  after five minutes. `sudo kubeboot node remove NAME` removes a worker that is gone"
+            "  if one was removed, lost or stolen, block it with `sudo kubeboot node remove NAME --force`\n"
+            "  on a control plane. For the others, run `kubeboot up` with an inventory that lists them, or\n"
+            "  run on each of them the command that `sudo kubeboot token create --print-join-command`\n"
+            "  prints; Kubernetes may evict their pods after five minutes"
         )
     return fleet_options.print_result(runtime, "RestoreResult", result.fleet)

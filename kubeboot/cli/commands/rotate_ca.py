@@ -54,15 +54,16 @@ SUBJECTS = ("sa", "encryption", "front-proxy-ca", "ca", "etcd-ca")
 @click.pass_context
 def rotate_ca(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Run the rotation, or print its plan. The exit code is 1 if any machine did not finish."""
+    from kubeboot.cli import fleet_selection
     from kubeboot.fleet.options import RotateOptions
 
-    run_options, prompter, _ = fleet_options.build_cluster_options(ctx, params)
-    asked = RotateOptions(run_options, params["name"], params["until"], params["undo"])
+    fleet = fleet_selection.select(ctx)
+    asked = RotateOptions(fleet.options, params["name"], params["until"], params["undo"])
     if params["dry_run"]:
         from kubeboot.fleet.rotate import preview
 
         with command_output.open_output(ctx, dry_run=True) as emit:
-            found = preview.plan(asked, emit, prompter)
+            found = preview.plan(asked, emit, fleet.prompter)
         command_output.print_output(
             current_runtime(ctx), "RotationPlan", dataclasses.asdict(found), lambda: _plan_text(found)
         )
@@ -70,7 +71,9 @@ def rotate_ca(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - cl
     from kubeboot.fleet.rotate import apply
 
     with command_output.open_output(ctx) as emit:
-        result = apply.rotate(asked, emit, prompter)
+        result = apply.rotate(asked, emit, fleet.prompter)
+    if asked.subject == "ca":
+        fleet.files.renew_kubeconfigs(fleet.options.inventory, fleet.prompter, is_rotated=True)
     return fleet_options.print_result(current_runtime(ctx), "RotationResult", result)
 
 

@@ -131,8 +131,10 @@ def _binary(ctx: click.Context, stream: TextIO | None) -> BinaryIO:
 def _connect(
     ctx: click.Context, params: dict[str, Any], name: str, *, root: bool
 ) -> AbstractContextManager[Connection]:
+    from kubeboot.cli import fleet_selection
     from kubeboot.fleet.access import ssh_and_cp
 
-    fleet, prompter = fleet_options.build_options(ctx, {**params, "limit": (), "skip_phases": ()})
+    # Only root can read which cluster a machine is in.
+    fleet = fleet_selection.select(ctx, lambda listed: [ssh_and_cp.find(listed, name)] if root else [])
     command_output.open_log(ctx, dry_run=params["dry_run"])
-    return ssh_and_cp.connect(ssh_and_cp.find(fleet.inventory, name), prompter, root=root)
+    return ssh_and_cp.connect(ssh_and_cp.find(fleet.options.inventory, name), fleet.prompter, root=root)

@@ -85,7 +85,7 @@ def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
     runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
     selection = Selection(ctx)
     remote = selection.remote()
-    api = remote.api if remote else cluster_access.connect_with_kubeconfig(selection.kubeconfig)
+    api = remote.api if remote else selection.connect_locally()
     if params["dry_run"]:
         return command_output.print_preview(runtime, [_preview_creation(api, token_options)])
     result = cluster_access.create_token(api, token_options)

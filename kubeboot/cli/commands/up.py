@@ -14,8 +14,7 @@ from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
 
 if TYPE_CHECKING:
-    from kubeboot.fleet.access.login import LoginPrompter
-    from kubeboot.fleet.options import FleetOptions
+    from kubeboot.cli.fleet_selection import Fleet
 
 
 @click.command(
@@ -48,17 +47,21 @@ if TYPE_CHECKING:
 @click.pass_context
 def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Create or update the cluster. The exit code is 1 if any machine did not finish."""
-    run_options, prompter = _build_options(ctx, params)
-    if params["dry_run"] or run_options.requests_dry_run:
-        return _print_plan(ctx, run_options, prompter, if_changes=0)
+    fleet = _select(ctx)
+    if params["dry_run"] or fleet.options.requests_dry_run:
+        return _print_plan(ctx, fleet, if_changes=0)
     from kubeboot.fleet.up import apply as fleet_up
 
     with command_output.open_output(ctx) as emit:
-        result = fleet_up.up(run_options, emit, prompter)
-    if run_options.from_addresses:
+        result = fleet_up.up(fleet.options, emit, fleet.prompter)
+    planes = {machine.name for machine in fleet.options.inventory.with_role("control_plane")}
+    if any(host.host in planes and host not in result.failed for host in result.hosts):
+        fleet.files.confirm()
+        fleet.files.renew_kubeconfigs(fleet.options.inventory, fleet.prompter)
+    if fleet.options.from_addresses:
         from kubeboot.cli import address_run
 
-        return address_run.finish(ctx, run_options, prompter, result)
+        return address_run.finish(ctx, fleet.options, fleet.prompter, result)
     return fleet_options.print_result(current_runtime(ctx), "UpResult", result)
 
 
@@ -89,25 +92,24 @@ def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's p
 @click.pass_context
 def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print the plan. The exit code is 10 for changes, and 1 if a machine could not be examined."""
-    run_options, prompter = _build_options(ctx, params)
-    return _print_plan(ctx, run_options, prompter, if_changes=errors.EXIT_WOULD_CHANGE)
+    return _print_plan(ctx, _select(ctx), if_changes=errors.EXIT_WOULD_CHANGE)
 
 
-def _build_options(ctx: click.Context, params: dict[str, Any]) -> tuple[FleetOptions, LoginPrompter]:
-    if not params["control_plane"]:
-        return fleet_options.build_options(ctx, params)
-    from kubeboot.cli import address_run
+def _select(ctx: click.Context) -> Fleet:
+    if ctx.params["control_plane"]:
+        from kubeboot.cli import address_run
 
-    return address_run.build_options(ctx, params)
+        return address_run.select(ctx)
+    from kubeboot.cli import fleet_selection
+
+    return fleet_selection.select(ctx)
 
 
-def _print_plan(
-    ctx: click.Context, run_options: FleetOptions, prompter: LoginPrompter, *, if_changes: int
-) -> int:
+def _print_plan(ctx: click.Context, fleet: Fleet, *, if_changes: int) -> int:
     from kubeboot.fleet.up import plan as fleet_plan
 
     with command_output.open_output(ctx, dry_run=True) as emit:
-        result = fleet_plan.plan(run_options, emit, prompter)
+        result = fleet_plan.plan(fleet.options, emit, fleet.prompter)
     exit_code = fleet_options.print_result(current_runtime(ctx), "PlanResult", result)
     return exit_code or (0 if result.clean else if_changes)
 
@@ -129,8 +131,10 @@ def _print_plan(
 def down(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Ask for confirmation, then reset all machines. The exit code is 1 if any machine did not finish."""
     runtime, dry_run = current_runtime(ctx), params["dry_run"]
-    run_options, prompter = fleet_options.build_options(ctx, params)
-    names = ", ".join(machine.name for machine in run_options.inventory.machines)
+    from kubeboot.cli import fleet_selection
+
+    fleet = fleet_selection.select(ctx)
+    names = ", ".join(machine.name for machine in fleet.options.inventory.machines)
     consequence = f"`down` removes the cluster from {names}"
     from kubeboot.cli.output import reporters
     from kubeboot.fleet.up import down as fleet_down
@@ -139,10 +143,12 @@ def down(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
         cluster = "the cluster"
         if prompt.is_interactive(runtime):
             with reporters.open_preview(runtime) as emit:
-                cluster = fleet_down.preview_down(run_options, emit, prompter)
+                cluster = fleet_down.preview_down(fleet.options, emit, fleet.prompter)
         question = f"permanently delete {cluster} and all cluster data on {names}?"
         if not prompt.confirm_data_loss(runtime, consequence, question):
             return 0
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
-        result = fleet_down.down(run_options, emit, prompter, dry_run=dry_run)
+        result = fleet_down.down(fleet.options, emit, fleet.prompter, dry_run=dry_run)
+    if not (dry_run or result.failed):
+        fleet.files.retire()
     return fleet_options.print_result(runtime, "DownResult", result)

@@ -194,11 +194,11 @@ def node(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 
     version = upgrade_node.control_plane_version()
     if version is not None:
-        defaults = {"inventory": None, "from": None, "max_unavailable": "1"}
-        return _apply(ctx, {**params, **defaults, "version": version})
+        return _apply(ctx, {**params, "max_unavailable": "1", "version": version})
     from kubeboot.cli import config_flags
 
     spec = config_flags.load_config(ctx, params["config"]).spec
+    config_flags.require_own_cluster(spec)
     seconds = None if params["no_drain"] else _seconds(params["drain_timeout"])
     with command_output.open_output(ctx, dry_run=params["dry_run"]) as emit:
         done = upgrade_node.upgrade_worker(spec, emit, drain_seconds=seconds, dry=params["dry_run"])
@@ -210,17 +210,18 @@ def node(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 
 
 def _build_options(ctx: click.Context, params: dict[str, Any]) -> tuple[UpgradeOptions, LoginPrompter]:
+    from kubeboot.cli import fleet_selection
     from kubeboot.fleet.options import UpgradeOptions
 
-    run_options, prompter, is_local = fleet_options.build_cluster_options(ctx, params)
+    fleet = fleet_selection.select(ctx)
     made = UpgradeOptions(
-        run_options,
+        fleet.options,
         drain_seconds=_seconds(params.get("drain_timeout", datetime.timedelta(minutes=5))),
         drains=not params["no_drain"],
         max_unavailable=params.get("max_unavailable", "10%"),
-        is_local=is_local,
+        is_local=fleet.is_local,
     )
-    return made, prompter
+    return made, fleet.prompter
 
 
 def _seconds(duration: datetime.timedelta) -> float:

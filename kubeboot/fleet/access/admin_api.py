@@ -21,7 +21,7 @@ from kubeboot.kube.clients.client import Client
 def connected(inventory: Inventory, opener: login.OpenHost) -> Iterator[tuple[ConnectedMachine, Client]]:
     """Yield a control plane of the inventory, and a client for its own API server."""
     with connect.connect_all(inventory.with_role("control_plane"), lambda event: None, opener) as reached:
-        if reached.failures and not reached.machines:
+        if reached.failures and not any(each.host.stat(ADMIN_CONF) for each in reached.machines):
             raise next(iter(reached.failures.values()))
         machine, api = choose(reached.machines)
         with machine.keep_connected(), contextlib.closing(api):
@@ -36,22 +36,27 @@ def choose(machines: Sequence[ConnectedMachine]) -> tuple[ConnectedMachine, Clie
     if not members:
         raise errors.Unreachable(
             f"there is no {ADMIN_CONF} on {', '.join(machine.name for machine in machines)}",
-            hint="specify a control plane of an existing cluster; `kubeboot up` creates one",
+            hint="specify a control plane of an existing cluster; if all were lost, use `kubeboot restore FILE`",
             reason="KB_NO_CONTROL_PLANE",
         )
-    by_cluster = {found: machine.name for machine in members if (found := identity.read(machine.host))}
-    if len(by_cluster) > 1:
-        raise errors.Occupied(
-            f"{' and '.join(by_cluster.values())} belong to different clusters; nothing was changed",
-            hint="correct the inventory, or select one control plane with --from",
-            reason=affiliation.OTHER_CLUSTER,
-        )
+    require_one_cluster(members)
     for machine in members:
         api = _own_api(machine)
         if api.readiness_problem() is None:
             return machine, api
         api.close()
     return members[0], _own_api(members[0])
+
+
+def require_one_cluster(machines: Sequence[ConnectedMachine]) -> None:
+    """Raise Occupied if the machines have different cluster IDs."""
+    by_cluster = {found: machine.name for machine in machines if (found := identity.read(machine.host))}
+    if len(by_cluster) > 1:
+        raise errors.Occupied(
+            f"{' and '.join(by_cluster.values())} belong to different clusters; nothing was changed",
+            hint="list only the machines of one cluster",
+            reason=affiliation.OTHER_CLUSTER,
+        )
 
 
 def _own_api(machine: ConnectedMachine) -> Client:

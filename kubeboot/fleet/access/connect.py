@@ -34,6 +34,8 @@ EARLY_CONNECTIONS = 16
 """The number of machines to connect to early. The others wait until the cluster has been discovered."""
 MAX_PROMPTS = 8
 """Questions to the user about one machine; each answer may lead to the next jump host."""
+GRACE = 1.0
+"""Seconds to wait for the other control planes after the first one, even if the cluster is known by then."""
 DISCOVERY_ROLES: tuple[Role, ...] = ("control_plane", "etcd")
 """Roles of the machines from which the cluster is discovered."""
 
@@ -89,6 +91,7 @@ class Connector:
     """Connects to machines when they are needed, and closes all connections on exit.
 
     `prepare` is called for each machine before it is used. It may raise the same errors as a connection.
+    `takes_over`: the logins that the opener has already started are used instead of new ones.
     """
 
     def __init__(
@@ -96,7 +99,10 @@ class Connector:
         emit: Emit,
         opener: OpenHost,
         prepare: Callable[[ConnectedMachine], ConnectedMachine] = lambda machine: machine,
+        *,
+        takes_over: bool = True,
     ) -> None:
+        self._started = opener.started if takes_over and isinstance(opener, LoginPrompter) else {}
         self.opener, self._prepare = opener, prepare
         self._emit, self._pool = emit, Pool()
         self._jump_hosts: dict[str, threading.Semaphore] = {"": threading.Semaphore(MAX_CONNECTIONS)}
@@ -163,6 +169,10 @@ class Connector:
     def _connect_with_prompts(self, machine: Machine) -> ConnectedMachine:
         """Connect, and try again as long as the user's answers help."""
         self._emit(HostStage(machine.name, "connecting"))
+        if take_over := self._started.pop(machine, None):
+            connected = take_over()
+            self._hosts[machine.name] = connected.host
+            return connected
         for _ in range(MAX_PROMPTS):
             host = self._open(machine)
             try:

@@ -11,10 +11,10 @@ from typing import Any
 
 from kubeboot import errors, render, user_files
 from kubeboot.actions.machine import cluster_access, endpoint_check
+from kubeboot.actions.machine.user_kubeconfig import Link, read_link, with_link
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.components.cluster import drill_machine, identity
-from kubeboot.config.derived import value_at
-from kubeboot.fleet.access import api_address, connect, login
+from kubeboot.fleet.access import admin_api, api_address, connect, login
 from kubeboot.fleet.access.api_address import AdminAccess
 from kubeboot.fleet.options import MergeOptions
 from kubeboot.host.local import LocalView
@@ -22,8 +22,6 @@ from kubeboot.inventory.model import Inventory
 from kubeboot.pki import kubeconfig, pem, profiles
 
 _TABLES = ("clusters", "users", "contexts")
-_EXTENSION = "kubeboot.io/cluster"
-"""Holds the cluster ID in a cluster's entry. Unlike the CA, the ID survives a rotation."""
 
 
 def merge(
@@ -39,11 +37,11 @@ def merge(
     name = options.context or config.cluster
     path = Path(options.target).expanduser()
     existing = _read(path)
-    merged = with_context(existing, config, name, str(path), cluster_id)
+    merged = with_context(existing, config, name, str(path), cluster_id, options.cluster_file)
     former = _cluster_entry(existing, name, str(path)) or {}
     server = str(former.get("server") or config.server)
-    if server != config.server and not (cluster_id and cluster_id == _recorded_id(former)):
-        former_id = _ask_for_id(
+    if server != config.server and not (cluster_id and cluster_id == read_link(former).id):
+        former_id = ask_for_id(
             dataclasses.replace(config, server=server, tls_server_name=profiles.SERVER_NAME)
         )
         if former_id not in (None, cluster_id):
@@ -60,7 +58,7 @@ def merge(
     return name
 
 
-def _ask_for_id(config: kubeconfig.Kubeconfig) -> str | None:
+def ask_for_id(config: kubeconfig.Kubeconfig) -> str | None:
     """Return the ID of the cluster at this server, which may have none. Return None without a response."""
     try:
         return endpoint_check.read_cluster_id(config)
@@ -80,10 +78,9 @@ def with_context(
     added = render.load(kubeconfig.encode(dataclasses.replace(config, cluster=name, user=f"{name}-admin")))
     added["contexts"][0]["name"] = name
     if cluster_id:
-        source = {"config": cluster_file} if cluster_file else {}
-        added["clusters"][0]["cluster"]["extensions"] = [
-            {"name": _EXTENSION, "extension": {"id": cluster_id, **source}}
-        ]
+        former = read_link(_cluster_entry(existing, name, path) or {})
+        link = Link(cluster_id, cluster_file or (former.config if former.id == cluster_id else ""))
+        added["clusters"][0]["cluster"] = with_link(added["clusters"][0]["cluster"], link)
     _require_free_names(existing, added, name, path)
     tables = {
         table: [
@@ -116,21 +113,13 @@ def _name_taken(message: str) -> errors.ConfigInvalid:
 def _may_be_same(former: Mapping[str, Any], new: Mapping[str, Any]) -> bool:
     """Return whether two entries have the same ID or a common CA. An entry has two CAs during a rotation."""
     before, after = (entry.get("certificate-authority-data") for entry in (former, new))
-    if before == after or _recorded_id(former) == _recorded_id(new) != "":
+    if before == after or read_link(former).id == read_link(new).id != "" or read_link(former).retired:
         return True
     try:
         old, current = (set(pem.certificates(base64.b64decode(str(data)))) for data in (before, after))
     except ValueError:
         return False
     return not old.isdisjoint(current)
-
-
-def _recorded_id(entry: Mapping[str, Any]) -> str:
-    extensions = entry.get("extensions")
-    rows = extensions if isinstance(extensions, list) else ()
-    return next(
-        (str(value_at(row, "extension.id")) for row in rows if value_at(row, "name") == _EXTENSION), ""
-    )
 
 
 def _cluster_entry(config: Mapping[str, Any], name: str, path: str) -> Mapping[str, Any] | None:
@@ -189,14 +178,21 @@ def _write(path: Path, text: str, *, dry_run: bool) -> None:
         ) from None
 
 
+def read_local(options: MergeOptions, warn: Callable[[str], None]) -> str:
+    """Return the text of this machine's admin.conf, and warn unless it works."""
+    text = cluster_access.read_kubeconfig(
+        drill_machine.local_kubeconfig(options.path), options.server
+    ).reveal()
+    endpoint_check.check_kubeconfig(text, warn)
+    return text
+
+
 def read_access(options: MergeOptions, opener: login.OpenHost, warn: Callable[[str], None]) -> AdminAccess:
     """Read admin.conf from this machine or over SSH, and warn unless it works from here."""
     if options.inventory is None:
-        path = drill_machine.local_kubeconfig(options.path)
-        text = cluster_access.read_kubeconfig(path, options.server).reveal()
-        endpoint_check.check_kubeconfig(text, warn)
+        text = read_local(options, warn)
         cluster_id = identity.read(LocalView()) if os.access(identity.PATH, os.R_OK) else ""
-        return AdminAccess(_decode(text.encode(), path), cluster_id)
+        return AdminAccess(_decode(text.encode(), options.path), cluster_id)
     access = fetch(options.inventory, opener, server=options.server, warn=warn)
     if access.problems:
         headline = (
@@ -211,6 +207,7 @@ def fetch(
 ) -> AdminAccess:
     """Read admin.conf from the first control plane that has it, and choose a server that works from here."""
     with connect.connect_all(inventory.with_role("control_plane"), lambda event: None, opener) as connected:
+        admin_api.require_one_cluster(connected.machines)
         for reached in connected.machines:
             for path in (ADMIN_CONF, drill_machine.KUBECONFIG):
                 if (data := reached.host.read(path)) is not None:

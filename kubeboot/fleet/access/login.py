@@ -6,7 +6,7 @@ import dataclasses
 import threading
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
 from kubeboot import errors, system, timeouts
 from kubeboot.host.api import HostTarget
@@ -18,6 +18,9 @@ from kubeboot.host.ssh.errors import EncryptedKey, SudoPasswordNeeded, UnknownHo
 from kubeboot.host.ssh.host import SshHost
 from kubeboot.host.ssh.login import Deadlines, Login
 from kubeboot.inventory.model import Machine
+
+if TYPE_CHECKING:
+    from kubeboot.fleet.access.connect import ConnectedMachine
 
 _SSH_CONFIG_FILES = ("~/.ssh/config", "/etc/ssh/ssh_config")
 
@@ -137,6 +140,8 @@ class LoginPrompter:
         `on_connected` gets each machine and its facts after the login.
         """
         self.on_connected = on_connected
+        self.started: dict[Machine, Callable[[], ConnectedMachine]] = {}
+        """Logins that have begun already. The next `Connector` that needs one takes it over."""
         self._ask_host_key, self._ask_secret = ask_host_key, ask_secret
         self._settings = LoginSettings((known_hosts,), passphrase, sudo_password)
         self._trusted: set[str] = set()

@@ -1,12 +1,13 @@
-"""The Cluster file and the kubeconfig that `up` saves when it is given addresses. No file is replaced."""
+"""The Cluster file and the kubeconfig that `up` saves when it is given addresses."""
 
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import itertools
 import os
 import shlex
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -18,10 +19,10 @@ from kubeboot.config.schema import KIND
 from kubeboot.config.spec import API_VERSION, ClusterSpec, HostEntry
 from kubeboot.fleet.access import api_address
 from kubeboot.fleet.access import kubeconfig as fleet_kubeconfig
+from kubeboot.fleet.up import saved_identity
 from kubeboot.inventory import addresses
 from kubeboot.pki import kubeconfig
 
-CLUSTER_FILE = "cluster.yaml"
 _ELSEWHERE = "choose another directory with --save-to DIR"
 
 
@@ -73,9 +74,10 @@ def document(spec: ClusterSpec) -> dict[str, Any]:
     return {"apiVersion": API_VERSION, "kind": KIND, **fields, "hosts": hosts}
 
 
-def save_cluster_file(path: Path, spec: ClusterSpec) -> None:
-    """Create the Cluster file."""
-    content, comment = document(spec), f"# Apply changes with `kubeboot up --config {path.name}`.\n"
+def save_cluster_file(path: Path, spec: ClusterSpec, cluster_id: str) -> None:
+    """Create the Cluster file of a cluster that may not exist yet."""
+    spec = spec.model_copy(update={"cluster_id": cluster_id, "cluster_state": "creating"})
+    content, comment = document(spec), f"{saved_identity.HEADER}{path.name}`.\n"
     if "kubernetesVersion" in content:
         comment += "# When you upgrade the cluster, update or remove kubernetesVersion.\n"
     _create(path, comment + render.dump(content))
@@ -83,6 +85,7 @@ def save_cluster_file(path: Path, spec: ClusterSpec) -> None:
 
 def save_kubeconfig(cluster_file: Path, access: api_address.AdminAccess) -> Path:
     """Return a working kubeconfig next to the Cluster file: that of an earlier run, or else a new file."""
+    renew_kubeconfigs(cluster_file, access)
     names = itertools.chain(("kubeconfig",), (f"kubeconfig-{number}" for number in itertools.count(2)))
     paths = map(cluster_file.absolute().with_name, names)
     while os.path.lexists(path := next(paths)):
@@ -92,6 +95,38 @@ def save_kubeconfig(cluster_file: Path, access: api_address.AdminAccess) -> Path
     content = fleet_kubeconfig.with_context({}, config, config.cluster, str(path), access.cluster_id, source)
     _create(path, render.dump(content))
     return path
+
+
+def renew_kubeconfigs(cluster_file: Path, access: api_address.AdminAccess) -> list[Path]:
+    """Replace the outdated entries in the kubeconfigs beside the Cluster file, and return their paths."""
+    renewed: dict[Path, Mapping[str, Any]] = {}
+    for saved in saved_identity.find_kubeconfigs(cluster_file):
+        try:
+            former = kubeconfig.decode(render.dump({**saved.document, "current-context": saved.name}))
+        except ValueError:  # The user has renamed the context or changed its credentials.
+            continue
+        config, link = access.config, saved.link
+        if link.id == access.cluster_id:
+            is_outdated = link.retired or former.authority != config.authority
+            is_outdated = is_outdated or fleet_kubeconfig.ask_for_id(_at(former, config)) is None
+            config = _at(config, former)
+        else:  # After the restore of a copy, the entry still leads to the original.
+            is_retired = link.retired and saved_identity.is_linked(link, cluster_file)
+            is_outdated = is_retired and fleet_kubeconfig.ask_for_id(former) != link.id
+        if is_outdated:
+            document, source = renewed.get(saved.path, saved.document), str(cluster_file.absolute())
+            merged = fleet_kubeconfig.with_context(
+                document, config, saved.name, str(saved.path), access.cluster_id, source
+            )
+            renewed[saved.path] = {**merged, "current-context": document.get("current-context", saved.name)}
+    for path, document in renewed.items():
+        saved_identity.write_kubeconfig(path, document)
+    return list(renewed)
+
+
+def _at(config: kubeconfig.Kubeconfig, other: kubeconfig.Kubeconfig) -> kubeconfig.Kubeconfig:
+    """Return the kubeconfig with the server of the other one."""
+    return dataclasses.replace(config, server=other.server, tls_server_name=other.tls_server_name)
 
 
 def _works(path: Path, access: api_address.AdminAccess) -> bool:

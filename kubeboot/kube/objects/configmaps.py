@@ -27,6 +27,8 @@ CLUSTER_INFO_KEY = "kubeconfig"
 
 _HASH_ANNOTATION = "kubeadm.kubernetes.io/component-config.hash"
 _STORED_ELSEWHERE: Mapping[str, Any] = {
+    "cluster_id": True,
+    "cluster_state": True,
     "node": True,
     "hosts": True,
     "hooks": True,

@@ -78,7 +78,7 @@ def errors(centre: DataCentre, on: str = "workstation") -> dict[str, Any]:
     selection = "--config cluster.yaml" if on == "workstation" else ""
     findings = centre.run(f"doctor -o json {selection}", on=on).events[0]["findings"]
     real = (each for each in findings if each["level"] == "error" and not each["name"].startswith("Route-"))
-    return {f"{each['host']}:{each['name']}": each for each in real}
+    return {f"{each['host']}:{each['name']}": each for each in real if not each["cause"]}
 
 
 @pytest.mark.parametrize(("machines", "faults"), CASES)
@@ -110,6 +110,8 @@ def test_text_and_json_list_the_consequences_below_their_cause() -> None:
     assert names == ["API", "APIServer", "Backend-192.0.2.11:6443"]
     assert cause.startswith("[ERROR Etcd]") and consequences == f"    consequences: {', '.join(names)}"
     assert result.code == 1 and "1 error," in count
+    listed = {each["name"]: each for each in centre.run("doctor -o json", on="cp-1").events[0]["findings"]}
+    assert all(listed[name]["cause"] == {"name": "Etcd", "host": "cp-1"} for name in names)
 
 
 @pytest.mark.parametrize("endpoint", ["192.0.2.99:6443", "192.0.2.11:9443"])

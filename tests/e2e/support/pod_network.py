@@ -31,7 +31,7 @@ PLUGINS = """
 
 def findings(machine: Machine) -> dict[str, Any]:
     found = json.loads(machine.run("kubeboot", "doctor", "-o", "json", check=False).out)["findings"]
-    return {each["name"]: each for cause in found for each in (cause, *cause["consequences"])}
+    return {each["name"]: each for each in found}
 
 
 def follow(machine: Machine, finding: dict[str, str]) -> None:

@@ -79,6 +79,7 @@ def test_the_cluster_file_has_the_names_and_only_the_given_settings(centre: Behi
     assert render.load(centre.files()["cluster.yaml"]) == {
         "apiVersion": "kubeboot.io/v1alpha1",
         "kind": "Cluster",
+        "clusterID": centre["cp-1"].read("/var/lib/kubeboot/cluster-id").decode().strip(),
         "kubernetesVersion": "v1.36",
         "networking": {"podSubnet": "10.50.0.0/16"},
         "hosts": [

@@ -1,0 +1,146 @@
+"""The machines, settings and logins of a fleet command, for the cluster that the resolver has chosen."""
+
+from __future__ import annotations
+
+import dataclasses
+import platform
+import shlex
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from kubeboot import errors
+from kubeboot.cli import cluster_files, config_flags, prompt
+from kubeboot.cli.cluster_files import SavedFiles
+from kubeboot.cli.cluster_resolver import Resolver
+from kubeboot.cli.cluster_sources import Kind, Trait
+from kubeboot.cli.runtime import Runtime, current_runtime
+from kubeboot.fleet.options import FleetOptions
+from kubeboot.host.local import LocalView
+from kubeboot.inventory.model import Access, Inventory, Machine
+
+if TYPE_CHECKING:
+    from kubeboot.config.loader import LoadedConfig
+    from kubeboot.fleet.access.login import LoginPrompter
+
+
+@dataclasses.dataclass(frozen=True)
+class Fleet:
+    """The selected fleet. `is_local`: nothing lists machines, so it consists of this control plane."""
+
+    options: FleetOptions
+    prompter: LoginPrompter
+    files: SavedFiles
+    is_local: bool = False
+    flags: str = ""
+    """The options with which another command selects the same machines."""
+
+
+def select(ctx: click.Context, only: Callable[[Inventory], Sequence[Machine]] | None = None) -> Fleet:
+    """Return the fleet of a command, after comparing its cluster with everything else that names one.
+
+    `only` returns the machines to compare, for a command that needs no existing control plane.
+    """
+    resolver, runtime = Resolver(ctx, LocalView()), current_runtime(ctx)
+    kind, lists = resolver.kind, resolver.lists
+    loaded, files = lists.config(kind), SavedFiles(runtime, resolver.files)
+    if kind is None:
+        raise _no_machines()
+    if kind is Kind.LOCAL:
+        if only is None:
+            resolver.verify_local()
+        return Fleet(_local_options(ctx, loaded), lists.prompter, files, is_local=True)
+    inventory = lists.inventory(kind)
+    prompter = lists.use_logins(inventory, loaded.spec.cluster_name)
+    options = options_for(ctx, inventory, loaded)
+    if ctx.command.name in ("up", "plan", "adopt"):
+        _report_kubespray(runtime, inventory, loaded)
+    resolver.verify_lists(inventory, is_new=only is not None and Trait.CREATES in resolver.traits)
+    if only is None:
+        resolver.verify_inventory(inventory)
+    elif machines := only(inventory):
+        resolver.verify_machines(machines)
+    catalogs = lists.stored.catalogs if kind is Kind.FROM else {}
+    options = dataclasses.replace(options, catalogs=catalogs, before_changes=files.begin)
+    words = [] if kind is Kind.HOSTS else [f"--{kind.value}", ctx.params[kind.value]]
+    words += (
+        word for file in resolver.files if Path(file.path).is_file() for word in ("--config", file.path)
+    )
+    return Fleet(options, prompter, files, flags=shlex.join(words))
+
+
+def _no_machines() -> errors.UsageProblem:
+    hint = (
+        "pass a Cluster file with --config FILE, or an Ansible inventory with -i PATH; "
+        "`kubeboot up --control-plane USER@HOST --worker USER@HOST` creates a cluster and its file"
+    )
+    if path := cluster_files.find_in_directory():
+        hint = f"if you mean the cluster in this directory, pass --config {path}"
+    message = "no machines were specified: there is no --inventory, and the configuration lists no `hosts`"
+    return errors.UsageProblem(message, hint=hint)
+
+
+def _local_options(ctx: click.Context, loaded: LoadedConfig) -> FleetOptions:
+    machine = Machine(platform.node().lower(), frozenset({"control_plane"}), Access(local=True))
+    ignored = frozenset(ctx.params.get("ignore_preflight_errors", ()))
+    return FleetOptions(loaded.spec, Inventory("this machine", (machine,)), ignore_preflight=ignored)
+
+
+def options_for(ctx: click.Context, inventory: Inventory, loaded: LoadedConfig) -> FleetOptions:
+    """Combine the machines, their configuration and the flags of a run."""
+    params = ctx.params
+    return FleetOptions(
+        spec=loaded.spec,
+        default_conflicts=loaded.default_conflicts,
+        inventory=inventory,
+        limit=params.get("limit", ()),
+        requests_dry_run=loaded.run.dry_run,
+        confirm_reset=_removal_prompt(current_runtime(ctx), yes=params.get("yes", False)),
+        confirm_ipv6=_ipv6_prompt(current_runtime(ctx), yes=params.get("yes", False)),
+        skip=config_flags.skipped_phases((*params.get("skip_phases", ()), *loaded.run.skip_phases)),
+        install_packages=params.get("install_packages", False),
+        ignore_preflight=frozenset(params.get("ignore_preflight_errors", ())),
+    )
+
+
+def _report_kubespray(runtime: Runtime, inventory: Inventory, loaded: LoadedConfig) -> None:
+    from kubeboot.fleet.runs import kubespray_settings
+
+    warning = runtime.stderr.paint("warn", "warning:")
+    translated = tuple(kubespray_settings.describe(inventory, loaded.spec))
+    for headline, lines in (
+        ("note: these kubespray variables are applied when the cluster is created:", translated),
+        (
+            f"{warning} these variables are ignored; put cluster settings in kubeboot_cluster:",
+            inventory.ignored,
+        ),
+    ):
+        for line in (headline, *(f"  {each}" for each in lines)) if lines else ():
+            runtime.say(line)
+    if inventory.ignored_defaults:
+        names = (
+            f": {', '.join(inventory.ignored_defaults)}" if runtime.settings.verbose else "; -v lists them"
+        )
+        runtime.say(f"note: kubespray's defaults and the variables of disabled features are ignored{names}")
+
+
+def _removal_prompt(runtime: Runtime, *, yes: bool) -> Callable[[tuple[str, ...], str], bool]:
+    """Return a prompt that confirms the removal of machines. Without a terminal the answer is no."""
+
+    def ask(names: tuple[str, ...], cluster: str) -> bool:
+        if yes:
+            return True
+        question = f"drain and reset {', '.join(names)}, and remove them from {cluster}?"
+        return prompt.is_interactive(runtime) and prompt.confirm(runtime, question)
+
+    return ask
+
+
+def _ipv6_prompt(runtime: Runtime, *, yes: bool) -> Callable[[str], bool]:
+    """Return a prompt that confirms adding IPv6 to a cluster. Without a terminal the answer is no."""
+    return lambda cluster: (
+        yes
+        or (prompt.is_interactive(runtime) and prompt.confirm(runtime, f"add IPv6 to {cluster} permanently?"))
+    )

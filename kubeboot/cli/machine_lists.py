@@ -1,0 +1,106 @@
+"""Reads the machines of an Ansible inventory, a Cluster file or a cluster, with their settings and logins."""
+
+from __future__ import annotations
+
+import functools
+import importlib
+from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from kubeboot.cli import config_flags, logins
+from kubeboot.cli.cluster_sources import Kind, Trait
+from kubeboot.config import layers
+from kubeboot.config.problems import Origin
+from kubeboot.inventory import model
+from kubeboot.inventory.model import Inventory
+
+if TYPE_CHECKING:
+    from kubeboot.config.loader import LoadedConfig
+    from kubeboot.fleet.access.login import LoginPrompter
+    from kubeboot.fleet.discovery.from_cluster import StoredFleet
+
+_PRELOADED = ("kubeboot.fleet.up.apply", "kubeboot.config.loader", "kubeboot.kube.clients.http_backend")
+"""Slow imports, which are loaded while Ansible reads the inventory in a separate process."""
+
+
+class MachineLists:
+    """Reads each list once, when it is needed. `paths` are the Cluster files."""
+
+    def __init__(self, ctx: click.Context, paths: Sequence[str], traits: Trait) -> None:
+        self._ctx, self.paths, self._is_fleet = ctx, tuple(paths), Trait.API not in traits
+        self._loaded: dict[Kind | None, LoadedConfig] = {}
+
+    @functools.cached_property
+    def prompter(self) -> LoginPrompter:
+        return logins.create_prompter(self._ctx)
+
+    def use_logins(self, inventory: Inventory, cluster: str) -> LoginPrompter:
+        """Return the prompter, prepared for these machines of the named cluster."""
+        logins.use_inventory(self._ctx, self.prompter, inventory.machines, cluster)
+        return self.prompter
+
+    def inventory(self, kind: Kind) -> Inventory:
+        """Return all machines of this source."""
+        if kind is Kind.INVENTORY:
+            return self._ansible
+        if kind is Kind.FROM:
+            return self.stored.inventory
+        loaded = next(iter(self._loaded.values()), None) or self.config(kind)
+        return model.from_cluster_file(loaded.spec, ", ".join(loaded.sources))
+
+    def entry_points(self, kind: Kind) -> Inventory:
+        """Like `inventory`, but return only the given control plane of --from, without contacting it."""
+        if kind is not Kind.FROM:
+            return self.inventory(kind)
+        from kubeboot.fleet.discovery import from_cluster
+
+        where = self._ctx.params["from"]
+        return Inventory(where, (from_cluster.machine_at(where),))
+
+    def config(self, kind: Kind | None) -> LoadedConfig:
+        """Return the configuration for this source. Files and flags override an inventory's settings."""
+        if kind is Kind.LOCAL or not (self._is_fleet or kind is Kind.INVENTORY):
+            kind = None
+        if kind not in self._loaded:
+            settings = _settings(self.inventory(kind)) if kind in (Kind.INVENTORY, Kind.FROM) else ()
+            purpose = layers.CREATE if kind else layers.INSPECT
+            self._loaded[kind] = config_flags.load_config(self._ctx, self.paths, purpose, inventory=settings)
+        return self._loaded[kind]
+
+    @functools.cached_property
+    def stored(self) -> StoredFleet:
+        """What the cluster of --from stores about its machines."""
+        from kubeboot.fleet.discovery import from_cluster
+
+        stored = from_cluster.fetch(self._ctx.params["from"], self.prompter)
+        self.prompter.trust_host_keys(stored.host_keys)
+        from_cluster.require_listed(stored, self.prompter)
+        return stored
+
+    @functools.cached_property
+    def _ansible(self) -> Inventory:
+        from kubeboot.inventory import ansible
+
+        with ThreadPoolExecutor(1) as executor:
+            reading = ansible.read_in_background(Path(self._ctx.params["inventory"]), executor)
+            for module in _PRELOADED:
+                importlib.import_module(module)
+            return reading.result()
+
+
+def _settings(inventory: Inventory) -> list[layers.Setting]:
+    from kubeboot.inventory.ansible import CLUSTER_VARIABLE
+
+    origin = Origin(f"{inventory.source}: {CLUSTER_VARIABLE}")
+    return [layers.Setting((name,), _with_tuples(value), origin) for name, value in inventory.cluster.items()]
+
+
+def _with_tuples(value: Any) -> Any:  # noqa: ANN401 - YAML's
+    """Convert lists to tuples, which is how configuration documents store them."""
+    if isinstance(value, Mapping):
+        return {key: _with_tuples(inner) for key, inner in value.items()}
+    return tuple(map(_with_tuples, value)) if isinstance(value, list) else value

@@ -1,0 +1,69 @@
+"""Reads over SSH which cluster some machines are in, before a command uses them.
+
+The command takes over the logins, including failed and unfinished ones. It therefore logs in only once, and
+cannot use a machine that responded too late for the comparison.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import functools
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import FIRST_COMPLETED, Future, wait
+
+from kubeboot import errors
+from kubeboot.actions.machine import named_cluster
+from kubeboot.actions.machine.named_cluster import Found, Named
+from kubeboot.fleet.access.connect import GRACE, ConnectedMachine, Connector
+from kubeboot.fleet.access.login import LoginPrompter
+from kubeboot.inventory.model import Machine
+
+_Reading = Future[tuple[ConnectedMachine, Found | None]]
+
+
+@dataclasses.dataclass(frozen=True)
+class Survey:
+    """The clusters that the machines are in. If none is found, all have responded or failed."""
+
+    found: tuple[Found, ...]
+    failures: Mapping[str, errors.KubebootError]
+
+
+@contextlib.contextmanager
+def probing(machines: Sequence[Machine], prompter: LoginPrompter, named: Sequence[Named]) -> Iterator[Survey]:
+    """Raise Occupied if a machine is not in the named cluster. The logins last until the block ends."""
+    with Connector(lambda event: None, prompter, takes_over=False) as connector:
+        readings = [connector.connect_and_read(machine, _read) for machine in machines]
+        while (pending := [each for each in readings if not each.done()]) and not any(_results(readings)):
+            wait(pending, return_when=FIRST_COMPLETED)
+        wait(readings, GRACE)
+        found = tuple(filter(None, _results(readings)))
+        has_id = any(each.id for each in found)
+
+        def compare(cluster: Found | None) -> None:
+            if cluster and (cluster.id or not has_id):  # `affiliation` decides about the others.
+                named_cluster.require_same(named, cluster)
+
+        def take_over(reading: _Reading) -> ConnectedMachine:
+            connected, cluster = reading.result()
+            compare(cluster)
+            return connected
+
+        for each in found:
+            compare(each)
+        failures = {}
+        for machine, reading in zip(machines, readings, strict=True):
+            prompter.started[machine] = functools.partial(take_over, reading)
+            if reading.done() and isinstance(error := reading.exception(), errors.KubebootError):
+                failures[machine.name] = error
+        yield Survey(found, failures)
+
+
+def _read(machine: ConnectedMachine) -> tuple[ConnectedMachine, Found | None]:
+    return machine, named_cluster.read_machine(machine.view(), machine.name)
+
+
+def _results(readings: Iterable[_Reading]) -> list[Found | None]:
+    done = (each for each in readings if each.done())
+    return [each.result()[1] for each in done if not isinstance(each.exception(), errors.KubebootError)]
