@@ -75,7 +75,7 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
     plan = etcd_plans.plan_restore(
         host.name, member, record, f"kubeboot-{snapshot.sha256[:16]}", has_leader=has_leader,
         revision_bump=bump, nodes=nodes.kept_nodes(current, stored),
-        control_plane=_control_plane(host, member, stored, current, (*others, *former)),
+        control_plane=_control_plane(host, member, stored, current, (*others, *former), is_new=is_new),
     )  # fmt: skip
     if member.control_plane and stored.settings and (cluster_id := identity.read(host)):
         # The snapshot may have no ID, or that of the cluster from which this one was restored.
@@ -204,6 +204,8 @@ def _control_plane(
     stored: StoredCluster,
     current: StoredCluster,
     others: Iterable[str],
+    *,
+    is_new: bool,
 ) -> RestoredControlPlane | None:
     """Return None on a dedicated etcd machine. `others` has the addresses of the other control planes."""
     if not member.control_plane:
@@ -214,7 +216,9 @@ def _control_plane(
         return RestoredControlPlane(encryption)
     spec = kube_cluster.parse_spec(stored.settings, "the snapshot's ConfigMap kubeboot-config")
     if stored.uid != current.uid:
-        require_same_settings(own, spec)
+        # A member that has lost its data may have taken part in a network switch since the snapshot.
+        unswitched = existing_cluster.with_networking(own, encryption=spec.networking.encryption)
+        require_same_settings(own if is_new else unswitched, spec)
     spec = spec.model_copy(update={"kubernetes_version": own.kubernetes_version})
     facts, found = host.facts(), membership.find(host)
     machine = settings.Machine(
