@@ -46,6 +46,7 @@ _SECRET_PATTERNS: tuple[tuple[re.Pattern[str], str], ...] = (
     (re.compile(r"(?<![a-z0-9])([a-z0-9]{6})\.[a-z0-9]{16}(?![a-z0-9])"), rf"\1.{_MASK}"),
     (re.compile(r"-----BEGIN ([A-Z ]*PRIVATE KEY)-----.*?(?:-----END \1-----|\Z)", re.DOTALL), _MASK),
     (re.compile(r"LS0tLS1CRUdJTiB(?:QUklWQVRF|FQyBQUklWQVRF|SU0EgUFJJVkFURS)[A-Za-z0-9+/=]*"), _MASK),
+    (re.compile(r"(://)[^\s/:\['\"]*:(?!\d+[/,])(?:(?!://)[^\s\"]){1,512}@"), rf"\1{_MASK}@"),
     (re.compile(r"\beyJ[\w-]{8,}\.[\w-]+\.[\w-]{8,}"), _MASK),
     (re.compile(r"(?i)(authorization['\"]?: *['\"]?(?:bearer|basic) +)[^\s'\",]+"), rf"\1{_MASK}"),
     (re.compile(r"(--(?:token|certificate-key)[ =])(?!(?:or|and)\b)[^\s'\",]+"), rf"\1{_MASK}"),

@@ -13,6 +13,7 @@ import pydantic
 from pydantic import Field
 
 from kubeboot import errors, render
+from kubeboot.config import url_credentials
 from kubeboot.config.option_limits import Rejects
 from kubeboot.config.problems import did_you_mean
 from kubeboot.config.spec import AddonTemplate, ClusterSpec, Model
@@ -123,10 +124,11 @@ class Addon:
         return {**defaults, **{name: value for name, value in given.items() if name != ENABLED}}
 
     def shown_options(self, given: Mapping[str, Any]) -> dict[str, Any]:
-        """Return all options, with asterisks in place of secret values."""
+        """Return all options, with asterisks in place of secret values and of the credentials in URLs."""
         secret = {name for name, option in self.description.options.items() if option.secret}
         return {
-            name: "***" if name in secret and value else value for name, value in self.options(given).items()
+            name: "***" if name in secret and value else url_credentials.hide(value)
+            for name, value in self.options(given).items()
         }
 
     def typed_values(self, values: Mapping[str, Any]) -> dict[str, Any]:

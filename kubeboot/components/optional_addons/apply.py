@@ -249,8 +249,13 @@ class EnsureJob(EnsureObject):
 class EnsureWorkload(EnsureObject):
     """Applies a workload, and warns if its controller will not update all pods to the changed template."""
 
+    earlier: Object | None = dataclasses.field(default=None, repr=False)
+    """The same workload from an earlier version. It stays, so that its pods do not restart."""
+
     def _compare(self, view: View, obj: Object) -> Check:
         check = super()._compare(view, obj)
+        if isinstance(check, Drift) and self.earlier and isinstance(super()._compare(view, self.earlier), Ok):
+            return Ok()
         if isinstance(check, Drift) and check.objects:
             live, applied = check.objects[0], view.api.dry_run(obj)
             if live.get("spec", {}).get("template") != applied["spec"]["template"]:

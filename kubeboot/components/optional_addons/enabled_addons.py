@@ -15,10 +15,10 @@ from kubeboot.components.optional_addons import apply, dependencies, removal
 from kubeboot.components.optional_addons.apply import RequireApplicable
 from kubeboot.components.optional_addons.dependencies import Kind, Predecessor
 from kubeboot.components.optional_addons.health_check import AddonWorks
-from kubeboot.components.optional_addons.objects import WORKLOADS, load
+from kubeboot.components.optional_addons.objects import WORKLOADS, earlier_workloads, load
 from kubeboot.components.optional_addons.removal import CUSTOM, ENTRANCES, DeleteObjects, Gone, stage
 from kubeboot.components.upgrade.held_pods import ReplaceHeldPods
-from kubeboot.config import addons
+from kubeboot.config import addons, url_credentials
 from kubeboot.config.addons import ENABLED, Addon
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import CLUSTER, Blocked, Check, Drift, Ok, Step, StepRef, Target, View
@@ -119,6 +119,7 @@ def _steps(
     )
     has_secrets = addon.shown_options(options) != addon.options(options)
     applied = _object_steps(group, objects, begin.id, secret=has_secrets)
+    applied = _accepting(applied, earlier_workloads(addon, spec, names))
     pruned = DeleteObjects(
         id=f"{group}/delete",
         title=f"Delete obsolete objects of {addon.name}",
@@ -134,6 +135,7 @@ def _steps(
         requires=frozenset({pruned.id}),
         record=record,
         exact=True,
+        exposing=_exposing(options, objects),
     )
     found = (applicable, begin, *applied, dataclasses.replace(pruned, settle=Gone(pruned)), end)
     daemon_sets = [(key.namespace or "", key.name) for key in record.objects if key.kind == "DaemonSet"]
@@ -191,6 +193,24 @@ def _object_steps(
     return tuple(found)
 
 
+def _accepting(applied: Iterable[Step], earlier: Iterable[Object]) -> tuple[Step, ...]:
+    by_key = {ObjectKey.of(obj): obj for obj in earlier}
+    return tuple(
+        dataclasses.replace(step, earlier=by_key.get(ObjectKey.of(step.obj)))
+        if isinstance(step, apply.EnsureWorkload)
+        else step
+        for step in applied
+    )
+
+
+def _exposing(options: Mapping[str, object], objects: Iterable[Object]) -> tuple[str, ...]:
+    """Return the objects, other than Secrets, into which the template has put a URL with credentials."""
+    if not url_credentials.are_in(options):
+        return ()
+    readable = (obj for obj in objects if obj["kind"] not in ("Secret", "CustomResourceDefinition"))
+    return tuple(str(ObjectKey.of(obj)) for obj in readable if url_credentials.are_in(obj))
+
+
 _NAMESPACE, _SETTING, _WORKLOAD, _ENTRANCE, _CUSTOM = range(5)
 
 
@@ -245,6 +265,8 @@ class EnsureRecord(Step):
 
     record: Record = dataclasses.field(repr=False)
     exact: bool = False
+    exposing: tuple[str, ...] = ()
+    """The objects that show the credentials of an option."""
 
     def check(self, view: View, values: Values) -> Check:
         return check_api(view, lambda: self._check(view.api))
@@ -256,7 +278,20 @@ class EnsureRecord(Step):
         if live == self._wanted(live):
             return Ok()
         is_new = self.exact and live.options != self.record.options
-        return Drift("change the recorded options" if is_new else "change the recorded objects", "change")
+        summary = "change the recorded options" if is_new else "change the recorded objects"
+        return Drift(summary, "change", warning=self._warning(live) if self.exact else "")
+
+    def _warning(self, live: Record) -> str:
+        name, options = self.record.name, self.record.options
+        if self.exposing:
+            return f"whoever may read {', '.join(self.exposing)} can see the credentials in a URL of {name}"
+        for option, value in () if live.has_secrets else live.options.items():
+            if url_credentials.are_in(value) and options.get(option) == value:
+                return (
+                    f"an earlier kubeboot has stored the credentials in the option {option} outside Secrets; "
+                    f"change them, and run `kubeboot addon enable {name} --set {option}=URL`"
+                )
+        return ""
 
     def _wanted(self, live: Record | None) -> Record:
         if self.exact:
@@ -266,7 +301,8 @@ class EnsureRecord(Step):
         return dataclasses.replace(known, objects=tuple(sorted(objects, key=str)))
 
     def apply(self, target: Target, values: Values) -> None:
-        addon_records.write(target.api, self._wanted(addon_records.read(target.api, self.record.name)))
+        live = addon_records.read(target.api, self.record.name)
+        addon_records.write(target.api, self._wanted(live), had_secrets=bool(live and live.has_secrets))
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from kubeboot import errors, render
-from kubeboot.config import cron, endpoint, kubernetes_yaml, syntax
+from kubeboot.config import cron, endpoint, kubernetes_yaml, syntax, url_credentials
 from kubeboot.config.addons import MAX_TEMPLATE_BYTES, OBJECTS, Addon, image_component
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.clients.api import Object
@@ -38,6 +38,7 @@ def template_values(addon: Addon, spec: ClusterSpec, images: Mapping[str, str]) 
             "snapshotSeconds": _longest_pause(spec.etcd.snapshots.schedule),
         },
         "bytes": _bytes,
+        **({} if addon.own else {"credentials_digest": url_credentials.fingerprint}),
         **({} if addon.own else {"script": lambda name: render.read(f"addons/{addon.name}/{name}")}),
     }
 
@@ -55,10 +56,12 @@ def _bytes(quantity: str) -> int:
     return int(number)
 
 
-def load(addon: Addon, spec: ClusterSpec, images: Mapping[str, str]) -> tuple[Object, ...]:
+def load(
+    addon: Addon, spec: ClusterSpec, images: Mapping[str, str], **overrides: object
+) -> tuple[Object, ...]:
     """Return the objects, each with the addon's label. Raise ConfigInvalid if the template is invalid."""
     try:
-        text = render.untrusted_template(addon.template, **template_values(addon, spec, images))
+        text = render.untrusted_template(addon.template, **template_values(addon, spec, images) | overrides)
         objects = _parse(text)
     except ValueError as error:
         raise errors.ConfigInvalid(
@@ -67,6 +70,13 @@ def load(addon: Addon, spec: ClusterSpec, images: Mapping[str, str]) -> tuple[Ob
             reason="KB_ADDON",
         ) from None
     return tuple(_with_labels(obj, addon.name) for obj in objects)
+
+
+def earlier_workloads(addon: Addon, spec: ClusterSpec, images: Mapping[str, str]) -> tuple[Object, ...]:
+    """Return the workloads as earlier versions rendered them, with the credentials of URLs in arguments."""
+    if addon.own or not url_credentials.are_in(spec.addons[addon.name]):
+        return ()
+    return tuple(filter(is_workload, load(addon, spec, images, credentials_digest=lambda url: "")))
 
 
 @functools.lru_cache(16)

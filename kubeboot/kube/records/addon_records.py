@@ -1,8 +1,8 @@
 """The record of each installed addon: a ConfigMap with its options, its custom files and its objects.
 
 The object list shows what a new version of the addon has dropped, and what remains to be removed.
-If an addon has Secrets, its options and files are in a Secret of the same name: more people may read
-ConfigMaps.
+If an addon has Secrets or credentials, its options and files are in a Secret of the same name: more people
+may read ConfigMaps.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
 from kubeboot import render
+from kubeboot.config import url_credentials
 from kubeboot.config.addons import ENABLED, Addon
 from kubeboot.config.spec import AddonTemplate, ClusterSpec
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
@@ -88,7 +89,9 @@ class Record:
         """Return the ConfigMap."""
         content = {**self._content, _CONTINUED_IN: ""} if self.own else self._content
         if self.has_secrets:
-            options = render.dump({} if self.enabled else {ENABLED: False})
+            built_in = {} if self.own else self.options
+            public = {name: value for name, value in built_in.items() if not url_credentials.are_in(value)}
+            options = render.dump(public if self.enabled else {ENABLED: False})
             content = {_OPTIONS: options, _OBJECTS: content[_OBJECTS], _CONTINUED_IN: f"{_PREFIX}{self.name}"}
         data = {name: text for name, text in content.items() if isinstance(text, str)}
         packed = {name: _base64(value) for name, value in content.items() if isinstance(value, bytes)}
@@ -168,17 +171,18 @@ def record_of(addon: Addon, options: Mapping[str, Any], objects: Collection[Obje
         or any(map(has_secret_content, objects))
         or any(option.secret for option in addon.description.options.values())
     )
+    has_secrets |= url_credentials.are_in(addon.options(options))
     return Record(
         addon.name, options, tuple(sorted(map(ObjectKey.of, objects), key=str)), addon.own, has_secrets
     )
 
 
-def write(api: Api, record: Record) -> None:
+def write(api: Api, record: Record, *, had_secrets: bool = False) -> None:
     """Store a record. Its ConfigMap never refers to a Secret that does not exist."""
     if record.has_secrets:
         api.apply(record.to_secret())
     api.apply(record.to_object())
-    if record.own is not None and not record.has_secrets:
+    if (had_secrets or record.own is not None) and not record.has_secrets:
         api.delete("v1", "Secret", f"{_PREFIX}{record.name}", KUBE_SYSTEM)
 
 
