@@ -44,7 +44,7 @@ class Resolver:
     def __init__(self, ctx: click.Context, host: HostView, saved: Sequence[str] = ()) -> None:
         self._ctx, self._runtime, self._host = ctx, current_runtime(ctx), host
         command = ctx.command_path.partition(" ")[2]
-        self.traits = cluster_sources.traits_of(f"{command} --merge" if ctx.params.get("merge") else command)
+        self.traits = cluster_sources.traits_of(command, merges_kubeconfig=ctx.params.get("merge", False))
         self.is_changing = EFFECTS[command] in (Effect.CLUSTER, Effect.SESSION)
         self.is_member = affiliation.has_cluster_files(host)
         self._config = cluster_sources.read(ctx, Kind.HOSTS)
@@ -109,14 +109,19 @@ class Resolver:
             return not self._load_kubeconfig(self._ctx.params["context"]).has_context
         return True
 
-    def _default(self) -> Choice:
-        if Trait.STAYS not in self.traits and not self._ctx.params.get("merge"):
-            from kubeboot.config import loader
+    @functools.cached_property
+    def _system_files(self) -> tuple[ClusterFile, ...]:
+        """The file in /etc, if it exists and this is a fleet command."""
+        if Trait.STAYS in self.traits or self._ctx.params.get("merge"):
+            return ()
+        from kubeboot.config import loader
 
-            system = cluster_files.read(self._ctx, [str(loader.DEFAULT_FILE)])
-            if any(each.has_hosts for each in system):
-                self.files = (*system, *self.files)
-                return Choice(Source(Kind.HOSTS, str(loader.DEFAULT_FILE)))
+        return cluster_files.read(self._ctx, [str(loader.DEFAULT_FILE)])
+
+    def _default(self) -> Choice:
+        if system := next((each for each in self._system_files if each.has_hosts), None):
+            self.files = (system, *self.files)
+            return Choice(Source(Kind.HOSTS, system.path))
         if self.is_member and Trait.LOCAL in self.traits:
             return Choice(THIS_MACHINE)
         if Trait.API in self.traits and self._has_default_kubeconfig():
@@ -207,10 +212,12 @@ class Resolver:
 
     @functools.cached_property
     def _documents(self) -> tuple[ClusterFile, ...]:
-        if self.kind is not Kind.INVENTORY:
-            return self.files
-        inventory = self.lists.inventory(Kind.INVENTORY)
-        return (ClusterFile.from_data(inventory.source, inventory.cluster), *self.files)
+        """All documents whose settings apply, in ascending order of precedence."""
+        below = self._system_files if Trait.SETTINGS in self.traits and self.kind is not Kind.FROM else ()
+        if self.kind is Kind.INVENTORY:
+            inventory = self.lists.inventory(Kind.INVENTORY)
+            below += (ClusterFile.from_data(inventory.source, inventory.cluster),)
+        return (*below, *self.files)
 
     def _named_by_files(self) -> Iterator[Named]:
         """A later file overrides the name and the endpoint, but every ID counts."""

@@ -70,7 +70,7 @@ _COMMANDS = {
     ("doctor",): _EVERYDAY | Trait.SETTINGS | Trait.ANY_STATE,
     ("support",): _EVERYDAY | Trait.EXPLICIT | Trait.ANY_STATE,
     ("kubeconfig",): Trait.LOCAL | Trait.STAYS,
-    ("kubeconfig --merge", "backup"): Trait.LOCAL,
+    ("backup",): Trait.LOCAL,
     ("up", "plan"): _FLEET | Trait.CREATES,
     ("os",): _FLEET,
     ("upgrade", "certs"): _FLEET | Trait.LOCAL,
@@ -91,9 +91,10 @@ class Choice:
     ignored: tuple[Source, ...] = ()
 
 
-def traits_of(command: str) -> Trait:
+def traits_of(command: str, *, merges_kubeconfig: bool) -> Trait:
     """Return the traits of a command, or else those of its group."""
-    return _TRAITS.get(command) or _TRAITS[command.split()[0]]
+    traits = _TRAITS.get(command) or _TRAITS[command.split()[0]]
+    return traits & ~Trait.STAYS if merges_kubeconfig else traits
 
 
 def read(ctx: click.Context, kind: Kind) -> Source | None:

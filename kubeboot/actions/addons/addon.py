@@ -9,10 +9,11 @@ from typing import Any
 
 from kubeboot import errors
 from kubeboot.actions.addons import conflicts
-from kubeboot.actions.machine import affiliation, artifact_source, membership
+from kubeboot.actions.machine import affiliation, artifact_source, membership, named_cluster
 from kubeboot.actions.machine.run_plan import dry_run, interruptible, run_plan
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.removal.remove_node import local_api_or_endpoint
+from kubeboot.actions.setup import existing_settings
 from kubeboot.components.optional_addons import apply, enabled_addons, removal
 from kubeboot.components.optional_addons.health_check import AddonWorks
 from kubeboot.config import addons, derived, existing_cluster
@@ -198,7 +199,11 @@ def _open(options: AddonOptions) -> tuple[HostView, Api]:
 
 
 def _connect(kubeconfig: str) -> Api:
-    return local_api_or_endpoint(LocalView(), kubeconfig)
+    host = LocalView()
+    api = local_api_or_endpoint(host, kubeconfig)
+    if kubeconfig == ADMIN_CONF and api.server != existing_settings.local_api_server(host):
+        named_cluster.require_own_api(host, api, kubeconfig)
+    return api
 
 
 def _run(plan: Plan, options: AddonOptions, host: HostView, api: Api, emit: Emit) -> AddonResult:

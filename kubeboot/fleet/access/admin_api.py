@@ -36,7 +36,7 @@ def choose(machines: Sequence[ConnectedMachine]) -> tuple[ConnectedMachine, Clie
     if not members:
         raise errors.Unreachable(
             f"there is no {ADMIN_CONF} on {', '.join(machine.name for machine in machines)}",
-            hint="specify a control plane of an existing cluster; if all were lost, use `kubeboot restore FILE`",
+            hint="specify one of the control planes; if all were lost, use `kubeboot restore FILE`",
             reason="KB_NO_CONTROL_PLANE",
         )
     require_one_cluster(members)
