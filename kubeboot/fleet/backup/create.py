@@ -112,7 +112,7 @@ def _find_source(inventory: Inventory, connector: Connector, emit: Emit) -> _Sou
         except errors.KubebootError as error:
             failures.append(error)
     if not without_leader:
-        raise failures[0]
+        raise next((each for each in failures if isinstance(each, errors.Unreachable)), failures[0])
     emit(Notice("warning", "etcd has no leader, so the backup may lack the latest changes"))
     return without_leader[0]
 

@@ -9,6 +9,7 @@ from urllib.parse import urlsplit
 
 from kubeboot import errors
 from kubeboot.actions.backup.contents import Backup
+from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.machine import membership
 from kubeboot.components.backup import restore_steps
 from kubeboot.components.cluster import cluster_description, drill_machine, identity
@@ -66,6 +67,8 @@ def read_machine(machine: ConnectedMachine, backup: Backup) -> MachineState:
     require_root(machine)
     view, identifier = machine.view(), backup.sha256
     drill_machine.require_none(view, machine.name)
+    if machine.role in connect.DISCOVERY_ROLES:
+        etcd_local.unfinished_repair(view)
     records = batch_reads.fetch_and_read(view, lambda: _read_records(view))
     started, finished, pending, described, _, wireguard_unit, ports_unit = records
     member = membership.find(view)
