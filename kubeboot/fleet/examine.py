@@ -120,15 +120,7 @@ def _find_unlisted(
 ) -> tuple[Member, ...]:
     """Return the members that the inventory lacks, as a control plane that has been `read` lists them."""
     reached = [connector.reuse(machine) for machine in inventory.machines if machine.name in read]
-    try:
-        plane, api = admin_api.choose([machine for machine in reached if machine.role == "control_plane"])
-        with contextlib.closing(api):
-            if api.readiness_problem() is not None:
-                return ()
-            found = members.read(api, cluster.cluster_spec(api), plane.view())
-    except errors.KubebootError:
-        return ()
-    return left_out.find(found, inventory.machines, {each.name: each.facts for each in reached}, spec)
+    return left_out.ask(reached, inventory, spec)
 
 
 def _not_examined(member: Member) -> Finding:

@@ -102,13 +102,11 @@ def replace(centre: DataCentre, old: str, new: str) -> None:
     "command",
     [
         "up --yes",
-        "plan",
         "down --dry-run",
         "os upgrade --dry-run",
-        "upgrade plan",
         "certs rotate-ca front-proxy-ca --dry-run",
         "doctor",
-        *map(long, ("os reboot --yes", "support", "up --limit cp-1", "plan -o json")),
+        *map(long, ("plan", "upgrade plan", "os reboot --yes", "support", "up --limit cp-1", "plan -o json")),
     ],
 )
 def test_a_command_names_the_members_that_it_leaves_out(command: str) -> None:
@@ -150,7 +148,7 @@ def test_a_rotation_does_not_start_without_a_load_balancer(command: str, is_earl
 
 
 @pytest.mark.parametrize("name", ["w-1", "lb-2"])
-@pytest.mark.parametrize("flags", ["", "--dry-run"])
+@pytest.mark.parametrize("flags", [long(""), "--dry-run"])
 def test_a_rotation_does_not_start_without_an_unlisted_or_dead_member(name: str, flags: str) -> None:
     centre = created(BALANCED)
     assert_refused(run(centre, f"{ROTATE} {flags}", BALANCED.replace(name, "")), "KB_ROTATION", name)
@@ -163,13 +161,13 @@ def test_down_does_not_start_without_a_running_member(name: str) -> None:
     assert_refused(run(created(BY_HAND), "down --yes", BY_HAND.replace(name, "")), "KB_FLEET_PART", name)
 
 
-@pytest.mark.parametrize("command", ["up --yes", "plan"])
+@pytest.mark.parametrize("command", ["up --yes", long("plan")])
 def test_the_endpoint_does_not_move_without_all_workers(command: str) -> None:
     assert_refused(run(created(BALANCED, "w-2"), command, "cp-1 lb-2 w-1"), "KB_ENDPOINT_IN_USE", "w-2")
 
 
 @of_both_versions
-@pytest.mark.parametrize("command", ["up", "up --yes --limit cp-1"])
+@pytest.mark.parametrize("command", ["up", long("up --yes --limit cp-1")])
 def test_a_machine_stays_in_the_record_until_it_is_removed(command: str, is_earlier: bool) -> None:
     centre = created(PLAIN, is_earlier=is_earlier)
     assert "w-2" in named(run(centre, command, "cp-1 w-1").require_success())
@@ -199,10 +197,11 @@ def test_up_with_from_does_not_make_a_file_responsible_for_other_members() -> No
         ("w-9", "removed"),
         ("w-9", "removed earlier"),
         ("w-2", "removed"),
-        ("w-9", "removed silent"),
-        ("w-9", "removed listed"),
         ("w-9", "removed listed earlier"),
-        ("w-9", "deleted"),
+        *(
+            pytest.param("w-9", each, marks=pytest.mark.long)
+            for each in ("removed silent", "removed listed", "deleted")
+        ),
     ],
 )
 def test_the_heir_of_an_address_is_not_removed(heir: str, history: str) -> None:
@@ -224,6 +223,7 @@ def test_the_heir_of_an_address_is_not_removed(heir: str, history: str) -> None:
 
 
 @pytest.mark.parametrize(("old", "new"), [("lb-2", "lb-9"), ("lb-2", "w-9"), ("w-1", "lb-9")])
+@pytest.mark.long
 def test_the_heir_of_an_address_may_have_any_role(old: str, new: str) -> None:
     centre = created(BALANCED)
     replace(centre, old, new)
@@ -280,6 +280,7 @@ def test_an_existing_cluster_records_its_machine_ids_without_a_restart() -> None
     assert "left out" not in run(centre, "plan", BY_HAND).require_success().text
 
 
+@pytest.mark.long
 def test_a_restored_copy_does_not_list_the_load_balancers_of_its_original() -> None:
     centre = created(BALANCED)
     run(centre, f"backup create shop.backup {PASSPHRASE}", BALANCED).require_success()

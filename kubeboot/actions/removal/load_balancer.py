@@ -62,7 +62,8 @@ def check_removal(entry: Entry, spec: ClusterSpec, host: HostView, emit: Emit, *
     if not (force or entry.is_removed) and endpoint_check.is_listening(host, where, spec.load_balancer.port):
         raise errors.KubebootError(
             f"the load balancer {entry.name} still accepts connections at {where}; nothing was changed",
-            hint="run `sudo kubeboot reset` on it; if another machine has that address now, pass --force",
+            hint="if the machine at that address still serves this cluster, run `sudo kubeboot reset` on it; "
+            "otherwise pass --force",
             reason=IN_USE,
         )
     if entry.machine_id and entry.address == _endpoint_host(spec):

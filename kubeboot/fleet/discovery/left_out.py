@@ -8,11 +8,13 @@ from collections.abc import Mapping, Sequence
 from kubeboot import errors
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
-from kubeboot.fleet.access.connect import Connector
+from kubeboot.fleet.access import admin_api
+from kubeboot.fleet.access.connect import ConnectedMachine, Connector
 from kubeboot.fleet.discovery import members
 from kubeboot.fleet.discovery.members import Member, Members
 from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Inventory, Machine
+from kubeboot.kube.objects import cluster
 from kubeboot.kube.objects.names import shortened
 
 
@@ -36,6 +38,19 @@ def find(
     is_external = given.etcd.external is not None
     missing = found.without(machines, facts)
     return tuple(each for each in missing if not (is_external and each.is_presumed and each.role == "etcd"))
+
+
+def ask(reached: Sequence[ConnectedMachine], inventory: Inventory, given: ClusterSpec) -> tuple[Member, ...]:
+    """Return the members that the inventory lacks, for a command that also works while the API is down."""
+    try:
+        plane, api = admin_api.choose([machine for machine in reached if machine.role == "control_plane"])
+        with contextlib.closing(api):
+            if api.readiness_problem() is not None:
+                return ()
+            found = members.read(api, cluster.cluster_spec(api), plane.view())
+    except errors.KubebootError:
+        return ()
+    return find(found, inventory.machines, {each.name: each.facts for each in reached}, given)
 
 
 def report(missing: Sequence[Member], inventory: Inventory, emit: Emit) -> None:
