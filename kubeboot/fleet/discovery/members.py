@@ -121,12 +121,36 @@ def read(
     """Return all members. `plane` is a control plane; without one, the settings stand in for etcd's list."""
     stored = _read_stored(api)
     entries = load_balancers.read(api) if endpoint.runs_haproxy(spec, "load_balancer") else ()
-    retired = {text for each in entries if each.is_removed for text in (each.name, each.address)}
-    listed = [
+    listed = (
         *map(_of_node, cluster.read_nodes(api) if nodes is None else nodes),
         *_etcd_machines(api, spec, plane, stored),
-        *(Member(e.name, "load_balancer", (e.address,), e.machine_id) for e in entries if not e.is_removed),
-    ]
+    )
+    found = _combine(api, listed, entries, stored)
+    if any(machine.role == "load_balancer" for machine in stored):
+        return found
+    presumed = _presumed_load_balancers(spec, plane, found.all, _retired(entries))
+    return dataclasses.replace(found, all=(*found.all, *presumed))
+
+
+def read_load_balancers(api: ApiView) -> Members:
+    """Return only the recorded load balancers, for which the objects in a backup are enough."""
+    stored = tuple(machine for machine in _read_stored(api) if machine.role == "load_balancer")
+    return _combine(api, (), load_balancers.read(api), stored)
+
+
+def _retired(entries: Iterable[load_balancers.Entry]) -> set[str]:
+    return {text for each in entries if each.is_removed for text in (each.name, each.address)}
+
+
+def _combine(
+    api: ApiView,
+    others: Iterable[Member],
+    entries: Sequence[load_balancers.Entry],
+    stored: tuple[Machine, ...],
+) -> Members:
+    registered = (each for each in entries if not each.is_removed)
+    listed = [*others, *(Member(e.name, "load_balancer", (e.address,), e.machine_id) for e in registered)]
+    retired = _retired(entries)
     found: dict[str, Member] = {}
     removed = set()
     for machine in stored:
@@ -141,9 +165,7 @@ def read(
             own = listed_addresses(machine)
             found[machine.name] = Member(recorded_name(machine), machine.role, own, machine.machine_id)
     known = tuple(dict.fromkeys((*listed, *found.values())))
-    is_described = any(machine.role == "load_balancer" for machine in stored)
-    presumed = () if is_described else _presumed_load_balancers(spec, plane, known, retired)
-    return Members((*known, *presumed), stored, found, frozenset(removed))
+    return Members(known, stored, found, frozenset(removed))
 
 
 def describe(members: Iterable[Member]) -> str:
