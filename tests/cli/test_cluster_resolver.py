@@ -12,8 +12,6 @@ from pathlib import Path
 import pytest
 
 from kubeboot import render
-from kubeboot.inventory import ansible
-from kubeboot.inventory.model import Access, Inventory, Machine
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
 from tests.hints.mentions import FLAGS
 
@@ -61,7 +59,7 @@ SOURCES = [
     for flag, value, leads in (
         ("--kubeconfig", "{name}/kubeconfig", True),
         ("--context", "{name}", True),
-        ("--inventory", "{name}.ini", True),
+        ("--inventory", "{name}.json", True),
         ("--from", "{address}", True),
         ("--config", "{name}/cluster.yaml", True),
         ("--config", "{name}-hosts.yaml", True),
@@ -80,6 +78,7 @@ def _two_clusters() -> DataCentre:
         settings = centre.config("", clusterName=name)
         centre.run(f"up --control-plane {address} --config {settings} --save-to {name}").require_success()
         centre.run(f"kubeconfig --merge --config {name}/cluster.yaml").require_success()
+        centre.write(f"{name}.json", Path(centre.directory, centre.inventory(f"{name}-cp-1")).read_text())
         saved = render.load(Path(centre.directory, name, "cluster.yaml").read_bytes())
         for suffix, field in (("hosts", "hosts"), ("id", "clusterID"), ("name", "clusterName")):
             part = {key: saved[key] for key in ("apiVersion", "kind", field)}
@@ -89,14 +88,8 @@ def _two_clusters() -> DataCentre:
 
 
 @pytest.fixture
-def centre(monkeypatch: pytest.MonkeyPatch) -> DataCentre:
+def centre() -> DataCentre:
     """Return both clusters. The current context of ~/.kube/config is `test`."""
-
-    def read(path: Path) -> Inventory:
-        address, roles = ADDRESSES[path.stem], frozenset({"control_plane"})
-        return Inventory(str(path), (Machine(f"{path.stem}-cp-1", roles, Access(address), address),))
-
-    monkeypatch.setattr(ansible, "read_in_background", lambda path, pool: pool.submit(read, path))
     return _two_clusters().fork()
 
 
@@ -212,11 +205,10 @@ def test_commands_for_the_local_machine_compare_its_cluster(centre: DataCentre, 
 
 @pytest.mark.parametrize("line", ["addon disable local-path --delete-volumes", "node remove w-1"])
 def test_a_destructive_command_names_its_cluster_and_asks_at_a_terminal(
-    centre: DataCentre, line: str, monkeypatch: pytest.MonkeyPatch
+    centre: DataCentre, line: str
 ) -> None:
     centre.run("addon enable local-path").require_success()
     assert "cluster test (" in centre.fork().run(line, on="test-cp-1").require_success().err
-    monkeypatch.setattr("kubeboot.cli.prompt.is_interactive", lambda runtime: True)
-    declined = centre.run(line, on="test-cp-1")
+    declined = centre.run(line, on="test-cp-1", answers="no\n")
     assert "cluster test (" in declined.err and "type `yes`" in declined.err and not declined.changes
-    assert "type `yes`" not in centre.run(f"{line} --yes", on="test-cp-1").require_success().err
+    assert "type `yes`" not in centre.run(f"{line} --yes", on="test-cp-1", answers="").require_success().err

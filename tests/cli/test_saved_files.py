@@ -32,9 +32,7 @@ def _created() -> DataCentre:
 
 @pytest.fixture
 def centre() -> DataCentre:
-    twin = _created().fork()
-    twin.write("kubeconfig", text(twin, "kubeconfig").replace(_created().directory, twin.directory))
-    return twin
+    return _created().fork()
 
 
 def text(centre: DataCentre, name: str) -> str:

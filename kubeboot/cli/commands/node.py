@@ -27,6 +27,7 @@ def node() -> None:
     examples=(
         "sudo kubeboot node remove cp-1",
         "sudo kubeboot node remove worker-7 --dry-run",
+        "sudo kubeboot node remove lb-2               # a load balancer that is lost",
         "sudo kubeboot node remove 10.0.0.14          # by address, if a failed join left no name",
     ),
 )

@@ -77,7 +77,6 @@ def _check_cluster(
     api = apis[lead.name] if reached else None
     spec = _read_spec(lead, api)
     known = affiliation.read_known(lead.view(), reached, affiliation.describe(spec) if spec else "")
-    _require_name(options.spec, spec, emit)
     _require_members([machine for machine in machines if machine is not lead], known)
     nodes = kube_cluster.list_nodes(api) if api else ()
     if api is None or not nodes:
@@ -131,20 +130,6 @@ def _read_spec(plane: ConnectedMachine, api: Api | None) -> ClusterSpec | None:
         return kube_cluster.cluster_spec(api) if api else cluster_description.read_description(plane.view())
     except (errors.ConfigInvalid, errors.Unreachable):
         return _read_spec(plane, None) if api else None
-
-
-def _require_name(wanted: ClusterSpec, found: ClusterSpec | None, emit: Emit) -> None:
-    if "cluster_name" not in wanted.model_fields_set:
-        return
-    if found is None:
-        emit(Notice("warning", f"the cluster's name cannot be read, so it may not be {wanted.cluster_name}"))
-    elif found.cluster_name != wanted.cluster_name:
-        raise errors.Occupied(
-            f"the configuration describes cluster {wanted.cluster_name}, but the machines belong to "
-            f"{affiliation.describe(found)}; nothing was changed",
-            hint="check that --config and the inventory describe the same cluster",
-            reason=affiliation.OTHER_CLUSTER,
-        )
 
 
 def _require_members(machines: Sequence[ConnectedMachine], known: affiliation.KnownCluster) -> None:
