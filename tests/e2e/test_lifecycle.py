@@ -144,12 +144,13 @@ def test_restore_replaces_the_lost_control_plane(
 ) -> None:
     spare, backup, pods = lab["cp-2"], str(place / "cluster.backup"), adoption.started(cp)
     kubectl(cp, "create", "configmap", "before-backup")
+    kubeboot(lab, "token", "create", "leaked.0123456789abcdef", "--ttl", "0", inventory=hosts)
     kubeboot(lab, "backup", "create", backup, inventory=hosts, **PASSPHRASE)
     later = kubectl(cp, "create", "configmap", "after-backup", "-o", "jsonpath={.metadata.resourceVersion}")
     adoption.copy_resolv_conf(cp, spare)
     destroy(lab, "cp-1")
     write_inventory(lab, hosts, "cp-2", "worker-1")
-    kubeboot(lab, "restore", backup, inventory=hosts, **PASSPHRASE)
+    assert "leaked (no expiry)" in kubeboot(lab, "restore", backup, inventory=hosts, **PASSPHRASE).err
     assert configmaps(spare) == {"configmap/before-backup", "configmap/kube-root-ca.crt"}
     watch = f"/api/v1/namespaces?watch=1&timeoutSeconds=5&resourceVersion={later}"
     assert "Expired" in kubectl(spare, "get", "--raw", watch), "clients would keep their outdated caches"

@@ -85,14 +85,20 @@ def test_the_latest_snapshot_is_restored_after_a_key_rotation_and_a_join(
     (place / "key.txt").write_text(f"{identity}\n")
     init(cp, s3=None, recipients=[str(identity.to_public())], command='cp "$1" /root/copied')
     kubectl(cp, "create", "secret", "generic", "kept", "--from-literal=password=1")
+    cp.run("kubeboot", "token", "create", "leaked.0123456789abcdef", "--ttl", "0")
+    kubectl(cp, "create", "rolebinding", "eve", "--clusterrole=view", "--user=eve")
     cp.run("kubeboot", "etcd", "snapshot", "save")
+    cp.run("kubeboot", "token", "delete", "leaked")
+    kubectl(cp, "delete", "rolebinding", "eve")
     cp.run("kubeboot", "certs", "rotate-ca", "encryption")
     kubectl(cp, "delete", "secret", "kept")
     kubectl(cp, "create", "configmap", "later")
     lab["worker-1"].run(*join_command(cp))
     query = ("get", "node", "worker-1", "-o", "jsonpath={.metadata.uid} {.spec.podCIDR}")
     before = kubectl(cp, *query)
-    cp.run("kubeboot", "etcd", "snapshot", "restore", "latest", "--yes")
+    warnings = cp.run("kubeboot", "etcd", "snapshot", "restore", "latest", "--yes").err
+    assert "leaked (no expiry)" in warnings and "`kubeboot certs rotate-ca encryption`" in warnings
+    assert "`kubectl -n default delete rolebindings/eve`" in warnings
     assert get(cp, "secret", "kept")["data"] == {"password": "MQ=="}
     assert "configmap/later" not in configmaps(cp)
     assert kubectl(cp, *query) == before

@@ -13,12 +13,13 @@ from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access.connect import ConnectedMachine, Connector, ConnectResult
 from kubeboot.fleet.backup import current, original, settings, survey
 from kubeboot.fleet.backup.tasks import RestoreTasks
-from kubeboot.fleet.discovery import discover, machine_state, record
+from kubeboot.fleet.discovery import discover, machine_state, members, record
 from kubeboot.fleet.runs import etcd as fleet_etcd
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.run import FleetRun, Request
+from kubeboot.inventory.host_keys import KnownHostsLines
 from kubeboot.inventory.model import Machine
 
 
@@ -65,10 +66,13 @@ def begin(
     if is_new and not running.shared:
         backup = _decide_uploads(backup, runner.emit, is_copy=bool(running.servers))
     fleet = dataclasses.replace(request.options, spec=settings.resolve(request, backup, data.api_servers))
-    catalogs = record.read_record(backup.api).catalogs
+    saved = record.read_record(backup.api)
+    absent = () if running.servers else _absent_workers(saved.machines, inventory.machines, backup)
+    keys = {each.name: saved.host_keys.get(each.name, ()) for each in absent}
+    stored = () if is_local else (*inventory.machines, *absent)
     factory = RestoreTasks(
         fleet.spec,
-        ArtifactSources(fleet.spec, runner.emit, dry_run=dry_run, stored_catalogs=catalogs),
+        ArtifactSources(fleet.spec, runner.emit, dry_run=dry_run, stored_catalogs=saved.catalogs),
         request.hooks,
         fleet.ignore_preflight,
         cluster_id=cluster_id,
@@ -89,7 +93,7 @@ def begin(
         original=running,
         rotated=tuple(m.name for m in machines.survivors if survey.has_newer_ca(m, states[m.name], backup)),
         etcd_members=etcd.access.etcd.members() if etcd and etcd.invitation else (),
-        stored_machines=_encode(() if is_local else inventory.machines, machines.connector) if is_new else {},
+        stored_machines=_encode(stored, {**keys, **machines.connector.verified_keys()}) if is_new else {},
     )
     run = FleetRun(
         fleet, request.machines, factory, runner, machines.connector, machines.connected, None, first, etcd
@@ -104,8 +108,8 @@ def _find_data(backup: Backup, machines: Machines, etcd: EtcdMachines | None, em
     restores_data = backup.spec.etcd.external is None or has_new_etcd
     if machines.states[first.name].has_settings:
         running = discover.first_ready_api([machine_state.read_control_plane(first)])
-        members = current.control_plane_addresses(running) if running else ()
-        joined = tuple(address for address in members if address not in own)
+        planes = current.control_plane_addresses(running) if running else ()
+        joined = tuple(address for address in planes if address not in own)
         backup = current.from_earlier_run(backup, first, running, joined)
         emit(Notice("info", "resuming the restore with the current settings of the restored cluster"))
         if running is not None:
@@ -159,6 +163,19 @@ def _decide_uploads(backup: Backup, emit: Emit, *, is_copy: bool) -> Backup:
     return backup
 
 
-def _encode(machines: tuple[Machine, ...], connector: Connector) -> dict[str, str]:
-    keys = {name: lines for name, lines in connector.verified_keys().items() if lines}
+def _absent_workers(
+    saved: tuple[Machine, ...], listed: tuple[Machine, ...], backup: Backup
+) -> tuple[Machine, ...]:
+    """Return the stored workers that the inventory lacks. They stay stored, so that `up` removes them."""
+
+    def marks(machine: Machine) -> set[str]:
+        return {machine.name, members.recorded_name(machine), *members.listed_addresses(machine)}
+
+    taken = {mark for machine in listed for mark in marks(machine)}
+    nodes = {n.name for n in backup.nodes if not n.control_plane and taken.isdisjoint(n.addresses)}
+    return tuple(m for m in saved if members.recorded_name(m) in nodes and taken.isdisjoint(marks(m)))
+
+
+def _encode(machines: tuple[Machine, ...], host_keys: KnownHostsLines) -> dict[str, str]:
+    keys = {each.name: lines for each in machines if (lines := host_keys.get(each.name))}
     return {record.MACHINES_KEY: record.encode(machines), record.HOST_KEYS_KEY: record.to_field(keys)}

@@ -9,6 +9,7 @@ import pytest
 from kubeboot.kube.bootstrap import bootstrap_tokens
 from kubeboot.pki.profiles import PKI_DIRECTORY
 from tests.actions.protections.scene import WAYS, Scene
+from tests.fakes.datacentre.centre import PASSPHRASE
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -46,6 +47,34 @@ def test_a_token_a_person_and_a_stolen_worker_are_locked_out_again(way: str, mac
     assert not scene.store.get("secrets", "kube-system/bootstrap-token-leaked") and is_blocked(scene, "w-2")
     assert not any(":eve:" in name for name in scene.store.tables["clusterrolebindings"])
     assert way == "lost data" or scene.store.get("nodes", "w-1")
+
+
+@pytest.mark.parametrize("is_running", [False, long(True)])
+def test_up_removes_a_removed_worker_again_after_a_restore(is_running: bool) -> None:
+    scene = Scene()
+    scene.save("backup")
+    scene.centre["w-2"].power_off()
+    scene.machines = "cp-1 w-1"
+    scene.fleet("up --yes")
+    if is_running:
+        scene.centre["w-2"].power_on()
+    scene.restore()
+    scene.fleet("up --yes")
+    assert is_blocked(scene, "w-2")
+
+
+@pytest.mark.long
+def test_a_copy_of_a_cluster_that_was_off_never_changes_its_workers() -> None:
+    scene = Scene()
+    scene.save("backup")
+    scene.centre["cp-1"].power_off()
+    config = scene.centre.config("cp-2")
+    scene.local(f"restore saved {PASSPHRASE} --config {config}", "workstation")
+    scene.centre["cp-1"].power_on()
+    scene.centre.wait()
+    for line in (f"up --yes --config {config}", "up --yes --from cp-2", "down --yes --from cp-2"):
+        centre = scene.centre.fork()
+        assert not any(each.where is centre["w-1"] for each in centre.run(line).changes), line
 
 
 def test_only_what_was_withdrawn_is_listed(monkeypatch: pytest.MonkeyPatch) -> None:
