@@ -144,7 +144,7 @@ def test_restore_replaces_the_lost_control_plane(
 ) -> None:
     spare, backup, pods = lab["cp-2"], str(place / "cluster.backup"), adoption.started(cp)
     kubectl(cp, "create", "configmap", "before-backup")
-    kubeboot(lab, "token", "create", "leaked.0123456789abcdef", "--ttl", "0", inventory=hosts)
+    kubeboot(lab, "token", "create", "leaked.0123456789abcdef", "--ttl=0", "-i", str(hosts), inventory=None)
     kubeboot(lab, "backup", "create", backup, inventory=hosts, **PASSPHRASE)
     later = kubectl(cp, "create", "configmap", "after-backup", "-o", "jsonpath={.metadata.resourceVersion}")
     adoption.copy_resolv_conf(cp, spare)

@@ -26,8 +26,8 @@ def warnings(data: Comparison, cluster_flags: str = "") -> tuple[UndoneProtectio
 
 def reminder(shown: Iterable[UndoneProtection]) -> Iterator[Notice]:
     """Yield a warning for the end of the run, by which time the list may have scrolled away."""
-    if names := ", ".join(dict.fromkeys(each.protection for each in shown if each.certain)):
-        yield Notice("warning", f"now follow the warnings above to reinstate these protections: {names}")
+    if names := ", ".join(dict.fromkeys(each.protection for each in shown if each.certain or each.commands)):
+        yield Notice("warning", f"now follow the warnings above about these protections: {names}")
 
 
 def _warning(name: str, loss: Loss, certain: Iterable[Update], cluster_flags: str) -> UndoneProtection:

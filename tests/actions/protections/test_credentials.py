@@ -77,6 +77,15 @@ def test_a_copy_of_a_cluster_that_was_off_never_changes_its_workers() -> None:
         assert not any(each.where is centre["w-1"] for each in centre.run(line).changes), line
 
 
+def test_the_list_precedes_the_question() -> None:
+    scene = Scene()
+    scene.local(f"token create {LEAKED}")
+    scene.save("snapshot")
+    scene.local("token delete leaked")
+    result = scene.centre.run("etcd snapshot restore saved", on="cp-1", answers="no\n")
+    assert result.err.index("token delete leaked") < result.err.index("continue?") and not result.changes
+
+
 def test_only_what_was_withdrawn_is_listed(monkeypatch: pytest.MonkeyPatch) -> None:
     scene = Scene()
     for line in (f"token create {KEPT} --ttl 0", f"token create {LEAKED} --ttl 1h", "node remove w-2"):
@@ -85,7 +94,7 @@ def test_only_what_was_withdrawn_is_listed(monkeypatch: pytest.MonkeyPatch) -> N
     scene.local("token delete leaked")
     later = bootstrap_tokens.utc_now() + datetime.timedelta(hours=2)
     monkeypatch.setattr(bootstrap_tokens, "utc_now", lambda: later)
-    assert "reinstate" not in scene.restore().text and not scene.warnings
+    assert "protections" not in scene.restore().text and not scene.warnings
 
 
 @pytest.mark.long
