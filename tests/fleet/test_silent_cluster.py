@@ -196,3 +196,13 @@ def test_an_interrupted_restore_never_becomes_an_empty_cluster(machines: str, st
                 assert "KB_RESTORE_UNFINISHED" in result.text and not result.changes, result.text
             else:
                 assert has_data(twin)
+
+
+@pytest.mark.parametrize(("machines", "stride"), [("cp-1", 60), long(SINGLE, 11), long("cp-1 e-1", 11)])
+def test_an_interrupted_creation_is_not_taken_for_a_silent_cluster(machines: str, stride: int) -> None:
+    start = DataCentre()
+    up = f"up --config {start.config(machines)}"
+    points = interruptions(start, up, "workstation", stride)
+    for centre in itertools.islice(points, 2 if machines == "cp-1" else None):
+        centre.run(up).require_success()
+        assert len({store.id for store in centre.stores.values()}) == 1

@@ -99,6 +99,13 @@ def _find(host: HostView) -> Member | None:
     return Member(role, founded, node, authority)
 
 
+def has_begun_creation(host: HostView) -> bool:
+    """Return whether the creation of a cluster wrote keys here, and stopped before its API server."""
+    entries = journal.read_entries(host)
+    had_api_server = any(entry.get("step") == control_plane_pods.API_SERVER for entry in entries)
+    return not had_api_server and _init_wrote_credentials(entries)
+
+
 def _init_wrote_credentials(entries: Iterable[Mapping[str, object]]) -> bool:
     """Return whether an `init` did more than prepare the machine, which could then still join as a worker."""
     run = None

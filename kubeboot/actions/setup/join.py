@@ -17,6 +17,7 @@ from kubeboot.actions.machine import (
     cluster_access,
     endpoint_check,
     membership,
+    named_cluster,
     stored_version,
 )
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
@@ -65,6 +66,9 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
     wait = ClusterWait(options.wait, emit, awaits_token=options.awaits_token)
     api, authority = _discover(options, wait)
     cluster = wait.until(lambda: kube_cluster.read_facts(api, authority))
+    named_cluster.require_configured(
+        options.spec, named_cluster.Found(options.host, cluster.identity, cluster.spec)
+    )
     machine = _read_machine(options, api, cluster, emit)
     moved_machine.require_original(machine.host, machine.node.name, machine.former_addresses, authority)
     if options.role == "control_plane":

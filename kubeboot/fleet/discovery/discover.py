@@ -230,6 +230,8 @@ def _existing(
 
 def require_one_cluster(machines: Iterable[ConnectedMachine], known: affiliation.KnownCluster) -> None:
     """Raise Occupied if one of the machines is in another cluster: the user may have meant that one."""
+    if not (known.etcd_authority or known.published_id):  # Its creation stopped before it got an etcd.
+        machines = (machine for machine in machines if machine.role != "etcd")
     _, failures = map_parallel(
         {machine.name: machine for machine in machines},
         lambda machine: affiliation.require_connectable(machine.view(), machine.name, known),

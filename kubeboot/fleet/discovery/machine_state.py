@@ -7,7 +7,7 @@ import functools
 from collections.abc import Mapping
 
 from kubeboot import errors
-from kubeboot.actions.machine import cluster_access, unfinished_repair
+from kubeboot.actions.machine import cluster_access, membership, unfinished_repair
 from kubeboot.components.cluster import drill_machine, foreign_cluster
 from kubeboot.components.cluster.foreign_cluster import ForeignCluster
 from kubeboot.components.etcd import external_etcd, local_member, moved_members
@@ -90,7 +90,7 @@ def _read_control_plane(reached: ConnectedMachine, view: HostView) -> ControlPla
         reached,
         shared,
         serves and not drill_machine.is_drill(view),
-        super_admin is not None,
+        super_admin is not None or (bool(shared) and not manifest and membership.has_begun_creation(view)),
         int(flags.get("secure-port", 6443)),
         foreign,
         flags.get("advertise-address", ""),
