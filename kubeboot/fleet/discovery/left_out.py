@@ -81,4 +81,9 @@ def remedy(missing: Sequence[Member]) -> str:
         else f"`sudo kubeboot node remove {name}` on a control plane"
         for each in missing
     )
-    return f"list them in the inventory; if one no longer exists, run {' or '.join(commands)}"
+    fronts = "".join(
+        f"; if {each.name} only forwards to listed ones, run `sudo kubeboot node remove {each.name} --force`"
+        for each in missing
+        if each.is_presumed and each.role == "load_balancer" and each.addresses
+    )
+    return f"list them in the inventory; if one no longer exists, run {' or '.join(commands)}{fronts}"
