@@ -32,7 +32,7 @@ def grants_more(restored: object, current: Any) -> bool:  # noqa: ANN401 - any s
 
 @dataclasses.dataclass(frozen=True)
 class Setting:
-    """A field of the Cluster file. `effect` says what a weaker value means, and `flag` sets it for `up`.
+    """A field of the Cluster file. `effect` says what a weaker value means, and `command` sets it.
 
     If the current value is unknown, the restored one is compared with the value in `strongest`, if any.
     """
@@ -41,7 +41,7 @@ class Setting:
     effect: str = "its later restrictions are lost"
     is_weaker: IsWeaker = operator.ne
     strongest: tuple[object, ...] = ()
-    flag: str = ""
+    command: str = ""
     needs_flannel: bool = False
 
     def __call__(self, data: Comparison) -> Iterator[Loss]:
@@ -74,8 +74,8 @@ class Setting:
         return None if value in ([], {}, "") else value
 
     def _update(self, restored: object, value: object) -> Update:
-        if self.flag:
-            return Update((self.flag.format(str(value).lower()),))
+        if self.command:
+            return Update((self.command.removeprefix("kubeboot up ").format(str(value).lower()),))
         # Only `null` removes what a setting has opened.
         patch: Any = _replacing(restored, (value or None) if self.is_weaker is grants_more else value)
         names = reversed(self.path.split("."))
