@@ -292,6 +292,13 @@ def test_a_restored_copy_does_not_list_the_load_balancers_of_its_original() -> N
     assert running(centre) == {*BALANCED.split()}
 
 
+def test_a_backup_and_its_restore_name_an_unlisted_load_balancer() -> None:
+    centre, listed = created(BALANCED), "cp-1 lb-1 w-1"
+    assert "lb-2" in named(run(centre, f"backup create shop.backup {PASSPHRASE}", listed).require_success())
+    centre.install("cp-1")
+    assert "lb-2" in named(run(centre, f"restore shop.backup {PASSPHRASE} --dry-run", listed))
+
+
 def test_down_removes_the_user_data_of_a_machine_that_has_not_begun_to_join() -> None:
     centre, paths = created("cp-1"), (f"{first_boot.DIRECTORY}/token", first_boot.UNIT_FILE)
     for path in paths:

@@ -20,7 +20,7 @@ from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access import login
 from kubeboot.fleet.access.connect import ConnectedMachine, Connector
 from kubeboot.fleet.backup import gaps
-from kubeboot.fleet.discovery import machine_state
+from kubeboot.fleet.discovery import left_out, machine_state, members
 from kubeboot.inventory.model import Inventory
 from kubeboot.kube.etcd import etcd_client
 from kubeboot.kube.etcd.etcd_api import EtcdUnavailable
@@ -81,11 +81,19 @@ def create(options: CreateOptions, emit: Emit, opener: login.OpenHost = login.op
         if not options.dry_run:
             with backup_file.writing(options.path) as output:
                 age.encrypt(archive.write(content), output, recipients, passphrase)
+        if source.has_leader and not machine.entry.access.local:
+            _report_unlisted(machine, options.inventory, emit)
     backup = dataclasses.replace(backup, kubelet_arguments=source.node.kubelet_arguments)
     unfinished = (f"{each.progress}; create another backup when it has finished" for each in backup.changes)
     for message in (*gaps.describe(backup), *unfinished):
         emit(Notice("warning", message))
     return backup
+
+
+def _report_unlisted(plane: ConnectedMachine, inventory: Inventory, emit: Emit) -> None:
+    if unlisted := left_out.ask((plane,), inventory, ClusterSpec()):
+        text = "the backup covers the whole cluster, but a restore with this inventory would leave out"
+        emit(Notice("info", f"{text} {members.describe(unlisted)}"))
 
 
 def _require_complete(content: archive.Archive) -> Backup:

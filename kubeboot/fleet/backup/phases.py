@@ -16,6 +16,7 @@ from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.backup import protections, report, settings
 from kubeboot.fleet.backup.tasks import RestoreTasks
 from kubeboot.fleet.discovery import discover, machine_state, record
+from kubeboot.fleet.discovery import members as cluster_members
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.options import UpgradeOptions
 from kubeboot.fleet.runs import execute, health
@@ -73,6 +74,12 @@ class RestoredCluster(NewCluster):
         run.results.fail(failed)
         for text in report.grouped(self._comparisons):
             run.runner.emit(Notice("warning", text))
+        balancers = cluster_members.read_load_balancers(self._backup.api)
+        facts = {name: machine.facts for name, machine in self._machines.items()}
+        if unlisted := balancers.without(run.machines, facts):
+            text = f"this run does not reconnect {cluster_members.describe(unlisted)}"
+            advice = "if one no longer serves this cluster, run `sudo kubeboot node remove ADDRESS --force`"
+            run.runner.emit(Notice("warning", f"{text}; {advice} on a restored control plane"))
         if absent := self.absent_workers:
             text = f"these workers are not part of this run, so they were not checked: {shortened(absent)}"
             version = run.factory.spec.kubernetes_version
