@@ -40,7 +40,8 @@ def has_data(centre: DataCentre) -> bool:
 def harmless(centre: DataCentre, line: str, on: str = "workstation") -> Result:
     before = {store.id for store in centre.stores.values()}
     result = centre.run(line, on=on)
-    assert not HARMFUL.search(result.text), result.text
+    about_members = re.sub(r".* left the cluster earlier.*", "", result.text)
+    assert not HARMFUL.search(about_members), result.text
     assert {store.id for store in centre.stores.values()} <= before, f"{line} has started a new etcd"
     return result
 

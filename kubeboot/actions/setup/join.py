@@ -28,6 +28,7 @@ from kubeboot.actions.setup.open_firewalls import open_firewalls_if_blocked
 from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Source
 from kubeboot.components.cluster import drill_machine, identity
+from kubeboot.components.load_balancer import registration
 from kubeboot.components.network import other_pod_network
 from kubeboot.config import endpoint, own_address
 from kubeboot.config.node import NodeSettings
@@ -43,7 +44,7 @@ from kubeboot.kube.clients import client
 from kubeboot.kube.clients.api import Api
 from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.kube.objects import environment
-from kubeboot.kube.records import kubeboot_version, unfinished_changes
+from kubeboot.kube.records import kubeboot_version, load_balancers, unfinished_changes
 from kubeboot.pki import addresses, tokens
 from kubeboot.plans import join as join_plan
 from kubeboot.plans import settings
@@ -90,6 +91,8 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
         outcome = run_plan(permitted, target, local_api, emit, cluster=access)
     if outcome.changed and options.role == "control_plane":
         kubeboot_version.record(local_api)
+    if options.role == "load_balancer" and load_balancers.read_if_permitted(machine.api) is None:
+        emit(Notice("warning", registration.NOT_PERMITTED))
     problem = ""
     if options.role == "worker":  # its Node is Ready, so its own path to the API works
         moved_machine.warn_of_recorded_address(machine.api, machine.host, machine.node, emit)
