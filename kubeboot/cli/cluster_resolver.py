@@ -169,7 +169,7 @@ class Resolver:
         if not self.is_member or any(own_id and each.id not in ("", own_id) for each in self.files):
             return False
         hosts = self.lists.inventory(Kind.HOSTS)
-        if own_id in (each.id for each in self.files if each.id):  # Behind NAT, the addresses differ.
+        if own_id and any(each.id for each in self.files):  # Behind NAT, the addresses differ.
             return self.is_admin or any(each.name == self._host.name.lower() for each in hosts.machines)
         return comparison.lists(hosts, self._host.name, machine_addresses(self._host.facts()))
 
