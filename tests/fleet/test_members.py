@@ -177,6 +177,13 @@ def test_a_machine_stays_in_the_record_until_it_is_removed(command: str, is_earl
     assert "w-2" not in named(run(centre, "plan", "cp-1 w-1").require_success())
 
 
+def test_a_machine_whose_removal_fails_stays_in_the_record() -> None:
+    centre = created("cp-1 e-1 e-2 e-3")
+    centre["e-2"].power_off()
+    assert run(centre, "up --yes", "cp-1 e-1 e-2").code
+    assert "e-3" in running(centre) & set(stored(centre))
+
+
 def test_deleting_a_node_does_not_end_its_membership() -> None:
     centre = created(PLAIN)
     centre["w-2"].power_off()
@@ -280,8 +287,7 @@ def test_an_existing_cluster_records_its_machine_ids_without_a_restart() -> None
     assert "left out" not in run(centre, "plan", BY_HAND).require_success().text
 
 
-@pytest.mark.long
-def test_a_restored_copy_does_not_list_the_load_balancers_of_its_original() -> None:
+def test_a_restored_copy_does_not_list_the_machines_of_its_original() -> None:
     centre = created(BALANCED)
     run(centre, f"backup create shop.backup {PASSPHRASE}", BALANCED).require_success()
     centre["cp-1"].power_off()

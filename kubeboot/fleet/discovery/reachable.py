@@ -35,6 +35,8 @@ def machines(found: Members, origin: Origin) -> tuple[Machine, ...]:
     displaced = _displaced(found.all, origin)
     stored = {m: _member_at(found, m) for m in found.stored}
     kept = [m for m, at in stored.items() if at not in displaced and (at or m.name not in found.removed)]
+    unconnected = _unconnected_workers(kept, found, origin)
+    kept = [machine for machine in kept if machine.name not in unconnected]
     covered = {*stored.values(), *displaced}
     others = [each for each in found.all if each not in covered and _is_usable(each, found, origin)]
     is_restored = origin.known is not None and origin.known.is_restored
@@ -61,6 +63,19 @@ def _displaced(everyone: Sequence[Member], origin: Origin) -> set[Member]:
     holders = collections.Counter(address for each in everyone for address in each.addresses[:1])
     sharing = (each for each in everyone if each.addresses and holders[each.addresses[0]] > 1)
     return {each for each in sharing if each.role in NODE_ROLES and not origin.is_reporting(each.name)}
+
+
+def _unconnected_workers(stored: Sequence[Machine], found: Members, origin: Origin) -> set[str]:
+    """Return the stored workers that a restore has left behind. They may be stolen, or serve the original."""
+    known = origin.known
+    if known is None or not known.is_restored:
+        return set()
+    workers = ((each, found.of_stored.get(each.name)) for each in stored if each.role == "worker")
+    silent = [machine for machine, member in workers if member and not origin.is_reporting(member.name)]
+    with connect.connect_all(silent, lambda event: None, origin.opener) as connected:
+        reached = {each.name: each for each in connected.machines}
+        is_own, _ = connect.map_parallel(reached, lambda m: affiliation.classify(m.view(), known).may_reset)
+    return {machine.name for machine in silent if not is_own.get(machine.name)}
 
 
 def _is_usable(member: Member, found: Members, origin: Origin) -> bool:

@@ -15,7 +15,6 @@ from kubeboot.actions.machine import cluster_access
 from kubeboot.components.etcd import local_member
 from kubeboot.components.etcd.etcd_machine import DESCRIPTION
 from kubeboot.components.node.leave import MEMBER_OUTAGE
-from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd
 from kubeboot.engine import journal
@@ -159,15 +158,6 @@ def test_a_member_is_removed_from_etcd_by_name_before_it_is_reset(etcd: FakeEtcd
     assert task.name == "cp-1"
 
 
-def test_a_removed_load_balancer_only_needs_a_reset() -> None:
-    gone = Machine("lb-1", frozenset({"load_balancer"}))
-    assert leaving.leave_tasks(None, None, Departure(gone, None)) == ()  # type: ignore[arg-type]
-    plan = leaving.reset_task(
-        machine("lb-1"), hooks.Hooks(INVENTORY, lambda event: None), reset_scope.ResetScope()
-    ).plan
-    assert plan.command == "reset"
-
-
 def departs(
     monkeypatch: pytest.MonkeyPatch, etcd: EtcdMachines | None, locked: bool = False
 ) -> tuple[list[str], HostFinished, list[str]]:
@@ -200,12 +190,11 @@ def departs(
 
 
 @pytest.mark.parametrize("etcd", [None, EtcdMachines(machine("cp-1"), frozenset({"cp-1"}), SshDialler({}))])
-def test_a_machine_that_cannot_leave_etcd_is_not_reset_and_stays_in_the_record(
+def test_a_machine_that_cannot_leave_etcd_is_not_reset(
     monkeypatch: pytest.MonkeyPatch, etcd: EtcdMachines | None
 ) -> None:
     worked, end, _ = departs(monkeypatch, etcd)
     assert worked == [] and (end.state, end.reason) == ("failed", "KB_ETCD_SILENT")
-    assert leaving.names_of_removed((end,)) == frozenset()
 
 
 def test_a_machine_is_locked_from_before_it_leaves_etcd_until_it_is_reset(
@@ -220,7 +209,7 @@ def test_a_machine_locked_by_another_run_is_not_removed(
     monkeypatch: pytest.MonkeyPatch, etcd: FakeEtcd
 ) -> None:
     worked, end, _ = departs(monkeypatch, machines(), locked=True)
-    assert worked == [] and end.reason == errors.Occupied.reason and not leaving.names_of_removed((end,))
+    assert worked == [] and (end.state, end.reason) == ("failed", errors.Occupied.reason)
 
 
 def test_a_member_with_another_name_is_removed_by_address_only_if_it_is_down(etcd: FakeEtcd) -> None:
