@@ -119,8 +119,9 @@ class SavedFiles:
     def begin_restore(self, cluster_id: str) -> None:
         """Record the restored cluster's ID. If the restore fails, `up` must not create an empty cluster."""
         for path, file in self._files.items():
-            if file.id != cluster_id:
-                self._retire(path, cluster_id, None)
+            if file.id != cluster_id and self._retire(path, cluster_id, None):
+                with self._runtime.pause_output():
+                    self._runtime.say(f"{path} now has the ID of the restored cluster instead of {file.id}")
 
     def confirm(self) -> None:
         """Record that the cluster exists."""

@@ -54,9 +54,9 @@ def select(ctx: click.Context, only: Callable[[Inventory], Sequence[Machine]] | 
         return Fleet(_local_options(ctx, loaded), lists.prompter, files, is_local=True)
     inventory = lists.inventory(kind)
     prompter = lists.use_logins(inventory, loaded.spec.cluster_name)
-    options = options_for(ctx, inventory, loaded)
     if ctx.command.name in ("up", "plan", "adopt"):
         _report_kubespray(runtime, inventory, loaded)
+    options = options_for(ctx, inventory, loaded)
     resolver.verify_lists(inventory, is_new=only is not None and Trait.CREATES in resolver.traits)
     if only is None:
         resolver.verify_inventory(inventory)

@@ -85,6 +85,8 @@ def _run(ctx: click.Context, params: dict[str, Any], invitation: EtcdInvitation 
     from kubeboot.actions.options import EtcdMachineOptions
 
     loaded = config_flags.load_config(ctx, params["config"], layers.ETCD_MACHINE)
+    if invitation is None:
+        config_flags.require_own_cluster(loaded.spec)
     if loaded.spec.etcd.external is not None:
         raise errors.UsageProblem(
             "etcd.external applies only to control planes; this machine will run etcd itself"

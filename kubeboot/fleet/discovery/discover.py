@@ -18,6 +18,7 @@ from kubeboot.components.cluster import drill_machine, foreign_cluster
 from kubeboot.components.etcd import external_etcd, local_member
 from kubeboot.fleet.access.connect import (
     DISCOVERY_ROLES,
+    GRACE,
     ConnectedMachine,
     Connector,
     ConnectResult,
@@ -349,8 +350,6 @@ def _read_api_server(view: HostView) -> bytes:
 
 # A dead control plane costs ten seconds: a run that can do without it does not wait for it.
 
-GRACE = 1.0
-"""Seconds to wait for the other control planes after the first one, even if the cluster is known by then."""
 MAX_WAIT = 10.0
 """Seconds for which a new cluster waits for machines that may belong to another one."""
 
