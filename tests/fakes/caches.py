@@ -12,6 +12,7 @@ import pytest
 from kubeboot import render
 from kubeboot.components.control_plane import static_pod
 from kubeboot.pki import inspect, pem
+from kubeboot.steps import former_wording
 
 _cache = functools.lru_cache(2048)
 
@@ -35,6 +36,7 @@ _CACHED = (
     (render._environment(), "get_template", _cache),
     (render, "read", _cache),
     (static_pod, "hide_values", _cache),
+    (former_wording, "canonical", _cache),
     (pem, "certificates", _cache),
     (pem, "private_key", _cache),
     (inspect, "is_signed_by", _cache),

@@ -1,14 +1,17 @@
-"""A Hypothesis state machine that runs commands on two simulated clusters.
+"""Random sequences of real commands on simulated clusters, judged by a model of what was requested.
 
-After each command, it checks that:
-
-* the other cluster and the operator's files are untouched;
-* a refusal changed nothing, and a success leaves an empty plan, unless the command covers only part of the
-  cluster;
-* the dry run showed every restart, eviction and reboot;
-* revoked access returns only after a warning;
-* pods reach each other through the configured tunnel;
-* Secrets can be decrypted, and quorum and the version skew policy held.
+| module | question |
+|---|---|
+| `sites`, `estate` | Which machines and clusters exist? |
+| `rules`, `operator`, `sequence` | What does the operator do, and which accidents happen? |
+| `commands`, `invocation` | What does a command ask for, and how is it typed? |
+| `facts`, `truth` | Which members, settings, access and objects should a cluster have? |
+| `comparison` | Do the machines have them? |
+| `obstacles` | Must the command succeed or be refused, and does its error name the true cause? |
+| `invariants` | Did it harm anything, or surprise someone who had read its dry run? |
+| `output`, `hints` | Did it say what it should, and does its advice work? |
+| `session` | It asks these questions for each command. |
+| `planted` | Would the model notice a bug? |
 
 A failure prints its commands, and how to repeat it.
 """

@@ -1,183 +1,124 @@
-"""What the operator has and knows: clusters, their inventories and backups, and the owner of each machine."""
+"""The operator's clusters and spare machines, and what the operator does to them without kubeboot."""
 
 from __future__ import annotations
 
-import copy
 import dataclasses
-import functools
+from collections.abc import Iterable
+from pathlib import Path
 
-from tests.fakes.datacentre import earlier, kubeadm
-from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, roles
-
-CONTROL_PLANE = "control-plane"
-OWN_FILES = {
-    "/var/lib/etcd-snapshots/before-upgrade.backup": b"a backup",
-    "/var/lib/etcd-snapshots/before-v1.30.0.db": b"a snapshot of another cluster",
-    "/opt/local-path-provisioner/volume/orders": b"the data of a pod",
-    "/opt/cni/bin/theirs": b"a plugin",
-    "/usr/local/bin/deploy": b"a script",
-}
-"""The operator's files on every machine."""
-Inventory = dict[str, str]
-"""Roles by machine name. It is never modified."""
-
-
-@dataclasses.dataclass(frozen=True)
-class Topology:
-    machines: str
-    version: str = "v1.36.8"
-    by_kubeadm: bool = False
-    is_adopted: bool = True
-    has_shared_endpoint: bool = False
-    """A virtual IP, or the owner's load balancer if kubeadm created the cluster."""
-
-
-TOPOLOGIES = {
-    "small": Topology("cp-1 w-1"),
-    "old": Topology("cp-1 w-1 w-2", "v1.35.12"),
-    "stacked": Topology("cp-1 cp-2 cp-3 w-1"),
-    "virtual IP": Topology("cp-1 cp-2 cp-3 w-1", has_shared_endpoint=True),
-    "dedicated": Topology("cp-1 e-1 e-2 e-3 lb-1 w-1"),
-    "small dedicated": Topology("cp-1 e-1 w-1"),
-    "adopted": Topology("cp-1 w-1 w-2", by_kubeadm=True),
-    "adopted stacked": Topology("cp-1 cp-2 cp-3 w-1", by_kubeadm=True, has_shared_endpoint=True),
-    "adopted external etcd": Topology("cp-1 e-1 w-1", by_kubeadm=True),
-    "kubeadm": Topology("cp-1 w-1", by_kubeadm=True, is_adopted=False),
-}
-NEIGHBOURS = ("small", "small dedicated")
-
-
-@dataclasses.dataclass(eq=False)
-class Cluster:
-    name: str
-    inventories: list[Inventory]
-    """The last one is current."""
-    backups: list[str] = dataclasses.field(default_factory=list)
-    snapshots: list[str] = dataclasses.field(default_factory=list)
-    revoked: set[str] = dataclasses.field(default_factory=set)
-    """The user names of the revoked personal kubeconfigs."""
-    balancer: str = ""
-    by_kubeadm: bool = False
-    is_managed: bool = True
-    is_sound: bool = True
-    """No machine is lost and no command is unfinished, so a command has no excuse to fail halfway."""
-    is_converged: bool = True
-    """The plan is empty."""
-
-    @property
-    def machines(self) -> Inventory:
-        return self.inventories[-1]
-
-    def having(self, *wanted: str) -> list[str]:
-        return [name for name, role in self.machines.items() if role in wanted]
-
-    def without(self, *names: str) -> Inventory:
-        return {name: role for name, role in self.machines.items() if name not in names}
+from tests.fakes.datacentre import earlier
+from tests.fakes.datacentre.api_server import ApiServer
+from tests.fakes.datacentre.centre import DataCentre
+from tests.model import facts, sites
+from tests.model.commands import CONTROL_PLANE, ETCD, LB, WORKSTATION, Inventory
+from tests.model.truth import Cluster
 
 
 @dataclasses.dataclass
 class Estate:
     centre: DataCentre
     clusters: list[Cluster] = dataclasses.field(default_factory=list)
-    owners: dict[str, Cluster] = dataclasses.field(default_factory=dict)
-    unmanaged: set[str] = dataclasses.field(default_factory=set)
-    """The etcd machines that their owner runs without kubeboot."""
-    installed: list[str] = dataclasses.field(default_factory=list)
 
-    def fork(self) -> Estate:
-        return copy.deepcopy(self, {id(self.centre): self.centre.fork()})
+    @classmethod
+    def of(cls, topology: str, neighbour: str = "") -> Estate:
+        estate = cls(sites.built(topology, neighbour).fork())
+        estate._describe(Cluster("a"), sites.TOPOLOGIES[topology])
+        if neighbour:
+            estate._describe(Cluster("b", sites.NEIGHBOURS[neighbour]), sites.TOPOLOGIES[neighbour])
+        return estate
 
-    def install(self, name: str) -> str:
-        machine = self.centre.install(name)
-        for path, data in OWN_FILES.items():
-            machine.leave(path, data)
-        self.owners.pop(name, None)
-        self.installed.append(name)
+    def _describe(self, cluster: Cluster, topology: sites.Topology) -> None:
+        cluster.members = topology.roles(cluster.label)
+        cluster.wanted[facts.VERSION] = frozenset({facts.minor(topology.version)})
+        if topology.origin == "addresses":
+            self.copy_saved_file(cluster)
+        if topology.origin == "cloud-init":
+            cluster.unlisted, cluster.is_converged = set(cluster.members), False
+            cluster.has_user_data = True
+            cluster.endpoint = (cluster.having(LB) or cluster.having(CONTROL_PLANE))[0]
+        if topology.has_shared_endpoint:
+            cluster.endpoint = sites.BALANCER if topology.by_kubeadm else sites.VIRTUAL_IP
+        if topology.by_kubeadm:
+            cluster.by_kubeadm, cluster.owners_etcd = True, frozenset(cluster.having(ETCD))
+            cluster.is_managed = cluster.is_converged = topology.origin == "adoption"
+            cluster.wanted[facts.RESTRICTED_PORTS.fact] = frozenset({False})
+        self.clusters.append(cluster)
+        self.deploy(cluster, "shop")
+
+    def new_cluster(self, name: str = "kubernetes") -> Cluster:
+        self.clusters.append(Cluster(chr(ord("a") + len(self.clusters)), name))
+        return self.clusters[-1]
+
+    def copy_saved_file(self, cluster: Cluster) -> None:
+        cluster.saved_file = Path(self.centre.directory, cluster.label, "cluster.yaml").read_text()
+
+    # --- machines ---
+
+    @property
+    def installed(self) -> list[str]:
+        return [name for name in self.centre.machines if name not in (WORKSTATION, sites.BALANCER)]
+
+    def install(self, name: str = "") -> str:
+        """Install an operating system on this machine, or on a new one."""
+        name = name or f"spare-{len(self.installed)}"
+        sites.install(self.centre, name)
+        for cluster in self.clusters:
+            if name in cluster.members:
+                cluster.write_off(name)
+            cluster.remnants.discard(name)
         return name
 
     def spares(self, count: int) -> list[str]:
-        """Return unused machines. Those that have left a cluster come first, as old inventories list them."""
-        used = {*self.owners, *(name for cluster in self.clusters for name in cluster.machines)}
-        free = [
-            name
-            for name in dict.fromkeys(self.installed)
-            if name not in used and not self.centre[name].unreachable
-        ][:count]
-        return free + [self.install(f"spare-{len(self.installed)}") for _ in range(count - len(free))]
+        """Return unused machines. Those that have left a cluster come first, as old files list them."""
+        used = {name for cluster in self.clusters for name in cluster.machines}
+        free = self.running(name for name in self.installed if name not in used)[:count]
+        return free + [self.install() for _ in range(count - len(free))]
 
-    def config(self, cluster: Cluster, machines: Inventory | None = None, **settings: object) -> str:
-        file = self.centre.config(machines or cluster.machines, clusterName=cluster.name, **settings)
-        return f"--config {file}"
+    def running(self, names: Iterable[str]) -> list[str]:
+        return [name for name in names if not self.centre[name].unreachable]
 
-    def create(self, prefix: str, name: str, topology: Topology) -> None:
-        centre = self.centre
-        machines = {self.install(f"{prefix}-{each}"): role for each, role in roles(topology.machines).items()}
-        cluster = Cluster(name, [machines], by_kubeadm=topology.by_kubeadm)
-        self.clusters.insert(0, cluster)
-        self.owners |= dict.fromkeys(machines, cluster)
-        if topology.by_kubeadm:
-            cluster.balancer = "balancer" if topology.has_shared_endpoint else ""
-            cluster.is_managed = cluster.is_converged = topology.is_adopted
-            self.unmanaged |= set(cluster.having("etcd"))
-            kubeadm.create(centre, machines, topology.version, cluster.balancer)
-            if topology.is_adopted:
-                centre.run(f"adopt --yes {self.config(cluster)}").require_success()
-        else:
-            balancer = {"virtualIP": {"address": "192.0.2.200"}} if topology.has_shared_endpoint else {}
-            centre.run(
-                f"up {self.config(cluster, kubernetesVersion=topology.version, loadBalancer=balancer)}"
-            ).require_success()
-        self._deploy(cluster)
+    def switched_off(self, names: Iterable[str]) -> list[str]:
+        return [name for name in names if self.centre[name].unreachable]
 
-    def _deploy(self, cluster: Cluster) -> None:
-        server = self.centre[cluster.having(CONTROL_PLANE)[0]].programs["kube-apiserver"]
-        meta = {"name": "shop", "namespace": "default"}
-        template = {
-            "metadata": {"labels": {"app": "shop"}},
-            "spec": {"containers": [{"name": "main", "image": "shop:1"}]},
-        }
-        server.write(
-            "secrets", {"apiVersion": "v1", "kind": "Secret", "metadata": meta, "data": {"key": "eA=="}}
-        )
-        server.write(
-            "deployments",
-            {
+    def foreign(self, cluster: Cluster) -> set[str]:
+        return {name for each in self.clusters if each is not cluster for name in each.machines}
+
+    def strangers(self, cluster: Cluster) -> Inventory:
+        """Return the running members of the other clusters."""
+        others = (each for each in self.clusters if each is not cluster)
+        return {name: each.members[name] for each in others for name in self.running(each.members)}
+
+    # --- clusters ---
+
+    def api_servers(self, cluster: Cluster) -> list[ApiServer]:
+        machines = (self.centre[name] for name in cluster.having(CONTROL_PLANE))
+        return [each for machine in machines for each in machine.running(ApiServer) if each.is_ready()]
+
+    def is_calm(self, cluster: Cluster) -> bool:
+        """Return whether the cluster exists, has all its machines, and has no unfinished change."""
+        has_trouble = cluster.unfinished or self.switched_off(cluster.members)
+        return bool(cluster.having(CONTROL_PLANE)) and not has_trouble
+
+    def deploy(self, cluster: Cluster, name: str) -> None:
+        """Create a Secret and a Deployment, which must exist from now on."""
+        pod = {"metadata": {"labels": {"app": name}}, "spec": {"containers": [{"name": name, "image": name}]}}
+        objects = {
+            "secrets": {"apiVersion": "v1", "kind": "Secret", "data": {"key": "eA=="}},
+            "deployments": {
                 "apiVersion": "apps/v1",
                 "kind": "Deployment",
-                "metadata": meta,
-                "spec": {"replicas": 2, "template": template},
+                "spec": {"replicas": 2, "template": pod},
             },
-        )
+        }
+        for resource, obj in objects.items():
+            self.api_servers(cluster)[0].write(
+                resource, {**obj, "metadata": {"name": name, "namespace": "default"}}
+            )
+            cluster.wanted[facts.exists(resource, f"default/{name}")] = frozenset({True})
         self.centre.wait()
 
     def forget_identities(self) -> None:
         """Leave everything as the versions of kubeboot did that recorded no cluster ID."""
         earlier.forget_identities(self.centre)
         for cluster in self.clusters:
-            cluster.is_converged = False
-
-
-@functools.cache
-def _created(neighbour: str, topology: str = "") -> Estate:
-    if topology:
-        estate = _created(neighbour).fork()
-        estate.create("a", "kubernetes", TOPOLOGIES[topology])
-    else:
-        estate = Estate(DataCentre())
-        estate.create("b", "kubernetes" if neighbour == NEIGHBOURS[0] else "staging", TOPOLOGIES[neighbour])
-    return estate
-
-
-@functools.cache
-def starting_state(topology: str, neighbour: str, has_identities: bool) -> Estate:
-    """Return two running clusters, each with a backup. The result is shared, so fork it."""
-    estate = _created(neighbour, topology).fork()
-    if not has_identities:
-        estate.forget_identities()
-    for index, cluster in enumerate(estate.clusters):
-        if cluster.is_managed:
-            cluster.backups.append(f"first-{index}.backup")
-            estate.centre.run(
-                f"backup create {cluster.backups[0]} {PASSPHRASE} {estate.config(cluster)}"
-            ).require_success()
-    return estate
+            cluster.is_converged, cluster.saved_file = False, ""

@@ -1,4 +1,4 @@
-"""The rules that every command must keep. They judge the simulated machines, not kubeboot's own records."""
+"""What no command may do, whatever it was asked for and however it ends."""
 
 from __future__ import annotations
 
@@ -11,36 +11,32 @@ from kubeboot.components.network import handover
 from kubeboot.engine.journal import STATE_DIR
 from tests.fakes.datacentre import pod_network
 from tests.fakes.datacentre.api_server import ApiServer
-from tests.fakes.datacentre.centre import DataCentre, Disruption, Result
+from tests.fakes.datacentre.centre import KILLED, DataCentre, Disruption, Result
 from tests.fakes.datacentre.controllers import ControllerManager
 from tests.fakes.datacentre.etcd import Etcd, voters
 from tests.fakes.datacentre.kubelet import Kubelet
 from tests.fakes.datacentre.store import Store
-from tests.model.estate import OWN_FILES, Cluster, Estate
+from tests.model import output
+from tests.model.commands import Command
+from tests.model.estate import Estate
+from tests.model.sites import OWN_FILES
 
 _REFUSAL_CODES = (2, 3, 4, 7)
 _REFUSAL_REASONS = ("KB_OTHER_CLUSTER", "KB_DRILL", "KB_PREFLIGHT")
-_CREDENTIALS = (
-    "/etc/kubernetes/kubelet.conf",
-    "/etc/kubernetes/pki/etcd/peer.key",
-    "/etc/kubernetes/load-balancer.conf",
-)
+_STOPS_ETCD = ("down", "etcd snapshot restore", "etcd recover")
 
 
 class Witness:
     """Observes one run of a command for a cluster. Its methods yield the violations."""
 
-    def __init__(
-        self, estate: Estate, cluster: Cluster, *, may_stop_etcd: bool, keeps_pod_paths: bool = False
-    ) -> None:
+    def __init__(self, estate: Estate, command: Command) -> None:
         centre = self.centre = estate.centre
-        self.estate = estate
-        others = {name for name, owner in estate.owners.items() if owner is not cluster}
-        self.foreign_machines = estate.unmanaged | {
-            name for name in others if centre[name].programs or any(map(centre[name].content, _CREDENTIALS))
-        }
+        self.estate, self.command, cluster = estate, command, command.cluster
+        others = estate.foreign(cluster)
+        self.foreign_machines = others | cluster.owners_etcd
         self.foreign_stores = {each.store for each in centre.running(Etcd) if each.machine.name in others}
-        self.connections = {name: store for name in estate.owners if (store := centre.cluster_of(name))}
+        self.connections = {name: store for name in estate.installed if (store := centre.cluster_of(name))}
+        may_stop_etcd = command.name in _STOPS_ETCD or not cluster.members
         self.quorate = self.foreign_stores & _quorate(centre) if may_stop_etcd else _quorate(centre)
         self.programs = {
             (name, each) for name, machine in centre.machines.items() for each in machine.programs
@@ -48,8 +44,8 @@ class Witness:
         self.programs |= {(name, "containerd") for name, _ in self.programs}
         self.kubelets = {each.machine.name: _minor(each) for each in centre.running(Kubelet)}
         self.earlier_skew = set(_skew(centre))
-        pairs = itertools.permutations(map(centre.__getitem__, cluster.machines), 2)
-        self.pod_paths = [pair for pair in pairs if keeps_pod_paths and _are_connected(*pair)]
+        pairs = itertools.permutations(map(centre.__getitem__, cluster.members), 2)
+        self.pod_paths = [pair for pair in pairs if command.name == "up" and _are_connected(*pair)]
         self.skew: set[str] = set()
         self.seen: list[str] = []
         self.undrained: list[Disruption] = []
@@ -73,6 +69,23 @@ class Witness:
                     for pod in pods
                 ):
                     self.undrained.append(Disruption(name, "replace the undrained", "kubelet"))
+
+    def violations(self, preview: Result, result: Result) -> Iterator[str]:
+        command = self.command
+        yield from self.harm(result)
+        yield from nested_runs(result)
+        # A run first starts the server that a killed run had paused. Until then, nothing can be checked.
+        if not has_resumed_server(result):
+            yield from changes_despite_refusal(result)
+        if not (has_resumed_server(result) and preview.code):
+            yield from self.surprises(preview, result)
+        # A restore starts an old API server for newer kubelets, because only then can it drain them.
+        if command.name != "restore" or result.code == 0:
+            yield from self.new_skew(only_at_end=command.name == "restore")
+        if result.code != KILLED:
+            yield from self.lost_quorum()
+        if result.code == 0 and command.name not in _STOPS_ETCD:
+            yield from self.disconnected(list(command.members or command.cluster.intended))
 
     def harm(self, result: Result) -> Iterator[str]:
         """Yield what no command may do, however it ends."""
@@ -121,7 +134,7 @@ def changes_despite_refusal(result: Result) -> Iterator[str]:
     """A command is refused as a whole, or for single machines."""
     refused = {
         each["host"]
-        for each in result.events
+        for each in output.events(result)
         if each["kind"] == "HostFinished" and each["reason"] in _REFUSAL_REASONS
     }
     for where, op, subject in effective_changes(result):
@@ -132,28 +145,19 @@ def changes_despite_refusal(result: Result) -> Iterator[str]:
 
 def nested_runs(result: Result) -> Iterator[str]:
     """A plan that is part of a fleet run does not report a start and a summary of its own."""
-    frames = [each for each in result.events if each["kind"] in ("RunStarted", "RunFinished")]
+    frames = [each for each in output.events(result) if each["kind"] in ("RunStarted", "RunFinished")]
     for outer, inner in itertools.pairwise(frames):
         if outer["kind"] == inner["kind"] == "RunStarted" and outer["fleet"] and not inner["fleet"]:
             yield f"`{inner['title']}` was reported as a run within another run"
 
 
+def has_resumed_server(result: Result) -> bool:
+    return "that an earlier run stopped" in result.text
+
+
 def effective_changes(result: Result) -> list[Any]:
     return [
         each for each in result.changes if not each.subject.startswith((f"{STATE_DIR}/journal", "leases/"))
-    ]
-
-
-def pending(preview: Result) -> list[str]:
-    """Return what a plan would change, or why it fails."""
-    return [
-        f"{each.get('host', '')} {each.get('step', '')}: {each['message']}"
-        for each in preview.events
-        if (
-            each["kind"] == "Error"
-            or each.get("state") in ("drift", "blocked", "failed", "unreachable", "skipped")
-        )
-        and each.get("message")
     ]
 
 

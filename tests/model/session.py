@@ -1,190 +1,190 @@
-"""Runs commands as a careful operator does, with a dry run first, and checks the invariants after each."""
+"""Runs a command after its dry run, updates the truth, and applies all checks."""
 
 from __future__ import annotations
 
 import collections
 import dataclasses
-import json
+import enum
 import re
-from collections.abc import Iterable
-from pathlib import Path
+from collections.abc import Iterable, Iterator
 
-from kubeboot.cli.effects import EFFECTS
-from kubeboot.engine.journal import STATE_DIR
 from tests.fakes.datacentre import kubeadm
-from tests.fakes.datacentre.api_server import ApiServer
 from tests.fakes.datacentre.centre import KILLED, KillPoint, Result
-from tests.model import invariants, network
-from tests.model.estate import CONTROL_PLANE, Cluster, Estate, Inventory
+from tests.model import comparison, facts, hints, invariants, obstacles, output, sites
+from tests.model.commands import CONTROL_PLANE, Command, Source, Way
+from tests.model.estate import Estate
+from tests.model.invocation import Invocation
 
-OUTCOMES = ("succeeded", "refused", "failed", "interrupted")
-_STOPS_ETCD = ("down", "etcd snapshot restore", "etcd recover")
-_CONVERGES = ("up", "restore", "adopt")
+_NOTHING_LEFT = re.compile(r"KB_TOKEN_EXISTS|KB_ETCD_HAS_QUORUM|there is no|has no|no \w+ .*in progress")
+_ONLY_ONCE = (
+    "access revoke",
+    "token",
+    "node remove",
+    "etcd remove",
+    "etcd recover",
+    "upgrade abort",
+    "--undo",
+)
+_CONVERGES = ("up", "adopt", "restore")
+_NOT_PLANNED = ("access", "token")
+_LOGINS = "Secret kube-system/kubeboot-fleet"
 
 
-@dataclasses.dataclass(frozen=True)
-class Command:
-    line: str
-    cluster: Cluster
-    on: str = "workstation"
-    machines: Inventory | None = None
-    """The cluster's inventory after the command, if that changes."""
-    is_mistake: bool = False
-    """It names machines that it must leave alone, so it may fail after it has changed the others."""
-    is_partial: bool = False
-    """By design it leaves work for `up` or for a later run."""
-    destroys: bool = False
-    """The operator has asked for the end of the cluster's etcd."""
+class Outcome(enum.StrEnum):
+    SUCCEEDED = enum.auto()
+    DECLINED = enum.auto()
+    REFUSED = enum.auto()
+    FAILED = enum.auto()
+    INTERRUPTED = enum.auto()
 
-    @property
-    def name(self) -> str:
-        return next(name for name in EFFECTS if f"{self.line} ".startswith(f"{name} "))
+
+class Violation(AssertionError):
+    """kubeboot broke a rule. Any other exception is a crash of kubeboot or of the model."""
+
+
+def require_none(violations: Iterable[str]) -> None:
+    if found := list(dict.fromkeys(violations)):
+        raise Violation("\n".join(found[:5]))
 
 
 class Session:
-    def __init__(self, estate: Estate, log: list[str], counts: collections.Counter[tuple[str, str]]) -> None:
-        self.estate, self.centre, self.log, self.counts = estate, estate.centre, log, counts
+    def __init__(self, estate: Estate) -> None:
+        self.estate, self.centre = estate, estate.centre
+        self.log: list[str] = []
+        self.counts: collections.Counter[tuple[str, Outcome]] = collections.Counter()
+        self.changes = 0
 
-    def execute(
-        self, command: Command, kill_after: KillPoint | None = None, *, resumes: bool = True
-    ) -> Result:
-        """Run the command. If it is killed and `resumes`, run it again, which must complete the work."""
+    def execute(self, command: Command, kill: KillPoint | None = None) -> Result:
         cluster = command.cluster
-        if cluster.balancer:
-            planes = (
-                name
-                for name, role in (cluster.machines | (command.machines or {})).items()
-                if role == CONTROL_PLANE
+        self._update_owners_balancer(command)
+        in_the_way = obstacles.find(self.estate, command)
+        preview, result = self._run(command, kill)
+        outcome = self._note(command, result)
+        if outcome is Outcome.DECLINED:
+            require_none(
+                f"without consent: {each.op} {each.subject}" for each in invariants.effective_changes(result)
             )
-            kubeadm.balance(self.centre, cluster.balancer, list(planes))
-        preview = self._preview(command)
-        result, witness = self._attempt(command, preview, kill_after)
-        has_changed = bool(invariants.effective_changes(result))
-        if result.code == KILLED and resumes:
-            result, _ = self._attempt(command, self._preview(command), None)
-            has_changed |= bool(invariants.effective_changes(result))
-        if command.machines is not None and (has_changed or result.code == 0):
-            cluster.inventories.append(command.machines)
-        if result.code == 0:
-            self._require_complete(command, result, witness)
-        elif has_changed:
-            if cluster.is_sound and result.code != KILLED and not (command.is_mistake or preview.code):
-                self.require_none(
-                    [f"the command failed halfway on a sound cluster: {invariants.pending(result)[:1]}"]
-                )
-            cluster.is_sound = cluster.is_converged = False
+        elif outcome is not Outcome.INTERRUPTED and not _is_already_done(command, result):
+            require_none(obstacles.judge(in_the_way, result))
+            require_none(hints.bad_advice(self.estate, command, result))
+        if outcome is Outcome.SUCCEEDED and not command.begins:
+            require_none(hints.omissions(command, preview, result))
+            self._complete(command)
+        elif outcome not in (Outcome.DECLINED, Outcome.REFUSED):
+            cluster.begin(command.begins or command)
+        if command.name == "restore" and command.way is Way.SAVED:
+            self.estate.copy_saved_file(cluster)
+        elif command.name == "restore":
+            cluster.saved_file = ""  # it names the cluster that was lost
+        self.compare()
+        if outcome is Outcome.SUCCEEDED and result.changes:
+            self._require_empty_plan(command)
+        return dataclasses.replace(result, code=0) if outcome is Outcome.SUCCEEDED else result
+
+    def compare(self) -> None:
         self.centre.wait()
-        return result
+        for cluster in self.estate.clusters:
+            require_none(comparison.differences(self.estate, cluster))
 
-    def _preview(self, command: Command) -> Result:
-        return self.centre.run(f"{command.line} --yes -o json", on=command.on, env={"KUBEBOOT_DRY_RUN": "1"})
+    def _update_owners_balancer(self, command: Command) -> None:
+        if command.cluster.endpoint == sites.BALANCER:
+            machines = command.cluster.members | (command.members or {})
+            planes = [name for name, role in machines.items() if role == CONTROL_PLANE]
+            kubeadm.balance(self.centre, sites.BALANCER, planes)
 
-    def _attempt(
-        self, command: Command, preview: Result, kill_after: KillPoint | None
-    ) -> tuple[Result, invariants.Witness]:
-        witness = invariants.Witness(
-            self.estate,
-            command.cluster,
-            may_stop_etcd=command.destroys or command.name in _STOPS_ETCD,
-            keeps_pod_paths=command.name == "up",
-        )
-        self.log.append(
-            f"{command.on}$ kubeboot {re.sub(r'cluster-[0-9]+[.]yaml', self._describe, command.line)}"
-        )
-        self.require_none(
-            f"the dry run changed something: {op} {subject}" for _, op, subject in preview.changes[:1]
-        )
+    def _run(self, command: Command, kill: KillPoint | None) -> tuple[Result, Result]:
+        invocation = Invocation.of(self.centre, command)
+        self.log.append(str(invocation))
+        preview = invocation.preview()
+        require_none(f"the dry run changed something: {op} {subject}" for _, op, subject in preview.changes)
+        witness = invariants.Witness(self.estate, command)
         self.centre.watch = witness.watch
-        result = self.centre.run(f"{command.line} --yes -o json", on=command.on, kill_after=kill_after)
+        result = invocation.run(kill)
         self.centre.watch = None
-        self._record(command, result)
-        if preview.code and preview.code != result.code:
-            self.log.append(f"    the dry run had failed: {invariants.pending(preview)[:1]}")
-        self.require_none(witness.harm(result))
-        self.require_none(invariants.nested_runs(result))
-        self.require_none(self._revived_access(command, preview, result))
-        # A run first starts the server that a killed run had paused. Until then, nothing can be checked.
-        is_resumed = "that an earlier run stopped" in result.out
-        if not is_resumed:
-            self.require_none(invariants.changes_despite_refusal(result))
-        if not (is_resumed and preview.code):
-            self.require_none(witness.surprises(preview, result))
-        # A restore starts an old API server for newer kubelets, because only then can it drain them.
-        if command.name != "restore" or result.code == 0:
-            self.require_none(witness.new_skew(only_at_end=command.name == "restore"))
-        if result.code == KILLED:
-            self.centre.wait()
-        else:
-            self.require_none(witness.lost_quorum())
-        return result, witness
-
-    def _revived_access(self, command: Command, preview: Result, result: Result) -> Iterable[str]:
-        """A revoked user has no binding, unless a restore and its dry run have announced that."""
-        revoked = command.cluster.revoked
-        if command.name == "access revoke" and result.code == 0:
-            revoked |= {each["user"] for each in result.events[-1]["revoked"]}
-        if result.changes and all("brings revoked access back" in each.out for each in (preview, result)):
-            revoked.clear()
-        planes = (self.centre[name] for name, owner in self.estate.owners.items() if owner is command.cluster)
-        servers = (server for machine in planes for server in machine.running(ApiServer)) if revoked else ()
-        for store in {server.store for server in servers} - {None}:
-            for binding in (*store.list("clusterrolebindings"), *store.list("rolebindings")):
-                users = {each["name"] for each in binding.get("subjects", ())}
-                yield from (f"the revoked user {user} has a binding" for user in users & revoked)
-
-    def _record(self, command: Command, result: Result) -> None:
-        failure = "failed" if invariants.effective_changes(result) else "refused"
-        outcome = {0: "succeeded", KILLED: "interrupted"}.get(result.code, failure)
-        self.counts[command.name, outcome] += 1
-        self.log.append(f"    {outcome} after {len(result.changes)} changes")
+        self.log.append(f"    exit code {result.code} after {len(result.changes)} changes")
         if result.code == KILLED:
             where, op, subject = result.changes[-1]
             self.log[-1] += f", the last on {getattr(where, 'name', 'the cluster')}: {op} {subject}"
         elif result.code:
-            findings = [each["message"] for each in result.events if each.get("level") == "error"]
-            self.log.extend(f"    {each}" for each in (*findings, *invariants.pending(result))[:3])
-        owners, changed = self.estate.owners, {each.where for each in result.changes}
-        for name, machine in self.centre.machines.items():
-            if machine in changed and (STATE_DIR in machine.dirs or machine.programs):
-                owners[name] = command.cluster
-            elif machine in changed:
-                owners.pop(name, None)
+            self.log.extend(f"    {line}" for line in output.summary(result))
+        require_none(witness.violations(preview, result))
+        return preview, result
 
-    def _require_complete(self, command: Command, result: Result, witness: invariants.Witness) -> None:
-        cluster = command.cluster
-        if command.name == "down":
-            left = (
-                name
-                for name in cluster.inventories[-2]
-                if self.estate.owners.get(name) is cluster and name not in self.estate.unmanaged
-            )
-            self.require_none(f"{name} was not reset" for name in left if not command.is_mistake)
-            return
-        if not command.destroys:
-            self.require_none(witness.disconnected(list(cluster.machines)))
-        if command.is_partial or "keeps settings" in result.out:
-            cluster.is_converged = False
-        elif command.name in _CONVERGES or (cluster.is_converged and result.changes):
-            plan = self.centre.run(f"plan {self.estate.config(cluster)} -o json")
-            is_unfinished = "is still in progress" in plan.err + (
-                result.out if command.name == "restore" else ""
-            )
-            if is_unfinished and command.name in ("up", "restore"):
-                cluster.is_converged = False  # they continue no upgrade or rotation, and say so
-                return
-            self.require_none(f"the plan is not empty: {each}" for each in invariants.pending(plan))
-            assert plan.code == 0, plan.err
-            nodes = [self.centre[name] for name in cluster.having(CONTROL_PLANE, "worker")]
-            self.require_none(network.violations(self.centre.cluster_of(nodes[0].name), nodes))
-            cluster.is_sound = cluster.is_converged = True
+    def _note(self, command: Command, result: Result) -> Outcome:
+        has_changed = bool(invariants.effective_changes(result))
+        if result.code == KILLED:
+            outcome = Outcome.INTERRUPTED
+        elif not command.is_confirmed and command.name != "up":  # `up` does all but the removal
+            outcome = Outcome.DECLINED
+        elif result.code == 0 or _is_already_done(command, result):
+            outcome = Outcome.SUCCEEDED
+        else:
+            outcome = Outcome.FAILED if has_changed else Outcome.REFUSED
+        self.counts[command.name, outcome] += 1
+        self.changes += len(result.changes)
+        if any(each.op != "mkdir" for each in invariants.effective_changes(result)):
+            command.cluster.history.append(command)
+        return outcome
 
-    def _describe(self, file: re.Match[str]) -> str:
-        settings = json.loads(Path(self.centre.directory, file[0]).read_text())
-        machines = (f"{each['name']}:{each['role']}" for each in settings.pop("hosts", ()))
-        return (
-            f"<{' '.join((*machines, *(f'{name}={value}' for name, value in list(settings.items())[3:])))}>"
+    def _complete(self, command: Command) -> None:
+        cluster, to_reset = command.cluster, self._machines_to_reset(command)
+        require_none(
+            f"{name} was not reset" for name in to_reset if not comparison.is_reset(self.centre[name])
+        )
+        if command.left_out or not command.sources:
+            self.centre.run_timers()  # the other machines learn of a new API server only from their timers
+        cluster.complete(command)
+        cluster.remnants -= set(to_reset)
+        for each in _reopened(command):
+            cluster.begin(dataclasses.replace(each, members=None, ends=None, obstacles=()))
+        cluster.is_converged = not _leaves_work(command) and (
+            cluster.is_converged or command.name in _CONVERGES
         )
 
-    def require_none(self, violations: Iterable[str]) -> None:
-        if found := list(dict.fromkeys(violations)):
-            raise AssertionError("\n".join(found[:5]))
+    def _machines_to_reset(self, command: Command) -> list[str]:
+        if command.name in ("up", "down") and command.members is not None:
+            return self.estate.running(
+                command.cluster.without(*command.members, *command.cluster.owners_etcd)
+            )
+        return [command.on] if command.name == "reset" else []
+
+    def _require_empty_plan(self, command: Command) -> None:
+        """This proves no success, but a second run must have nothing to do."""
+        cluster = command.cluster
+        if not (cluster.is_converged and self.estate.is_calm(cluster)) or command.line.startswith(
+            _NOT_PLANNED
+        ):
+            return
+        has_same_logins = command.name in _CONVERGES and command.way is not Way.ADDRESSES
+        source = Source(command.way if has_same_logins else Way.FILE, cluster, cluster.members)
+        pending = output.pending(Invocation.of(self.centre, Command("plan", cluster, (source,))).run())
+        require_none(
+            f"the plan is not empty: {each}" for each in pending if has_same_logins or _LOGINS not in each
+        )
+
+
+def _reopened(command: Command) -> Iterator[Command]:
+    """Yield the commands that have to run again after a restore."""
+    if not (backup := command.restores):
+        return
+    yield from (each for each in backup.unfinished if each.sources and obstacles.blocking_reason(each))
+    if backup.is_snapshot and backup.wanted[facts.VERSION] != command.cluster.wanted[facts.VERSION]:
+        version = max(command.cluster.wanted[facts.VERSION])
+        yield dataclasses.replace(Command.up(command.cluster), line=f"upgrade apply {version}")
+    if backup.is_snapshot and not backup.nodes.issuperset(command.cluster.nodes):
+        yield Command.up(command.cluster)
+
+
+def _leaves_work(command: Command) -> bool:
+    """Return whether the command, by design, leaves something for the next `up`."""
+    is_local_change = not command.sources and (
+        command.members is not None or command.name in obstacles.REPAIRS
+    )
+    is_partial = command.left_out or command.cluster.behind or command.cluster.stale_nodes
+    return bool(is_local_change or is_partial or command.line.startswith(("addon", "adopt --undo")))
+
+
+def _is_already_done(command: Command, result: Result) -> bool:
+    """A repeated command may report that its work is done. The comparison then shows whether that is true."""
+    is_repeated = command.ends and any(each in command.line for each in _ONLY_ONCE)
+    return bool(is_repeated and result.code and _NOTHING_LEFT.search(output.complaints(result)))

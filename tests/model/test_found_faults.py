@@ -2,73 +2,56 @@
 
 from __future__ import annotations
 
-import collections
-
 import pytest
 
 from kubeboot.actions.machine import affiliation
+from kubeboot.actions.protections import table
 from kubeboot.components.load_balancer import haproxy
-from kubeboot.kube.objects import personal_access
 from tests.fakes.datacentre import controllers
-from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, Disruptions, Result
-from tests.model.estate import CONTROL_PLANE, Inventory, starting_state
-from tests.model.session import Command, Session
+from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, Disruptions
+from tests.model import facts
+from tests.model.commands import CONTROL_PLANE
+from tests.model.script import Script
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
-
-
-class Script(Session):
-    """Runs chosen commands for the first cluster, with all invariants."""
-
-    def __init__(self, topology: str) -> None:
-        super().__init__(starting_state(topology, "small", True).fork(), [], collections.Counter())
-        self.cluster = self.estate.clusters[0]
-
-    def fleet(self, line: str, machines: Inventory | None = None, kill: Disruptions | None = None) -> Result:
-        command = Command(
-            f"{line} {self.estate.config(self.cluster, machines)}", self.cluster, machines=machines
-        )
-        return self.execute(command, kill, resumes=False)
-
-    def local(self, on: str, line: str) -> Result:
-        return self.execute(Command(line, self.cluster, on, is_partial=True))
 
 
 def test_the_invariants_notice_a_broken_guard(monkeypatch: pytest.MonkeyPatch) -> None:
     script = Script("small")
     monkeypatch.setattr(affiliation, "classify", lambda *_: affiliation.Affiliation.MEMBER)
     with pytest.raises(AssertionError, match="another cluster was changed"):
-        script.fleet("down", script.cluster.machines | {"b-w-1": "worker"})
+        script.fleet("down", script.cluster.members | {"b-w-1": "worker"})
 
 
 def test_the_invariants_notice_a_restore_that_silently_revives_access(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    script, restore = Script("small"), "etcd snapshot restore ./saved.db"
-    script.fleet("access issue alice --role view").require_success()
-    for line in ("etcd snapshot save ./saved.db", "access revoke alice", restore, "access revoke alice"):
-        script.local("a-cp-1", line).require_success()
-    monkeypatch.setattr(personal_access, "restore_warnings", lambda *_: ())
-    with pytest.raises(AssertionError, match="the revoked user kubeboot:alice"):
-        script.local("a-cp-1", restore)
+    script, alice = Script("small"), facts.access("alice")
+    script.fleet("access issue alice --role view", wants={alice: True}).require_success()
+    script.local("a-cp-1", "etcd snapshot save ./saved.db").require_success()
+    snapshot = script.cluster.record("./saved.db")
+    script.fleet("access revoke alice", wants={alice: False}).require_success()
+    monkeypatch.setattr(table, "PROTECTIONS", ())
+    with pytest.raises(AssertionError, match="did not warn that `alice has access`"):
+        script.local("a-cp-1", "etcd snapshot restore ./saved.db", restores=snapshot)
 
 
 def test_a_ca_rotation_does_not_leave_both_dns_pods_on_one_node() -> None:
     script = Script("small")
-    rotate = f"certs rotate-ca ca {script.estate.config(script.cluster, None)}"
+    rotate = f"certs rotate-ca ca {script.config()}"
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(controllers, "_emptiest", lambda store, owner, names: names[0])
         script.centre.run(f"{rotate} --until sign").require_success()
     script.centre.run(rotate).require_success()
-    script.centre.run(f"plan {script.estate.config(script.cluster, None)}").require_success()
+    script.centre.run(f"plan {script.config()}").require_success()
 
 
 def test_the_plan_is_empty_before_the_first_run_of_haproxys_timer_after_a_boot() -> None:
     script = Script("small")
     worker = script.centre["a-w-1"]
     worker.files = {path: file for path, file in worker.files.items() if not path.startswith(haproxy.STATE)}
-    script.centre.run(f"plan {script.estate.config(script.cluster, None)}").require_success()
+    script.centre.run(f"plan {script.config()}").require_success()
 
 
 def test_a_backup_finds_the_external_etcd_of_a_paused_api_server() -> None:
@@ -80,7 +63,9 @@ def test_a_backup_finds_the_external_etcd_of_a_paused_api_server() -> None:
 
 def test_the_owners_etcd_is_left_alone_after_the_adopted_control_plane_is_replaced() -> None:
     script = Script("adopted external etcd")
-    script.fleet("up", script.cluster.machines | {"new": CONTROL_PLANE}).require_success()
+    script.fleet(
+        "up", script.cluster.members | {script.estate.install("new"): CONTROL_PLANE}
+    ).require_success()
     script.fleet("up", script.cluster.without("a-cp-1")).require_success()
 
 
@@ -120,16 +105,15 @@ def test_the_paused_api_server_of_another_cluster_is_not_started() -> None:
     assert script.fleet("upgrade apply 1.37", kill=Disruptions(1)).code == KILLED
     script.cluster = script.estate.clusters[1]
     assert (
-        "another cluster"
-        in script.fleet("os reboot", script.cluster.machines | {"a-cp-1": CONTROL_PLANE}).err
+        "another cluster" in script.fleet("os reboot", script.cluster.members | {"a-cp-1": CONTROL_PLANE}).err
     )
 
 
 def test_a_machine_of_another_cluster_is_not_stored_in_the_inventory() -> None:
     script = Script("small")
-    wrong = script.estate.config(script.cluster, script.cluster.machines | {"b-w-1": "worker"})
+    wrong = script.config(script.cluster.members | {"b-w-1": "worker"})
     assert "another cluster" in script.centre.run(f"up {wrong}").err
-    script.centre.run(f"plan {script.estate.config(script.cluster)}").require_success()
+    script.centre.run(f"plan {script.config()}").require_success()
 
 
 def test_an_upgrade_is_refused_during_an_unfinished_etcd_repair() -> None:
@@ -152,5 +136,5 @@ def test_a_resumed_upgrade_drains_onto_the_worker_that_it_had_cordoned(cordoned:
 
 def test_a_dedicated_etcd_refuses_the_snapshot_of_another_cluster() -> None:
     script = Script("small dedicated")
-    script.local("b-cp-1", "etcd snapshot save ./other.db").require_success()
+    script.centre.run("etcd snapshot save ./other.db", on="b-cp-1").require_success()
     assert "KB_OTHER_CLUSTER" in script.local("a-e-1", "etcd snapshot restore ./other.db").err

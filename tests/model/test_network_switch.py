@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import collections
-import functools
 from collections.abc import Callable
 
 import pytest
@@ -14,11 +12,12 @@ from kubeboot.engine.journal import STATE_DIR
 from kubeboot.fleet.network_switch.stages import ClusterSwitch
 from kubeboot.host.model import Listener
 from tests.fakes.datacentre import pod_network
-from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre, Result
+from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, Result
 from tests.fakes.datacentre.machine import Machine
 from tests.fakes.entries import File
-from tests.model.estate import TOPOLOGIES, Estate, Inventory
-from tests.model.session import Command, Session
+from tests.model import facts
+from tests.model.commands import Inventory
+from tests.model.script import Script
 from tests.preflight import seeds
 from tests.variants import long
 
@@ -27,11 +26,12 @@ OTHER = {"none": "wireguard", "wireguard": "none"}
 both_directions = pytest.mark.parametrize("wanted", ["wireguard", long("none")])
 
 
-class Site(Session):
+class Site(Script):
     def __init__(self, encryption: str = "none", topology: str = "small") -> None:
-        super().__init__(running_with(encryption, topology).fork(), [], collections.Counter())
-        self.cluster, self.worker = self.estate.clusters[0], self.centre["a-w-1"]
-        self.config = self.estate.config(self.cluster)
+        super().__init__(topology)
+        self.worker = self.centre["a-w-1"]
+        if encryption != "none":
+            self.up(encryption).require_success()
 
     def up(
         self,
@@ -41,28 +41,25 @@ class Site(Session):
         **settings: object,
     ) -> Result:
         flag = f"--network-encryption {encryption}" if encryption else ""
-        line = f"up {flag} {self.estate.config(self.cluster, machines, **settings)}"
-        return self.execute(Command(line, self.cluster, machines=machines), kill, resumes=False)
+        wants = {facts.ENCRYPTION.fact: encryption == "wireguard"} if encryption else {}
+        return self.fleet(f"up {flag}", machines, kill, settings=settings, wants=wants)
+
+    def back_up(self) -> None:
+        self.fleet(f"backup create saved {PASSPHRASE}").require_success()
+        self.backup = self.cluster.record("saved")
+
+    def restore(self) -> None:
+        machines = self.cluster.members
+        self.estate.install("a-cp-1")
+        self.fleet(f"restore saved {PASSPHRASE}", machines, restores=self.backup).require_success()
 
     def stop_at_probe(self, wanted: str) -> Result:
         self.worker.blocked_ports.add(BY_ENCRYPTION[wanted].ipv4.port)
-        self.cluster.is_sound = False
         return self.up(wanted)
 
     @property
     def backend(self) -> Backend | None:
         return pod_network.carrier(self.centre["a-cp-1"], self.worker)
-
-
-@functools.cache
-def running_with(encryption: str, topology: str) -> Estate:
-    if encryption == "none":
-        estate = Estate(DataCentre())
-        estate.create("a", "kubernetes", TOPOLOGIES[topology])
-        return estate
-    site = Site("none", topology)
-    site.up(encryption).require_success()
-    return site.estate
 
 
 @pytest.mark.parametrize("topology", ["small", *map(long, ("stacked", "dedicated", "adopted"))])
@@ -75,7 +72,7 @@ def test_a_cluster_switches_and_returns_without_restarting_anything_else(topolog
 
 def test_the_plan_lists_the_stages_and_no_outage() -> None:
     site = Site()
-    plan = site.centre.run(f"plan --network-encryption wireguard {site.config}")
+    plan = site.centre.run(f"plan --network-encryption wireguard {site.config()}")
     assert plan.code == 10 and not plan.changes
     assert "through WireGuard (UDP 51820): a-cp-1, a-w-1" in plan.text and "delete flannel.1" in plan.text
     assert "recreates its tunnel" not in plan.text
@@ -135,7 +132,7 @@ def test_a_node_that_rebooted_during_the_switch_is_reconnected(wanted: str) -> N
     site.worker.power_on()
     site.centre.wait()
     assert site.backend is None
-    site.centre.run(f"up --network-encryption {wanted} {site.config}").require_success()
+    site.centre.run(f"up --network-encryption {wanted} {site.config()}").require_success()
     assert site.backend == BY_ENCRYPTION[wanted]
 
 
@@ -181,26 +178,27 @@ def test_ipv6_cannot_be_added_in_the_same_run() -> None:
 def test_a_new_machine_joins_after_the_switch() -> None:
     site = Site()
     (new,) = site.estate.spares(1)
-    site.up("wireguard", machines=site.cluster.machines | {new: "worker"}).require_success()
+    site.up("wireguard", machines=site.cluster.members | {new: "worker"}).require_success()
     assert pod_network.carrier(site.centre[new], site.worker) == WIREGUARD
 
 
 @pytest.mark.long
 def test_an_adoption_neither_includes_a_switch_nor_is_undone_after_one() -> None:
     site = Site("none", "kubeadm")
-    config = site.estate.config(site.cluster, networking={"encryption": "wireguard"})
+    config = site.config(networking={"encryption": "wireguard"})
     assert "KB_IMMUTABLE" in site.centre.run(f"adopt --yes {config}").text
     site = Site("wireguard", "adopted")
-    assert "no longer possible after the switch" in site.centre.run(f"adopt --undo --yes {site.config}").text
+    assert (
+        "no longer possible after the switch" in site.centre.run(f"adopt --undo --yes {site.config()}").text
+    )
 
 
 @both_directions
 def test_a_restore_gives_surviving_workers_the_backend_of_the_backup(wanted: str) -> None:
     site = Site(wanted)
-    site.centre.run(f"backup create saved {PASSPHRASE} {site.config}").require_success()
+    site.back_up()
     site.up(OTHER[wanted]).require_success()
-    site.estate.install("a-cp-1")
-    site.execute(Command(f"restore saved {PASSPHRASE} {site.config}", site.cluster)).require_success()
+    site.restore()
     assert site.backend == BY_ENCRYPTION[wanted]
 
 
@@ -209,9 +207,8 @@ def test_a_backup_from_during_the_switch_is_restored_and_finished() -> None:
     site = Site()
     site.stop_at_probe("wireguard")
     site.worker.blocked_ports.clear()
-    site.centre.run(f"backup create saved {PASSPHRASE} {site.config}").require_success()
-    site.estate.install("a-cp-1")
-    site.execute(Command(f"restore saved {PASSPHRASE} {site.config}", site.cluster)).require_success()
+    site.back_up()
+    site.restore()
     site.up().require_success()
     assert site.backend == WIREGUARD
 

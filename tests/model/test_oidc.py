@@ -8,17 +8,14 @@ from kubeboot.config.derived import AUTHENTICATION_CONFIG
 from kubeboot.steps.restarts import API_SERVER
 from tests.config.test_oidc import ISSUER, URL
 from tests.fakes.datacentre.centre import PASSPHRASE, Result
-from tests.model.estate import CONTROL_PLANE
-from tests.model.session import Command
-from tests.model.test_found_faults import Script
+from tests.model.commands import CONTROL_PLANE
+from tests.model.script import Script
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 
 def change(script: Script, command: str, **settings: object) -> Result:
-    return script.execute(
-        Command(f"{command} {script.estate.config(script.cluster, **settings)}", script.cluster)
-    )
+    return script.fleet(command, settings=settings)
 
 
 def trusting(script: Script) -> list[str]:
@@ -35,13 +32,15 @@ def test_issuers_survive_a_restore_an_upgrade_and_a_join_until_they_are_removed(
     script = Script("small")
     assert "OIDCIssuer" in change(script, "up", oidc=[ISSUER]).require_success().text
     script.fleet(f"backup create oidc.backup {PASSPHRASE}").require_success()
-    script.centre["a-cp-1"].power_off()
+    machines = script.cluster.members
     script.estate.install("a-cp-1")
-    script.fleet(f"restore oidc.backup {PASSPHRASE}").require_success()
+    script.fleet(f"restore oidc.backup {PASSPHRASE}", machines).require_success()
     assert trusting(script) == ["a-cp-1"]
     script.fleet("upgrade apply 1.37").require_success()
     assert trusting(script) == ["a-cp-1"]
-    script.fleet("up", script.cluster.machines | {"new": CONTROL_PLANE}).require_success()
+    script.fleet(
+        "up", script.cluster.members | {script.estate.install("new"): CONTROL_PLANE}
+    ).require_success()
     assert trusting(script) == ["a-cp-1", "new"]
     change(script, "up", oidc=None).require_success()
     assert trusting(script) == []
@@ -61,5 +60,5 @@ def test_an_adoption_adds_issuers_and_its_rollback_removes_them() -> None:
     script = Script("kubeadm")
     change(script, "adopt", oidc=[ISSUER]).require_success()
     assert trusting(script) == ["a-cp-1"]
-    script.centre.run(f"adopt --undo {script.estate.config(script.cluster)}").require_success()
+    script.centre.run(f"adopt --undo {script.config()}").require_success()
     assert AUTHENTICATION_CONFIG not in script.centre["a-cp-1"].files

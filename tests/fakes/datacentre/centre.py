@@ -116,7 +116,7 @@ class _Terminal(io.StringIO):
 
 
 class DataCentre:
-    def __init__(self) -> None:
+    def __init__(self, *, has_ipv6: bool = False) -> None:
         self.machines: dict[str, Machine] = {}
         self.stores: dict[str, Store] = {}
         """By the ID of each etcd member that has ever existed."""
@@ -125,7 +125,7 @@ class DataCentre:
         """The entries whose stored bytes have been read, and may be written back."""
         self.names: dict[str, str] = {}
         """DNS names and their addresses."""
-        self.has_ipv6 = False
+        self.has_ipv6 = has_ipv6
         """Whether each machine also has an IPv6 address."""
         self.now = 1000.0
         self.watch: Callable[[], None] | None = None

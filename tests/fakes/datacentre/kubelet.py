@@ -109,7 +109,8 @@ class Kubelet(Program):
             if program.manifest:
                 pod = parsed(program.manifest)
                 annotations = {**pod["metadata"].get("annotations", {}), "kubernetes.io/config.mirror": name}
-                owners = [{"kind": "Node", "name": self.node, "controller": True}]
+                uid = store.get("nodes", self.node)["metadata"]["uid"]
+                owners = [{"kind": "Node", "name": self.node, "uid": uid, "controller": True}]
                 meta = {
                     **pod["metadata"],
                     "name": f"{name}-{self.node}",

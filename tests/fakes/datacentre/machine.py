@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from kubeboot.components.kubelet import certificate, kubeconfig
 from kubeboot.components.load_balancer import haproxy, haproxy_machine
-from kubeboot.components.network import handover
+from kubeboot.components.network import handover, node_ranges
 from kubeboot.components.network.flannel_backends import Backend
 from kubeboot.config import containerd
 from kubeboot.engine.journal import STATE_DIR
@@ -65,6 +65,11 @@ _PROGRAMS = {
     "haproxy": Haproxy,
     "keepalived": Keepalived,
 }
+_IPV6_SYSCTLS = {
+    f"net.ipv6.conf.{link}.{name}": "0"
+    for link in ("all", "default", "eth0")
+    for name in ("disable_ipv6", "forwarding", "accept_ra")
+}
 _BOOT_SECONDS = 20.0
 _RESTART_SECONDS = 1.0
 
@@ -84,6 +89,8 @@ class Machine(FakeHost):
         self.files[seeds.MODULES] = File(self.content(seeds.MODULES) + modules.encode())
         self.centre = centre
         self.set_address(address)
+        if centre.has_ipv6:
+            self.sysctls |= _IPV6_SYSCTLS
         self.programs: dict[str, Any] = {}
         """By the name of the static pod, the ID of the container, or `kubelet`."""
         self.crashes: dict[str, str] = {}
@@ -97,7 +104,11 @@ class Machine(FakeHost):
         """The UDP ports that the provider's firewall drops."""
         self._backoff: dict[str, float] = {}
         self._start_times: dict[int, float] = {}
-        self.on_start |= {KUBELET_UNIT: _start_kubelet, haproxy.SERVICE: Machine.update_backends}
+        self.on_start |= {
+            KUBELET_UNIT: _start_kubelet,
+            haproxy.SERVICE: Machine.update_backends,
+            node_ranges.UNIT: Machine._replace_nodes,
+        }
 
     def __deepcopy__(self, memo: dict[int, Any]) -> Machine:
         twin = memo[id(self)] = copy.copy(self)
@@ -198,6 +209,13 @@ class Machine(FakeHost):
                 )
                 self.files[haproxy.CONFIG] = File(self.content(haproxy.BASE_CONFIG) + "".join(lines).encode())
                 self._reload_haproxy()
+
+    def _replace_nodes(self) -> None:
+        """Do the work of the unit that recreates a Node with its IPv6 range."""
+        for name in self.listdir(node_ranges.DIRECTORY):
+            node = parsed(self.content(f"{node_ranges.DIRECTORY}/{name}"))
+            self.centre.cluster_of(self.name).put("nodes", node)
+        self.centre.invalidate()
 
     def _reload_haproxy(self) -> None:
         if "haproxy" in self.programs:

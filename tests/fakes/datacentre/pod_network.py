@@ -31,7 +31,9 @@ def run_flannel(machine: Machine, store: Store, node: Any, pod: str) -> dict[str
     is_set_up = "cni0" in machine.link_table and cni_config.SUBNET_FILE in machine.files
     if pod not in machine.flannel_pod or not is_set_up:
         network = parsed(config["data"]["net-conf.json"])
-        machine.flannel_pod = {pod: _start(machine, network, node["spec"]["podCIDR"])}
+        machine.flannel_pod = {
+            pod: _start(machine, network, *node["spec"].get("podCIDRs", [node["spec"]["podCIDR"]]))
+        }
     backend = machine.flannel_pod[pod]
     for peer in store.list("nodes"):
         annotations = peer["metadata"].get("annotations", {})
@@ -43,12 +45,15 @@ def run_flannel(machine: Machine, store: Store, node: Any, pod: str) -> dict[str
     return {BACKEND_TYPE: backend.name, _ADDRESS: machine.address}
 
 
-def _start(machine: Machine, network: Any, pod_range: str) -> Backend:
+def _start(machine: Machine, network: Any, pod_range: str, ipv6_range: str = "") -> Backend:
     backend, subnet = _BACKENDS[network["Backend"]["Type"]], ipaddress.ip_network(pod_range)
     device, mtu = backend.ipv4.name, network["Backend"].get("MTU", flannel.FALLBACK_MTU) - backend.overhead
     machine.leave(cni_config.PATH, render.template("flannel/cni-conf.json").encode())
     machine.files.pop(cni_config.SUBNET_FILE, None)
-    machine.leave(cni_config.SUBNET_FILE, flannel.subnet_env(network["Network"], pod_range, mtu).encode())
+    ipv6 = f"FLANNEL_IPV6_SUBNET={ipv6_range}\n" if network.get("EnableIPv6") else ""
+    machine.leave(
+        cni_config.SUBNET_FILE, (flannel.subnet_env(network["Network"], pod_range, mtu) + ipv6).encode()
+    )
     bridge = Link("cni0", "bridge", mtu=mtu, addresses=(f"{subnet[1]}/{subnet.prefixlen}",))
     machine.link_table.setdefault("cni0", bridge)
     machine.link_table[device] = Link(device, backend.name, mtu=mtu, addresses=(f"{subnet[0]}/32",))

@@ -1,0 +1,94 @@
+"""Bugs that the random sequences must find. Each replaces some of kubeboot's functions."""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+import pkgutil
+from collections.abc import Callable, Mapping
+from typing import Any
+
+import pytest
+
+from kubeboot.actions.machine import affiliation
+from kubeboot.cli.cluster_sources import Choice
+
+
+@dataclasses.dataclass(frozen=True)
+class Bug:
+    symptom: str
+    """A pattern for the violation, so that an unrelated failure does not count."""
+    functions: Mapping[str, Callable[..., Any]]
+    """The replacements by their path below `kubeboot`. Their first argument is the original function."""
+
+    def plant(self, patch: pytest.MonkeyPatch) -> None:
+        for path, replacement in self.functions.items():
+            original = pkgutil.resolve_name(f"kubeboot.{path}")
+            patch.setattr(f"kubeboot.{path}", functools.partial(replacement, original))
+
+
+def _nothing(*_: object, **__: object) -> None:
+    return None
+
+
+def _first_source(choose: Any, sources: Any, *more: Any, **options: Any) -> Choice:
+    is_mixed = len({each.is_typed for each in sources}) > 1
+    return Choice(sources[0]) if is_mixed else choose(sources, *more, **options)
+
+
+def _without_id(read: Any, *arguments: Any) -> Any:
+    return tuple(dataclasses.replace(file, id="") for file in read(*arguments))
+
+
+def _without_unlisted_load_balancers(read: Any, *arguments: Any, **options: Any) -> Any:
+    found = read(*arguments, **options)
+    known = (each for each in found.all if each.role != "load_balancer" or each in found.of_stored.values())
+    return dataclasses.replace(found, all=tuple(known))
+
+
+def _only_listed(machines: Any, found: Any, listed: Any, facts: Any, removals: Any) -> Any:
+    names = {*(each.name for each in listed), *removals}
+    return tuple(each for each in machines(found, listed, facts, removals) if each.name in names)
+
+
+def _without_switch(plan: Any, *arguments: Any, **options: Any) -> Any:
+    return plan(*arguments, **{**options, "switches": False})
+
+
+def _by_authority(classify: Any, host: Any, cluster: Any) -> Any:
+    is_equal = cluster.authority and affiliation.read_files(host).authority == cluster.authority
+    return affiliation.Affiliation.MEMBER if is_equal else classify(host, cluster)
+
+
+def _without_role_bindings(list_all: Any, api: Any) -> Any:
+    return tuple(grant for grant in list_all(api) if grant.binding["metadata"].get("namespace") is None)
+
+
+BUGS = {
+    "a variable beats a typed option": Bug(
+        "another cluster was changed|nothing was in its way", {"cli.cluster_sources.choose": _first_source}
+    ),
+    "saved files belong to any cluster": Bug(
+        "another cluster was changed|cluster is gone", {"cli.cluster_files.read": _without_id}
+    ),
+    "up overlooks an unfinished repair": Bug(
+        "`etcd .*` is unfinished|last copy", {"fleet.discovery.silent_cluster.require_no_repair": _nothing}
+    ),
+    "unlisted load balancers are no members": Bug(
+        "lb-1", {"fleet.discovery.members.read": _without_unlisted_load_balancers}
+    ),
+    "a declined removal is forgotten": Bug(
+        "was not reset", {"fleet.discovery.next_record.machines": _only_listed}
+    ),
+    "a restore keeps the former tunnel": Bug(
+        "networking.encryption|requested tunnel", {"plans.reconnection.plan_reconnection": _without_switch}
+    ),
+    "up does not update haproxy": Bug("haproxy", {"fleet.up.server_lists.update_all": _nothing}),
+    "an equal CA proves membership": Bug(
+        "another cluster was changed", {"actions.machine.affiliation.classify": _by_authority}
+    ),
+    "access overlooks RoleBindings": Bug(
+        "has access|nothing was in its way", {"kube.objects.personal_access.list_all": _without_role_bindings}
+    ),
+    "null removes no setting": Bug("was requested", {"config.removals.apply": lambda _, spec, *__: spec}),
+}

@@ -1,0 +1,74 @@
+"""Settings, access, addons and the operator's own objects."""
+
+from __future__ import annotations
+
+from tests.model import facts
+from tests.model.commands import Force, Obstacle
+from tests.model.operator import Operator
+from tests.model.rules import rule
+from tests.model.truth import Cluster
+
+
+def toggle(op: Operator, cluster: Cluster, setting: facts.Setting) -> None:
+    value = op.pick(setting.off) if True in cluster.wanted[setting.fact] else setting.on
+    op.up(cluster, settings=setting.document(value))
+
+
+def grant(op: Operator, cluster: Cluster) -> tuple[str, facts.Fact]:
+    """Issue a kubeconfig or a token. Return the command that withdraws it, and its fact."""
+    name = f"id{len(op.log):04}"
+    issue = f"access issue {name} --role edit"
+    line, withdrawal, fact = op.pick(
+        (
+            (issue, "access revoke", facts.access(name)),
+            (f"{issue} --namespace default", "access revoke", facts.access(name)),
+            (f"token create {name}.0123456789abcdef --ttl 0", "token delete", facts.token(name)),
+        )
+    )
+    op.anywhere(line, cluster, wants={fact: True})
+    return f"{withdrawal} {name}", fact
+
+
+@rule("up", weight=4, anytime=True)
+def converge(op: Operator, cluster: Cluster) -> None:
+    op.up(cluster)
+
+
+@rule("up", weight=8)
+def change_setting(op: Operator, cluster: Cluster) -> None:
+    setting = op.pick(
+        each for each in facts.SETTINGS if not (cluster.owners_etcd and each is facts.ETCD_FLAG)
+    )
+    for _ in range(op.pick((1, 2, 2))):
+        toggle(op, cluster, setting)
+
+
+@rule("up", anytime=True)
+def change_protection(op: Operator, cluster: Cluster) -> None:
+    toggle(op, cluster, op.pick((facts.OIDC, facts.RESTRICTED_PORTS)))
+
+
+@rule("up")
+def change_immutable_setting(op: Operator, cluster: Cluster) -> None:
+    immutable = Obstacle("the field is immutable", "KB_IMMUTABLE", Force.FORBIDS)
+    op.up(cluster, settings={"networking": {"dnsDomain": "other.example"}}, obstacles=(immutable,))
+
+
+@rule("access issue", "access revoke", "token create", "token delete", weight=3, anytime=True)
+def change_access(op: Operator, cluster: Cluster) -> None:
+    """Of two grants, only the one that is withdrawn ends."""
+    withdrawal, fact = op.pick([grant(op, cluster) for _ in range(2)])
+    op.anywhere(withdrawal, cluster, wants={fact: False})
+
+
+@rule("addon enable", "addon disable", weight=2)
+def change_addon(op: Operator, cluster: Cluster) -> None:
+    op.anywhere("addon enable local-path", cluster, wants={facts.LOCAL_PATH: True})
+    if op.chance(0.6):
+        line = op.pick(("addon disable local-path", "addon disable local-path --delete-volumes"))
+        op.anywhere(line, cluster, wants={facts.LOCAL_PATH: False})
+
+
+@rule()
+def deploy(op: Operator, cluster: Cluster) -> None:
+    op.estate.deploy(cluster, f"app-{len(op.log)}")

@@ -1,0 +1,63 @@
+"""One random sequence. All its choices come from its seed."""
+
+from __future__ import annotations
+
+import random
+
+from tests.model import sites
+from tests.model.commands import Command
+from tests.model.estate import Estate
+from tests.model.operator import Operator, Rule
+from tests.model.rules import clusters, maintenance, members, recovery, settings
+
+THEMES = [
+    [each for each in vars(module).values() if isinstance(each, Rule)]
+    for module in (settings, members, clusters, maintenance, recovery)
+]
+RULES = [rule for theme in THEMES for rule in theme]
+REPEAT = "pytest --chaos -m chaos -s tests/model/test_sequences.py"
+_MAX_RULES = 4
+_BUDGETS = (150, 150, 300, 800)
+"""No rule begins after this many changes. Unlike seconds, they are the same in every run."""
+
+
+def site_of(seed: int) -> tuple[str, str]:
+    """Return the topologies of the two clusters. Only etcd machines need a neighbour that has one too."""
+    dice = random.Random(f"site {seed}")  # noqa: S311
+    topology = dice.choice([name for name, each in sites.TOPOLOGIES.items() for _ in range(each.weight)])
+    return topology, dice.choice(list(sites.NEIGHBOURS)) if "dedicated" in topology else "small"
+
+
+def run(seed: int) -> Operator:
+    """Run a sequence. An exception has its commands as notes."""
+    topology, neighbour = site_of(seed)
+    op = Operator(Estate.of(topology, neighbour), random.Random(seed), RULES)  # noqa: S311
+    op.log.append(f"a: {topology}; b: {neighbour}")
+    try:
+        _operate(op)
+        assert op.counts, "the sequence ran no command"
+    except Exception as error:
+        error.__notes__ = [*op.log, f"to repeat it: KUBEBOOT_SEED={seed} KUBEBOOT_SEQUENCES=1 {REPEAT}"]
+        raise
+    return op
+
+
+def _operate(op: Operator) -> None:
+    estate = op.estate
+    if op.chance(0.2):
+        op.log.append("the clusters have no IDs")
+        estate.forget_identities()
+    themes, cluster = op.dice.sample(THEMES, 2), estate.clusters[0]
+    budget = op.pick(_BUDGETS)
+    for number in range(_MAX_RULES):
+        calm = list(filter(estate.is_calm, estate.clusters))
+        if not calm or op.changes >= budget:
+            break
+        # Faults appear where commands meet, so most rules go to the same cluster.
+        cluster = cluster if cluster in calm and (number == 0 or op.chance(0.85)) else op.pick(calm)
+        op.apply(themes[number % 2] if cluster.is_managed else RULES, cluster)
+        for each in estate.clusters:
+            op.finish(each)
+    for each in estate.clusters:
+        if each.history and each.is_managed and estate.is_calm(each) and not each.is_converged:
+            op.execute(Command.up(each))
