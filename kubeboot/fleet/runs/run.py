@@ -528,6 +528,11 @@ class FleetRun:
         strangers -= {machine.name for machine in found.stored}
         own = [machine for machine in self.options.inventory.machines if machine.name not in strangers]
         removals = {each.host: each.state in (*GOOD, "drift") for each in self.removal_results}
+        if self.purpose.changes_version or self.options.limit:
+            # Such a run removes nothing, and a later `up` may still have to reset these machines.
+            removals |= {
+                m.name: False for m in found.stored if m.name in found.removed and not found.successor(m)
+            }
         machines = next_record.machines(found, own, self._facts, removals)
         return last_task.create(cluster, machines, self.factory, self.connector.verified_keys())
 

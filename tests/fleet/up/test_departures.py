@@ -195,3 +195,14 @@ def test_the_plan_expects_no_pod_to_move_to_a_node_that_leaves_too() -> None:
     centre.cluster_of("cp-1").ensure("v1", "Pod", {"name": "web", "namespace": "default"}, spec=spec)
     for machines, is_down in (("cp-1 w-2", False), ("cp-1", True)):
         assert ("no other Node" in centre.run(f"plan --config {centre.config(machines)}").text) == is_down
+
+
+@pytest.mark.parametrize("line", ["up --limit cp-1", long("upgrade apply 1.37")])
+def test_another_run_does_not_forget_a_machine_whose_reset_was_interrupted(line: str) -> None:
+    centre = created("cp-1 w-1")
+    options = f"--yes --config {centre.config('cp-1')}"
+    assert centre.run(f"up {options}", kill_after=40).code == KILLED
+    assert not centre.cluster_of("cp-1").get("nodes", "w-1")
+    centre.run(f"{line} {options}").require_success()
+    finish(centre, "cp-1")
+    assert "/var/lib/kubeboot" not in centre["w-1"].dirs
