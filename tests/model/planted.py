@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import functools
 import pkgutil
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -24,7 +23,11 @@ class Bug:
     def plant(self, patch: pytest.MonkeyPatch) -> None:
         for path, replacement in self.functions.items():
             original = pkgutil.resolve_name(f"kubeboot.{path}")
-            patch.setattr(f"kubeboot.{path}", functools.partial(replacement, original))
+            patch.setattr(f"kubeboot.{path}", _wrapped(original, replacement))
+
+
+def _wrapped(original: Any, replacement: Any) -> Any:
+    return lambda *arguments, **options: replacement(original, *arguments, **options)
 
 
 def _nothing(*_: object, **__: object) -> None:
@@ -40,10 +43,8 @@ def _without_id(read: Any, *arguments: Any) -> Any:
     return tuple(dataclasses.replace(file, id="") for file in read(*arguments))
 
 
-def _without_unlisted_load_balancers(read: Any, *arguments: Any, **options: Any) -> Any:
-    found = read(*arguments, **options)
-    known = (each for each in found.all if each.role != "load_balancer" or each in found.of_stored.values())
-    return dataclasses.replace(found, all=tuple(known))
+def _only_nodes(find_absent: Any, *arguments: Any) -> Any:
+    return tuple(member for member in find_absent(*arguments) if member.node)
 
 
 def _only_listed(machines: Any, found: Any, listed: Any, facts: Any, removals: Any) -> Any:
@@ -74,8 +75,8 @@ BUGS = {
     "up overlooks an unfinished repair": Bug(
         "`etcd .*` is unfinished|last copy", {"fleet.discovery.silent_cluster.require_no_repair": _nothing}
     ),
-    "unlisted load balancers are no members": Bug(
-        "lb-1", {"fleet.discovery.members.read": _without_unlisted_load_balancers}
+    "a rotation overlooks load balancers": Bug(
+        "lb-1, `the key", {"fleet.runs.run.FleetRun.find_absent": _only_nodes}
     ),
     "a declined removal is forgotten": Bug(
         "was not reset", {"fleet.discovery.next_record.machines": _only_listed}

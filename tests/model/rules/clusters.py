@@ -7,6 +7,7 @@ from tests.model.commands import CONTROL_PLANE, ETCD, LB, WORKER, Command, Force
 from tests.model.obstacles import blocking_reason
 from tests.model.operator import Operator
 from tests.model.rules import rule
+from tests.model.rules.maintenance import rotation
 from tests.model.rules.members import export_etcd
 from tests.model.session import require_none
 from tests.model.truth import Cluster
@@ -55,6 +56,14 @@ def reuse_first_user_data(op: Operator, cluster: Cluster) -> None:
     cluster.remnants.add(first)
     result = sites.boot(op.centre, first, "first-control-plane")
     require_none(["a second cluster was started"] if result.code == 0 or op.centre[first].programs else [])
+
+
+@rule("certs rotate-ca", "down", when=lambda cluster: cluster.is_managed and cluster.unlisted, weight=10)
+def forget_member(op: Operator, cluster: Cluster) -> None:
+    """Try the changes that all members need, each time without one that joined by itself."""
+    for name in sorted(cluster.unlisted.intersection(cluster.having(WORKER, LB))):
+        op.execute(rotation(op, cluster, "ca", cluster.without(name)))
+        op.execute(op.remote("down", cluster, cluster.without(name), members={}))
 
 
 @rule("up", "os reboot", weight=3)

@@ -6,7 +6,7 @@ import dataclasses
 
 from tests.fakes.datacentre.centre import KILLED
 from tests.model import facts, hints
-from tests.model.commands import CONTROL_PLANE, ETCD, Command, Force, Obstacle
+from tests.model.commands import CONTROL_PLANE, ETCD, Command, Force, Inventory, Obstacle
 from tests.model.operator import Operator
 from tests.model.rules import rule
 from tests.model.session import require_none
@@ -46,26 +46,26 @@ def upgrade_without_ssh(op: Operator, cluster: Cluster) -> None:
         op.local(line, cluster, among, begins=whole, obstacles=waits)
 
 
-def _rotation(op: Operator, cluster: Cluster) -> Command:
-    subject = op.pick((*facts.KEYS, *3 * ["ca"]))
+def rotation(op: Operator, cluster: Cluster, subject: str = "", machines: Inventory | None = None) -> Command:
+    subject = subject or op.pick((*facts.KEYS, *3 * ["ca"]))
     key = facts.current_key(subject, op.pick(op.estate.api_servers(cluster)))
     line = f"certs rotate-ca {subject}"
     if key is None or (subject == "etcd-ca" and cluster.having(ETCD)):
         absent = Obstacle("the control planes lack this key", "KB_ROTATION", Force.FORBIDS)
-        return op.remote(line, cluster, obstacles=(absent,))
-    return op.remote(line, cluster, wants={key: False})
+        return op.remote(line, cluster, machines, obstacles=(absent,))
+    return op.remote(line, cluster, machines, wants={key: False})
 
 
 @rule("certs rotate-ca", weight=4)
 def rotate(op: Operator, cluster: Cluster) -> None:
-    op.type(_rotation(op, cluster))
+    op.type(rotation(op, cluster))
     if cluster.saved_file and not cluster.former_inventories:
         require_none(hints.unusable_kubeconfig(op.centre, f"{cluster.label}/kubeconfig"))
 
 
 @rule("certs rotate-ca")
 def pause_rotation(op: Operator, cluster: Cluster) -> None:
-    whole = _rotation(op, cluster)
+    whole = rotation(op, cluster)
     op.type(
         dataclasses.replace(whole, line=f"{whole.line} --until {op.pick(('trust', 'sign'))}", begins=whole)
     )
