@@ -2,7 +2,8 @@
 
 The first cluster's machines would trust it, and their kubelets would stop all pods that it does not know.
 The endpoint may be this machine itself. The other machines still reveal themselves, because their haproxy and
-etcd keep connecting to the lost control plane's address. Only a certificate from the same CA counts as proof.
+etcd keep connecting to the lost control plane's address. A certificate from the same CA is the proof.
+A dedicated load balancer has none, but it can run only after it has joined a control plane at this address.
 """
 
 from __future__ import annotations
@@ -35,9 +36,9 @@ def refuse(options: InitOptions, host: LocalView, address: str) -> None:
     authority = host.read(f"{profiles.PKI_DIRECTORY}/ca.crt")
     if not (options.token and authority) or host.stat(f"{profiles.PKI_DIRECTORY}/sa.key"):
         return
-    if found := _find_member(options.spec, host, address, authority):
+    if found := _find_evidence(options.spec, host, address, authority):
         raise errors.Occupied(
-            f"this cluster already runs at {found}, which has the same CA; no second cluster is created",
+            f"{found}; no second cluster is created",
             hint="to replace a control plane, run `sudo kubeboot node remove NAME` on another one, and then "
             "`sudo kubeboot join ... --control-plane` here; if none is left, use `kubeboot restore FILE`; "
             "a new cluster needs its own CA, for example from a new run of `kubeboot cloud-init`",
@@ -45,7 +46,7 @@ def refuse(options: InitOptions, host: LocalView, address: str) -> None:
         )
 
 
-def _find_member(spec: ClusterSpec, host: LocalView, address: str, authority: bytes) -> str | None:
+def _find_evidence(spec: ClusterSpec, host: LocalView, address: str, authority: bytes) -> str | None:
     port = spec.api_server.bind_port
 
     def is_api_server(server: str) -> bool:
@@ -61,9 +62,20 @@ def _find_member(spec: ClusterSpec, host: LocalView, address: str, authority: by
         servers = (addresses.join(caller, each) for each in (port, spec.load_balancer.port))
         return serving.problem(host, caller, authority) is None or any(map(is_api_server, servers))
 
-    return _first(is_api_server, _declared_servers(spec, address)) or _first(
-        is_member, host.callers(address, (port, PEER_PORT), timeouts.scaled(_LISTEN_SECONDS))
-    )
+    def is_load_balancer(caller: str) -> bool:
+        try:
+            host.dial(caller, spec.load_balancer.port, _TIMEOUT).close()
+        except OSError as error:
+            return isinstance(error, ConnectionResetError)  # haproxy rejects clients while it has no server.
+        return True
+
+    found = _first(is_api_server, _declared_servers(spec, address))
+    callers = () if found else host.callers(address, (port, PEER_PORT), timeouts.scaled(_LISTEN_SECONDS))
+    if found := found or _first(is_member, callers):
+        return f"this cluster already runs at {found}, which has the same CA"
+    if spec.load_balancer.mode == "machines" and (found := _first(is_load_balancer, callers)):
+        return f"the load balancer at {found} already expects a control plane at this address"
+    return None
 
 
 def _declared_servers(spec: ClusterSpec, address: str) -> Iterable[str]:
