@@ -132,20 +132,29 @@ class ClusterUpdate:
         new_members = {name: task for name, task in self._new.items() if _is_etcd(task)}
         replaced = worker_versions.find_changing(run, run.results.without_failed(self._changes))
         others = {name: task for name, task in self._changes.items() if name not in replaced}
+        reinstalled = [name for name in new_members if any(name == each.name for each in run.members.all)]
         waves = _waves(
-            self._cluster, run.results.without_failed(others), run.results.without_failed(new_members)
+            self._cluster,
+            run.results.without_failed(others),
+            run.results.without_failed(new_members),
+            reinstalled,
         )
         problem = self._refused_member() or self._announce_endpoint() or self._import_images()
         moved = {task.on for task in self._changes.values() if task.former_addresses}
         for wave in waves:
             if problem is None and _is_vital(wave[0]):
-                problem = self._wait_until_healthy(moved)
+                # A reinstalled etcd machine replaces its own dead member.
+                joining = {task.on for task in wave if not task.is_member}
+                problem = self._wait_until_healthy(moved | joining)
             moved -= {task.on for task in wave}
             if problem is not None:
                 run.results.skip([task.name for task in wave], problem)
                 continue
             run.run_tasks({task.name: task for task in wave}, _stage)
             problem = _failure_of(run, wave)
+            if wave[0].name in reinstalled and any(map(_is_etcd, others.values())):
+                # The plan could not allow the other members to restart while this one was missing.
+                problem = problem or f"{wave[0].name} had to join etcd again first"
         if problem is None:
             worker_versions.replace(run, replaced, self._locks)
         else:
@@ -317,11 +326,14 @@ def _demotion_refused(machine: Machine) -> errors.KubebootError:
 
 
 def _waves(
-    cluster: Cluster, changes: Mapping[str, Task], new_members: Mapping[str, Task]
+    cluster: Cluster,
+    changes: Mapping[str, Task],
+    new_members: Mapping[str, Task],
+    reinstalled: Container[str] = (),
 ) -> Iterator[list[Task]]:
     """Return groups of tasks that run in parallel. Only workers change together, after a first one.
 
-    Machines whose address has changed come first, because etcd lacks their members until then.
+    Reinstalled etcd machines and moved machines come first, because etcd lacks their members until then.
     """
     tasks = sorted(changes.values(), key=lambda task: not task.former_addresses)
     planes = sorted(
@@ -331,8 +343,9 @@ def _waves(
     balancers = [task for task in tasks if task.machine.role == "load_balancer"]
     workers = [task for task in tasks if task.machine.role == "worker"]
     waves = (
+        [task for task in new_members.values() if task.name in reinstalled],
         *([task] for task in tasks if _is_etcd(task)),
-        list(new_members.values()),
+        [task for task in new_members.values() if task.name not in reinstalled],
         *([task] for task in (*planes, *balancers)),
         *worker_batches(workers),
     )
