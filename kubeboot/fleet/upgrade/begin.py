@@ -11,6 +11,7 @@ from kubeboot.artifacts.api import Catalog
 from kubeboot.components.upgrade import upgrade_steps
 from kubeboot.config import versions
 from kubeboot.config.versions import Version
+from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.discovery import record as fleet_record
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.runs.run import FleetRun
@@ -132,10 +133,13 @@ def _available(run: FleetRun, newest: Version) -> Version:
     )
 
 
-def old_catalogs(run: FleetRun, source: str, new: Iterable[Catalog]) -> dict[str, Catalog]:
+def old_catalogs(
+    run: FleetRun, source: str, new: Iterable[Catalog], dedicated: Iterable[ConnectedMachine]
+) -> dict[str, Catalog]:
     """Return the catalogs of what the machines had installed before the upgrade, by architecture.
 
     Stored catalogs are preferred. Otherwise the primary control plane is read, for its own architecture.
+    The `dedicated` etcd machines and load balancers provide the images that it lacks.
     """
     cluster = require_cluster(run)
     stored = (fleet_record.read_record(cluster.api).catalogs, upgrade_steps.read_catalogs(cluster.api))
@@ -148,7 +152,12 @@ def old_catalogs(run: FleetRun, source: str, new: Iterable[Catalog]) -> dict[str
     lead = cluster.lead
     for catalog in new:
         if catalog.arch not in found and catalog.arch == lead.facts.arch:
-            found[catalog.arch] = upgrade_steps.read_installed(lead.host, source, catalog)
+            others = {each.role: each.host for each in dedicated if each.facts.arch == catalog.arch}
+            read = [
+                upgrade_steps.read_installed(host, source, catalog) for host in (*others.values(), lead.host)
+            ]
+            images = {image.component: image for each in read for image in each.images}
+            found[catalog.arch] = dataclasses.replace(read[-1], images=tuple(images.values()))
     return found
 
 

@@ -153,7 +153,8 @@ class ClusterUpgrade(StagedRun):
         catalogs: Mapping[str, Catalog] = {}
         if not record.aborted and not self._has_begun():
             new = self._run.factory.sources.catalogs().values()
-            catalogs = begin.old_catalogs(self._run, record.source, new)
+            dedicated = [task.machine for task in self._with_role("etcd", "load_balancer")]
+            catalogs = begin.old_catalogs(self._run, record.source, new, dedicated)
         self._run_on_lead(plans.plan_record(self._lead, record, catalogs.values()), "recording")
 
     def replace_api_servers(self) -> None:
