@@ -17,6 +17,8 @@ from kubeboot.components.optional_addons.enabled_addons import RequireImages
 from kubeboot.config.node import NODE_ROLES
 from kubeboot.config.patches import user_patches
 from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine import journal
+from kubeboot.engine.edits import fingerprints
 from kubeboot.engine.last_working import staged_path
 from kubeboot.engine.step import Blocked, Check, View
 from kubeboot.engine.values import Values
@@ -253,7 +255,14 @@ class _MachineChecks:
             fields = changed_fields(shared, found)
         except (ValueError, TypeError):
             return  # damaged: the kubelet does not run with it either
-        if fields:
+        written = journal.read_written(view).get(kubelet_service.CONFIG, ()) if fields else ()
+        if fingerprints.of_content(kubelet_service.CONFIG, data) in {each.fingerprint for each in written}:
+            yield Finding(
+                "EditedFile",
+                f"a change of the kubelet's {', '.join(fields)} has reached only part of the cluster",
+                self.correction.hint("for all machines"),
+            )
+        elif fields:
             yield Finding(
                 "EditedFile",
                 f"{kubelet_service.CONFIG} was edited manually, and the upgrade would overwrite it; it"
