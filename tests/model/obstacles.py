@@ -9,6 +9,7 @@ import re
 from collections.abc import Iterable, Iterator
 
 from tests.fakes.datacentre.centre import Result
+from tests.fakes.datacentre.controllers import ControllerManager
 from tests.model import facts, output
 from tests.model.commands import CLUSTER_FILES, CONTROL_PLANE, WORKER, Command, Force, Obstacle, Way
 from tests.model.estate import Estate
@@ -109,6 +110,10 @@ def _outages(estate: Estate, command: Command) -> Iterator[Obstacle]:
     )
     if lacks_api and estate.running(planes) and not (is_repairing or command.ends or command.name in REPAIRS):
         yield Obstacle("an API server is down", _NO_API, Force.MAY_STOP)
+    if command.name == "token create" and not any(
+        estate.centre[name].running(ControllerManager) for name in planes
+    ):
+        yield Obstacle("no controller manager runs", "KB_TOKEN_UNSIGNED", Force.MAY_STOP)
 
 
 def _unfinished_changes(estate: Estate, command: Command) -> Iterator[Obstacle]:

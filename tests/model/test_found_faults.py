@@ -9,7 +9,7 @@ from kubeboot.actions.protections import table
 from kubeboot.components.load_balancer import haproxy
 from tests.fakes.datacentre import controllers
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, Disruptions
-from tests.model import facts
+from tests.model import facts, sites
 from tests.model.commands import CONTROL_PLANE
 from tests.model.script import Script
 from tests.variants import long
@@ -138,3 +138,33 @@ def test_a_dedicated_etcd_refuses_the_snapshot_of_another_cluster() -> None:
     script = Script("small dedicated")
     script.centre.run("etcd snapshot save ./other.db", on="b-cp-1").require_success()
     assert "KB_OTHER_CLUSTER" in script.local("a-e-1", "etcd snapshot restore ./other.db").err
+
+
+def test_a_dedicated_load_balancer_prevents_a_second_cluster() -> None:
+    script = Script("unattended with load balancer")
+    result = sites.boot(script.centre, script.estate.install("a-cp-1"), "first-control-plane")
+    assert "KB_CLUSTER_EXISTS" in result.err and not result.changes
+
+
+@pytest.mark.long
+def test_an_upgrade_of_a_load_balancer_that_up_has_never_seen_is_rolled_back() -> None:
+    script = Script("unattended with load balancer")
+    script.fleet("upgrade apply 1.37").require_success()
+    script.fleet("upgrade abort", wants={facts.VERSION: "1.36"}).require_success()
+
+
+@pytest.mark.parametrize("settings", [{}, long(facts.ETCD_FLAG.document(facts.ETCD_FLAG.on))])
+def test_a_reinstalled_etcd_machine_joins_again(settings: dict[str, object]) -> None:
+    script = Script("dedicated")
+    machines = script.cluster.members
+    script.estate.install("a-e-2")
+    if settings:
+        assert "a-e-2 had to join etcd again first" in script.fleet("up", machines, settings=settings).text
+    script.fleet("up", machines, settings=settings).require_success()
+
+
+def test_an_upgrade_does_not_take_a_half_applied_setting_for_a_manual_edit() -> None:
+    script = Script("small")
+    script.centre.run(f"up --limit a-cp-1 {script.config(kubelet={'maxPods': 50})}").require_success()
+    refusal = script.centre.run(f"upgrade apply 1.37 {script.config()}")
+    assert refusal.code == 3 and "run `kubeboot up" in refusal.err and "manually" not in refusal.err
