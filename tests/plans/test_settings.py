@@ -22,6 +22,8 @@ NEW = settings.resolve_cluster(
     settings.Request(ClusterSpec(control_plane_endpoint="192.0.2.11:8443")), settings.NoCluster()
 )
 NOT_STORED = (
+    "clusterID",
+    "clusterState",
     "hosts",
     "hooks.",
     "artifacts.",

@@ -38,8 +38,8 @@ def read_link(entry: Mapping[str, Any]) -> Link:
     """Return the link in an entry of `clusters`, or an empty one."""
     try:
         data = _entry(entry, "extension", _EXTENSION)
-        return Link(str(data["id"]), str(data.get("config", "")), data.get("retired") is True)
-    except (KeyError, TypeError):
+        return Link(str(data.get("id", "")), str(data.get("config", "")), data.get("retired") is True)
+    except (KeyError, TypeError, AttributeError):
         return Link()
 
 

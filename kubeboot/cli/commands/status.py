@@ -47,13 +47,15 @@ def _read(selection: Selection) -> tuple[Status, str]:
     """Return the status, and the machine whose files it includes. A missing cluster counts as unhealthy."""
     from kubeboot.actions.health import status as status_action
     from kubeboot.cli.cluster_selection import NoCluster, OutdatedKubeconfig
-    from kubeboot.kube.clients.api import ApiUnavailable
+    from kubeboot.kube.clients.api import ApiAccessDenied, ApiUnavailable
 
     now = datetime.datetime.now(datetime.UTC)
     try:
         remote = selection.remote()
     except (NoCluster, OutdatedKubeconfig) as error:
         return status_action.Status(problem=f"{error.message}; {error.hint}"), ""
+    except ApiAccessDenied:
+        raise
     except ApiUnavailable as error:
         return status_action.Status(problem=error.message), ""
     if remote:

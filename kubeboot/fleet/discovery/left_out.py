@@ -69,12 +69,8 @@ def report_limit(inventory: Inventory, limit: Sequence[str], emit: Emit) -> None
     """Name the machines that --limit excludes."""
     selected = {machine.name for machine in inventory.select(limit)}
     if others := [machine.name for machine in inventory.machines if machine.name not in selected]:
-        emit(
-            Notice(
-                "info",
-                f"these machines are not selected, and are left out: {shortened(others, members.SHOWN)}",
-            )
-        )
+        names = shortened(others, members.SHOWN)
+        emit(Notice("info", f"these machines are not selected, and are left out: {names}"))
 
 
 def remedy(missing: Sequence[Member]) -> str:

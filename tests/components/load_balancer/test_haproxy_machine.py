@@ -94,11 +94,12 @@ def test_the_kubeconfig_uses_the_local_haproxy_and_contains_no_secret() -> None:
     assert (found.token, found.token_file, found.key) == ("", haproxy_machine.TOKEN, b"")
 
 
-def test_the_load_balancer_may_only_read_the_api_endpoints_and_request_its_own_token() -> None:
+def test_the_load_balancer_may_only_read_endpoints_renew_its_token_and_register() -> None:
     rules = [rule for obj in rbac.load_balancer_objects() if obj["kind"] == "Role" for rule in obj["rules"]]
     assert [(rule["resources"], rule["resourceNames"], rule["verbs"]) for rule in rules] == [
         (["endpointslices"], ["kubernetes"], ["get"]),
         (["serviceaccounts/token"], [rbac.LOAD_BALANCER], ["create"]),
+        (["configmaps"], ["kubeboot-load-balancers"], ["get", "patch"]),
     ]
     account = rbac.load_balancer_objects()[0]
     assert account["automountServiceAccountToken"] is False

@@ -33,7 +33,7 @@ def merge(
     host.write(identity.PATH, cluster_id.encode())
     inventory = Inventory("hosts.ini", (Machine("cp-1", frozenset({"control_plane"})),))
     with (
-        mock.patch.object(kubeconfig, "_ask_for_id", return_value=reply),
+        mock.patch.object(kubeconfig, "ask_for_id", return_value=reply),
         mock.patch.object(endpoint_check, "find_problem", return_value=None),
     ):
         kubeconfig.merge(MergeOptions(str(file), inventory), lambda machine: host, warn=warnings.append)
