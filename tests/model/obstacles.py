@@ -28,6 +28,8 @@ _STAGED = {
 }
 """The changes that block others until they are finished, and the reason of such a refusal."""
 REPAIRS = ("etcd recover", "etcd snapshot restore")
+_ONLY_ONCE = ("access revoke", "token", " remove", "etcd recover", "upgrade abort", "--undo")
+_NOTHING_LEFT = re.compile(r"KB_TOKEN_EXISTS|KB_ETCD_HAS_QUORUM|there is no|has no|no \w+ .*in progress")
 _NO_API = "KB_API|KB_UNREACHABLE|KB_NO_CONTROL_PLANE|KB_ETCD_SILENT|quorum"
 
 
@@ -54,6 +56,12 @@ def judge(obstacles: list[Obstacle], result: Result) -> Iterator[str]:
         yield f"its error does not say that {', or that '.join(each.description for each in obstacles)}"
     elif has_changed and all(each.force is not Force.MAY_STOP for each in named):
         yield f"it failed halfway, although it could have known that {named[0].description}"
+
+
+def is_already_done(command: Command, result: Result) -> bool:
+    """A repeated command may report that its work is done. The comparison then shows whether that is true."""
+    is_repeated = command.ends and any(each in command.line for each in _ONLY_ONCE)
+    return bool(is_repeated and result.code and _NOTHING_LEFT.search(output.complaints(result)))
 
 
 def blocking_reason(command: Command) -> str:
@@ -110,10 +118,9 @@ def _outages(estate: Estate, command: Command) -> Iterator[Obstacle]:
     )
     if lacks_api and estate.running(planes) and not (is_repairing or command.ends or command.name in REPAIRS):
         yield Obstacle("an API server is down", _NO_API, Force.MAY_STOP)
-    if command.name == "token create" and not any(
-        estate.centre[name].running(ControllerManager) for name in planes
-    ):
-        yield Obstacle("no controller manager runs", "KB_TOKEN_UNSIGNED", Force.MAY_STOP)
+    has_signer = any(estate.centre[name].running(ControllerManager) for name in planes)
+    if command.name in ("token create", "access issue") and not has_signer:
+        yield Obstacle("no controller manager runs", "kube-controller-manager", Force.MAY_STOP)
 
 
 def _unfinished_changes(estate: Estate, command: Command) -> Iterator[Obstacle]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import collections
 import dataclasses
 import enum
-import re
 from collections.abc import Iterable, Iterator
 
 from tests.fakes.datacentre import kubeadm
@@ -15,19 +14,9 @@ from tests.model.commands import CONTROL_PLANE, Command, Source, Way
 from tests.model.estate import Estate
 from tests.model.invocation import Invocation
 
-_NOTHING_LEFT = re.compile(r"KB_TOKEN_EXISTS|KB_ETCD_HAS_QUORUM|there is no|has no|no \w+ .*in progress")
-_ONLY_ONCE = (
-    "access revoke",
-    "token",
-    "node remove",
-    "etcd remove",
-    "etcd recover",
-    "upgrade abort",
-    "--undo",
-)
 _CONVERGES = ("up", "adopt", "restore")
-_NOT_PLANNED = ("access", "token")
 _LOGINS = "Secret kube-system/kubeboot-fleet"
+"""It changes with the way in which the machines are listed."""
 
 
 class Outcome(enum.StrEnum):
@@ -55,7 +44,7 @@ class Session:
         self.changes = 0
 
     def execute(self, command: Command, kill: KillPoint | None = None) -> Result:
-        cluster = command.cluster
+        """Run the command. One that finds its work already done counts as successful."""
         self._update_owners_balancer(command)
         in_the_way = obstacles.find(self.estate, command)
         preview, result = self._run(command, kill)
@@ -64,18 +53,15 @@ class Session:
             require_none(
                 f"without consent: {each.op} {each.subject}" for each in invariants.effective_changes(result)
             )
-        elif outcome is not Outcome.INTERRUPTED and not _is_already_done(command, result):
+        elif outcome is not Outcome.INTERRUPTED and not obstacles.is_already_done(command, result):
             require_none(obstacles.judge(in_the_way, result))
             require_none(hints.bad_advice(self.estate, command, result))
         if outcome is Outcome.SUCCEEDED and not command.begins:
             require_none(hints.omissions(command, preview, result))
             self._complete(command)
         elif outcome not in (Outcome.DECLINED, Outcome.REFUSED):
-            cluster.begin(command.begins or command)
-        if command.name == "restore" and command.way is Way.SAVED:
-            self.estate.copy_saved_file(cluster)
-        elif command.name == "restore":
-            cluster.saved_file = ""  # it names the cluster that was lost
+            command.cluster.begin(command.begins or command)
+        self._keep_saved_file(command)
         self.compare()
         if outcome is Outcome.SUCCEEDED and result.changes:
             self._require_empty_plan(command)
@@ -91,6 +77,13 @@ class Session:
             machines = command.cluster.members | (command.members or {})
             planes = [name for name, role in machines.items() if role == CONTROL_PLANE]
             kubeadm.balance(self.centre, sites.BALANCER, planes)
+
+    def _keep_saved_file(self, command: Command) -> None:
+        """A restore creates a new ID, and updates only the file that it is given."""
+        if command.name == "restore" and command.way is Way.SAVED:
+            self.estate.copy_saved_file(command.cluster)
+        elif command.name == "restore":
+            command.cluster.saved_file = ""
 
     def _run(self, command: Command, kill: KillPoint | None) -> tuple[Result, Result]:
         invocation = Invocation.of(self.centre, command)
@@ -116,7 +109,7 @@ class Session:
             outcome = Outcome.INTERRUPTED
         elif not command.is_confirmed and command.name != "up":  # `up` does all but the removal
             outcome = Outcome.DECLINED
-        elif result.code == 0 or _is_already_done(command, result):
+        elif result.code == 0 or obstacles.is_already_done(command, result):
             outcome = Outcome.SUCCEEDED
         else:
             outcome = Outcome.FAILED if has_changed else Outcome.REFUSED
@@ -137,9 +130,8 @@ class Session:
         cluster.remnants -= set(to_reset)
         for each in _reopened(command):
             cluster.begin(dataclasses.replace(each, members=None, ends=None, obstacles=()))
-        cluster.is_converged = not _leaves_work(command) and (
-            cluster.is_converged or command.name in _CONVERGES
-        )
+        cluster.is_converged |= command.name in _CONVERGES
+        cluster.is_converged &= not _leaves_work(command)
 
     def _machines_to_reset(self, command: Command) -> list[str]:
         if command.name in ("up", "down") and command.members is not None:
@@ -151,9 +143,8 @@ class Session:
     def _require_empty_plan(self, command: Command) -> None:
         """This proves no success, but a second run must have nothing to do."""
         cluster = command.cluster
-        if not (cluster.is_converged and self.estate.is_calm(cluster)) or command.line.startswith(
-            _NOT_PLANNED
-        ):
+        is_planned = not command.line.startswith(("access", "token"))
+        if not (is_planned and cluster.is_converged and self.estate.is_calm(cluster)):
             return
         has_same_logins = command.name in _CONVERGES and command.way is not Way.ADDRESSES
         source = Source(command.way if has_same_logins else Way.FILE, cluster, cluster.members)
@@ -182,9 +173,3 @@ def _leaves_work(command: Command) -> bool:
     )
     is_partial = command.left_out or command.cluster.behind or command.cluster.stale_nodes
     return bool(is_local_change or is_partial or command.line.startswith(("addon", "adopt --undo")))
-
-
-def _is_already_done(command: Command, result: Result) -> bool:
-    """A repeated command may report that its work is done. The comparison then shows whether that is true."""
-    is_repeated = command.ends and any(each in command.line for each in _ONLY_ONCE)
-    return bool(is_repeated and result.code and _NOTHING_LEFT.search(output.complaints(result)))
