@@ -47,10 +47,13 @@ class Remote:
 
 
 class Selection:
-    """The cluster of one invocation. Nothing is connected until it is needed."""
+    """The cluster of one invocation. Nothing is connected until it is needed.
 
-    def __init__(self, ctx: click.Context) -> None:
-        self._ctx, self._runtime = ctx, current_runtime(ctx)
+    Without `waits`, an API server that is not ready is reported at once.
+    """
+
+    def __init__(self, ctx: click.Context, *, waits: bool = True) -> None:
+        self._ctx, self._runtime, self._waits = ctx, current_runtime(ctx), waits
         self.host = LocalView()
         self._resolver = Resolver(ctx, self.host)
         self._kind, self._lists = self._resolver.kind, self._resolver.lists
@@ -233,7 +236,7 @@ class Selection:
         return None
 
     def _connect(self, found: UserKubeconfig) -> Client:
-        api = found.connect()
+        api = found.connect(retry_connection=self._waits)
         self._ctx.call_on_close(api.close)
         if self.context is None:
             text = f"using the context {found.context or '(unnamed)'} of {found.source}: {api.server}"
@@ -249,6 +252,9 @@ class Selection:
         if not (own.id or named):
             return
         try:
+            if not self._waits and (problem := api.readiness_problem()):
+                api.version()  # This needs no etcd, and its error shows whether the kubeconfig is the cause.
+                raise ApiUnavailable(problem)
             reached = named_cluster.read_api(api, place, own.authority, (own, *named))
         except ApiUnavailable as error:
             status = error.status if isinstance(error, ApiAccessDenied) else None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import io
 import itertools
 import json
 from collections.abc import Iterator
@@ -88,8 +89,9 @@ def _two_clusters() -> DataCentre:
 
 
 @pytest.fixture
-def centre() -> DataCentre:
+def centre(monkeypatch: pytest.MonkeyPatch) -> DataCentre:
     """Return both clusters. The current context of ~/.kube/config is `test`."""
+    monkeypatch.setattr("kubeboot.cli.commands.ssh._binary", lambda ctx, stream: io.BytesIO())
     return _two_clusters().fork()
 
 

@@ -105,6 +105,7 @@ def test_the_saved_kubeconfig_is_renewed_and_a_copy_says_how(centre: DataCentre,
     centre.run(line).require_success()
     assert_current(centre)
     assert_refused(result := centre.run("token create", env=env))
+    assert_refused(centre.run("status", env=env), "outdated")
     (renewal,) = re.findall(r"`KUBECONFIG=copy kubeboot (.*?)`", result.err)
     centre.run(renewal, env=env).require_success()
     centre.run("token list", env=env).require_success()
@@ -130,6 +131,12 @@ def test_doctor_does_not_examine_the_cluster_that_took_the_files_name(centre: Da
     centre["cp-1"].power_off()
     assert_refused(result := centre.run("doctor", env=SAVED), "--config FILE")
     assert not result.contacted
+
+
+def test_status_does_not_wait_for_a_cluster_that_is_down(centre: DataCentre) -> None:
+    centre["cp-1"].power_off()
+    start, result = centre.now, centre.run("status", env=SAVED)
+    assert result.code == 1 and "outdated" not in result.text and centre.now - start < 5
 
 
 def test_the_file_in_the_directory_is_the_default_except_for_down_and_restore(centre: DataCentre) -> None:

@@ -102,10 +102,10 @@ class UserKubeconfig:
         except (KeyError, TypeError):
             return False
 
-    def connect(self) -> client.Client:
+    def connect(self, *, retry_connection: bool = True) -> client.Client:
         """Return a client for the current context."""
         with kubeconfig.errors_with_path(self.source):
-            return client.connect_as_user(self._endpoint())
+            return client.connect_as_user(self._endpoint(), retry_connection=retry_connection)
 
     def trusts(self, authority: bytes) -> bool:
         """Return whether the current context verifies its server with this CA."""

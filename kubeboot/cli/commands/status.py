@@ -36,7 +36,7 @@ def status(ctx: click.Context, /, **_: object) -> int:
     from kubeboot.cli.cluster_selection import Selection
 
     runtime = command_output.open_log(ctx)
-    selection = Selection(ctx)
+    selection = Selection(ctx, waits=False)
     cluster, machine = _read(selection)
     data = {**_data(cluster), "context": selection.context}
     command_output.print_output(runtime, "Status", data, lambda: _text(cluster, machine))

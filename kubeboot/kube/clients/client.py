@@ -361,9 +361,9 @@ def connect(
     return Client(Session(endpoint, dialler), RetryPolicy(retry_connection))
 
 
-def connect_as_user(endpoint: Endpoint) -> Client:
+def connect_as_user(endpoint: Endpoint, *, retry_connection: bool = True) -> Client:
     """Return a client for the endpoint of the user's own kubeconfig, which is logged in."""
-    api = connect(endpoint, retry_connection=True)
+    api = connect(endpoint, retry_connection=retry_connection)
     api.log_in()
     return api
 
