@@ -17,7 +17,7 @@ from tests.model.invariants import effective_changes, has_resumed_server
 
 OTHER_CLUSTER = "KB_OTHER_CLUSTER"
 _STAGED = {
-    "upgrade apply": "KB_UPGRADE|upgrade apply",
+    "upgrade apply": "KB_UPGRADE|KB_VERSION",
     "upgrade abort": "KB_UPGRADE",
     "certs rotate-ca": "KB_ROTATION",
     "adopt": "KB_ADOPTION",

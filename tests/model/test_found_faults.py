@@ -168,3 +168,14 @@ def test_an_upgrade_does_not_take_a_half_applied_setting_for_a_manual_edit() -> 
     script.centre.run(f"up --limit a-cp-1 {script.config(kubelet={'maxPods': 50})}").require_success()
     refusal = script.centre.run(f"upgrade apply 1.37 {script.config()}")
     assert refusal.code == 3 and "run `kubeboot up" in refusal.err and "manually" not in refusal.err
+
+
+@pytest.mark.long
+def test_up_names_the_upgrade_that_has_paused_the_only_api_server() -> None:
+    stops = [each[::2] for each in Script("small dedicated").fleet("upgrade apply 1.37").disruptions]
+    last = max(number for number, each in enumerate(stops, 1) if each == ("a-cp-1", "kube-apiserver"))
+    script = Script("small dedicated")
+    assert script.fleet("upgrade apply 1.37", kill=Disruptions(last)).code == KILLED
+    refusal = script.fleet("up")
+    assert "KB_UPGRADE" in refusal.err and not refusal.changes
+    script.fleet("upgrade apply 1.37").require_success()

@@ -9,6 +9,9 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from kubeboot import errors
 from kubeboot.actions.machine import unfinished_repair
+from kubeboot.components.control_plane import api_server_pause
+from kubeboot.components.etcd import etcd_machine
+from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.discovery.machine_state import ControlPlaneState
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.objects.names import shortened
@@ -24,6 +27,22 @@ def require_no_repair(states: Iterable[ControlPlaneState], *, is_running: bool) 
     for error in filter(None, (state.repair for state in states)):
         if not is_running or unfinished_repair.holds_manifests(error):
             raise error
+
+
+def require_no_paused_upgrade(
+    lead: ConnectedMachine, others: Iterable[ConnectedMachine], version: str
+) -> None:
+    """Raise Occupied if an upgrade has stopped the API server, and etcd machines have another version."""
+    members = [each for each in others if each.role == "etcd"]
+    if not (members and lead.view().stat(api_server_pause.PARKED)):
+        return
+    specs = filter(None, (etcd_machine.read_description(each.view()) for each in members))
+    if any(spec.kubernetes_version != version for spec in specs):
+        raise errors.Occupied(
+            f"an interrupted upgrade has stopped the API server on {lead.name}; nothing was changed",
+            hint="repeat the interrupted `kubeboot upgrade apply VERSION` or `kubeboot upgrade abort`",
+            reason="KB_UPGRADE",
+        )
 
 
 def require_responses(

@@ -29,6 +29,7 @@ from kubeboot.fleet.discovery import (
     owners_etcd,
     owners_parts,
     record,
+    silent_cluster,
     topology,
 )
 from kubeboot.fleet.discovery import members as cluster_members
@@ -112,6 +113,8 @@ def discover_cluster(
     options = dataclasses.replace(options, spec=spec)
     if found.cluster is not None and purpose.changes_settings:
         options = dataclasses.replace(options, spec=_decide_verification(options.spec, found.cluster, runner))
+    elif purpose.changes_settings:
+        silent_cluster.require_no_paused_upgrade(found.lead, reached.machines, spec.kubernetes_version)
     artifacts = ArtifactSources(options.spec, runner.emit, dry_run=dry_run, stored_catalogs=options.catalogs)
     factory = TaskFactory(options.spec, artifacts, request.hooks, options.ignore_preflight, options.skip)
     factory = dataclasses.replace(
