@@ -179,3 +179,11 @@ def test_up_names_the_upgrade_that_has_paused_the_only_api_server() -> None:
     refusal = script.fleet("up")
     assert "KB_UPGRADE" in refusal.err and not refusal.changes
     script.fleet("upgrade apply 1.37").require_success()
+
+
+def test_a_snapshot_restore_says_that_it_reverts_the_settings() -> None:
+    script, preview = Script("small"), "etcd snapshot restore ./old.db --dry-run"
+    script.local("a-cp-1", "etcd snapshot save ./old.db").require_success()
+    assert "other settings" not in script.centre.run(preview, on="a-cp-1").text
+    script.fleet("up", settings={"kubelet": {"maxPods": 50}}).require_success()
+    assert "other settings" in script.centre.run(preview, on="a-cp-1").text

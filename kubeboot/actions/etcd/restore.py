@@ -40,6 +40,10 @@ from kubeboot.plans import etcd_plans, settings
 from kubeboot.plans.etcd_plans import RestoredControlPlane
 
 RESTORE = "restore"
+_EARLIER_SETTINGS = (
+    "the snapshot has other settings than the cluster; the next `kubeboot up` applies them to the machines, "
+    "except for those that your Cluster file sets"
+)
 _NEW_MACHINE_HINT = (
     "copy /etc/kubernetes/pki of the snapshot's cluster to this machine, run `sudo kubeboot init`, and then "
     "repeat the restore"
@@ -93,6 +97,8 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
     undone = report.warnings(compared)
     for notice in (*undone, *(_lost_access(stored, current) if is_newer else ())):
         emit(notice)
+    if is_newer and stored.settings and current.settings and stored.settings != current.settings:
+        emit(Notice("info", _EARLIER_SETTINGS))
     access = ClusterAccess(api, etcd)
     if options.dry_run:
         dry_run(plan, host.name, host, api or NoApi(), emit, cluster=access)
