@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from tests.fakes.datacentre.centre import Result
 from tests.fakes.datacentre.controllers import ControllerManager
 from tests.model import facts, output
-from tests.model.commands import CLUSTER_FILES, CONTROL_PLANE, WORKER, Command, Force, Obstacle, Way
+from tests.model.commands import CLUSTER_FILES, CONTROL_PLANE, LB, WORKER, Command, Force, Obstacle, Way
 from tests.model.estate import Estate
 from tests.model.invariants import effective_changes, has_resumed_server
 
@@ -99,6 +99,8 @@ def _wrong_machines(estate: Estate, command: Command) -> Iterator[Obstacle]:
             )
         elif name not in (command.members or cluster.members):
             yield Obstacle(f"{name} is no member", naming(estate, [name]))
+    if LB in command.listed.values() and LB not in (command.members or cluster.members).values():
+        yield Obstacle("the cluster has no dedicated load balancers", r"loadBalancer\.mode", Force.MAY_REFUSE)
     is_plain_up = is_up and not command.requests and command.way is not Way.ADDRESSES
     for name in command.left_out:
         if not (is_plain_up and cluster.members.get(name) == WORKER):
