@@ -203,9 +203,14 @@ def _join_cluster(
         configmaps.kubeboot_config(spec, server),
         configmaps.cluster_info(control_plane.authority, server),
     )
-    node_steps = node_registration.steps(spec, control_plane.node, requires)
+    stored = [objects.ensure_object(obj, "restore", requires) for obj in settings]
+    # The check of the Node's flannel backend reads the stored settings.
+    node_steps = (
+        dataclasses.replace(step, after=step.after | {f"{each.on}:{each.id}" for each in stored})
+        for step in node_registration.steps(spec, control_plane.node, requires)
+    )
     return (
-        *(objects.ensure_object(obj, "restore", requires) for obj in settings),
+        *stored,
         dataclasses.replace(
             cluster_description.step(spec, control_plane.node, server),
             requires=requires,
