@@ -137,7 +137,7 @@ def classify(host: HostView, cluster: KnownCluster) -> Affiliation:
         return Affiliation.DRILL
     if own.is_empty:
         return Affiliation.EMPTY
-    has_authority = _share_certificate(
+    has_authority = share_certificate(
         own.authority, cluster.etcd_authority if own.role == "etcd" else cluster.authority
     )
     if has_authority is False:
@@ -166,7 +166,7 @@ def _is_configured_for(own: MachineFiles, cluster: KnownCluster, *, has_authorit
     return has_authority and not (uses_other_servers or own.is_restored or cluster.is_restored)
 
 
-def _share_certificate(own: bytes, other: bytes) -> bool | None:
+def share_certificate(own: bytes, other: bytes) -> bool | None:
     """Compare two CA files, which have two certificates during a rotation. None means one is unreadable."""
     try:
         return not set(pem.certificates(own)).isdisjoint(pem.certificates(other))

@@ -17,7 +17,7 @@ from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.local import LocalView
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects import cluster
-from kubeboot.pki import addresses, pem, profiles
+from kubeboot.pki import addresses, profiles
 
 _AUTHORITY = f"{profiles.PKI_DIRECTORY}/ca.crt"
 
@@ -71,9 +71,8 @@ def _find_difference(named: Named, found: Found) -> str | None:
         return f"cluster {named.name}"
     if named.id and (found.id or (found.id == "" and not named.authority)):
         return None if named.id == found.id else f"the cluster with the ID {named.id}"
-    with contextlib.suppress(ValueError):
-        is_other = set(pem.certificates(named.authority)).isdisjoint(pem.certificates(found.authority))
-        return "a cluster with another CA" if is_other else None
+    if (is_shared := affiliation.share_certificate(named.authority, found.authority)) is not None:
+        return None if is_shared else "a cluster with another CA"
     if named.control_planes and named.control_planes.isdisjoint(found.control_planes):
         return f"the cluster on {', '.join(sorted(named.control_planes))}"
     if named.endpoint and found.spec and _host(named.endpoint) not in _endpoint_hosts(found, found.spec):

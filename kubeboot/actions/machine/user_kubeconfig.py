@@ -9,10 +9,9 @@ from pathlib import Path
 from typing import Any
 
 from kubeboot import errors, render
-from kubeboot.actions.machine import cluster_access
+from kubeboot.actions.machine import affiliation, cluster_access
 from kubeboot.kube.clients import client, kubeconfig
 from kubeboot.kube.clients.http import Endpoint
-from kubeboot.pki import pem
 
 _FILE_FIELDS = {
     "cluster": ("certificate-authority",),
@@ -109,11 +108,7 @@ class UserKubeconfig:
 
     def trusts(self, authority: bytes) -> bool:
         """Return whether the current context verifies its server with this CA."""
-        trusted = self.authority
-        try:
-            return not set(pem.certificates(trusted)).isdisjoint(pem.certificates(authority))
-        except ValueError:
-            return False
+        return bool(affiliation.share_certificate(self.authority, authority))
 
     def cluster_file(self) -> str | None:
         """Return the Cluster file that `up` saved together with the current context, if it still exists."""
