@@ -26,6 +26,7 @@ providers.is_local_module_file = lambda path: False
 
 # No test, and no process that a test starts, may find the developer's own clusters.
 os.environ["KUBECONFIG"] = os.devnull
+os.environ["KUBERC"] = "off"
 # Commands of simulated Linux machines run in this process, even on macOS.
 system.PLATFORM = "linux"
 

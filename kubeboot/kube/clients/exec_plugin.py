@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from kubeboot import errors, render
-from kubeboot.kube.clients import http
+from kubeboot.kube.clients import http, plugin_policy
 from kubeboot.kube.clients.http import Credentials, Endpoint
 from kubeboot.pki import profiles
 from kubeboot.pki.kubeconfig import ExecConfig
@@ -63,6 +63,9 @@ class Plugin:
         if config.interactive_mode == "Always" and not is_interactive:
             raise self._error("needs a terminal as its standard input", "run this command in a terminal")
         command = str(self._path.parent / config.command) if "/" in config.command else config.command
+        if why := plugin_policy.find_objection(command, user.pw_dir if user else os.environ.get("HOME", "")):
+            hint = "if you trust the plugin, allow it in that file; otherwise use another kubeconfig"
+            raise self._error(f"was not run, because {why}", hint)
         home = {"HOME": user.pw_dir, "USER": user.pw_name, "LOGNAME": user.pw_name} if user else {}
         request = {"KUBERNETES_EXEC_INFO": self._request(is_interactive=is_interactive)}
         try:

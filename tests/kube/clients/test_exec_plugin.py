@@ -198,6 +198,49 @@ def test_a_file_that_everyone_can_change_runs_no_plugin(home: Home) -> None:
     assert home.runs == []
 
 
+KUBERC = (
+    "kind: Other\n---\napiVersion: kubectl.config.k8s.io/v1beta1\nkind: Preference\ncredentialPluginPolicy: "
+)
+ALLOW = "Allowlist\ncredentialPluginAllowlist: "
+POLICIES = {
+    "": True,
+    "AllowAll": True,
+    "DenyAll": False,
+    "denyall": False,
+    "Allowlist": False,
+    "AllowAll\ncredentialPluginAllowlist: [command: plugin]": False,
+    ALLOW + "[command: other, command: plugin]": True,
+    ALLOW + "[name: HOME/plugin]": True,
+    ALLOW + "[command: /elsewhere/plugin, command: 'plug*']": False,
+}
+"""Whether kubectl runs the plugin."""
+
+
+def is_run(home: Home) -> bool:
+    before = home.runs
+    try:
+        home.connect().close()
+    except errors.ConfigInvalid as refusal:
+        assert "kuberc" in refusal.message
+    return home.runs != before
+
+
+@pytest.mark.parametrize("command", ["plugin", "./plugin"])
+def test_the_policy_in_kuberc_is_obeyed(home: Home, command: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("KUBERC")
+    monkeypatch.setenv("HOME", str(home.path))
+    monkeypatch.setenv("PATH", str(home.path), prepend=":")
+    home.configure(command=command)
+    assert is_run(home)
+    (home.path / ".kube").mkdir()
+    for policy, is_allowed in POLICIES.items():
+        (home.path / ".kube/kuberc").write_text(KUBERC + policy.replace("HOME", str(home.path)))
+        assert is_run(home) == is_allowed, policy
+    for value, is_allowed in (("off", True), (os.devnull, True), (f"{home.path}/missing", False)):
+        monkeypatch.setenv("KUBERC", value)
+        assert is_run(home) == is_allowed, value
+
+
 @pytest.mark.needs("linux", "root")
 def test_another_users_plugin_never_runs_as_root(home: Home, monkeypatch: pytest.MonkeyPatch) -> None:
     user = pwd.getpwnam("nobody")
