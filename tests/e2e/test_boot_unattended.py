@@ -47,6 +47,12 @@ users: []
 """
 """cloud-init contacts no metadata address, and leaves the lab's network, disks and logins alone."""
 DISABLED = "/etc/cloud/cloud-init.disabled"
+PROXMOX_USER_DATA = b"#cloud-config\nhostname: worker-2\nbootcmd: [touch /run/platform-user-data]\n"
+
+
+def seed_file(machine: Machine) -> str:
+    """worker-2 gets kubeboot's file as on Proxmox, where the platform writes the user data."""
+    return f"{SEED}/{'vendor' if machine.name == 'worker-2' else 'user'}-data"
 
 
 def journal(machine: Machine) -> str:
@@ -89,10 +95,11 @@ def test_cloud_init_accepts_the_user_data(lab: Lab, place: Path, tmp_path: Path)
         machine.put(DISABLED, b"")
         machine.put("/etc/cloud/cloud.cfg.d/99_lab.cfg", ONLY_THE_SEED)
         machine.put(f"{SEED}/meta-data", f"instance-id: {name}\n".encode())
-        machine.put(f"{SEED}/user-data", (place / f"{role}.yaml").read_bytes())
+        machine.put(f"{SEED}/user-data", PROXMOX_USER_DATA)
+        machine.put(seed_file(machine), (place / f"{role}.yaml").read_bytes())
         debian_packages.install_files(machine, packages)
         machine.run("rm", "-f", "/etc/cloud/cloud.cfg.d/90_dpkg.cfg")  # the package's list of data sources
-        machine.run("cloud-init", "schema", "--config-file", f"{SEED}/user-data")
+        machine.run("cloud-init", "schema", "--config-file", seed_file(machine))
         sources = machine.run("sh", "-c", "grep -rh ^datasource_list /etc/cloud | sort -u").out
         assert sources == "datasource_list: [NoCloud]\n"
         machine.run("rm", DISABLED)
@@ -123,6 +130,7 @@ def test_the_units_finish_and_the_cluster_is_healthy(lab: Lab, cp: Machine) -> N
     eventually("the units", 300, lambda: not any(exists(each, token) for each in lab.machines), every=3)
     assert members(cp) == {"cp-1": True, "cp-2": True, "cp-3": True}
     assert len({machine.run("cat", identity.PATH).out for machine in lab.machines}) == 1
+    assert exists(lab["worker-2"], "/run/platform-user-data")
     await_health(cp)
 
 
@@ -134,7 +142,7 @@ def test_no_log_contains_a_secret(lab: Lab, place: Path) -> None:
         assert "DataSourceNoCloud" in machine.run("cat", "/run/cloud-init/result.json").out
         machine.run("sh", "-c", "journalctl --output=export >/var/log/journal.txt")
         found = machine.run("grep", "-rlFf-", "/var/log", DIRECTORY, SEED, stdin=patterns)
-        assert found.out.split() == [f"{SEED}/user-data"]
+        assert found.out.split() == [seed_file(machine)]
         logs = ("docker", "logs", power.container(lab, machine))
         console = subprocess.check_output(logs, stderr=subprocess.STDOUT, text=True)
         assert not any(secret in console for secret in secrets)

@@ -15,6 +15,7 @@ from kubeboot.components.node import first_boot
 from kubeboot.config import endpoint, removals, schema, versions
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
+from kubeboot.host import distributions
 from kubeboot.pki import addresses, profiles
 
 MAX_BYTES = 16_000
@@ -117,6 +118,7 @@ def _cloud_config(request: Request, arguments: Sequence[str], files: Mapping[str
         "first-boot/run.sh.j2",
         command=shlex.join(("kubeboot", *arguments, *common)),
         download=request.download,
+        managers=distributions.MANAGERS if "--install-packages" in request.common_flags else (),
         is_first=arguments[0] == "init",
         ca_key_command=request.ca_key_command,
         ca_marker=first_boot.CA_MARKER,
