@@ -14,6 +14,7 @@ from lablib import machine_state
 from lablib.machine_state import Lab
 
 VAGRANTFILE = Path(__file__).parents[2] / "vagrant" / "Vagrantfile"
+VALIDATE = ("ruby", str(Path(__file__).with_name("validate.rb")))
 PROVIDERS = ("docker", "libvirt", "virtualbox")
 MISSPELT = {
     "docker": ("container.has_ssh = true", "container.has_shh = true"),
@@ -53,8 +54,7 @@ def judged(tmp_path_factory: pytest.TempPathFactory) -> Mapping[str, tuple[int, 
         "VAGRANT_DISABLE_PLUGIN_INIT": "1",  # skip resolving the dependencies of installed plugins
     }
     environment.pop("KUBEBOOT_LAB_FILE", None)
-    ruby = ["ruby", str(Path(__file__).with_name("validate.rb"))]
-    done = subprocess.run(ruby, input=json.dumps(cases), env=environment, capture_output=True, text=True)
+    done = subprocess.run(VALIDATE, input=json.dumps(cases), env=environment, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
     return {name: (status, words) for name, (status, words) in json.loads(done.stdout).items()}
 
@@ -109,3 +109,17 @@ def test_vagrant_rejects_a_misspelled_provider_setting(
     status, words = usable(provider, judged[f"{provider}-misspelt"])
     assert status != 0
     assert MISSPELT[provider][1].split(".")[1].split()[0] in words
+
+
+@pytest.mark.needs("debian", "namespaces")
+def test_without_the_gem_the_program_validates(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "vagrant").write_text('#!/bin/sh\necho "$1 $VAGRANT_DEFAULT_PROVIDER" >&2\nexit 3\n')
+    (tmp_path / "vagrant").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    hide = 'mount -t tmpfs none /usr/share/rubygems-integration/all/specifications; exec "$@"'
+    cases = json.dumps({"case": asked("docker", tmp_path)})
+    out = subprocess.check_output(
+        ("unshare", "--mount", "sh", "-c", hide, "sh", *VALIDATE), input=cases, text=True
+    )
+    status, words = json.loads(out)["case"]
+    assert status == 3 and words.endswith("validate docker\n")
