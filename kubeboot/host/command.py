@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import re
+import signal
 from collections.abc import Callable, Iterable
 from typing import Generic, Protocol, TypeVar
 
@@ -94,10 +95,23 @@ class Runner(Protocol):
 DISK_FULL = "free up space on that file system (see `df -h`), then run the same command again"
 _NO_SPACE = re.compile(r"^(?!.*watch).*no space left on device", re.IGNORECASE)
 """inotify reports its limit on watches with the same error number."""
+NFT_CRASH_FIX = (
+    "upgrade the package nftables; if `sudo nft list sets` still crashes, stop the workload that has created "
+    "the set, such as Istio's CNI or fail2ban in a container, and reboot"
+)
+_SEGMENTATION_FAULT = (-signal.SIGSEGV, 128 + signal.SIGSEGV)
+"""The status as Python reports it, and as a shell does."""
+
+
+class NftCrashed(CommandFailed):
+    """nft ended with a segmentation fault."""
 
 
 def command_error(argv: tuple[str, ...], result: Result, host: str) -> CommandFailed:
     """Return the error for a command that failed."""
+    if argv[0] == "nft" and result.status in _SEGMENTATION_FAULT:
+        cause = "as older versions do once a newer nft (1.1.2 or later) has created a named set"
+        return NftCrashed(f"`{describe(argv)}` crashed, {cause}", host=host, hint=NFT_CRASH_FIX)
     lines = result.err.decode(errors="replace").strip().splitlines() or ["no output"]
     message = f"`{describe(argv)}` exited with status {result.status}: {lines[-1].strip()}"
     hint = DISK_FULL if _NO_SPACE.search(lines[-1]) else None

@@ -80,9 +80,9 @@ def route_devices(addresses: tuple[str, ...]) -> Query[Mapping[str, str]]:
 
 
 def nft_tables() -> Query[tuple[tuple[str, str], ...]]:
-    """nftables' tables as (family, name)."""
+    """nftables' tables as (family, name). `nft list tables` also reads all sets, which can crash it."""
     return Query(
-        ("nft", "list", "tables"), parse.nft_tables, if_absent=((),), absent_statuses=(NOT_FOUND_STATUS,)
+        ("nft", "list", "chains"), parse.nft_tables, if_absent=((),), absent_statuses=(NOT_FOUND_STATUS,)
     )
 
 

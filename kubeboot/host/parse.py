@@ -77,9 +77,9 @@ def route_devices(out: bytes) -> Mapping[str, str]:
 
 
 def nft_tables(out: bytes) -> tuple[tuple[str, str], ...]:
-    """Parse `nft list tables`: lines of `table FAMILY NAME`."""
-    rows = (line.split() for line in out.decode().splitlines())
-    return tuple((row[1], row[2]) for row in rows if len(row) == 3 and row[0] == "table")
+    """Parse the lines that start with `table FAMILY NAME`."""
+    rows = (line.split() for line in out.decode(errors="replace").splitlines())
+    return tuple((row[1], row[2]) for row in rows if len(row) >= 3 and row[0] == "table")
 
 
 def mounts(out: bytes) -> tuple[Mount, ...]:

@@ -28,7 +28,7 @@ TABLE: dict[str, tuple[Query[object] | Command, str]] = {
     ),
     "links": (commands.links(), "ip -details -json address show"),
     "route": (commands.route_source("::1"), "ip -oneline route get ::1"),
-    "tables": (commands.nft_tables(), "nft list tables"),
+    "tables": (commands.nft_tables(), "nft list chains"),
     "journal": (
         commands.journal_tail("kubelet", 5),
         "journalctl --unit kubelet --lines 5 --no-pager --quiet --output cat",
@@ -163,7 +163,7 @@ def test_unparsable_output_is_reported() -> None:
 
 
 def test_a_failure_without_output_still_has_a_message() -> None:
-    with pytest.raises(CommandFailed, match="`nft list tables` exited with status 1: no output"):
+    with pytest.raises(CommandFailed, match="`nft list chains` exited with status 1: no output"):
         commands.nft_tables().parse_result(Result(1, b"", b"\n"), "cp-1")
 
 

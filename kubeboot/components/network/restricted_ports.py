@@ -12,7 +12,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable
 
-from kubeboot import render
+from kubeboot import errors, render
 from kubeboot.components.kubelet import kubeconfig
 from kubeboot.components.network import flannel_backends, wireguard
 from kubeboot.components.network.flannel_backends import VXLAN
@@ -45,7 +45,10 @@ GATEWAY_LABELS = f"{LABEL}=gateway"
 """Selects the Services whose `healthCheckNodePort` is restricted together with kube-proxy's own."""
 
 _POD_LINKS = ("cni0", *flannel_backends.LINKS)
-"""Pods are recognised by their interface, because anyone can forge a pod's source address."""
+"""Pods are recognised by their interface, because anyone can forge a pod's source address.
+
+Another pod network may route natively, through the machine's own interface. So its pod ranges count too.
+"""
 _OTHER_POD_LINKS = (
     "cali*", "tunl0", "vxlan.calico", "vxlan-v6.calico", "wireguard.cali", "wg-v6.cali",
     "cilium_*", "lxc*", "antrea-*", "cbr0", "kube-bridge", "ovn-k8s-mp0", "weave",
@@ -113,6 +116,7 @@ def script(spec: ClusterSpec, node: NodeSettings) -> str:
         ports=restricted,
         trusted_ranges=spec.networking.trusted_ranges,
         pod_links=_POD_LINKS if has_flannel else (*_POD_LINKS, *_OTHER_POD_LINKS),
+        pod_ranges=() if has_flannel else spec.networking.pod_ranges,
         vxlan_links=VXLAN.links if has_flannel else (),
         watches_nodes=_watches_nodes(spec),
         exporter_port=EXPORTER_PORT,
@@ -142,6 +146,13 @@ class EnsureRestriction(units.EnsureUnit):
         if TABLE not in host.nft_tables():
             return Drift(f"restart {self.unit}: the nftables table {' '.join(TABLE)} is missing", "change")
         return super().compare_process(host, unit)
+
+    def apply(self, target: Target, values: Values) -> None:
+        try:
+            super().apply(target, values)
+        except errors.KubebootError:
+            target.host.nft_blocking_rules()  # If nft crashes, this raises the error that explains it.
+            raise
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

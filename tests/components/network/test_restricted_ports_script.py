@@ -161,6 +161,18 @@ def test_loopback_pods_replies_and_forwarded_traffic_pass(site: Site) -> None:
     assert arrives(site.outside, (PEER, 0), site.pod, ("10.244.0.2", 10256))
 
 
+@pytest.mark.parametrize(("pod_network", "routes_natively"), [("flannel", False), ("none", True)])
+def test_a_routed_pod_is_admitted_only_without_flannel(
+    site: Site, pod_network: str, routes_natively: bool
+) -> None:
+    site.load(podNetwork=pod_network, podSubnet="10.244.0.0/16,fd00:244::/56")
+    for pod, node, option in (("10.244.1.2", PEER, ""), ("fd00:244:0:1::2", PEER6, "nodad")):
+        site.outside.run(f"ip address add {pod} dev eth0 {option}")
+        site.node.run(f"ip route add {pod} via {node}")
+        assert site.admits(pod, 22) and site.admits(pod, 10256) == routes_natively
+    assert not site.admits(OTHER, 10256)
+
+
 def test_trusted_ranges_can_overlap_and_can_be_removed(site: Site) -> None:
     site.load(trustedRanges=(f"{PEER}/32", "2001:db8::/64", "2001:db8::/32"))
     assert site.admits(PEER, 10256) and site.admits(PEER6, 10256) and not site.admits(OTHER, 10256)
