@@ -75,6 +75,8 @@ class NodeSettings:
     cannot be verified, or because the feature gate for requesting a certificate is disabled."""
     cri_socket: str = ""
     """The endpoint of the external container runtime, or empty if kubeboot provides containerd."""
+    has_docker: bool = dataclasses.field(default=False, kw_only=True)
+    """Docker is installed, whether or not it runs the pods."""
     keeps_containerd: bool = False
     """The machine keeps the containerd, shim and runc that it had before it was adopted."""
     keeps_containerd_config: bool = False

@@ -5,6 +5,7 @@ from __future__ import annotations
 from kubeboot.artifacts.api import Source
 from kubeboot.components.network import (
     cni_config,
+    docker_forwarding,
     firewall,
     network_policies,
     packet_rules,
@@ -35,6 +36,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, source: Source) -> tuple[Step, 
         *wireguard.steps(spec, node),
         *firewall.steps(spec, node),
         *containerd.steps(spec, node, catalog, source),
+        *docker_forwarding.steps(spec, node),
         *containerd.registry_steps(spec, node),
         *crictl.steps(node, catalog, source),
         *images,

@@ -55,6 +55,7 @@ def derive(
         taints=_taints(spec, role),
         runs_haproxy=endpoint.runs_haproxy(spec, role),
         cri_socket=_cri_socket(spec, facts),
+        has_docker="dockerd" in facts.commands or any(nic.name == "docker0" for nic in facts.nics),
         keeps_containerd=_keeps_containerd(spec, facts),
         keeps_containerd_config=bool(facts.kept_containerd),
         memory_variables=memory.variables(spec) if role == "control_plane" else (),
@@ -62,6 +63,26 @@ def derive(
         kubelet_arguments=tuple((a.name, a.value) for a in spec.node.kubelet_extra_args),
         timeout_scale=timeouts.factor(),
     )
+
+
+def outside_default_network(spec: ClusterSpec, facts: Facts, source: str) -> str | None:
+    """Return the address that a Node can use in the network of `source`, unless that is the default route's.
+
+    A floating address may move to another machine, so the first address of its network or interface is used.
+    """
+    nic = next((nic for nic in facts.nics if source in _hosts(nic) and not _VIRTUAL.match(nic.name)), None)
+    if nic is None:
+        return None
+    version, ip = _service_version(spec), ipaddress.ip_address(source)
+    own = map(ipaddress.ip_interface, nic.addresses)
+    usable = [each for each in own if each.version == version and str(each.ip) != endpoint.virtual_ip(spec)]
+    neighbours = [each for each in usable if ip in each.network and each.network.num_addresses > 1]
+    hosts = [str(each.ip) for each in neighbours or usable]
+    return hosts[0] if hosts and facts.default_route(version)[1] not in hosts else None
+
+
+def _service_version(spec: ClusterSpec) -> int:
+    return 6 if ":" in spec.networking.service_subnet.split(",")[0] else 4
 
 
 def _cri_socket(spec: ClusterSpec, facts: Facts) -> str:
@@ -123,7 +144,7 @@ def _default(spec: ClusterSpec, facts: Facts) -> str:
     cluster_networks = [ipaddress.ip_network(text) for text in subnets]
     nics = (nic for nic in facts.nics if not any(_within(nic, network) for network in cluster_networks))
     other_facts = dataclasses.replace(facts, nics=tuple(nics))
-    version = 6 if ":" in spec.networking.service_subnet.split(",")[0] else 4
+    version = _service_version(spec)
     # if there is no address of the services' IP version, preflight reports that
     has_any = facts.default_route(version)[1] or _candidates(other_facts, "", version)
     return default_address(other_facts, version if has_any else 10 - version)

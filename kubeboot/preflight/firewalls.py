@@ -6,7 +6,7 @@ import ipaddress
 import re
 from collections.abc import Iterable
 
-from kubeboot.components.network import firewall, restricted_ports
+from kubeboot.components.network import docker_forwarding, firewall, restricted_ports
 from kubeboot.host.model import Chain, Rule
 from kubeboot.preflight import config_dirs, other_clusters
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
@@ -47,7 +47,7 @@ def firewalls(context: PreflightContext) -> Iterable[Finding]:
 
 def _is_docker_chain(context: PreflightContext, chain: Chain) -> bool:
     """Return whether this is Docker's FORWARD chain, to which a step adds rules for the pods."""
-    if not (context.node.cri_socket and context.spec.networking.has_flannel and chain.name == "FORWARD"):
+    if not (docker_forwarding.applies(context.spec, context.node) and chain.name == "FORWARD"):
         return False
     docker = (chain.family, chain.table, "DOCKER")
     return any((other.family, other.table, other.name) == docker for other in context.host.nft_chains())

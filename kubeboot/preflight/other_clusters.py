@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 from kubeboot import render
 from kubeboot.components.cluster import foreign_cluster
-from kubeboot.components.network import other_pod_network
+from kubeboot.components.network import docker_forwarding, other_pod_network
 from kubeboot.components.node.cleanup import NFT_TABLES
 from kubeboot.config import containerd, cri
 from kubeboot.host.model import Chain
@@ -124,19 +124,12 @@ def others(context: PreflightContext) -> Iterable[Finding]:
     if context.node.cri_socket:
         return
     docker = next((unit for unit in DOCKER if unit in active | enabled), "")
-    if docker and context.is_managed:
+    if docker:
+        may_drop = context.node.is_node and not docker_forwarding.applies(context.spec, context.node)
         yield Finding(
             "Service-docker",
             f"{docker} {_describe_state(docker, active, enabled)} this machine: Docker can share containerd "
-            "with the kubelet, and can set the forwarding policy to DROP",
-            f"if Docker is not needed: {DOCKER[docker]}",
-            "warning",
-        )
-    elif docker:
-        yield Finding(
-            "Service-docker",
-            f"{docker} {_describe_state(docker, active, enabled)} this machine: Docker sets the forwarding "
-            "policy to DROP and uses the same containerd",
+            f"with the kubelet{', and can set the forwarding policy to DROP' if may_drop else ''}",
             f"if Docker is not needed: {DOCKER[docker]}",
             "warning",
         )

@@ -89,7 +89,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog, source: Sourc
     """Return the steps for the binaries, files and service. The service does not wait for CNI plugins."""
     plugins = _plugin_steps(spec, node, catalog, source)
     if node.cri_socket:
-        return (*plugins, *external_service.steps(spec, node))
+        return (*plugins, *external_service.steps(node))
     if node.keeps_containerd:
         return (*plugins, *_kept_steps(spec, node, catalog, source))
     reader = units.UnitReader(UNIT, input_digest(node, catalog))

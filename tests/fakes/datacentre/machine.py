@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from kubeboot.components.kubelet import certificate, kubeconfig
 from kubeboot.components.load_balancer import haproxy, haproxy_machine
-from kubeboot.components.network import handover, node_ranges
+from kubeboot.components.network import docker_forwarding, handover, node_ranges
 from kubeboot.components.network.flannel_backends import Backend
 from kubeboot.config import containerd
 from kubeboot.engine.journal import STATE_DIR
@@ -107,6 +107,7 @@ class Machine(FakeHost):
         self.on_start |= {
             KUBELET_UNIT: _start_kubelet,
             haproxy.SERVICE: Machine.update_backends,
+            docker_forwarding.UNIT: Machine._pass_docker,
             node_ranges.UNIT: Machine._replace_nodes,
         }
 
@@ -216,6 +217,15 @@ class Machine(FakeHost):
             node = parsed(self.content(f"{node_ranges.DIRECTORY}/{name}"))
             self.centre.cluster_of(self.name).put("nodes", node)
         self.centre.invalidate()
+
+    def _pass_docker(self) -> None:
+        jump = f"FORWARD -j {docker_forwarding.CHAIN}"
+        self.iptables_tables = [
+            dataclasses.replace(table, rules=(*table.rules, jump))
+            if table.name == "filter" and "DOCKER" in table.chains and jump not in table.rules
+            else table
+            for table in self.iptables_tables
+        ]
 
     def _reload_haproxy(self) -> None:
         if "haproxy" in self.programs:
@@ -389,10 +399,13 @@ class Machine(FakeHost):
             for each in self.running(Keepalived)
             if self.centre.owner(each.address) is self
         )
+        facts = super().facts()
         return dataclasses.replace(
-            super().facts(),
+            facts,
+            commands=facts.commands | ({"dockerd"} if "docker.service" in self.systemd.units else set()),
             nics=(
                 Nic("eth0", (f"{self.address}/24", *(f"{each}/64" for each in self.addresses[1:]), *virtual)),
+                *(nic for nic in facts.nics if nic.name != "eth0"),
             ),
             clock=time.time(),
             joined=kubeconfig.PATH in self.files,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kubeboot.components.kubelet import kubelet_service
-from kubeboot.components.runtime.external_runtime.service import FORWARDING_UNIT
+from kubeboot.components.network.docker_forwarding import UNIT as FORWARDING_UNIT
 from kubeboot.config import containerd, cri
 from kubeboot.host.model import RuntimeStatus
 from tests.fakes.kubeadm_site import KubeadmSite

@@ -6,21 +6,15 @@ import contextlib
 import dataclasses
 from collections.abc import Iterator
 
-from kubeboot import render
-from kubeboot.components.network.firewall import pod_links
 from kubeboot.components.runtime.external_runtime import advice
 from kubeboot.config import cri
 from kubeboot.config.node import NodeSettings
-from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.engine.step import Blocked, Check, Drift, Ok, Part, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostTarget
-from kubeboot.steps import files, units
 from kubeboot.steps.restarts import KUBELET_UNIT
 
-FORWARDING_SCRIPT = "/usr/local/lib/kubeboot/docker-forwarding"
-FORWARDING_UNIT = "kubeboot-docker-forwarding.service"
 _KUBELET_STOPPED = f"{journal.STATE_DIR}/kubelet-stopped"
 
 
@@ -43,8 +37,8 @@ class UseRuntime(Step):
         target.host.write(cri.RECORD, f"{self.endpoint}\n".encode())
 
 
-def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """Return the steps. The first has the id of containerd's service step, which other steps require."""
+def steps(node: NodeSettings) -> tuple[Step, ...]:
+    """Return the only step. It has the id of containerd's service step, which other steps require."""
     use = UseRuntime(
         id="runtime/service",
         title=f"Use the container runtime at {node.cri_socket}",
@@ -52,51 +46,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         part=Part.PREPARATION,
         endpoint=node.cri_socket,
     )
-    has_pod_links = spec.networking.has_flannel and node.is_node
-    return (use, *(_forwarding_steps(spec, node) if has_pod_links else ()))
-
-
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class AllowForwarding(units.EnsureActive):
-    """The unit has run, and its rules cover all these links, to which a switch to WireGuard adds some."""
-
-    links: tuple[str, ...]
-
-    def check(self, view: View, values: Values) -> Check:
-        rules = (rule.split() for table in view.host.iptables() for rule in table.rules)
-        words = {word for rule in rules if rule[0] == "KUBEBOOT-PODS" for word in rule}
-        if words and (missing := [link for link in self.links if link not in words]):
-            return Drift(f"restart {self.unit}, which adds rules for {' and '.join(missing)}", "change")
-        return super().check(view, values)
-
-
-def _forwarding_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """Docker sets the policy of the chain FORWARD to DROP, which flannel's own table cannot override."""
-    script = files.EnsureFile(
-        id="runtime/forwarding-script",
-        title="Install the script that allows pod traffic through Docker's firewall rules",
-        on=node.name,
-        path=FORWARDING_SCRIPT,
-        data=render.template("firewall/docker-forwarding.sh.j2", links=pod_links(spec)).encode(),
-        mode=0o755,
-    )
-    unit = files.EnsureUnitFile(
-        id="runtime/forwarding-unit",
-        title="Write the service that allows pod traffic through Docker's firewall rules",
-        on=node.name,
-        path=f"/etc/systemd/system/{FORWARDING_UNIT}",
-        data=render.template(f"systemd/{FORWARDING_UNIT}.j2", script=FORWARDING_SCRIPT).encode(),
-        unit=FORWARDING_UNIT,
-    )
-    active = AllowForwarding(
-        id="runtime/forwarding",
-        title="Allow pod traffic through Docker's firewall rules",
-        on=node.name,
-        requires=frozenset({script.id, unit.id, "runtime/service"}),
-        links=pod_links(spec),
-        unit=FORWARDING_UNIT,
-    )
-    return (script, unit, active)
+    return (use,)
 
 
 @contextlib.contextmanager
