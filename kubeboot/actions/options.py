@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from kubeboot.engine.values import Secret
@@ -15,6 +16,8 @@ if TYPE_CHECKING:
     from kubeboot.config.spec import ClusterSpec
 
 ADMIN_CONF = "/etc/kubernetes/admin.conf"
+PackageOffer = Callable[[str, tuple[str, ...]], bool]
+"""Asks whether to install these packages on the named machine."""
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -24,6 +27,7 @@ class RunOptions:
     skip: frozenset[str] = frozenset()
     ignore_preflight: frozenset[str] = frozenset()
     install_packages: bool = False
+    offer_packages: PackageOffer | None = None
     dry_run: bool = False
 
 

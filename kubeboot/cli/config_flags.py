@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import dataclasses
 import sys
-from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, TypedDict
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, TypedDict
 
 import click
 from click.core import ParameterSource
 
 from kubeboot import errors
+from kubeboot.cli import package_offer
 from kubeboot.cli.options import SpecOption
 from kubeboot.cli.runtime import current_runtime
 from kubeboot.config.layers import INSPECT, Purpose
 
 if TYPE_CHECKING:
+    from kubeboot.actions.options import PackageOffer
     from kubeboot.config.layers import RunSettings, Setting
     from kubeboot.config.loader import LoadedConfig, Read
     from kubeboot.config.spec import ClusterSpec
@@ -116,17 +118,21 @@ class RunFields(TypedDict):
     skip: frozenset[str]
     ignore_preflight: frozenset[str]
     install_packages: bool
+    offer_packages: PackageOffer | None
     dry_run: bool
 
 
-def run_fields(params: Mapping[str, Any], configured: RunSettings) -> RunFields:
+def run_fields(ctx: click.Context, configured: RunSettings) -> RunFields:
     """Merge the flags of `options.run_options` with the run settings of the configuration."""
+    params = ctx.params
+    dry_run = params["dry_run"] or configured.dry_run
     ignored = (*params["ignore_preflight_errors"], *configured.ignore_preflight_errors)
     return RunFields(
         skip=skipped_phases((*params["skip_phases"], *configured.skip_phases)),
         ignore_preflight=frozenset(ignored),
         install_packages=params["install_packages"],
-        dry_run=params["dry_run"] or configured.dry_run,
+        offer_packages=package_offer.create(ctx, dry_run=dry_run),
+        dry_run=dry_run,
     )
 
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 from kubeboot import errors
-from kubeboot.cli import cluster_files, config_flags, prompt
+from kubeboot.cli import cluster_files, config_flags, package_offer, prompt
 from kubeboot.cli.cluster_files import SavedFiles
 from kubeboot.cli.cluster_resolver import Resolver
 from kubeboot.cli.cluster_sources import Kind, Trait
@@ -91,6 +91,7 @@ def _local_options(ctx: click.Context, loaded: LoadedConfig) -> FleetOptions:
 def options_for(ctx: click.Context, inventory: Inventory, loaded: LoadedConfig) -> FleetOptions:
     """Combine the machines, their configuration and the flags of a run."""
     params = ctx.params
+    only_reads = params.get("dry_run", True) or loaded.run.dry_run  # Every changing command has --dry-run.
     return FleetOptions(
         spec=loaded.spec,
         default_conflicts=loaded.default_conflicts,
@@ -101,6 +102,7 @@ def options_for(ctx: click.Context, inventory: Inventory, loaded: LoadedConfig) 
         confirm_ipv6=_ipv6_prompt(current_runtime(ctx), yes=params.get("yes", False)),
         skip=config_flags.skipped_phases((*params.get("skip_phases", ()), *loaded.run.skip_phases)),
         install_packages=params.get("install_packages", False),
+        offer_packages=package_offer.create(ctx, dry_run=only_reads, machines=len(inventory.machines)),
         ignore_preflight=frozenset(params.get("ignore_preflight_errors", ())),
     )
 

@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
-from kubeboot.actions.options import ADMIN_CONF
+from kubeboot.actions.options import ADMIN_CONF, PackageOffer
 
 if TYPE_CHECKING:
     from kubeboot.artifacts.api import Catalog
@@ -31,6 +31,7 @@ class FleetOptions:
     skip: frozenset[str] = frozenset()
     ignore_preflight: frozenset[str] = frozenset()
     install_packages: bool = False
+    offer_packages: PackageOffer | None = None
     catalogs: Mapping[str, Catalog] = dataclasses.field(default_factory=dict)
     """With --from: binaries and images of the cluster's machines, by architecture."""
     default_conflicts: tuple[Problem, ...] = ()

@@ -41,7 +41,8 @@ from kubeboot.preflight import (
     swap,
     sysctls,
 )
-from kubeboot.preflight.model import Check, Finding, MachineInUse, PreflightContext
+from kubeboot.preflight.model import Check, Finding, MachineInUse, Missing, PreflightContext
+from kubeboot.steps.packages import USE_FLAG
 
 CHECKS: tuple[Check, ...] = (
     *machine.CHECKS,
@@ -178,10 +179,19 @@ def raise_for_errors(findings: Iterable[Finding], *, installed: bool = False) ->
     failed = [finding for finding in findings if finding.level == "error"]
     if not failed:
         return
-    names = ",".join(sorted({finding.name for finding in failed}))
     changes = "packages were installed, and nothing else was changed" if installed else "nothing was changed"
     raise errors.PreflightFailed(
         f"{len(failed)} preflight {'check' if len(failed) == 1 else 'checks'} failed; {changes}",
         output="\n".join(f"{finding}\n    fix: {finding.hint}" for finding in failed),
-        hint=f"fix these errors, or continue anyway with --ignore-preflight-errors={names}",
+        hint=_final_hint(failed),
     )
+
+
+def _final_hint(failed: Sequence[Finding]) -> str:
+    """Never suggest ignoring a package that can be installed: the run would only fail later."""
+    others = [each.name for each in failed if not (isinstance(each, Missing) and each.is_installable)]
+    ignore = f"or continue anyway with --ignore-preflight-errors={','.join(sorted(set(others)))}"
+    if len(others) == len(failed):
+        return f"fix these errors, {ignore}"
+    install = f"install the missing packages, or {USE_FLAG}"
+    return f"{install}; fix the other errors, {ignore}" if others else install

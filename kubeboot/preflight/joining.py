@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import ipaddress
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot.config import versions
+from kubeboot.config.node import NodeSettings
+from kubeboot.host.api import HostView
 from kubeboot.kube.objects import own_node
 from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.kube.objects.names import shortened
@@ -15,6 +18,7 @@ from kubeboot.preflight.model import CONNECT_TIMEOUT, Check, Finding, PreflightC
 WARN_SKEW, MAX_SKEW = 2.5, 30.0
 """In seconds. The cluster's time is known with a precision of one second only."""
 ETCD_PORTS = (2379, 2380)
+_PRIVATE_RANGES = ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "100.64.0.0/10", "fc00::/7")
 
 
 @on_member("same")
@@ -118,6 +122,35 @@ def addresses(context: PreflightContext) -> Iterable[Finding]:
             )
 
 
+@on_member("skip")
+def networks(context: PreflightContext) -> Iterable[Finding]:
+    servers = context.cluster.control_planes if context.cluster else ()
+    return find_mixed_networks(context.node, context.host, (host for host, _ in servers))
+
+
+def find_mixed_networks(node: NodeSettings, view: HostView, servers: Iterable[str]) -> Iterable[Finding]:
+    """Warn about a mix of private and public addresses. It works only where both are routed without NAT."""
+    own, hosts = node.address, list(filter(pki_addresses.is_ip, servers))
+    if not (node.is_node and hosts) or _scope(own) in map(_scope, hosts):
+        return
+    source = view.route_source(hosts[0])
+    yield Finding(
+        "MixedNetworks",
+        f"this machine would use the {_scope(own)} address {own}, but the control plane uses the "
+        f"{_scope(hosts[0])} address {hosts[0]}; most providers drop pod traffic between such addresses",
+        f"use the control plane's network with --apiserver-advertise-address {source}"
+        if source and _scope(source) != _scope(own)
+        else "unless these networks are routed without NAT, connect all machines to one network or VPN",
+        "warning",
+        node.name,
+    )
+
+
+def _scope(address: str) -> str:
+    ip = ipaddress.ip_address(address)
+    return "private" if any(ip in ipaddress.ip_network(each) for each in _PRIVATE_RANGES) else "public"
+
+
 def _others(context: PreflightContext) -> tuple[NodeInfo, ...]:
     peers = context.cluster.peers if context.cluster else ()
     return tuple(peer for peer in peers if peer.name != context.node.name)
@@ -156,5 +189,5 @@ def even(context: PreflightContext) -> Iterable[Finding]:
 CLONE_CHECKS: tuple[Check, ...] = (clock, machine_ids, addresses)
 """Checks that compare two new machines before the cluster exists."""
 CHECKS: tuple[Check, ...] = (
-    clock, reachable, machine_ids, product_uuids, addresses, skew, even,
+    clock, reachable, machine_ids, product_uuids, addresses, networks, skew, even,
 )  # fmt: skip

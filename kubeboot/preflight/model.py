@@ -63,6 +63,7 @@ class Missing(Finding):
     """The machine lacks something that a package of its distribution may provide."""
 
     requirement: Requirement = dataclasses.field(kw_only=True)
+    is_installable: bool = dataclasses.field(kw_only=True)
 
 
 @dataclasses.dataclass(frozen=True)

@@ -18,7 +18,8 @@ def missing(
     context: PreflightContext, requirement: Requirement, name: str, message: str, level: Level = "error"
 ) -> Finding:
     """Return the finding for an unmet requirement, with the command that installs it."""
-    return Missing(name, message, requirement.hint(context.facts), level, requirement=requirement)
+    hint, is_installable = requirement.hint(context.facts), requirement.is_installable(context.facts)
+    return Missing(name, message, hint, level, requirement=requirement, is_installable=is_installable)
 
 
 def _command(

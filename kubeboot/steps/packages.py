@@ -18,6 +18,7 @@ from kubeboot.host.packages import PROBLEM
 
 STEP = "packages/install"
 REASON = "KB_PACKAGES"
+USE_FLAG = "run init, join or up with --install-packages"
 CONTAINER_POLICY_FILES = (
     "/var/lib/selinux/targeted/active/modules/200/container",
     "/var/lib/selinux/targeted/active/modules/100/container",
@@ -70,7 +71,7 @@ class Requirement:
         )
         if not self.is_installable(facts):
             return by_hand
-        return f"{by_hand}; or run init, join or up with --install-packages"
+        return f"{by_hand}; or {USE_FLAG}"
 
 
 CONTAINER_POLICY = Requirement(distributions.CONTAINER_POLICY, "policy")
@@ -86,6 +87,11 @@ class InstallPackages(Step):
     proxy: Mapping[str, str] = dataclasses.field(default_factory=dict, repr=False)
     """Variables for the package manager, unless its environment has a proxy."""
     cost: float = 10.0
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The names of all packages."""
+        return self._names(self.packages)
 
     def check(self, view: View, values: Values) -> Check:
         missing = self._find_missing(view.host)

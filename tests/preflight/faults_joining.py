@@ -30,6 +30,11 @@ def _unprobed(stage: Stage) -> None:
     vars(stage.host).update(dial=mock.Mock(side_effect=TimeoutError), neighbour_replies=lambda *_: None)
 
 
+def _private_control_plane(stage: Stage) -> None:
+    cluster(control_planes=(("10.0.0.11", 6443),))(stage)
+    stage.host.dialers["10.0.0.11", 6443] = mock.Mock
+
+
 def _virtual(address: str, peers: tuple[str, ...] = ()) -> Seed:
     virtual = VirtualIp(address=address, peers=peers)
     return spec(load_balancer=LoadBalancer(virtual_ip=virtual))
@@ -57,6 +62,7 @@ FAULTS = (
         all_of(peer(product_uuid="4C4C4544-0001"), put("/sys/class/dmi/id/product_uuid", "4c4c4544-0001\n")),
     ),
     Fault("50", "DuplicateAddress", "error", _API, peer(addresses=("192.0.2.11",))),
+    Fault("50", "MixedNetworks", "warning", _API, _private_control_plane),
     Fault("91", "VersionSkew", "error", "the API server's version", cluster(version="v1.36.8")),
     Fault(
         "88",

@@ -11,7 +11,7 @@ from kubeboot.actions.machine import artifact_source, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import EtcdMachineOptions, EtcdMachineResult, EtcdRemoveOptions
 from kubeboot.actions.removal import own_cluster
-from kubeboot.actions.setup import packages, preflight
+from kubeboot.actions.setup import endpoint_network, packages, preflight
 from kubeboot.actions.setup.open_firewalls import open_firewalls_if_blocked
 from kubeboot.artifacts import sources
 from kubeboot.components.credentials import certificates
@@ -90,7 +90,7 @@ def resolve_settings(
         options = {name: getattr(spec.node, name) or value for name, value in defaults.items()}
         spec = spec.model_copy(update={"node": spec.node.model_copy(update=options)})
     routes = (host.route_source(member) for member in member_hosts(invited) or peers)
-    address = next(filter(None, routes), None)
+    address = next(filter(None, routes), None) or endpoint_network.find_address(local_spec, host, facts)
     is_member = facts.uid == 0 and _find_member(host) is not None
     applied = etcd_machine.read_description(host) if is_member else None
     machine = settings.Machine(facts, "etcd", route_source=address, is_running=is_member, applied=applied)

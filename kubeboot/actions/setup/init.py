@@ -20,6 +20,7 @@ from kubeboot.actions.machine import (
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import ADMIN_CONF, InitOptions, InitResult
 from kubeboot.actions.setup import (
+    endpoint_network,
     existing_settings,
     kubelet_verification,
     moved_machine,
@@ -117,7 +118,10 @@ def _resolve_settings(
     request = settings.Request(options.spec, options.skip, options.default_conflicts)
     if facts.uid != 0:  # only root can read either; preflight reports that
         spec = settings.resolve_cluster(request, settings.NoCluster(has_ca=True))
-        return *settings.resolve_machine(spec, settings.Machine(facts, "control_plane")), ClusterToJoin()
+        machine = settings.Machine(
+            facts, "control_plane", None, endpoint_network.find_address(spec, host, facts)
+        )
+        return *settings.resolve_machine(spec, machine), ClusterToJoin()
     unfinished_repair.require_none(host)
     etcd_local.require_data(host)
     member = membership.find(host)
@@ -144,7 +148,8 @@ def _resolve_settings(
         spec = settings.resolve_cluster(request, settings.NoCluster(existing_settings.has_authority(host)))
     membership.require_same_name(member, options.spec.node.name)
     node = existing_settings.read_node(host, member, nodes)
-    machine = settings.Machine(facts, "control_plane", node, is_running=bool(nodes))
+    address = endpoint_network.find_address(spec, host, facts)
+    machine = settings.Machine(facts, "control_plane", node, address, is_running=bool(nodes))
     resolved = settings.resolve_machine(spec, machine, stored=existing)
     return *resolved, ClusterToJoin(nodes, addons=existing.addons if existing else {})
 

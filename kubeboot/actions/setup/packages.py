@@ -8,6 +8,7 @@ import threading
 from collections.abc import Iterable
 
 from kubeboot.actions.machine.run_plan import describe_lock_holder, without_frame
+from kubeboot.actions.options import PackageOffer
 from kubeboot.config import derived
 from kubeboot.engine import failpoints, journal, scheduler
 from kubeboot.engine.events import Emit
@@ -27,8 +28,15 @@ COMMAND = "install-packages"
 class Installation:
     """The step that installs missing packages, if there are any, and the findings that it does not fix."""
 
-    step: Step | None
+    step: packages.InstallPackages | None
     remaining: tuple[Finding, ...]
+    fixes_errors: bool
+
+    def is_accepted(self, offer: PackageOffer | None) -> bool:
+        """Offer the installation if preflight fails without it and passes with it, and return the answer."""
+        if offer is None or self.step is None or self.is_blocked or not self.fixes_errors:
+            return False
+        return offer(self.step.on, self.step.names)
 
     @property
     def is_blocked(self) -> bool:
@@ -45,12 +53,13 @@ def plan_installation(
         finding
         for finding in found
         if isinstance(finding, Missing)
-        and finding.requirement.is_installable(facts)
+        and finding.is_installable
         and ignored.isdisjoint({finding.name, finding.name.lower()})
     ]
     proxy = dict(derived.proxy_variables(context.spec))
     step = packages.install_step(context.node.name, facts, (each.requirement for each in wanted), proxy)
-    return Installation(step, tuple(finding for finding in found if finding not in wanted))
+    remaining = tuple(finding for finding in found if finding not in wanted)
+    return Installation(step, remaining, any(finding.level == "error" for finding in wanted))
 
 
 def with_installation(plan: Plan, step: Step | None) -> Plan:

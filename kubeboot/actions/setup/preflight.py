@@ -9,8 +9,8 @@ from collections.abc import Iterable, Sequence
 from kubeboot import errors
 from kubeboot.actions.machine import membership
 from kubeboot.actions.machine.run_plan import interruptible
-from kubeboot.actions.options import RunOptions
-from kubeboot.actions.setup import member_settings, packages
+from kubeboot.actions.options import PackageOffer, RunOptions
+from kubeboot.actions.setup import endpoint_network, member_settings, packages
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec
@@ -57,7 +57,7 @@ def find_missing_packages(context: PreflightContext, ignored: frozenset[str]) ->
 def require_ready(context: PreflightContext, options: RunOptions, emit: Emit) -> Step | None:
     """Run all checks on this machine, and raise PreflightFailed on errors; a dry run only reports them.
 
-    With `install_packages`, missing packages are installed on a new machine unless it has other errors. It is
+    If the user wants it, missing packages are installed on a new machine unless it has other errors. It is
     then checked again, because some checks need those tools. In a dry run, and on a machine that has passed
     preflight before, the step is returned instead, and the plan must begin with it.
     """
@@ -66,7 +66,8 @@ def require_ready(context: PreflightContext, options: RunOptions, emit: Emit) ->
         return find_missing_packages(context, ignored) if options.install_packages else None
     findings = run_checks(context, ignored)
     installation = packages.plan_installation(context, findings, ignored)
-    if not options.install_packages or installation.step is None:
+    may_install = options.install_packages or installation.is_accepted(options.offer_packages)
+    if not may_install or installation.step is None:
         raise_for_findings(findings, emit, dry=dry)
         return None
     if dry or installation.is_blocked or _is_managed(context):
@@ -104,6 +105,7 @@ def check_without_ip(
     emit: Emit,
     *,
     may_install: bool = False,
+    offer: PackageOffer | None = None,
     emit_errors: bool = False,
 ) -> Step:
     """Run the checks that need no address, and return the step that installs `ip` and other packages.
@@ -113,6 +115,7 @@ def check_without_ip(
     context = _without_address(spec, role, facts, host)
     findings = _run(context, checks.CHECKS_WITHOUT_ADDRESS, ignored)
     installation = packages.plan_installation(context, findings, ignored - {_NO_IP, _NO_IP.lower()})
+    may_install = may_install or installation.is_accepted(offer)
     if may_install and installation.step is not None and not installation.is_blocked:
         return installation.step
     raise_for_findings(installation.remaining if may_install else findings, emit, emit_errors=emit_errors)
@@ -129,7 +132,8 @@ def require_ip(
     if not lacks_ip(facts):
         return facts
     may_install = options.install_packages and not options.dry_run
-    step = check_without_ip(spec, role, facts, host, options.ignore_preflight, emit, may_install=may_install)
+    ignored, offer = options.ignore_preflight, options.offer_packages
+    step = check_without_ip(spec, role, facts, host, ignored, emit, may_install=may_install, offer=offer)
     _install_here(step, options, emit)
     return host.facts()
 
@@ -194,7 +198,8 @@ def run_preflight(spec: ClusterSpec, ignored: frozenset[str]) -> tuple[tuple[Fin
         return _run(_without_address(spec, "control_plane", facts, host), selected, ignored), len(selected)
     member = membership.find(host) if facts.uid == 0 and foreign_cluster.was_set_up(host) else None
     if member is None:
-        node, selected = node_settings.derive(spec, facts, "control_plane"), checks.CHECKS
+        address = endpoint_network.find_address(spec, host, facts)
+        node, selected = node_settings.derive(spec, facts, "control_plane", address), checks.CHECKS
     else:
         stored = member_settings.read_stored(host, member)
         resolved, node = member_settings.resolve(spec, stored, member, host, facts)

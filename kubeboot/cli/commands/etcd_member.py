@@ -91,9 +91,7 @@ def _run(ctx: click.Context, params: dict[str, Any], invitation: EtcdInvitation 
         raise errors.UsageProblem(
             "etcd.external applies only to control planes; this machine will run etcd itself"
         )
-    member_options = EtcdMachineOptions(
-        loaded.spec, invitation, **config_flags.run_fields(params, loaded.run)
-    )
+    member_options = EtcdMachineOptions(loaded.spec, invitation, **config_flags.run_fields(ctx, loaded.run))
     from kubeboot.actions.etcd import member
 
     with command_output.open_output(ctx, dry_run=member_options.dry_run) as emit:

@@ -173,7 +173,7 @@ def _init_options(ctx: click.Context, params: dict[str, Any]) -> InitOptions:
         certificate_key=key,
         etcd=etcd,
         default_conflicts=loaded.default_conflicts,
-        **config_flags.run_fields(params, run),
+        **config_flags.run_fields(ctx, run),
     )
 
 

@@ -122,7 +122,7 @@ def _join_options(ctx: click.Context, params: dict[str, Any]) -> JoinOptions:
         certificate_key=key,
         wait=_DEFAULT_WAIT * timeouts.factor() if wait is None else wait,
         awaits_token=wait is not None,
-        **config_flags.run_fields(params, run),
+        **config_flags.run_fields(ctx, run),
     )
 
 

@@ -9,6 +9,7 @@ from kubeboot import errors
 from kubeboot.actions.backup.contents import Backup
 from kubeboot.actions.machine import affiliation
 from kubeboot.components.cluster import identity
+from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access.connect import ConnectedMachine, Connector, ConnectResult
 from kubeboot.fleet.backup import current, original, settings, survey
@@ -59,7 +60,7 @@ def begin(
     discover.require_same_time(machines.control_planes)
     inventory, first, states = request.options.inventory, machines.first, machines.states
     etcd = fleet_etcd.discover(inventory, machines.connected)
-    data = _find_data(backup, machines, etcd, runner.emit)
+    data = _find_data(backup, request.options.spec, machines, etcd, runner.emit)
     backup, cluster_id = data.backup, identity.choose(first.host)
     running = _find_original(request, data, machines, runner)
     is_new = data.published_id != cluster_id
@@ -101,9 +102,11 @@ def begin(
     return run, factory
 
 
-def _find_data(backup: Backup, machines: Machines, etcd: EtcdMachines | None, emit: Emit) -> _Data:
+def _find_data(
+    backup: Backup, requested: ClusterSpec, machines: Machines, etcd: EtcdMachines | None, emit: Emit
+) -> _Data:
     first = machines.first
-    own = tuple(settings.locate(machine, backup).address for machine in machines.control_planes)
+    own = tuple(settings.locate(machine, backup, requested).address for machine in machines.control_planes)
     has_new_etcd = etcd is not None and all(each.role != "etcd" for each in machines.survivors)
     restores_data = backup.spec.etcd.external is None or has_new_etcd
     if machines.states[first.name].has_settings:

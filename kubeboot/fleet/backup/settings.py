@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from kubeboot import errors
 from kubeboot.actions.backup import contents
 from kubeboot.actions.backup.contents import Backup
+from kubeboot.actions.setup import endpoint_network
 from kubeboot.config import endpoint, own_address, removals
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -30,10 +31,11 @@ def require_same_placement(inventory: Inventory, backup: Backup) -> None:
         )
 
 
-def locate(machine: ConnectedMachine, backup: Backup) -> NodeSettings:
+def locate(machine: ConnectedMachine, backup: Backup, requested: ClusterSpec) -> NodeSettings:
     """Return the name and the address that a new machine will have."""
     spec = up.machine_spec(backup.spec, machine.entry)
-    return settings.resolve_machine(spec, settings.Machine(machine.facts, machine.role))[1]
+    address = endpoint_network.find_address(spec, machine.host, machine.facts, requested=requested)
+    return settings.resolve_machine(spec, settings.Machine(machine.facts, machine.role, None, address))[1]
 
 
 def resolve(request: Request, backup: Backup, control_planes: tuple[str, ...]) -> ClusterSpec:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import socket
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import TypeVar
 
 from kubeboot import errors
+from kubeboot.actions.setup import endpoint_network
 from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec, HostEntry
 from kubeboot.fleet.access import api_address, connect, login
@@ -29,12 +31,18 @@ def require_distinct(given: Sequence[HostEntry]) -> None:
 
 def examine(machines: Sequence[Machine], opener: login.OpenHost) -> tuple[ConnectedMachine, ...]:
     """Read the facts of all machines. Raise unless all are reachable, and no two are the same machine."""
+    with _connect(machines, opener) as connected:
+        return connected
+
+
+@contextlib.contextmanager
+def _connect(machines: Sequence[Machine], opener: login.OpenHost) -> Iterator[tuple[ConnectedMachine, ...]]:
     with connect.connect_all(machines, lambda event: None, opener) as connected:
         if connected.failures:
             raise _login_error(connected.failures)
-    if same := _duplicates(connected.machines, _identity):
-        raise _invalid(f"{_names(same)} are the same machine, {same[0].facts.hostname}", _GIVE_ONCE)
-    return connected.machines
+        if same := _duplicates(connected.machines, _identity):
+            raise _invalid(f"{_names(same)} are the same machine, {same[0].facts.hostname}", _GIVE_ONCE)
+        yield connected.machines
 
 
 def with_hosts(spec: ClusterSpec, given: Sequence[HostEntry], opener: login.OpenHost) -> ClusterSpec:
@@ -43,15 +51,17 @@ def with_hosts(spec: ClusterSpec, given: Sequence[HostEntry], opener: login.Open
     The control planes of a new cluster without workers run workloads.
     """
     logins = {e.name: Access(e.ssh.host, e.ssh.user, e.ssh.port, e.ssh.key_file) for e in given}
-    machines = examine([Machine(name, frozenset(), access) for name, access in logins.items()], opener)
+    listed = [Machine(name, frozenset(), access) for name, access in logins.items()]
+    with _connect(listed, opener) as machines:
+        addresses = [_node_address(spec, machine) for machine in machines]
     if same := _duplicates(machines, _node_name):
         raise _invalid(
             f"{_names(same)} have the same host name, {_node_name(same[0])}, but each Node needs its own",
             _rename_hint(min(reversed(same), key=lambda machine: machine.facts.joined)),
         )
     hosts = tuple(
-        entry.model_copy(update={"name": _node_name(machine), "address": _node_address(spec, machine)})
-        for entry, machine in zip(given, machines, strict=True)
+        entry.model_copy(update={"name": _node_name(machine), "address": address})
+        for entry, machine, address in zip(given, machines, addresses, strict=True)
     )
     is_decided = "single" in spec.model_fields_set or any(machine.facts.joined for machine in machines)
     if not is_decided and all(entry.role != "worker" for entry in given):
@@ -75,12 +85,19 @@ def _node_name(machine: ConnectedMachine) -> str:
 
 
 def _node_address(spec: ClusterSpec, machine: ConnectedMachine) -> str | None:
-    """Return the SSH address if a new Node can use it. Behind NAT, the machine does not have that address."""
+    """Return the SSH address if a new Node can use it. Behind NAT, the machine does not have that address.
+
+    The endpoint's network is preferred to that of the default route. The run then finds the address itself.
+    """
     if machine.facts.joined:
         return None
     is_ipv6, dialled = ":" in spec.networking.service_ranges[0], _ssh_addresses(machine)
     usable = (own for own in machine_addresses(machine.facts) if (":" in own) == is_ipv6)
-    return next((own for own in usable if own in dialled and own != endpoint.virtual_ip(spec)), None)
+    address = next((own for own in usable if own in dialled and own != endpoint.virtual_ip(spec)), None)
+    is_default = address == machine.facts.default_route(6 if is_ipv6 else 4)[1]
+    return (
+        None if is_default and endpoint_network.find_address(spec, machine.host, machine.facts) else address
+    )
 
 
 def _ssh_addresses(machine: ConnectedMachine) -> set[str]:

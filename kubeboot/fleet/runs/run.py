@@ -53,7 +53,7 @@ from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.kube.records import kubeboot_version, unfinished_changes
 from kubeboot.plans import settings, staged_settings
 from kubeboot.preflight import checks
-from kubeboot.preflight.joining import CLONE_CHECKS
+from kubeboot.preflight.joining import CLONE_CHECKS, find_mixed_networks
 from kubeboot.preflight.model import ClusterToJoin, Finding, PreflightContext
 
 Stage = Callable[[Task], str]
@@ -243,6 +243,8 @@ class FleetRun:
         self.results = MachineResults(self.runner.emit)
         self._endpoint_problem = ""
         self.arrivals = NewMachines()
+        self.installs_packages = self.options.install_packages
+        """Also set once the user has accepted the offer to install them."""
         self._installations: dict[str, tuple[Step, Cluster | None]] = {}
         """The step that installs each machine's missing packages, and the cluster used for that check."""
         self._facts: dict[str, Facts] = {each.name: each.facts for each in self.discovered.machines}
@@ -384,10 +386,11 @@ class FleetRun:
     def check_machine(self, task: Task, cluster: Cluster | None) -> None:
         """Run preflight on one machine, and raise PreflightFailed for its errors.
 
-        With --install-packages, a missing package is not an error, and `install_packages` must follow.
+        A missing package is not an error if the run may install it, and `install_packages` must follow.
         """
         findings = self._find_problems(task, cluster)
-        if self.options.install_packages and task.node is not None:
+        self._offer_packages(task, cluster, findings)
+        if self.installs_packages and task.node is not None:
             context, ignored = self.factory.preflight_context(task, task.node, cluster), self.factory.ignored
             installation = packages.plan_installation(context, findings, ignored)
             step, findings = installation.step, installation.remaining
@@ -397,6 +400,12 @@ class FleetRun:
                 self._installations[task.name] = (step, cluster)
                 return
         preflight.raise_for_findings(findings, self.runner.emit, emit_errors=True)
+
+    def _offer_packages(self, task: Task, cluster: Cluster | None, findings: tuple[Finding, ...]) -> None:
+        if (offer := self.options.offer_packages) and task.node is not None:
+            context = self.factory.preflight_context(task, task.node, cluster)
+            if packages.plan_installation(context, findings, self.factory.ignored).is_accepted(offer):
+                self.installs_packages = True
 
     def install_packages(self, task: Task) -> None:
         """Install what a new machine lacks, and check it again with these tools. It must be locked."""
@@ -418,8 +427,8 @@ class FleetRun:
         self.results.fail(failed)
 
     def with_missing_packages(self, task: Task) -> Task:
-        """With --install-packages, return the task with a first step that installs missing packages."""
-        if not self.options.install_packages or task.node is None:
+        """Return the task with a first step that installs missing packages, if the run may do so."""
+        if not self.installs_packages or task.node is None:
             return task
         context = self.factory.preflight_context(task, task.node, self.cluster)
         step = preflight.find_missing_packages(context, self.factory.ignored)
@@ -432,6 +441,9 @@ class FleetRun:
         if "preflight" not in self.factory.skip:
             findings += check_new_machines(task, earlier, self.factory.ignored)
             findings += self._find_missing_proxy(task, cluster)
+            if cluster is None and task.node is not None:
+                planes = (other.node.address for other in earlier if other.node and other.is_control_plane)
+                findings += tuple(find_mixed_networks(task.node, task.machine.host, planes))
         return findings
 
     def _find_missing_proxy(self, task: Task, cluster: Cluster | None) -> tuple[Finding, ...]:
@@ -474,6 +486,7 @@ class FleetRun:
             plan = haproxy.with_all_servers(task.plan, cluster.surroundings.peers)
             task = dataclasses.replace(task, plan=plan)
         with task.machine.keep_connected():
+            has_packages = self.installs_packages
             preview = execute.preview(self.with_missing_packages(task), answers)
             if task.former_addresses:
                 moves.require_no_conflict(preview.steps)
@@ -482,6 +495,8 @@ class FleetRun:
                     self.check_machine(task, cluster)
                 except errors.PreflightFailed as error:
                     return dataclasses.replace(preview, refusal=error)
+                if self.installs_packages and not has_packages:
+                    preview = execute.preview(self.with_missing_packages(task), answers)
         return preview
 
     def _check_identity(self, task: Task, cluster: Cluster | None) -> None:

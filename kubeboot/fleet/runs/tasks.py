@@ -10,7 +10,7 @@ from kubeboot.actions.etcd import member as etcd_member
 from kubeboot.actions.machine import affiliation, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.options import ADMIN_CONF
-from kubeboot.actions.setup import existing_settings, preflight
+from kubeboot.actions.setup import endpoint_network, existing_settings, preflight
 from kubeboot.components.cluster import identity
 from kubeboot.components.etcd import etcd_machine, local_member
 from kubeboot.config import etcd_access
@@ -261,7 +261,7 @@ class TaskFactory:
         spec = self._machine_spec(machine)
         if peer is None and cluster is not None and cluster.facts.control_planes:
             peer = cluster.facts.control_planes[0][0]
-        source = machine.host.route_source(peer) if peer and not machine.entry.address else None
+        source = None if machine.entry.address else _find_address(spec, machine, peer)
         applied = etcd_machine.read_description(machine.view()) if machine.role == "etcd" else None
         found = settings.Machine(
             machine.facts, machine.role, _read_node(machine, cluster), source, is_running, applied
@@ -278,6 +278,15 @@ class TaskFactory:
         return cluster_access.lazy_api(
             machine.host, (SUPER_ADMIN, ADMIN_CONF), server, dialler=machine.host.dial
         )
+
+
+def _find_address(spec: ClusterSpec, machine: ConnectedMachine, peer: str | None) -> str | None:
+    """Return the address that faces the peer, or else the endpoint. A stopped etcd member keeps its own."""
+    if peer:
+        return machine.host.route_source(peer)
+    if machine.role == "etcd" and (member := local_member.find_member(machine.host)):
+        return machine.host.route_source(member.address)
+    return endpoint_network.find_address(spec, machine.host, machine.facts)
 
 
 def _read_node(machine: ConnectedMachine, cluster: Cluster | None) -> settings.ExistingNode | None:

@@ -72,7 +72,7 @@ class NewCluster:
 
     def install_packages(self) -> None:
         """Install what preflight has found missing, and check those machines again."""
-        if self._run.options.install_packages:
+        if self._run.installs_packages:
             self._run.install_all_packages(self._tasks)
             self._require_first_machines()
 

@@ -42,6 +42,7 @@ class RequireIp:
             options.ignore_preflight,
             self.emit,
             may_install=options.install_packages and is_selected and not self.dry_run,
+            offer=options.offer_packages if is_selected else None,
             emit_errors=True,
         )
         packages.lock_and_install(step, machine.host, self.emit)
