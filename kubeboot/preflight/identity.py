@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
+from kubeboot.components.effective.kubelet import read_planned
 from kubeboot.config import addons
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 
@@ -82,8 +83,10 @@ def serving(context: PreflightContext) -> Iterable[Finding]:
 @on_member("skip")
 def cloud_provider(context: PreflightContext) -> Iterable[Finding]:
     """Check for a cloud controller manager, except on joining machines, whose cluster may have one."""
-    waits_for_cloud = ("cloud-provider", "external") in context.node.kubelet_arguments
-    if waits_for_cloud and context.cluster is None and not addons.has_cloud_controller(context.spec):
+    if context.cluster is not None or not context.node.is_node or addons.has_cloud_controller(context.spec):
+        return
+    own_flags = read_planned(context.host, context.spec.kubernetes_version).pairs
+    if dict((*context.node.kubelet_arguments, *own_flags)).get("cloud-provider") == "external":
         yield Finding(
             "CloudProvider",
             "the kubelet waits for a cloud controller manager (cloud-provider: external), but no addon "

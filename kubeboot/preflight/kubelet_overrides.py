@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from kubeboot.components.effective import kubelet as effective_kubelet
 from kubeboot.components.effective.kubelet import FLAG_OF, OWN_FILES, Kubelet
 from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.network import restricted_ports
 from kubeboot.config import node_cidrs
 from kubeboot.config.rules import kubelet_and_proxy
 from kubeboot.host.model import machine_addresses
@@ -59,6 +60,26 @@ def node_name(context: PreflightContext) -> Iterable[Finding]:
             return
 
 
+@on_member("adapt")
+def undeclared_cloud(context: PreflightContext) -> Iterable[Finding]:
+    """Warn if kubeboot restricts the health check ports, because only the user's files mention a cloud."""
+    port, is_restricted = restricted_ports.PROXY_HEALTH_PORT, context.spec.networking.restrict_ports
+    if is_restricted is False or ("tcp", port) not in restricted_ports.ports(context.spec, context.node):
+        return
+    for kubelet, path in _overriding(context, "--cloud-provider"):
+        is_closed = is_restricted or not context.is_managed
+        if path and is_closed and kubelet.flags["--cloud-provider"] == "external":
+            yield Finding(
+                "KubeletOverride-cloud-provider",
+                f"{path} sets --cloud-provider=external, but kubeboot's configuration does not, so port "
+                f"{port} and the gateway's health check ports are closed to the cloud's load balancers, "
+                "unless networking.trustedRanges lists them",
+                "add `{name: cloud-provider, value: external}` to node.kubeletExtraArgs, and apply that file "
+                "with `kubeboot up`, `init` or `join`",
+                "warning",
+            )
+
+
 def _overriding(context: PreflightContext, flag: str) -> Iterator[tuple[Kubelet, str | None]]:
     """Yield the next kubelet if a file overrides kubeboot's flag, or the running one if a file did."""
     if not context.node.is_node:
@@ -102,4 +123,4 @@ def _undo(context: PreflightContext, name: str, path: str | None) -> str:
     return f"remove {name} from {path}" + (f", then run `{_RESTART}`" if context.is_managed else "")
 
 
-CHECKS: tuple[Check, ...] = (node_address, node_name, managed_fields)
+CHECKS: tuple[Check, ...] = (node_address, node_name, undeclared_cloud, managed_fields)
