@@ -167,6 +167,8 @@ def _notes(request: Request) -> Iterator[str]:
         yield "if the endpoint is a single machine, kubectl and new machines fail while it is down"
     if request.download is None:
         yield "the machines' image must contain kubeboot, because --download-url was not given"
+    elif "--install-packages" not in request.common_flags:
+        yield "without --install-packages, the machines' image must contain curl, and Python 3.11 or newer"
     paths = (
         *(artifacts.bundle, artifacts.bundle_key_file, artifacts.directory, artifacts.lock_file),
         *(artifacts.ca_file, artifacts.credentials_file, spec.registry_credentials_file),
