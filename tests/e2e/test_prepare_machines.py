@@ -3,19 +3,22 @@
 Preflight finds every fault on cp-3, and its fixes work. cp-2 has a strict umask and either iptables backend.
 The other machines lack nftables, kmod and openssl, and form a cluster after kubeboot has installed these
 packages. Later, the operator installs containerd and Docker on the workers, and then removes the cluster.
+Finally, the README's command runs on cp-2 and cp-3, which resemble rented servers.
 """
 
 from __future__ import annotations
 
 import json
 import re
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
-from tests.e2e.support import minimal_image, runtimes
+from tests.e2e.support import minimal_image, nat, runtimes
 from tests.e2e.support.debian_packages import RELEASE
+from tests.e2e.support.first_command import Site, use_public_default_route
 from tests.e2e.support.harness import Lab, Machine, await_health, difference, eventually, snapshot
 from tests.e2e.support.kube import kubectl, nodes
 from tests.e2e.support.minimal_image import HOLD_LOCK, IS_WAITING, REMOVED, REPOSITORY, SOURCE, installed
@@ -212,3 +215,41 @@ def test_a_later_docker_keeps_working_through_reset_up_and_down(lab: Lab, cp: Ma
     worker.run("docker", "exec", "canary", "/bin/sleep", "0")
     worker.run("docker", "run", "--rm", "sleep", "/bin/sleep", "0")
     assert worker.run("cat", "/proc/sys/net/ipv4/ip_forward").out == "1\n"
+
+
+@pytest.fixture(scope="module")
+def site(lab: Lab, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+    with nat.workstation(lab) as namespace:
+        yield Site(lab, (lab["cp-2"], lab["cp-3"]), namespace, tmp_path_factory.mktemp("home"))
+
+
+def test_the_readme_command_offers_nftables_and_works_beside_docker(site: Site, tmp_path: Path) -> None:
+    minimal_image.add_repository(tmp_path, *site.machines)
+    for machine, variant in zip(site.machines, ("legacy", "nft"), strict=True):
+        machine.run("apt-get", "-qq", "--yes", "purge", "nftables")
+        machine.run("update-alternatives", "--set", "iptables", f"/usr/sbin/iptables-{variant}")
+        runtimes.install_docker_engine(machine)
+        assert "-P FORWARD DROP" in machine.run("iptables", "-S").out
+    declined = site.up(answers="no\n", code=1)
+    assert "--install-packages" in declined and "--ignore-preflight-errors" not in declined
+    assert site.up(answers="yes\n").count("install them") == 1
+    site.run("verify")
+
+
+def test_the_readme_cluster_outlasts_docker_and_down_removes_its_rules(site: Site) -> None:
+    for machine, action in zip(site.machines, ("restart", "stop"), strict=True):
+        machine.run("systemctl", action, "docker.service")
+    site.run("verify")
+    site.down()
+    for machine in site.machines:
+        rules = machine.run("sh", "-c", "iptables -S; ip6tables -S").out
+        assert "-N DOCKER" in rules and "KUBEBOOT" not in rules
+
+
+def test_the_readme_command_follows_a_private_endpoint_beside_a_public_default_route(site: Site) -> None:
+    for machine in site.machines:
+        use_public_default_route(machine)
+    site.up("--control-plane-endpoint", site.machines[0].address)
+    listed = kubectl(site.machines[0], "get", "nodes", "-o", "wide").split()
+    assert all(machine.address in listed for machine in site.machines)
+    site.run("verify")

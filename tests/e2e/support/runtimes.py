@@ -63,11 +63,17 @@ def install_docker(machine: Machine) -> None:
         machine.run("chmod", "755", path)
     for unit in (component_programs.module_files("cri-dockerd", _MODULE) / "packaging/systemd").iterdir():
         machine.put(f"/etc/systemd/system/{unit.name}", unit.read_bytes())
+    install_docker_engine(machine)
+    machine.run("systemctl", "enable", "--now", "cri-docker.socket")
+
+
+def install_docker_engine(machine: Machine) -> None:
+    """Install and start Debian's Docker with its default firewall rules."""
     machine.put("/etc/docker/daemon.json", json.dumps(_DAEMON).encode())
     copy_packages(machine)
     machine.run("sysctl", "net.ipv4.ip_forward=0")  # as on a new machine, where Docker sets the policy DROP
     install_packages(machine, *PACKAGES)
-    machine.run("systemctl", "enable", "--now", "docker.service", "cri-docker.socket")
+    machine.run("systemctl", "enable", "--now", "docker.service")
 
 
 def configure_docker(machine: Machine) -> None:
