@@ -10,6 +10,9 @@ from kubeboot.config import containerd
 
 RESOLVED_RESOLV_CONF = "/run/systemd/resolve/resolv.conf"
 """The name servers behind the stub of systemd-resolved."""
+OWN_RESOLV_CONF = "/etc/kubernetes/resolv.conf"
+AUTOMATIC_RESOLV_CONFS = ("/etc/resolv.conf", RESOLVED_RESOLV_CONF, OWN_RESOLV_CONF)
+"""The files among which kubeboot chooses the resolv.conf for pods."""
 Role = Literal["control_plane", "worker", "etcd", "load_balancer"]
 ROLES: Mapping[str, Role] = {
     "control-plane": "control_plane",

@@ -8,11 +8,10 @@ import re
 
 from kubeboot import errors, timeouts
 from kubeboot.config import cri, derived, endpoint, memory, node_cidrs, versions
-from kubeboot.config.node import RESOLVED_RESOLV_CONF, NodeSettings, Role
+from kubeboot.config.node import OWN_RESOLV_CONF, RESOLVED_RESOLV_CONF, NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.model import Facts, Nic, is_reachable_by_pods
 
-OWN_RESOLV_CONF = "/etc/kubernetes/resolv.conf"
 CONTROL_PLANE_TAINT = ("node-role.kubernetes.io/control-plane", "", "NoSchedule")
 
 _NAT_RANGES = {
