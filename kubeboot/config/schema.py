@@ -162,8 +162,8 @@ DESCRIPTIONS: Mapping[str, str] = {
     "Hooks.before_reset": "runs before `up` or `down` resets a machine",
     "HostEntry.name": "the name of the machine and its Node",
     "HostEntry.role": "the machine's role",
-    "HostEntry.address": "the address at which other machines reach it; default: the address of its default "
-    "route",
+    "HostEntry.address": "the address at which other machines reach it; default: the address from which it "
+    "reaches the cluster",
     "HostEntry.ssh": "SSH settings",
     "HostEntry.labels": "labels of the machine's Node",
     "HostEntry.taints": "taints of the machine's Node; default: the taints of its role",

@@ -199,7 +199,7 @@ FAULTS = (
         "error",
         "the cluster's API servers",
         all_of(
-            cluster(control_planes=(("10.100.0.11", 6443),)),
+            cluster(control_planes=(("10.100.0.11", 6443), ("192.0.2.11", 6443))),
             host(lambda h: h.dialers.update({("10.100.0.11", 6443): a_socket})),
         ),
     ),
