@@ -22,7 +22,7 @@ from kubeboot.components.adoption.adopted_objects import (
 from kubeboot.components.control_plane import control_plane_pods, static_pod
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes, haproxy_stand_in
-from kubeboot.components.network import restricted_ports
+from kubeboot.components.network import packet_rules, policy_labels, restricted_ports
 from kubeboot.components.node import cleanup
 from kubeboot.components.runtime import containerd as runtime_steps
 from kubeboot.components.upgrade import kubelet_restart, upgrade_steps
@@ -312,7 +312,8 @@ def plan_return(host: str, node: NodeSettings, port: int, undo_list: tuple[tuple
         requires=frozenset({"undo/", *(step.id for step in (*restarted, *resumed))}),
         condition=waits.NodeReady(node.name),
     )
-    opened = (_open_ports(host),) if restricted_ports.SERVICE_STEP in changed else ()
+    opened: tuple[Step, ...] = (_open_ports(host),) if restricted_ports.SERVICE_STEP in changed else ()
+    opened += (_remove_labels(host),) if packet_rules.SERVICE_STEP in changed else ()
     remove_journal = cleanup.EnsureAbsent(
         id=f"{PHASE}/journal",
         title="Remove the journal",
@@ -336,6 +337,16 @@ def _open_ports(host: str) -> Step:
         on=host,
         requires=frozenset({"undo/"}),
         names=(restricted_ports.TABLE[1],),
+    )
+
+
+def _remove_labels(host: str) -> Step:
+    return cleanup.DeleteNftTables(
+        id=f"{PHASE}/policy-labels",
+        title="Stop labelling accepted connections",
+        on=host,
+        requires=frozenset({"undo/"}),
+        names=(policy_labels.TABLE[1],),
     )
 
 

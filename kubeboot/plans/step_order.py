@@ -27,7 +27,6 @@ KUBELET = "kubelet/service"
 HOUSEKEEPING = frozenset(
     {
         "renewal/timer",
-        "packet-rules/service",
         "ports/service",
         "load-balancer/timer",
         "etcd/data-watch",
@@ -35,6 +34,8 @@ HOUSEKEEPING = frozenset(
     }
 )
 """Units that nothing waits for. Each reloads systemd, which would delay the kubelet's start."""
+BEFORE_PODS = frozenset({"packet-rules/service"})
+"""Steps that precede the kubelet, because the connections of its first pods depend on them."""
 READ_FIRST = {
     "control-plane/kube-apiserver": "kubeconfig/super-admin",
     "cluster/kubeboot-config": f"cluster/clusterrolebinding-{rbac.ADMINISTRATORS}",
@@ -69,6 +70,8 @@ def with_common_order(steps: Iterable[Step]) -> tuple[Step, ...]:
 
 def _after(step: Step) -> set[str]:
     first = {READ_FIRST[step.id]} if step.id in READ_FIRST else set()
+    if step.id == KUBELET:
+        return first | BEFORE_PODS
     return first | {KUBELET} if step.id in HOUSEKEEPING else first
 
 

@@ -2,6 +2,7 @@
 # Written by kubeboot. Restores the nftables tables of kube-proxy, flannel and kube-network-policies after a firewall has
 # flushed them. These programs write a whole table only at startup. Without the tables, Services do not work, and
 # NetworkPolicies are not enforced. This script therefore stops a program whose table is gone, and the kubelet restarts it.
+# It also keeps the table that labels accepted connections, with the nft commands in KUBEBOOT_LABEL_RULES.
 #
 #   restore-packet-rules PROGRAM:TABLE...
 set -u
@@ -27,10 +28,21 @@ process() { # PROGRAM
   done
 }
 
+# The agent can also run on a machine whose settings lack it: before they are updated, or until its pod has stopped.
+keep_labels() {
+  case "$writers $tables" in
+    *kube-network-policies*)
+      case $tables in *kubeboot-policy-labels*) ;; *) nft "$KUBEBOOT_LABEL_RULES" ;; esac
+      ;;
+    *kubeboot-policy-labels*) nft delete table inet kubeboot-policy-labels ;;
+  esac
+}
+
 restore() {
   ended= # Each program is stopped at most once in a call.
   while :; do
     tables=$(nft list tables) || return
+    keep_labels
     starting=
     for writer in $writers; do
       program=${writer%:*}

@@ -8,8 +8,9 @@ import re
 import pytest
 
 from kubeboot.components.kubelet.serving import PORT
+from kubeboot.components.network import packet_rules, policy_labels
 from kubeboot.pki import build, pem, profiles
-from tests.e2e.support import bare, benchmark, oidc, shop
+from tests.e2e.support import bare, benchmark, oidc, policy_gap, shop
 from tests.e2e.support.benchmark import PKI
 from tests.e2e.support.harness import (
     TOP,
@@ -196,6 +197,31 @@ def test_an_egress_policy_can_allow_only_dns(cp: Machine) -> None:
         assert reaches(cp, "friend", "stranger"), "responses are still allowed"
 
 
+def has_labels(machine: Machine) -> bool:
+    return policy_labels.TABLE[1] in machine.run("nft", "list", "tables").out
+
+
+def test_an_ingress_policy_leaves_outgoing_connections_alone(lab: Lab, cp: Machine) -> None:
+    worker, delete = lab["worker-1"], ("nft", "delete", "table", *policy_labels.TABLE)
+    lookup = ("timeout", "3", "nslookup", "kubernetes.default.svc.cluster.local")
+    with policy(cp, ONLY_FRIEND):
+        await_admitted(cp, "friend")
+        worker.run(*delete)
+        eventually("the table to return", 10, lambda: has_labels(worker))
+        assert reaches(cp, "server", "guest") and shop.succeeds(cp, "server", *lookup)
+        with policy_gap.connection(cp, worker) as gets_reply:
+            assert gets_reply()
+
+        worker.run("systemctl", "stop", packet_rules.UNIT)
+        worker.run(*delete)
+        assert not reaches(cp, "server", "guest") and not shop.succeeds(cp, "server", *lookup)
+        assert "[ERROR PolicyLabels]" in worker.run("kubeboot", "doctor", check=False).out
+        with policy_gap.connection(cp, worker) as gets_reply:
+            worker.run("systemctl", "start", packet_rules.UNIT)
+            assert reaches(cp, "server", "guest")
+            assert not gets_reply(), "a connection from before both tables can never be labelled"
+
+
 def test_a_policy_survives_restarts_of_the_enforcer_kube_proxy_and_flannel(lab: Lab, cp: Machine) -> None:
     worker, intrusions = lab["worker-1"], []
     with policy(cp, ONLY_FRIEND):
@@ -231,6 +257,7 @@ def test_enforcement_can_be_disabled_after_a_crash_and_enabled_again(lab: Lab, c
             lab["worker-1"].run(*argv)
         cp.run("kubeboot", "init", "--network-policies=false")
         await_admitted(cp, *CLIENTS)
+        eventually("the labels to go", 10, lambda: not has_labels(cp))
         cp.run("kubeboot", "init")
         assert admitted(cp) == CLIENTS, "the stored setting is kept"
         plan = cp.run("kubeboot", "init", "--network-policies=true", "--dry-run")

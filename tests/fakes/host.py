@@ -18,7 +18,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from kubeboot import errors
-from kubeboot.components.network import restricted_ports
+from kubeboot.components.network import network_policies, packet_rules, policy_labels, restricted_ports
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.distributions import PackageManager
 from kubeboot.host.model import (
@@ -45,7 +45,10 @@ class FakeHost(FakeView):
         super().__init__(name, facts)
         self.locks: dict[str, str] = {}
         self.said: dict[str, tuple[str, ...]] = {}
-        self.on_start: dict[str, Callable[[FakeHost], None]] = {restricted_ports.UNIT: _restrict_ports}
+        self.on_start: dict[str, Callable[[FakeHost], None]] = {
+            restricted_ports.UNIT: _restrict_ports,
+            packet_rules.UNIT: _keep_labels,
+        }
         self.changes: list[Change] = []
         self.faults: dict[int | str, Fault] = {}
         self.repository: dict[str, Callable[[FakeHost], None]] = {}
@@ -410,6 +413,12 @@ def _without(found: IptablesTable, gone: IptablesTable) -> IptablesTable:
     chains = tuple(chain for chain in found.chains if chain not in gone.chains)
     rules = (rule for rule in found.rules if rule not in gone.rules and rule.split()[0] not in gone.chains)
     return dataclasses.replace(found, chains=chains, rules=tuple(rules))
+
+
+def _keep_labels(host: FakeHost) -> None:
+    host.nft[:] = [table for table in host.nft if table != policy_labels.TABLE]
+    if b"ExecStartPre" in host.files[packet_rules.UNIT_FILE].data or network_policies.TABLE in host.nft:
+        host.nft.append(policy_labels.TABLE)
 
 
 def _restrict_ports(host: FakeHost) -> None:

@@ -10,7 +10,13 @@ from collections.abc import Iterable, Mapping
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.components.effective import kubelet as effective_kubelet
 from kubeboot.components.load_balancer.haproxy import CONFIG, UNNAMED_SERVERS, health_port
-from kubeboot.components.network import flannel_backends, flannel_routes, packet_rules, pod_addresses
+from kubeboot.components.network import (
+    flannel_backends,
+    flannel_routes,
+    packet_rules,
+    pod_addresses,
+    policy_labels,
+)
 from kubeboot.components.network import network_policies as policies
 from kubeboot.components.network.flannel_backends import VXLAN
 from kubeboot.config import endpoint
@@ -175,7 +181,10 @@ def network_policies(context: DoctorContext) -> Iterable[Finding]:
     if not policies.is_used(context.spec):
         return
     host, name = context.host, policies.NAME
-    has_rules, answers = policies.TABLE in host.nft_tables(), policies.answers(host)
+    tables = host.nft_tables()
+    has_rules, answers = policies.TABLE in tables, policies.answers(host)
+    if has_rules and policy_labels.TABLE not in tables:
+        yield _missing_labels(context)
     if has_rules and not answers:
         refuses = context.spec.network_policies.when_down == "refuse"
         yield Finding(
@@ -191,6 +200,19 @@ def network_policies(context: DoctorContext) -> Iterable[Finding]:
             f"{name} has no rules in nftables, so this machine enforces no NetworkPolicy",
             f"kubectl -n kube-system logs ds/{name}; load its kernel module: modprobe {policies.MODULE}",
         )
+
+
+def _missing_labels(context: DoctorContext) -> Finding:
+    unit = packet_rules.UNIT
+    has_tried = "KUBEBOOT_LABEL_RULES" in context.host.unit(unit).environment
+    return Finding(
+        "PolicyLabels",
+        f"the nftables table {' '.join(policy_labels.TABLE)} is missing, so an ingress policy can also cut "
+        "the outgoing connections of pods on this machine, including DNS",
+        f"sudo systemctl restart {unit}; if nft rejects the table, see `journalctl -n 20 -u {unit}`"
+        if has_tried
+        else context.rerun_command,
+    )
 
 
 def pod_ranges(node: Object) -> tuple[str, ...]:

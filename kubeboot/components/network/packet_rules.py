@@ -2,6 +2,9 @@
 
 kube-proxy, flannel and kube-network-policies write their nftables tables at startup, and afterwards only the
 changes. `systemctl restart nftables` and `nft flush ruleset` remove all tables.
+
+The service also keeps the table of policy_labels.py. No step requires that table, because a kernel may
+reject it.
 """
 
 from __future__ import annotations
@@ -11,7 +14,7 @@ import functools
 from collections.abc import Mapping
 
 from kubeboot import render
-from kubeboot.components.network import flannel, kube_proxy, network_policies
+from kubeboot.components.network import flannel, kube_proxy, network_policies, policy_labels
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, Target, View
@@ -23,13 +26,14 @@ from kubeboot.steps.node_service import NodeService
 SCRIPT = "/usr/local/lib/kubeboot/restore-packet-rules"
 UNIT = "kubeboot-packet-rules.service"
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
+SERVICE_STEP = "packet-rules/service"
 _RESTORER = NodeService(
     purpose="restores packet rules",
     script=SCRIPT,
     service=UNIT,
     script_step="packet-rules/script",
     service_step="packet-rules/unit",
-    start_step="packet-rules/service",
+    start_step=SERVICE_STEP,
 )
 _POD_CGROUPS = "/kubepods"
 
@@ -98,4 +102,6 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     script = render.read("kube-proxy/restore-packet-rules.sh")
     writers = tuple(f"{program}:{table}" for program, table in tables(spec).items())
     kind = functools.partial(EnsurePacketRules, spec=spec, settle=RulesWritten(spec))
-    return _RESTORER.daemon_steps(node.name, script, {"writers": writers}, inputs=writers, kind=kind)
+    labels = policy_labels.rules()
+    values = {"writers": writers, "label_rules": labels, "enforces_policies": network_policies.is_used(spec)}
+    return _RESTORER.daemon_steps(node.name, script, values, inputs=(*writers, labels), kind=kind)

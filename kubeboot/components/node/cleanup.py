@@ -9,7 +9,13 @@ from collections.abc import Sequence
 
 from kubeboot import errors
 from kubeboot.components.load_balancer import keepalived
-from kubeboot.components.network import flannel_backends, handover, restricted_ports
+from kubeboot.components.network import (
+    flannel_backends,
+    handover,
+    packet_rules,
+    policy_labels,
+    restricted_ports,
+)
 from kubeboot.components.runtime.external_runtime import advice
 from kubeboot.config import containerd, cri
 from kubeboot.engine.step import Blocked, Check, Drift, Impact, Ok, Step, Target, View
@@ -105,6 +111,9 @@ def steps(
         EnsureStopped(
             id="sweep/ports", title="Stop restricting internal ports", on=host, unit=restricted_ports.UNIT
         ),
+        EnsureStopped(
+            id="sweep/packet-rules", title="Stop restoring packet rules", on=host, unit=packet_rules.UNIT
+        ),
         handover.RemoveRules(id="sweep/switch", title="Remove temporary routing rules", on=host),
         DeleteNftTables(
             id="sweep/nftables", title="Delete the pod network's nftables tables", on=host, names=tables
@@ -126,6 +135,7 @@ _COMPONENT_TABLES = (
     "flannel-ipv4",
     "flannel-ipv6",
     "kube-network-policies",
+    policy_labels.TABLE[1],
     restricted_ports.TABLE[1],
 )
 NFT_TABLES = (*_COMPONENT_TABLES, "cni_hostport", "cni_plugins_masquerade")

@@ -15,7 +15,7 @@ import pytest
 from kubeboot import render
 from kubeboot.actions.doctor import network
 from kubeboot.components.cluster import addons
-from kubeboot.components.network import network_policies
+from kubeboot.components.network import network_policies, policy_labels
 from kubeboot.components.runtime import containerd
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec, NetworkPolicies
@@ -140,7 +140,7 @@ def test_doctor_reports_broken_policy_enforcement(runs: bool, rules: bool, answe
     if runs:
         host.container_table["n"] = Container("n", "x", name=NAME, pod="p", pid=7)
     if rules:
-        host.nft.append(network_policies.TABLE)
+        host.nft += (network_policies.TABLE, policy_labels.TABLE)
     if answers:
         host.write(network_policies.QUEUES, QUEUE.encode())
     messages = [finding.message for finding in network.network_policies(patient)]

@@ -107,6 +107,7 @@ class Machine:
         path = self.root / "restore"
         path.write_text(render.read("kube-proxy/restore-packet-rules.sh"))
         env = {"PATH": f"{self.root}:{os.environ['PATH']}", "KUBEBOOT_RULES_PATIENCE": str(patience)}
+        env["KUBEBOOT_LABEL_RULES"] = "add table inet labels"
         with (self.root / "said").open("wb") as said:
             self.script = subprocess.Popen(
                 ["sh", str(path), *writers], cwd=self.root, env=env, stdout=said, start_new_session=True
