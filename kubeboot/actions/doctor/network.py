@@ -32,6 +32,7 @@ from kubeboot.preflight.model import Finding
 
 VTEP = "flannel.alpha.coreos.com/backend-data"
 """The Node annotation with the MAC address of flannel's VXLAN device."""
+_ATF_PERM = 0x4
 _SEPARATE = 5
 """The maximum number of separate findings of one kind."""
 
@@ -64,7 +65,8 @@ def tunnel_ports(spec: ClusterSpec) -> str:
 
 def flannel(context: DoctorContext) -> Iterable[Finding]:
     """Check for each other Node that there is a route to its pods and a VXLAN neighbour entry."""
-    others = [node for node in context.nodes if node["metadata"]["name"] != context.name and pod_ranges(node)]
+    nodes = context.fleet_nodes or context.nodes
+    others = [node for node in nodes if node["metadata"]["name"] != context.name and pod_ranges(node)]
     if not others or backend(context) is not VXLAN:
         return
     needed = {VXLAN.device_for(part).name for part in pod_ranges(others[0])}
@@ -118,7 +120,7 @@ def across(context: DoctorContext) -> Iterable[Finding]:
 
 
 def overlay(context: DoctorContext) -> Iterable[Finding]:
-    """Check that every route through flannel.1 has a neighbour entry. This check does not need the API."""
+    """Check that flannel.1's routes and neighbour entries match. This check does not need the API."""
     if backend(context) is not VXLAN:
         return ()
     neighbours = {row[0] for row in _arp(context.host)}
@@ -126,7 +128,13 @@ def overlay(context: DoctorContext) -> Iterable[Finding]:
         network: f"the route to {network} goes through flannel.1, which has no neighbour entry for it"
         for network in sorted(ipv4_routes(context.host) - neighbours)
     }
-    return _findings("Overlay", problems, "flannel.1 has routes but no neighbour entries for")
+    knows_nodes = len(context.fleet_nodes or context.nodes) > 1
+    unrouted = () if knows_nodes else sorted(vxlan_peers(context.host) - ipv4_routes(context.host))
+    missing = {network: f"there is no route to the pod range {network}" for network in unrouted}
+    return (
+        *_findings("Overlay", problems, "flannel.1 has routes but no neighbour entries for"),
+        *_findings("Route", missing, "there is no route to the pod ranges"),
+    )
 
 
 def free_addresses(context: DoctorContext) -> Iterable[Finding]:
@@ -223,6 +231,11 @@ def pod_ranges(node: Object) -> tuple[str, ...]:
 
 def _neighbours(host: HostView) -> frozenset[str]:
     return frozenset(row[3] for row in _arp(host))
+
+
+def vxlan_peers(host: HostView) -> frozenset[str]:
+    """Return the first address of each pod range for which flannel has added a neighbour entry."""
+    return frozenset(row[0] for row in _arp(host) if int(row[2], 16) & _ATF_PERM)
 
 
 def _arp(host: HostView) -> list[list[str]]:
