@@ -32,9 +32,9 @@ _SHA256 = re.compile(r"(?:sha256:)?([0-9a-f]{64})")
     help="write the credentials and user data for machines that boot unattended",
     outputs=("text", "json"),
     examples=(
-        "kubeboot cloud-init --virtual-ip 10.0.0.100       # the image contains kubeboot",
-        "kubeboot cloud-init --config cluster.yaml --download-url URL --download-sha256 SUM",
-        "kubeboot cloud-init --config cluster.yaml --token-ttl 0    # for autoscaling groups",
+        "kubeboot cloud-init --virtual-ip 10.0.0.100 --install-packages    # the image contains kubeboot",
+        "kubeboot cloud-init --config c.yaml --install-packages --download-url URL --download-sha256 SUM",
+        "kubeboot cloud-init --config c.yaml --install-packages --token-ttl 0    # for autoscaling groups",
     ),
 )
 @click.option("--to", default="user-data", show_default=True, metavar="DIR", help="the directory to write to")
