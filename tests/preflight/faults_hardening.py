@@ -3,10 +3,22 @@
 from __future__ import annotations
 
 from kubeboot.config.spec import Argument, NodeOptions, Registry
+from kubeboot.host import commands
+from kubeboot.host.command import Result
 from kubeboot.host.model import Mount, Rule
+from tests.fakes.host import FakeHost
 from tests.preflight.seeds import UNITS, Fault, all_of, facts, host, link_to, listen, mount, put, run, spec
 
+
+def crash_nft(machine: FakeHost) -> None:
+    """End every query for rules with a segmentation fault."""
+    query = commands.nft_blocking_rules()
+    for method in ("nft_blocking_rules", "nft_rules"):
+        vars(machine)[method] = lambda: query.parse_result(Result(-11, b"", b""), machine.name)
+
+
 FAULTS = (
+    Fault("-", "NftCrash", "error", "nftables", host(crash_nft)),
     Fault("-", "Mem", "error", "the control group's limit", put("/sys/fs/cgroup/memory.max", "536870912\n")),
     Fault(
         "-", "NumCPU", "error", "the control group's quota", put("/sys/fs/cgroup/cpu.max", "100000 100000\n")

@@ -59,6 +59,7 @@ def test_an_injected_fault_causes_only_its_own_finding(fault: Fault) -> None:
         "ProxyBypass": {"ProxyRuntime"},
         "ProxyEnvironment": {"ProxyRuntime"},
         "KubeletOverride": {"KubeletExtraArgs"},
+        "NftCrash": {"Unchecked"},
         "CIDRFull": {"CIDRFull"},
         "NodeAddressLost": {"PublicPorts"},
     }
