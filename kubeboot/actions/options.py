@@ -73,6 +73,8 @@ class InitResult(RunResult):
     lacks_pod_network: bool = False
     endpoint_problem: str = ""
     """Why the control plane endpoint does not work, if it was tested."""
+    unchecked: str = ""
+    """Why pod traffic and DNS could not be confirmed."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -104,6 +106,8 @@ class JoinResult(RunResult):
     lacks_pod_network: bool = False
     endpoint_problem: str = ""
     """Why the control plane endpoint does not work, if it was tested."""
+    unchecked: str = ""
+    """Why pod traffic and DNS could not be confirmed."""
 
 
 @dataclasses.dataclass(frozen=True)

@@ -9,6 +9,7 @@ from kubeboot import errors
 from kubeboot.actions.machine import artifact_source, cluster_access, membership, unfinished_repair
 from kubeboot.actions.machine.run_plan import dry_run, run_plan, without_frame
 from kubeboot.actions.options import ADMIN_CONF
+from kubeboot.actions.pod_traffic.check import TrafficCheck
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.kubelet.kubeconfig import PATH
 from kubeboot.components.upgrade import upgrade_steps
@@ -92,6 +93,7 @@ def upgrade_worker(
         run(uncordon)
     if others := upgrade_steps.describe_other_pods(api, node.name):
         emit(Notice("warning", f"kubeboot did not wait for these user-managed pods to be Ready: {others}"))
+    TrafficCheck(cluster.spec, api, emit, kubelet=api).require(node.name, target)
     return NodeUpgradeResult(node.name, version, outcome.changed, outcome.ok)
 
 

@@ -30,6 +30,8 @@ from kubeboot.host.model import (
     Mount,
     PackagedFile,
     PackageUpdates,
+    PodProbe,
+    PodReplies,
     Process,
     RoutingRule,
     Rule,
@@ -272,6 +274,10 @@ class HostTarget(HostView, Protocol):
         """Load an archive of images into Docker."""
         ...
 
+    def probe_pod_network(self, probe: PodProbe) -> PodReplies:
+        """Send packets from a pod's network namespace. A temporary one is gone afterwards."""
+        ...
+
     def run_etcd_tool(self, database: str, argv: tuple[str, ...]) -> str:
         """Run etcdctl or etcdutl of the running member with this database, and return its output."""
         ...
@@ -326,9 +332,10 @@ def write_methods(target: type, view: type) -> frozenset[str]:
 
 HOST_WRITES = write_methods(HostTarget, HostView) - {
     HostTarget.lock.__name__,
+    HostTarget.probe_pod_network.__name__,
     HostTarget.describe_lock_holder.__name__,
 }
-"""The methods that change a machine. Locking does not count as a change."""
+"""The methods that change a machine. Locks and probes do not count as changes."""
 
 
 class CommandFailed(errors.KubebootError):

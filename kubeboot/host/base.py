@@ -16,6 +16,7 @@ from kubeboot.host import (
     neighbours,
     os_updates,
     packages,
+    pod_probe,
     routing,
     scripts,
     selinux,
@@ -39,6 +40,8 @@ from kubeboot.host.model import (
     Link,
     PackagedFile,
     PackageUpdates,
+    PodProbe,
+    PodReplies,
     Process,
     RoutingRule,
     Rule,
@@ -320,6 +323,10 @@ class CommandTarget(CommandView):
     def load_into_docker(self, chunks: Iterable[bytes]) -> None:
         """Stream an archive of images into Docker."""
         self._execute(cri_commands.load_into_docker(), chunks)
+
+    def probe_pod_network(self, probe: PodProbe) -> PodReplies:
+        """Send packets from a pod's network namespace. A temporary one is gone afterwards."""
+        return self._query(pod_probe.send(probe))
 
     def run_etcd_tool(self, database: str, argv: tuple[str, ...]) -> str:
         """Run a program of the running etcd member, and return its output."""

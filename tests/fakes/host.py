@@ -28,11 +28,14 @@ from kubeboot.host.model import (
     Facts,
     Image,
     IptablesTable,
+    PodProbe,
+    PodReplies,
     Process,
     RoutingRule,
     StandaloneContainer,
 )
 from kubeboot.host.os_updates import REBOOT_REQUEST
+from tests.fakes.dns import answer
 from tests.fakes.entries import MODULE_SYSCTLS, Change, Dir, Fault, File, below, digests_of
 from tests.fakes.systemd import full_name
 from tests.fakes.view import FakeView
@@ -280,6 +283,12 @@ class FakeHost(FakeView):
             (name,) = json.load(archive.extractfile("manifest.json") or io.BytesIO())[0]["RepoTags"]
         with self._change("load_into_docker", f"an archive of {name}"):
             self.image_table[name] = Image(name, "")
+
+    def probe_pod_network(self, probe: PodProbe) -> PodReplies:
+        """Everything replies. The data centre's machines follow the packets."""
+        self._reach()
+        answers = dict.fromkeys(probe.name_servers, answer("10.96.0.1"))
+        return PodReplies(("10.244.0.250",), answers, probe.kubelets, ("10.244.0.251",) * probe.neighbour)
 
     def run_etcd_tool(self, database: str, argv: tuple[str, ...]) -> str:
         with self._change("run_etcd_tool", " ".join(argv)):

@@ -16,6 +16,7 @@ from kubeboot.actions.etcd import snapshot as etcd_snapshot
 from kubeboot.actions.machine import cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import EtcdRepairResult, EtcdRestoreOptions
+from kubeboot.actions.pod_traffic.check import TrafficCheck
 from kubeboot.actions.protections import report
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.cluster import foreign_cluster, identity
@@ -76,10 +77,11 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
     record = unfinished or local.new_repair_note(host, RESTORE, path, member)
     revision = local.last_revision(member, unfinished)
     bump = repair.revision_bump(snapshot.revision, revision, time.time())
+    control_plane = _control_plane(host, member, stored, current, (*others, *former), is_new=is_new)
     plan = etcd_plans.plan_restore(
         host.name, member, record, f"kubeboot-{snapshot.sha256[:16]}", has_leader=has_leader,
         revision_bump=bump, nodes=nodes.kept_nodes(current, stored),
-        control_plane=_control_plane(host, member, stored, current, (*others, *former), is_new=is_new),
+        control_plane=control_plane,
     )  # fmt: skip
     if member.control_plane and stored.settings and (cluster_id := identity.read(host)):
         # The snapshot may have no ID, or that of the cluster from which this one was restored.
@@ -113,6 +115,11 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
     for notice in report.reminder(undone):
         emit(notice)
     lost, workers = _stranded_nodes(api, host.name) if api and is_new else ((), ())
+    if api and control_plane and control_plane.spec and control_plane.node:
+        check = TrafficCheck(control_plane.spec, api, emit, absent={*others.values(), *lost, *workers})
+        # An error would invite a second restore, and hide the steps that must follow this one.
+        for error in check.run({control_plane.node.name: target}).failures.values():
+            emit(Notice("warning", f"{error.message}; run `kubeboot up`; if that fails too, {error.hint}"))
     return EtcdRepairResult(
         outcome.changed,
         outcome.ok,

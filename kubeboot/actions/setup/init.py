@@ -19,6 +19,7 @@ from kubeboot.actions.machine import (
 )
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import ADMIN_CONF, InitOptions, InitResult
+from kubeboot.actions.pod_traffic.check import TrafficCheck
 from kubeboot.actions.setup import (
     endpoint_network,
     existing_settings,
@@ -91,7 +92,9 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     # Dedicated load balancers can only join after this command.
     waits = outcome.changed > 0 and not endpoint.runs_haproxy(spec, "load_balancer")
     problem = endpoint_check.check(api, host, spec, emit, waits=waits)
-    return dataclasses.replace(_result(options, node, outcome, api), endpoint_problem=problem)
+    unchecked = TrafficCheck(spec, api, emit, options.skip).require(node.name, target)
+    result = _result(options, node, outcome, api)
+    return dataclasses.replace(result, endpoint_problem=problem, unchecked=unchecked)
 
 
 def _cluster_id(host: LocalView, server: str) -> str:

@@ -22,12 +22,14 @@ from kubeboot.actions.machine import (
 )
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import ADMIN_CONF, JoinOptions, JoinResult
+from kubeboot.actions.pod_traffic.check import TrafficCheck
 from kubeboot.actions.setup import existing_settings, moved_machine, packages, preflight, rejoining_worker
 from kubeboot.actions.setup.cluster_wait import ClusterWait
 from kubeboot.actions.setup.open_firewalls import open_firewalls_if_blocked
 from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Source
 from kubeboot.components.cluster import drill_machine, identity
+from kubeboot.components.kubelet import kubeconfig
 from kubeboot.components.load_balancer import registration
 from kubeboot.components.network import other_pod_network
 from kubeboot.config import endpoint, own_address
@@ -111,7 +113,17 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
         role=options.role,
         lacks_pod_network=has_node and other_pod_network.is_missing(machine.api, machine.spec, name),
         endpoint_problem=problem,
+        unchecked=_traffic_check(machine, local_api, emit).require(name, target) if has_node else "",
     )
+
+
+def _traffic_check(machine: _Machine, api: Api, emit: Emit) -> TrafficCheck:
+    """A worker does not use its own haproxy, whose pod may be taking over from the stand-in just now."""
+    options, kubelet = machine.options, None
+    if options.role == "worker":
+        server = addresses.url(options.host, options.port)
+        kubelet = cluster_access.lazy_api(machine.host, (kubeconfig.PATH,), server)
+    return TrafficCheck(machine.spec, api, emit, options.skip, kubelet)
 
 
 @dataclasses.dataclass(frozen=True)

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from kubeboot.preflight.model import Finding
 
 DEAD_ENDPOINT = "the control plane endpoint does not work yet; see the warning above"
+_UNCONFIRMED = "pod traffic and DNS are not confirmed"
 _INSTALL_NETWORK = "install your pod network now: the Node will then become Ready"
 _PRINT_JOIN_COMMAND = "sudo kubeboot token create --print-join-command"
 
@@ -24,6 +25,8 @@ _PRINT_JOIN_COMMAND = "sudo kubeboot token create --print-join-command"
 def format_init_result(result: InitResult, terminal: Terminal, now: datetime.datetime) -> str:
     """Format the next steps after init. The join commands follow on stdout."""
     headline = "the cluster needs a pod network" if result.lacks_pod_network else "the cluster is ready"
+    if result.unchecked and not result.lacks_pod_network:
+        headline = f"the cluster is set up, but {_UNCONFIRMED}"
     if result.endpoint_problem:
         headline = f"the cluster is set up, but its endpoint {result.endpoint} does not work yet"
     lines = [
@@ -85,12 +88,17 @@ def init_data(result: InitResult) -> dict[str, Any]:
         "tokenExpires": to_rfc3339(result.token_expires),
         "lacksPodNetwork": result.lacks_pod_network,
         **endpoint_data(result.endpoint_problem),
+        **_unchecked_data(result.unchecked),
     }
 
 
 def endpoint_data(problem: str) -> dict[str, str]:
     """Return the JSON field for a control plane endpoint that does not work."""
     return {"endpointProblem": problem} if problem else {}
+
+
+def _unchecked_data(reason: str) -> dict[str, str]:
+    return {"podTrafficUnchecked": reason} if reason else {}
 
 
 def to_rfc3339(when: datetime.datetime | None) -> str | None:
@@ -108,6 +116,8 @@ def format_join_result(result: JoinResult, terminal: Terminal) -> str:
             ["", terminal.paint("bold", f"{name} now balances requests to {cluster}'s API servers")]
         )
     state = " without a pod network" if result.lacks_pod_network else ", and it is Ready"
+    if result.unchecked and not result.lacks_pod_network:
+        state = f", but {_UNCONFIRMED}"
     headline = terminal.paint("bold", f"{name} is a node of {cluster}{state}")
     missing = [_INSTALL_NETWORK, ""] if result.lacks_pod_network else []
     return "\n".join(
@@ -127,6 +137,7 @@ def join_data(result: JoinResult) -> dict[str, Any]:
         "etcdMembers": result.voters or None,
         "lacksPodNetwork": result.lacks_pod_network,
         **endpoint_data(result.endpoint_problem),
+        **_unchecked_data(result.unchecked),
     }
 
 

@@ -1,4 +1,4 @@
-"""The outcome of each machine, emitted once, when the machine is finished."""
+"""The outcome of each machine, emitted when the machine is finished, and again if it is revoked."""
 
 from __future__ import annotations
 
@@ -59,6 +59,12 @@ class MachineResults:
         """Add the errors of machines that failed."""
         for name, error in errors_by_name.items():
             self.add(failure(name, error))
+
+    def revoke(self, errors_by_name: Mapping[str, errors.KubebootError]) -> None:
+        """Report machines as failed, even if they have been reported as finished."""
+        with self._lock:
+            self._finished -= errors_by_name.keys()
+        self.fail(errors_by_name)
 
     def skip(self, names: Iterable[str], why: str) -> None:
         """Report machines that are not finished as skipped."""

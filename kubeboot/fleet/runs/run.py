@@ -245,6 +245,8 @@ class FleetRun:
         self.arrivals = NewMachines()
         self.installs_packages = self.options.install_packages
         """Also set once the user has accepted the offer to install them."""
+        self.nodes: dict[str, ConnectedMachine] = {}
+        """The machines that this run has planned or set up, by the names of their Nodes."""
         self._installations: dict[str, tuple[Step, Cluster | None]] = {}
         """The step that installs each machine's missing packages, and the cluster used for that check."""
         self._facts: dict[str, Facts] = {each.name: each.facts for each in self.discovered.machines}
@@ -356,7 +358,12 @@ class FleetRun:
             return self.factory.set_up_etcd(machine, self.etcd)
         task = self.factory.join(machine, cluster)
         self._facts[machine.name] = machine.facts
+        self._note_node(task)
         return task
+
+    def _note_node(self, task: Task) -> None:
+        if task.node is not None and task.node.is_node:
+            self.nodes[task.node.name] = task.machine
 
     def plan_etcd_machines(self, cluster: Cluster) -> dict[str, Task]:
         """Return a task for each dedicated etcd machine."""
@@ -518,6 +525,7 @@ class FleetRun:
 
     def run_task(self, task: Task, stage: str, *, last: bool = True) -> None:
         """Run one task. `last`: the machine is finished afterwards."""
+        self._note_node(task)
         self.results.add(self.runner.run(task, stage), last=last)
 
     def join_all(self, tasks: Mapping[str, Task]) -> None:

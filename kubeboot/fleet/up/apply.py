@@ -18,7 +18,7 @@ from kubeboot.fleet.ipv6 import apply as add_ipv6
 from kubeboot.fleet.ipv6 import begin as ipv6
 from kubeboot.fleet.network_switch import apply as network_switch
 from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.fleet.runs import health, workers
+from kubeboot.fleet.runs import health, pod_traffic, workers
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.results import run_started
 from kubeboot.fleet.runs.run import FleetRun, check_request, discover_cluster
@@ -89,6 +89,7 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
                     update.save_inventory()
             health.report_missing_network(run)
             run.check_endpoint()
+            pod_traffic.check(run)
         return run.finish(start)
 
 

@@ -9,7 +9,7 @@ from kubeboot.engine.events import Emit
 from kubeboot.fleet.access import login
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.options import FleetResult, UpgradeOptions
-from kubeboot.fleet.runs import staged_run
+from kubeboot.fleet.runs import pod_traffic, staged_run
 from kubeboot.fleet.runs.purpose import UPGRADE, UPGRADE_ROLLBACK, Purpose
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.upgrade import begin
@@ -51,7 +51,9 @@ def _run_stages(
         next_upgrade = start(run)
         upgrade = ClusterUpgrade(run, staged_run.plan_tasks(run, "KB_UPGRADE"), next_upgrade, options)
         upgrade.check()
-        has_next = upgrade.run(upgrade.stages(), locks) and bool(next_upgrade.later)
+        has_next = (
+            upgrade.run(upgrade.stages(), locks) and pod_traffic.check(run) and bool(next_upgrade.later)
+        )
         if has_next and run.runner.stop.is_set():
             raise errors.Interrupted(
                 f"the upgrade to {next_upgrade.later[-1]} was interrupted; the control plane "

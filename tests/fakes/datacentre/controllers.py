@@ -9,6 +9,7 @@ from typing import Any
 from cryptography import x509
 
 from kubeboot.pki import build, inspect, pem, profiles, tokens
+from tests.fakes.datacentre import pod_probe
 from tests.fakes.datacentre.api_server import ApiServer
 from tests.fakes.datacentre.kubelet import Kubelet, status_of_pod
 from tests.fakes.datacentre.programs import Crash, Program, read_kubeconfig
@@ -101,6 +102,7 @@ class ControllerManager(Program):
             )
             store.ensure("v1", "ServiceAccount", {"name": "default", "namespace": namespace})
         self._watch_nodes(store)
+        pod_probe.publish_endpoints(store)
         self._sign_requests(store)
         _sign_tokens(store)
         _run_workloads(store)

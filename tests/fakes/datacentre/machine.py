@@ -26,6 +26,8 @@ from kubeboot.host.model import (
     Link,
     Listener,
     Nic,
+    PodProbe,
+    PodReplies,
     Process,
     StandaloneContainer,
     Stat,
@@ -33,7 +35,7 @@ from kubeboot.host.model import (
 from kubeboot.kube.clients.http import Endpoint
 from kubeboot.steps.restarts import KUBELET_UNIT, MANIFEST_DIR
 from tests.fakes import blackholes
-from tests.fakes.datacentre import pod_network
+from tests.fakes.datacentre import pod_network, pod_probe
 from tests.fakes.datacentre.api_server import ApiServer
 from tests.fakes.datacentre.controllers import ControllerManager
 from tests.fakes.datacentre.etcd import DATABASE, LOG, Etcd
@@ -457,6 +459,10 @@ class Machine(FakeHost):
             return _name_server(f"{address.rpartition('.')[0]}.1")
         peer = None if self.centre.owner(address) else pod_network.find_peer(self, address, port)
         return self.centre.connect(self, peer.address if peer else address, port)
+
+    def probe_pod_network(self, probe: PodProbe) -> PodReplies:
+        self._reach()
+        return pod_probe.send(self, probe)
 
     def reboot(self) -> None:
         with self._change("reboot", "machine"):

@@ -1,0 +1,120 @@
+"""The pods and Nodes that a pod should reach, as far as the command's credentials may read them."""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+from collections.abc import Collection, Iterator, Mapping, Sequence
+
+from kubeboot.components.network import coredns
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
+from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
+from kubeboot.steps import waits
+
+_SAMPLE = 3
+"""The number of other Nodes that one Node tests, so that the cost grows linearly with the cluster."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Node:
+    """A Node. `tunnels` has the addresses of its flannel devices."""
+
+    name: str
+    address: str = ""
+    tunnels: tuple[str, ...] = ()
+    is_ready: bool = True
+    lacks_network: bool = False
+    is_control_plane: bool = False
+
+
+@dataclasses.dataclass(frozen=True)
+class Target:
+    """An address in the pod network, and its Node."""
+
+    address: str
+    node: str
+
+
+class Survey:
+    """The cluster at one moment. `absent` names the Nodes that are not expected to work.
+
+    A join token may read Nodes but no pods, and a kubelet may read Endpoints but only its own Node. So a
+    worker passes its kubelet's client as `kubelet`.
+    """
+
+    def __init__(
+        self, api: ApiView, kubelet: ApiView | None, own: Collection[str], absent: Collection[str]
+    ) -> None:
+        self._api = api
+        pods = list(_read_endpoints(kubelet) if kubelet else _read_pods(api))
+        self.nodes = _read_nodes(api, own, [pod.node for pod in pods])
+        self._usable = {name for name, node in self.nodes.items() if node.is_ready and name not in absent}
+        self._pods = [pod for pod in pods if pod.node in self._usable]
+
+    @property
+    def has_starting_pod(self) -> bool:
+        """Whether a DNS pod has a working Node, and is not Ready yet."""
+        return any(not pod.address for pod in self._pods)
+
+    def dns_pods(self, node: str) -> tuple[Target, ...]:
+        """Return the Ready DNS pods on this Node and on a few others."""
+        ready = [pod for pod in self._pods if pod.address]
+        chosen = {node, *sorted({pod.node for pod in ready} - {node})[:_SAMPLE]}
+        return tuple(pod for pod in ready if pod.node in chosen)
+
+    def tunnels(self, node: str) -> tuple[Target, ...]:
+        """Return flannel's devices on a few other Nodes, preferably on those with DNS pods."""
+        others = [each for each in self._preferred if each.name != node][:_SAMPLE]
+        return tuple(Target(address, each.name) for each in others for address in each.tunnels)
+
+    @functools.cached_property
+    def _preferred(self) -> Sequence[Node]:
+        with_dns = {pod.node for pod in self._pods if pod.address}
+        nodes = (self.nodes[name] for name in sorted(self._usable))
+        ordered = sorted(nodes, key=lambda each: (each.name not in with_dns, not each.is_control_plane))
+        return ordered[: _SAMPLE + 1]
+
+    @functools.cached_property
+    def may_have_policies(self) -> bool:
+        """Whether a NetworkPolicy may isolate the DNS pods. The probe matches no selector of a policy."""
+        try:
+            return bool(self._api.list("networking.k8s.io/v1", "NetworkPolicy", coredns.NAMESPACE))
+        except ApiAccessDenied:
+            return True
+
+
+def _read_pods(api: ApiView) -> Iterator[Target]:
+    """Yield the addresses of the DNS pods. That of a pod which is not Ready is empty."""
+    for pod in api.list("v1", "Pod", coredns.NAMESPACE, coredns.LABELS):
+        spec = pod.get("spec", {})
+        if waits.has_ended(pod) or "deletionTimestamp" in pod["metadata"] or spec.get("hostNetwork"):
+            continue
+        entries = pod["status"].get("podIPs", ()) if waits.is_ready(pod) else [{"ip": ""}]
+        yield from (Target(entry["ip"], spec.get("nodeName", "")) for entry in entries)
+
+
+def _read_endpoints(api: ApiView) -> Iterator[Target]:
+    for subset in (api.get("v1", "Endpoints", "kube-dns", coredns.NAMESPACE) or {}).get("subsets") or ():
+        yield from (Target(each["ip"], each.get("nodeName", "")) for each in subset.get("addresses", ()))
+        yield from (Target("", each.get("nodeName", "")) for each in subset.get("notReadyAddresses", ()))
+
+
+def _read_nodes(api: ApiView, own: Collection[str], with_dns: Collection[str]) -> Mapping[str, Node]:
+    try:
+        return {node.name: node for node in api.list("v1", "Node", keep=_summarize)}
+    except ApiAccessDenied:
+        found = {name: _summarize(node) for name in own if (node := api.get("v1", "Node", name))}
+        return {name: Node(name) for name in with_dns if name} | found
+
+
+def _summarize(node: Object) -> Node:
+    spec, addresses = node.get("spec", {}), node.get("status", {}).get("addresses", ())
+    ranges = spec.get("podCIDRs") or filter(None, [spec.get("podCIDR")])
+    return Node(
+        node["metadata"]["name"],
+        next((each["address"] for each in addresses if each["type"] == "InternalIP"), ""),
+        tuple(each.partition("/")[0] for each in ranges),
+        waits.is_ready(node),
+        waits.lacks_network(node),
+        CONTROL_PLANE_LABEL in (node["metadata"].get("labels") or {}),
+    )
