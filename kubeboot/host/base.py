@@ -226,6 +226,10 @@ class CommandView(abc.ABC):
         """nftables' chains."""
         return self._query(commands.nft_chains())
 
+    def nft_rules(self) -> tuple[Rule, ...]:
+        """Return all rules of nftables."""
+        return self._query(commands.nft_rules())
+
     def nft_blocking_rules(self) -> tuple[Rule, ...]:
         """nftables' rules that drop or reject."""
         return self._query(commands.nft_blocking_rules())
