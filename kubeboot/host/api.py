@@ -30,8 +30,6 @@ from kubeboot.host.model import (
     Mount,
     PackagedFile,
     PackageUpdates,
-    PodProbe,
-    PodReplies,
     Process,
     RoutingRule,
     Rule,
@@ -40,6 +38,7 @@ from kubeboot.host.model import (
     Stat,
     Unit,
 )
+from kubeboot.host.pod_packets import PodProbe, PodReplies
 
 PRIORITY: ContextVar[float] = ContextVar("urgency", default=float("inf"))
 """Seconds of work that wait for this thread's commands. When channels are scarce, the highest value goes

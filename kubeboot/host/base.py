@@ -40,8 +40,6 @@ from kubeboot.host.model import (
     Link,
     PackagedFile,
     PackageUpdates,
-    PodProbe,
-    PodReplies,
     Process,
     RoutingRule,
     Rule,
@@ -49,6 +47,7 @@ from kubeboot.host.model import (
     StandaloneContainer,
     Unit,
 )
+from kubeboot.host.pod_packets import PodProbe, PodReplies
 
 T = TypeVar("T")
 

@@ -248,33 +248,6 @@ class Process:
 
 
 @dataclasses.dataclass(frozen=True)
-class PodProbe:
-    """Packets to send from a pod's network namespace, each of which waits `seconds` for its reply."""
-
-    query: bytes
-    name_servers: tuple[str, ...]
-    seconds: float
-    plugin: str = ""
-    """The CNI plugin that attaches a temporary namespace with `config`. If empty, a running pod's is used."""
-    config: str = ""
-    kubelets: tuple[str, ...] = ()
-    """Addresses at which to connect to the kubelet's port."""
-    neighbour: bool = False
-    """Whether to connect to a second temporary namespace."""
-
-
-@dataclasses.dataclass(frozen=True)
-class PodReplies:
-    """The addresses of a probe's namespace, and those that replied. `obstacle`: why nothing was sent."""
-
-    sources: tuple[str, ...] = ()
-    answers: Mapping[str, bytes] = dataclasses.field(default_factory=dict)
-    kubelets: tuple[str, ...] = ()
-    neighbours: tuple[str, ...] = ()
-    obstacle: str = ""
-
-
-@dataclasses.dataclass(frozen=True)
 class PackageUpdates:
     """The packages that an upgrade would install. `problem`: why some repository could not be read."""
 

@@ -6,7 +6,7 @@ import base64
 from importlib import resources
 
 from kubeboot.host.command import NOT_FOUND_STATUS, Query
-from kubeboot.host.model import PodProbe, PodReplies
+from kubeboot.host.pod_packets import PodProbe, PodReplies
 
 
 def send(probe: PodProbe) -> Query[PodReplies]:

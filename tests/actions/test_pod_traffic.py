@@ -7,7 +7,8 @@ import functools
 
 import pytest
 
-from kubeboot.host.model import Chain, PodProbe, PodReplies
+from kubeboot.host.model import Chain
+from kubeboot.host.pod_packets import PodProbe, PodReplies
 from tests.fakes.datacentre import pod_probe
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
 from tests.fakes.datacentre.machine import Machine

@@ -28,13 +28,12 @@ from kubeboot.host.model import (
     Facts,
     Image,
     IptablesTable,
-    PodProbe,
-    PodReplies,
     Process,
     RoutingRule,
     StandaloneContainer,
 )
 from kubeboot.host.os_updates import REBOOT_REQUEST
+from kubeboot.host.pod_packets import PodProbe, PodReplies
 from tests.fakes.dns import answer
 from tests.fakes.entries import MODULE_SYSCTLS, Change, Dir, Fault, File, below, digests_of
 from tests.fakes.systemd import full_name

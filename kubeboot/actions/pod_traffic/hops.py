@@ -16,7 +16,7 @@ from kubeboot.components.kubelet import serving
 from kubeboot.components.network import coredns
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostTarget
-from kubeboot.host.model import PodProbe, PodReplies
+from kubeboot.host.pod_packets import PodProbe, PodReplies
 from kubeboot.kube.clients import dns
 from kubeboot.kube.objects.names import shortened
 

@@ -26,12 +26,11 @@ from kubeboot.host.model import (
     Link,
     Listener,
     Nic,
-    PodProbe,
-    PodReplies,
     Process,
     StandaloneContainer,
     Stat,
 )
+from kubeboot.host.pod_packets import PodProbe, PodReplies
 from kubeboot.kube.clients.http import Endpoint
 from kubeboot.steps.restarts import KUBELET_UNIT, MANIFEST_DIR
 from tests.fakes import blackholes

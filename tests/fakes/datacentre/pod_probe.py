@@ -7,7 +7,7 @@ import zlib
 from typing import TYPE_CHECKING, Any
 
 from kubeboot.components.network import cni_config
-from kubeboot.host.model import PodProbe, PodReplies
+from kubeboot.host.pod_packets import PodProbe, PodReplies
 from tests.fakes.datacentre import pod_network
 from tests.fakes.datacentre.store import Store, name_of
 from tests.fakes.dns import answer
