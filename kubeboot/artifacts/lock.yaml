@@ -75,11 +75,11 @@ releases:
     runc: v1.5.4 # release
     cri-tools: v1.37.0 # release; its compatibility matrix covers Kubernetes 1.27 and later
     cni-plugins: v1.10.0 # release
-    flannel-cni-plugin: v1.10.0-flannel1 # manifest: kube-flannel.yml of flannel v0.28.11
+    flannel-cni-plugin: v1.9.1-flannel1 # manifest: kube-flannel.yml of flannel v0.28.4
     flannel: v0.28.11 # manifest: kube-flannel.yml
     haproxy: "3.0.28" # in use; 3.0 is a long-term series
     keepalived: "2.3.4" # in use
-    kube-network-policies: v1.1.1 # manifest: see `known`
+    kube-network-policies: v1.1.1 # manifest: see `known`; components/network/policy_labels.py depends on its rules
   "1.38":
     <<: *default
     kubernetes: v1.38.0-rc.0 # release; no evidence of v1.38.0 was found

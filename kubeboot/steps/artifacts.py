@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+from kubeboot.artifacts import lowered_pins
 from kubeboot.artifacts.api import CHUNK, Binary, Catalog, Image, Source
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.config import containerd
@@ -64,7 +65,7 @@ class EnsureBinary(Step):
             return Blocked(f"{self.binary.path} is a directory", "move or rename the directory")
         if self.is_shared:
             return Ok()
-        if stat.kind != "file" or not self.is_current(view.host):
+        if stat.kind != "file" or not (self.is_current(view.host) or has_newer(view.host, self.binary)):
             return Drift(f"replace {self.binary.path} with {release}", "change")
         modes = files.describe_mode_drift(stat, 0o755, "root:root")
         return Drift(f"{self.binary.path}: {modes}", "change", no_impact=True) if modes else Ok()
@@ -80,6 +81,9 @@ class EnsureBinary(Step):
         return host.sha256(self.binary.path) == self.binary.sha256
 
     def apply(self, target: Target, values: Values) -> None:
+        if has_newer(target.host, self.binary):
+            target.host.chmod(self.binary.path, 0o755)
+            return
         if self.reader and not self.is_current(target.host):
             self.reader.prepare_restart(target)
         staged = last_working.staged_path(self.binary.sha256)
@@ -87,6 +91,14 @@ class EnsureBinary(Step):
             target.host.copy_file(staged, self.binary.path, self.binary.sha256)
         else:
             target.host.put(self.binary.path, self.source.binary(self.binary), self.binary.sha256, 0o755)
+
+
+def has_newer(host: HostView, binary: Binary) -> bool:
+    """Return whether the machine has an intact, newer version of the binary from an earlier kubeboot."""
+    stat = host.stat(binary.path) if lowered_pins.is_lowered(binary) else None
+    if stat is None or stat.kind != "file" or (installed := host.sha256(binary.path)) == binary.sha256:
+        return False
+    return any(each.fingerprint == installed for each in journal.read_written(host).get(binary.path, ()))
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

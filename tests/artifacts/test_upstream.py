@@ -69,7 +69,7 @@ def test_all_artifacts_are_cached_after_verify(user: User) -> None:
 def test_the_flannel_plugin_is_extracted_from_its_image(user: User) -> None:
     stock = user.stock()
     binary = stock.catalog().binary("cni-flannel")
-    name = "ghcr.io/flannel-io/flannel-cni-plugin:v1.10.0-flannel1"
+    name = "ghcr.io/flannel-io/flannel-cni-plugin:v1.9.1-flannel1"
     assert b"".join(stock.binary(binary)) == f"flannel of {name} for amd64".encode()
 
 

@@ -14,7 +14,7 @@ from tests.e2e.sites.content import pinned_release
 EXCEPTIONS: Mapping[tuple[str, str, str], str] = {
     (
         "cni-flannel",
-        "v1.10.0-flannel1",
+        "v1.9.1-flannel1",
         "v0.9.1",
     ): "only its predecessor is a Go module",
     ("kube-network-policies", "v1.1.1", "v0.8.0"): "later releases are not in the Go module registry",
@@ -31,7 +31,7 @@ EXCEPTIONS: Mapping[tuple[str, str, str], str] = {
     ("coredns", "v1.12.1", "v1.14.7"): "the lab builds one CoreDNS for all Kubernetes minors",
     ("coredns", "v1.12.0", "v1.14.7"): "the lab builds one CoreDNS for all Kubernetes minors",
     ("pause", "3.10", "3.10.1"): "the lab's pause is its own C program",
-    ("headlamp", "v0.46.0", ""): "it is not in the Go module registry, so no test runs it",
+    ("headlamp", "v0.45.0", ""): "it is not in the Go module registry, so no test runs it",
 }
 """The reason for each difference, keyed by name, shipped version and the lab's version."""
 _NAMES = {"vlagent": "victoria-logs"}

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from kubeboot import errors
 from kubeboot.artifacts.api import Catalog
-from kubeboot.components.optional_addons import apply, dependencies, removal
+from kubeboot.components.optional_addons import apply, dependencies, newer_images, removal
 from kubeboot.components.optional_addons.apply import RequireApplicable
 from kubeboot.components.optional_addons.dependencies import Kind, Predecessor
 from kubeboot.components.optional_addons.health_check import AddonWorks
@@ -120,6 +120,7 @@ def _steps(
     has_secrets = addon.shown_options(options) != addon.options(options)
     applied = _object_steps(group, objects, begin.id, secret=has_secrets)
     applied = _accepting(applied, earlier_workloads(addon, spec, names))
+    applied = applied if addon.own else tuple(map(newer_images.keep, applied))
     pruned = DeleteObjects(
         id=f"{group}/delete",
         title=f"Delete obsolete objects of {addon.name}",

@@ -8,6 +8,7 @@ import json
 import re
 from collections.abc import Iterator, Mapping
 
+from kubeboot.artifacts import lowered_pins
 from kubeboot.artifacts.api import LATER_BINARIES, Binary, Catalog, Image, Source
 from kubeboot.components.cluster import addons
 from kubeboot.components.node import drain
@@ -23,7 +24,7 @@ from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
 from kubeboot.kube.objects.cluster import kubelet_version
 from kubeboot.kube.objects.names import full_name, shortened
 from kubeboot.kube.records.upgrade_record import CORDONED, held_until
-from kubeboot.steps import waits
+from kubeboot.steps import artifacts, waits
 
 # The catalogs of the old version, which allow a rollback without a bundle or a download.
 
@@ -68,11 +69,14 @@ def read_installed(host: HostView, version: str, wanted: Catalog) -> Catalog:
 
     Images of earlier versions and of the wanted version may be present too. A running image is preferred,
     then a pinned one; the wanted image is used only if there is no other. Likewise, a wanted executable is
-    used if none is installed at its path, because an adopted machine has containerd elsewhere.
+    used if none is installed at its path, because an adopted machine has containerd elsewhere. So is one
+    with a lowered pin, of which each machine keeps its own version.
     """
     binaries = tuple(
         Binary(binary.name, version, sha256, stat.size, binary.path)
-        if (sha256 := host.sha256(binary.path)) and (stat := host.stat(binary.path))
+        if not lowered_pins.is_lowered(binary)
+        and (sha256 := host.sha256(binary.path))
+        and (stat := host.stat(binary.path))
         else binary
         for binary in wanted.binaries
         if binary.name not in LATER_BINARIES  # these may differ between machines, so a rollback keeps them
@@ -125,6 +129,8 @@ class StageBinaries(Step):
         for binary in self.binaries:
             if binary.name == crictl.NAME and crictl.is_user_managed(host, binary.path):
                 continue
+            if artifacts.has_newer(host, binary):
+                continue
             current = host.sha256(binary.path) or ""
             sums = (current, binary.sha256) if current else (binary.sha256,)
             if current != binary.sha256 and any(
@@ -171,7 +177,7 @@ class UnpinImages(Step):
         """Return the old pinned images, except the pause image that an adopted containerd is set to use."""
         repositories = {_repository(name) for name in self.images}
         kept = re.findall(r"[^'\"\s]+", host.runtime_config()) if host.stat(containerd.KEPT) else ()
-        used = {*self.images, *kept}
+        used = {*self.images, *map(lowered_pins.ADDON_IMAGES.get, self.images), *kept}
         return tuple(
             image.name
             for image in host.images()

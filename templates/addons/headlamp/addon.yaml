@@ -1,6 +1,6 @@
 title: a dashboard in the browser
 images: # The comments give the evidence for each release, as in kubeboot/artifacts/lock.yaml.
-  server: ghcr.io/headlamp-k8s/headlamp:v0.46.0 # in use
+  server: ghcr.io/headlamp-k8s/headlamp:v0.45.0 # in use
 alias: dashboard
 login: headlamp/viewer
 page: /api/v1/namespaces/headlamp/services/headlamp:80/proxy/

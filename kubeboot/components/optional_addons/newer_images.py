@@ -1,0 +1,46 @@
+"""Keeps a built-in addon's workload from being downgraded to an image whose pin was lowered."""
+
+from __future__ import annotations
+
+import copy
+import dataclasses
+from typing import Any
+
+from kubeboot.artifacts.lowered_pins import ADDON_IMAGES
+from kubeboot.components.optional_addons.apply import EnsureWorkload
+from kubeboot.engine.step import Check, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.records.addon_records import ObjectKey
+
+
+def keep(step: Step) -> Step:
+    """Return the step, or its replacement if it applies a workload with such an image."""
+    if isinstance(step, EnsureWorkload) and any(c["image"] in ADDON_IMAGES for c in _containers(step.obj)):
+        return EnsureWithoutDowngrade(
+            **{each.name: getattr(step, each.name) for each in dataclasses.fields(step)}
+        )
+    return step
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureWithoutDowngrade(EnsureWorkload):
+    """Applies a workload with the higher version of an image, if it already has that version."""
+
+    def _compare(self, view: View, obj: Object) -> Check:
+        return super()._compare(view, self._effective(view.api))
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.api.apply(self._effective(target.api))
+
+    def _effective(self, api: ApiView) -> Object:
+        live, obj = api.get(*ObjectKey.of(self.obj)), copy.deepcopy(self.obj)
+        running = {container["image"] for container in _containers(live)} if live else set()
+        for container in _containers(obj):
+            if (newer := ADDON_IMAGES.get(container["image"])) in running:
+                container["image"] = newer
+        return obj
+
+
+def _containers(workload: Object) -> list[dict[str, Any]]:
+    return list(workload["spec"]["template"]["spec"]["containers"])
