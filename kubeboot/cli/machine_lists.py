@@ -76,7 +76,8 @@ class MachineLists:
         """What the cluster of --from stores about its machines."""
         from kubeboot.fleet.discovery import from_cluster
 
-        stored = from_cluster.fetch(self._ctx.params["from"], self.prompter)
+        with self.prompter.finding_cluster():
+            stored = from_cluster.fetch(self._ctx.params["from"], self.prompter)
         self.prompter.trust_host_keys(stored.host_keys)
         from_cluster.require_listed(stored, self.prompter)
         return stored

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
@@ -37,6 +38,7 @@ class LoginSettings:
     sudo_password: str | None = dataclasses.field(default=None, repr=False)
     stored_host_keys: Mapping[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
     """Host keys that the cluster stores, by host name."""
+    entry_hosts: host_keys.EntryHosts = dataclasses.field(default_factory=host_keys.EntryHosts)
 
 
 DEFAULTS = LoginSettings()
@@ -72,6 +74,7 @@ def _login(machine: Machine, settings: LoginSettings = DEFAULTS) -> Login:
         become_exe=access.become_exe,
         jump_key_file=_if_exists(access.jump_key_file),
         known_hosts=settings.known_hosts,
+        entry_hosts=settings.entry_hosts,
         fallback_keys=settings.stored_host_keys,
         pins=access.host_keys,
         deadlines=Deadlines().scaled(timeouts.factor()),
@@ -156,6 +159,16 @@ class LoginPrompter:
         """Write new host keys to this file from now on; those in earlier files stay known."""
         files = (*self._settings.known_hosts, known_hosts)
         self._settings = dataclasses.replace(self._settings, known_hosts=files)
+
+    @contextlib.contextmanager
+    def finding_cluster(self) -> Iterator[None]:
+        """Check the hosts that are opened in this block against the host keys of all clusters."""
+        hosts, common = self._settings.entry_hosts, self._settings.known_hosts[0]
+        hosts.files, hosts.is_cluster_known = tuple(sorted(common.parent.glob(f"*/{common.name}"))), False
+        try:
+            yield
+        finally:
+            hosts.is_cluster_known = True
 
     def trust_host_keys(self, keys: Mapping[str, tuple[str, ...]]) -> None:
         """Trust these host keys too, by host name, for machines that no known-hosts file has."""

@@ -35,6 +35,7 @@ class HostKeys:
 
     With `pins` (public keys or SHA256 fingerprints) nothing else counts. Otherwise any key is accepted that
     ssh's `files` have for the machine; `kubeboot_files` take precedence over them, the later over the former.
+    Above all of them are `cluster_files`, of which any one may have the key.
     `fallback_keys` are public keys by known-hosts name, for machines that no file has. `run_command` returns
     the output of the user's KnownHostsCommand, and `revoked_file` is a file of keys that ssh refuses.
 
@@ -50,6 +51,26 @@ class HostKeys:
     run_command: Callable[[], str] | None = None
     revoked_file: Path | None = None
     new_keys_file: Path | None = None
+    cluster_files: tuple[Path, ...] = ()
+
+
+@dataclasses.dataclass
+class EntryHosts:
+    """The hosts that a run reaches before it knows their cluster.
+
+    They are checked against the known-hosts files of all clusters. That remains so for the rest of the run,
+    so that each host gets only one verdict.
+    """
+
+    files: tuple[Path, ...] = ()
+    is_cluster_known: bool = True
+    names: set[str] = dataclasses.field(default_factory=set)
+
+    def files_for(self, name: str) -> tuple[Path, ...]:
+        """Return the `cluster_files` for a connection to this host."""
+        if not self.is_cluster_known:
+            self.names.add(name)
+        return self.files if name in self.names else ()
 
 
 class Verifier(paramiko.MissingHostKeyPolicy):
@@ -109,11 +130,15 @@ class Verifier(paramiko.MissingHostKeyPolicy):
                 "update its pinned key: `kubeboot_host_key` in the inventory, "
                 "or `ssh.hostKey` in the Cluster file"
             )
-        files = (file for file in (*self._keys.files, *self._keys.kubeboot_files) if self._has_entry(file))
+        files = filter(self._has_entry, dict.fromkeys((*self._keys.files, *self._own_files)))
         commands = [shlex.join(("ssh-keygen", "-R", self._name, "-f", str(file))) for file in files]
         if not commands:
             return "add its new key to ~/.ssh/known_hosts"
         return f"remove its old key: {'; '.join(commands)}"
+
+    @property
+    def _own_files(self) -> tuple[Path, ...]:
+        return (*self._keys.kubeboot_files, *self._keys.cluster_files)
 
     def _has_entry(self, file: Path) -> bool:
         return any(True for _ in read(file).find(self._name))
@@ -121,16 +146,17 @@ class Verifier(paramiko.MissingHostKeyPolicy):
     def _sources(self) -> tuple[KnownHosts, ...]:
         """The entries of all files and of the user's command, those with the highest precedence last."""
         from_command = (parse(self._keys.run_command()),) if self._keys.run_command else ()
-        return (*map(read, self._keys.files), *from_command, *map(read, self._keys.kubeboot_files))
+        return (*map(read, self._keys.files), *from_command, *map(read, self._own_files))
 
     def _known_keys(self, sources: tuple[KnownHosts, ...]) -> Iterator[paramiko.PKey]:
         """Return the accepted keys. For each type, kubeboot's own files replace what others have."""
         if self._keys.pins:
             yield from (public_key(pin) for pin in self._keys.pins if _FINGERPRINT not in pin)
             return
-        ssh_count = len(sources) - len(self._keys.kubeboot_files)
+        ssh_count = len(sources) - len(self._own_files)
+        last = len(sources) - len(self._keys.cluster_files)
         keys_by_type: dict[str, list[paramiko.PKey]] = {}
-        for layer in (sources[:ssh_count], *((group,) for group in sources[ssh_count:])):
+        for layer in (sources[:ssh_count], *((group,) for group in sources[ssh_count:last]), sources[last:]):
             new_keys: dict[str, list[paramiko.PKey]] = {}
             for key in (key for lines in layer for key in lines.find(self._name)):
                 new_keys.setdefault(key.get_name(), []).append(key)

@@ -13,7 +13,7 @@ from kubeboot import errors
 from kubeboot.host.ssh import client_config
 from kubeboot.host.ssh.client_config import Options, Settings, Source
 from kubeboot.host.ssh.hop import Hop
-from kubeboot.host.ssh.host_keys import HostKeys, Verifier
+from kubeboot.host.ssh.host_keys import EntryHosts, HostKeys, Verifier
 from kubeboot.host.ssh.identities import Identities
 
 logging.getLogger("paramiko").addHandler(logging.NullHandler())  # or it would write to stderr
@@ -82,6 +82,7 @@ class Login:
     become_exe: str | None = None
     jump_key_file: str | None = None
     known_hosts: tuple[Path, ...] = ()
+    entry_hosts: EntryHosts = dataclasses.field(default_factory=EntryHosts, compare=False, kw_only=True)
     fallback_keys: Mapping[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
     """Host keys by known-hosts name, for machines that no file has."""
     pins: tuple[str, ...] = ()
@@ -140,7 +141,13 @@ class Login:
         """The keys of ssh's files and of the cluster; pins are for the machine only, not for jump hosts."""
         keys = self.host_keys or _host_keys_of(settings)
         files, pins = (*keys.kubeboot_files, *self.known_hosts), self.pins if is_machine else ()
-        return dataclasses.replace(keys, kubeboot_files=files, pins=pins, fallback_keys=self.fallback_keys)
+        return dataclasses.replace(
+            keys,
+            kubeboot_files=files,
+            pins=pins,
+            fallback_keys=self.fallback_keys,
+            cluster_files=self.entry_hosts.files_for(settings.known_hosts_name),
+        )
 
     def _loop_error(self, jump: Settings, settings: Settings) -> errors.ConfigInvalid:
         return errors.ConfigInvalid(

@@ -162,6 +162,27 @@ def test_a_host_key_is_trusted_when_the_user_confirms_on_a_terminal(sshd: Sshd, 
     assert (again.code, again.err) == (0, "")
 
 
+def test_from_refuses_a_key_that_differs_from_one_in_a_clusters_file(sshd: Sshd, tmp_path: Path) -> None:
+    own, other = (sshd.folder / "known_hosts").read_text(), (sshd.folder / "client_key.pub").read_text()
+    (sshd.folder / "known_hosts").write_text("")
+    stale, person = tmp_path / "shop/known_hosts", Person()
+    host_keys.remember_host_key(stale, f"[127.0.0.1]:{sshd.port} {other}")
+    prompter = LoginPrompter(tmp_path / "known_hosts", person.believe, person.secret)
+
+    def log_in() -> ConnectResult:
+        with connect.connect_all([machine(sshd)], lambda event: None, prompter) as result:
+            return result
+
+    with prompter.finding_cluster():
+        assert not log_in().machines and not person.shown
+    prompter.save_host_keys_in(stale)
+    assert str(log_in().failures["machine"].hint).count("ssh-keygen -R") == 1
+    host_keys.remember_host_key(tmp_path / "blog/known_hosts", own)
+    with prompter.finding_cluster():
+        assert log_in().machines
+    assert log_in().machines and not person.shown
+
+
 def test_accept_new_host_keys_trusts_the_key_and_prints_it(sshd: Sshd, tmp_path: Path) -> None:
     (sshd.folder / "known_hosts").write_text("")
     ran = execute(sshd, tmp_path, "--accept-new-host-keys")
