@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import functools
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 from kubeboot import errors
@@ -33,6 +33,8 @@ from kubeboot.preflight.model import Level
 KUBELET_CONF = "/etc/kubernetes/kubelet.conf"
 _KUBELET = "/var/lib/kubelet/pki/kubelet-client-current.pem"
 _STARTS_WITHIN = datetime.timedelta(minutes=1)
+_ENDS_WITHIN = datetime.timedelta(minutes=1)
+"""How long a deleted pod may outlast its grace period."""
 _STARTING = frozenset(
     {"ContainerCreating", "CreateContainerConfigError", "Pending", "PodInitializing", "Running"}
 )
@@ -131,13 +133,20 @@ class Status:
     missing: tuple[missing_parts.MissingPart, ...] = ()
     reboot: tuple[str, ...] = ()
     """Why this machine needs a reboot."""
+    moving: frozenset[PodStatus] = frozenset()
+    """Pods that are being replaced, and their starting replacements, while another replica is ready."""
+
+    @property
+    def unready_pods(self) -> tuple[PodStatus, ...]:
+        """The pods that should be ready but are not."""
+        return tuple(pod for pod in self.pods if not pod.ready and pod not in self.moving)
 
     @property
     def healthy(self) -> bool:
         """Nothing is missing, Nodes and pods are ready, certificates are valid, and snapshots are current."""
         parts: Iterable[bool] = (
             *(node.ready for node in self.nodes),
-            *(pod.ready for pod in self.pods),
+            not self.unready_pods,
             *(certificate.level != "error" for certificate in self.certificates),
             self.snapshot is None or self.snapshot.problem is None,
             *(not request.refusal for request in self.requests),
@@ -193,10 +202,11 @@ def _read_cluster(host: HostView | None, api: ApiView, at: datetime.datetime) ->
     settings = _read_settings(api)
     try:
         nodes = tuple(api.list("v1", "Node", keep=_node))
-        read_pod = functools.partial(_pod, at=at)
+        read_pod = functools.partial(_replica, at=at)
         namespaces = _system_namespaces(api, settings)
         found = (pod for namespace in namespaces for pod in api.list("v1", "Pod", namespace, keep=read_pod))
-        pods = tuple(pod for pod in found if pod is not None)
+        replicas = tuple(filter(None, found))
+        pods = tuple(each.pod for each in replicas)
     except ApiAccessDenied as error:
         if host is None or error.is_personal:
             raise
@@ -212,6 +222,7 @@ def _read_cluster(host: HostView | None, api: ApiView, at: datetime.datetime) ->
         change=change or _read_maintenance(settings),
         requests=serving_requests.read(api, {node.name for node in nodes}),
         is_by_kubeadm=is_by_kubeadm,
+        moving=_find_moving(replicas),
         missing=() if change or is_by_kubeadm else missing_parts.find(api, {pod.name for pod in pods}, at),
     )
 
@@ -295,6 +306,34 @@ def _is_terminated(pod: Object) -> bool:
     phase, owners = pod.get("status", {}).get("phase"), pod["metadata"].get("ownerReferences") or ()
     replaced = any(owner.get("controller") and owner.get("kind") != "Node" for owner in owners)
     return phase == "Succeeded" or (phase == "Failed" and replaced)
+
+
+@dataclasses.dataclass(frozen=True)
+class _Replica:
+    """A pod, and its Deployment if it has one. `is_leaving`: it is terminating, and not overdue."""
+
+    pod: PodStatus
+    deployment: str
+    is_leaving: bool
+
+
+def _replica(pod: Object, at: datetime.datetime) -> _Replica | None:
+    status, meta = _pod(pod, at), pod["metadata"]
+    sets = (
+        each.get("name", "") for each in meta.get("ownerReferences") or () if each.get("kind") == "ReplicaSet"
+    )
+    deployment = next((f"{meta['namespace']}/{name.rsplit('-', 1)[0]}" for name in sets), "")
+    due = meta.get("deletionTimestamp")
+    is_leaving = due is not None and at - datetime.datetime.fromisoformat(due) < _ENDS_WITHIN
+    return _Replica(status, deployment, is_leaving) if status else None
+
+
+def _find_moving(replicas: Sequence[_Replica]) -> frozenset[PodStatus]:
+    served = {each.deployment for each in replicas if each.pod.ready and each.pod.detail != "Terminating"}
+    moving = served & {each.deployment for each in replicas if each.deployment and each.is_leaving}
+    return frozenset(
+        each.pod for each in replicas if each.deployment in moving and (each.is_leaving or each.pod.starting)
+    )
 
 
 def _pod(pod: Object, at: datetime.datetime) -> PodStatus | None:

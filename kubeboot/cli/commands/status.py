@@ -128,8 +128,17 @@ def _text(cluster: Status, machine: str = "this machine") -> str:
         if node.behind
     ]
     blocks += filter(None, [results.format_requests(cluster.requests), _missing_parts(cluster)])
+    blocks += filter(None, [_not_ready(cluster)])
     blocks += filter(None, [_reboots(cluster, machine)] if blocks else [])
     return "\n\n".join(blocks) or "there is no cluster on this machine"
+
+
+def _not_ready(cluster: Status) -> str:
+    from kubeboot.kube.objects.names import shortened
+
+    nodes = (node.name for node in cluster.nodes if not node.ready)
+    names = shortened((*nodes, *(f"{pod.namespace}/{pod.name}" for pod in cluster.unready_pods)))
+    return f"not ready: {names}\nhint: `kubeboot doctor` looks for the cause" if names else ""
 
 
 def _reboots(cluster: Status, machine: str) -> str:
