@@ -6,7 +6,13 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from kubeboot.components.effective.containerd import find_values, read_config, read_list
+from kubeboot.components.effective.containerd import (
+    cri_section,
+    default_runtime,
+    file_of_runtime,
+    read_config,
+    read_list,
+)
 from kubeboot.components.runtime.containerd import CERTS
 from kubeboot.config import containerd
 from kubeboot.config.versions import OLDEST_CONTAINERD
@@ -67,13 +73,16 @@ def config(context: PreflightContext) -> Iterable[Finding]:
             f"remove the plugin from disabled_plugins in {containerd.CONFIG}",
             "warning",
         )
-    uses_systemd = set(find_values(settings, "SystemdCgroup"))
-    if False in uses_systemd and True not in uses_systemd:
+    if (runtime := default_runtime(settings)).uses_cgroupfs:
+        path = file_of_runtime(context.host, runtime.name)
+        fix = f"set SystemdCgroup = true in the options of the runtime {runtime.name} in {path}"
         yield Finding(
             "CgroupDriver",
-            f"containerd uses the cgroupfs cgroup driver, but the kubelet uses systemd{replaced}",
-            f"set SystemdCgroup = true for runc in {containerd.CONFIG}",
-            "warning",
+            f"containerd's default runtime, {runtime.name}, uses the cgroupfs cgroup driver, but the kubelet "
+            f"needs systemd{replaced if path == containerd.CONFIG else ''}",
+            fix,
+            "error" if context.is_member and context.is_diagnosis else "warning",
+            member_hint=f"{fix}; then: systemctl restart containerd kubelet",
         )
 
 
@@ -82,7 +91,7 @@ def kept_config(context: PreflightContext) -> Iterable[Finding]:
     """Check that an adopted machine's user-managed config.toml refers to kubeboot's registry settings."""
     if not (context.node.keeps_containerd_config and context.spec.registries):
         return
-    paths = ":".join(map(str, find_values(_effective_config(context), "config_path"))).split(":")
+    paths = str(cri_section(_effective_config(context) or {}, "registry").get("config_path")).split(":")
     if CERTS not in paths:
         yield Finding(
             "ContainerdRegistries",
@@ -96,9 +105,9 @@ def kept_config(context: PreflightContext) -> Iterable[Finding]:
 def _effective_config(context: PreflightContext) -> Mapping[str, Any] | None:
     """Return containerd's configuration, or None if it is invalid.
 
-    kubeboot's own file is not checked: a step corrects it.
+    Only a diagnosis checks kubeboot's own file: otherwise, a step corrects it.
     """
-    if context.is_managed and "containerd" not in context.facts.commands:
+    if context.is_managed and not context.is_diagnosis and "containerd" not in context.facts.commands:
         return {}
     return read_config(context.host, is_installed="containerd" in context.facts.commands)
 
