@@ -601,8 +601,9 @@ NODES = (
     cause(
         "loop",
         r"Loop \(\S+ -> \S+\) detected",
-        "CoreDNS forwards queries to itself, because the name server is a loopback address",
-        "set a name server that pods can reach in /etc/resolv.conf",
+        "CoreDNS is in a loop: its name server is a loopback address, or sends queries back to it",
+        "run `sudo kubeboot doctor` on the pod's machine, and follow its fix for DNSLoop; without that "
+        "finding, set dns.upstream to a name server that does not forward to the cluster",
     ),
     cause(
         "kubelet-silent",

@@ -10,6 +10,7 @@ from kubeboot.artifacts.api import Source
 from kubeboot.components.cluster import addons
 from kubeboot.components.credentials import kubeconfigs
 from kubeboot.components.kubelet import config
+from kubeboot.components.network import coredns
 from kubeboot.components.node import node_registration
 from kubeboot.config import endpoint, existing_cluster
 from kubeboot.config.etcd_access import EtcdInvitation, with_local_etcd
@@ -56,7 +57,8 @@ def plan_first_control_plane(
     spec: ClusterSpec, node: NodeSettings, source: Source, etcd_files: Mapping[str, bytes]
 ) -> Plan:
     """Plan a machine like `kubeboot init`. `etcd_files`: client files for etcd on dedicated machines."""
-    return init.plan(spec, node, source, (), etcd_files).without(_VERIFIED_ON_TRANSFER)
+    plan = init.plan(spec, node, source, (), etcd_files).without(_VERIFIED_ON_TRANSFER)
+    return dataclasses.replace(plan, steps=tuple(map(coredns.before_other_machines, plan.steps)))
 
 
 def plan_load_balancer(spec: ClusterSpec, node: NodeSettings, source: Source, cluster: ClusterFacts) -> Plan:

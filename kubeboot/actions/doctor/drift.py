@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from kubeboot import errors
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run
 from kubeboot.components.etcd import data
-from kubeboot.components.network import pod_addresses
+from kubeboot.components.network import coredns_resolver, pod_addresses
 from kubeboot.components.runtime import containerd, crictl
 from kubeboot.components.runtime.external_runtime.images import RUNTIME
 from kubeboot.engine import journal
@@ -23,10 +23,11 @@ _IGNORED_STEPS = (
     "token/",
     "artifacts/verify",
     pod_addresses.STEP_ID,
+    coredns_resolver.STEP_ID,
     *(f"images/{name}" for name in containerd.EXTRA_IMAGES),
 )
 """Steps whose drift is not reported: join tokens expire, a source is verified during installation, and
-the kubelet may remove images that are not pinned. Leaked pod addresses have a separate finding."""
+the kubelet may remove images that are not pinned. Pod addresses and name servers have separate findings."""
 _OPTIONAL_FILE = "/etc/kubernetes/super-admin.conf"
 """An administrator may move this file off the machine."""
 

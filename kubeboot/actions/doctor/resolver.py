@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-import re
 import secrets
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.components.effective import kubelet as effective_kubelet
-from kubeboot.components.network import coredns
-from kubeboot.config.node import RESOLVED_RESOLV_CONF
+from kubeboot.components.network import coredns, coredns_resolver
+from kubeboot.config.node import AUTOMATIC_RESOLV_CONFS
 from kubeboot.host.datagrams import SendsDatagrams
+from kubeboot.host.model import is_loopback
 from kubeboot.kube.clients import dns
 from kubeboot.pki.addresses import is_ip
 from kubeboot.plans import node_settings
@@ -19,7 +18,6 @@ from kubeboot.preflight.model import Finding
 from kubeboot.preflight.network import MAX_NAME_SERVERS
 
 _RESTART = "kubectl -n kube-system rollout restart deployment/coredns"
-_NAME_SERVER = re.compile(r"^\s*nameserver\s+(\S+)", re.MULTILINE)
 
 
 def external_names(context: DoctorContext) -> Iterable[Finding]:
@@ -53,28 +51,47 @@ def external_names(context: DoctorContext) -> Iterable[Finding]:
 
 
 def stale_name_servers(context: DoctorContext) -> Iterable[Finding]:
-    """Report CoreDNS pods that still forward to the name servers that the machine had when they started."""
-    if not context.spec.dns.managed or "/etc/resolv.conf" not in coredns.corefile(context.spec):
-        return
-    processes = (p for p in context.host.processes() if p.name == "coredns" and "kubepods" in p.cgroup)
-    for process in processes:
-        used = _read_servers(context, f"/proc/{process.pid}/root/etc/resolv.conf")
-        current = _current_servers(context)
-        # A user-managed CoreDNS pod has the cluster's DNS Service as its name server.
-        if (
-            used
-            and current
-            and set(used) != set(current)
-            and coredns.service_address(context.spec) not in used
-        ):
-            yield Finding(
-                "StaleInput-coredns",
-                f"CoreDNS still forwards to {', '.join(used)}, but this machine's resolv.conf now has "
-                f"{', '.join(current)}",
-                _restart_hint(context),
-                "warning" if set(used) & set(current) else "error",
-            )
-            return
+    """Report CoreDNS pods that forward to themselves, or to name servers that the machine no longer has."""
+    if not coredns_resolver.is_used(context.spec) or context.host.facts().uid != 0:
+        return ()
+    copies = coredns_resolver.read_copies(context.host)
+    current = _current_servers(context) if copies else ()
+    found = {
+        finding.name: finding
+        for name, used in copies.items()
+        if (finding := _compare(context, used, current))
+        if not context.api_ready or coredns_resolver.is_in_service(context.api, name)
+    }
+    return found.values()
+
+
+def _compare(context: DoctorContext, used: Sequence[str], current: Sequence[str]) -> Finding | None:
+    if loopback := ", ".join(filter(is_loopback, used)):
+        message = (
+            f"CoreDNS forwards queries to itself in a loop, because its pod's resolv.conf has {loopback}"
+        )
+        return Finding("DNSLoop", message, _loop_hint(context, current))
+    if not current or set(used) == set(current):
+        return None
+    return Finding(
+        "StaleInput-coredns",
+        f"CoreDNS still forwards to {', '.join(used)}, but this machine's resolv.conf now has "
+        f"{', '.join(current)}",
+        _restart_hint(context),
+        "warning" if set(used) & set(current) else "error",
+    )
+
+
+def _loop_hint(context: DoctorContext, current: Sequence[str]) -> str:
+    """Return the steps of the repair that are not done yet."""
+    if current and not any(map(is_loopback, current)):
+        return _restart_hint(context)
+    if path := _chosen_file(context):
+        return f"list only name servers that pods can reach in {path}; then: {_RESTART}"
+    return (
+        r"add a name server that pods can reach: printf '\nnameserver ADDRESS\n' >> /etc/resolv.conf; "
+        f"then, to replace CoreDNS's pods: {context.rerun_command}"
+    )
 
 
 def _responding(host: SendsDatagrams, servers: Sequence[str], name: str) -> list[str]:
@@ -84,28 +101,24 @@ def _responding(host: SendsDatagrams, servers: Sequence[str], name: str) -> list
         return [server for server, each in zip(servers, responses, strict=True) if dns.is_answer(each or b"")]
 
 
-def _read_servers(context: DoctorContext, path: str) -> tuple[str, ...]:
-    text = (context.host.read(path) or b"").decode(errors="replace")
-    return tuple(dict.fromkeys(filter(is_ip, _NAME_SERVER.findall(text))))[:MAX_NAME_SERVERS]
-
-
-def _resolv_conf(context: DoctorContext) -> str:
-    """Return the resolv.conf that the kubelet passes to pods, or "" if no file or flag specifies one."""
-    settings = effective_kubelet.read_settings(context.host, context.spec.kubernetes_version)
-    return str(settings.value("resolvConf") or "")
+def _chosen_file(context: DoctorContext) -> str:
+    """Return the resolv.conf that the user has chosen for pods, or "" if kubeboot chooses it."""
+    path = coredns_resolver.kubelet_file(context.host, context.spec)
+    return path if path not in AUTOMATIC_RESOLV_CONFS or "resolvConf" in context.spec.kubelet else ""
 
 
 def _current_servers(context: DoctorContext) -> tuple[str, ...]:
     """Return the name servers that a new CoreDNS pod should get; none if pods can reach none of them."""
-    configured = _resolv_conf(context)
-    automatic = ("/etc/resolv.conf", RESOLVED_RESOLV_CONF, node_settings.OWN_RESOLV_CONF)
-    if configured and (configured not in automatic or "resolvConf" in context.spec.kubelet):
-        return _read_servers(context, configured)
+    if chosen := _chosen_file(context):
+        return coredns_resolver.read_servers(context.host, chosen)
     path, servers = node_settings.choose_resolv_conf(context.host.facts(), "")
-    return tuple(filter(None, servers))[:MAX_NAME_SERVERS] if servers else _read_servers(context, path)
+    if servers:
+        return tuple(filter(None, servers))[:MAX_NAME_SERVERS]
+    return coredns_resolver.read_servers(context.host, path)
 
 
 def _restart_hint(context: DoctorContext) -> str:
-    path = _resolv_conf(context)
-    is_current = path and _read_servers(context, path) == _current_servers(context)
-    return _RESTART if is_current else f"{context.rerun_command}; then: {_RESTART}"
+    """The command that corrects the kubelet's file also replaces the pods."""
+    path = coredns_resolver.kubelet_file(context.host, context.spec)
+    is_current = path and coredns_resolver.read_servers(context.host, path) == _current_servers(context)
+    return _RESTART if is_current else context.rerun_command

@@ -68,6 +68,8 @@ class DnsAnswersOnceItRuns(DnsAnswers):
 
     node: str = ""
     taints: frozenset[str] = frozenset()
+    others_follow: bool = False
+    """The run continues on the other machines, and may repair the pods that crash there."""
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
         problem = super().unmet_reason(view, values)
@@ -81,8 +83,24 @@ class DnsAnswersOnceItRuns(DnsAnswers):
             return False
         found = [{taint["key"] for taint in node.get("spec", {}).get("taints") or ()} for node in nodes]
         away = {node["metadata"]["name"] for node in nodes if not step_waits.is_ready(node)} - {self.node}
-        is_away = bool(pods) and all(pod.get("spec", {}).get("nodeName") in away for pod in pods)
+        is_away = bool(pods) and all(self._is_out_of_reach(pod, away) for pod in pods)
         return is_away or (bool(found) and all(keys & self.taints for keys in found))
+
+    def _is_out_of_reach(self, pod: Object, away: set[str]) -> bool:
+        node = pod.get("spec", {}).get("nodeName")
+        has_crashed = any(
+            each.get("restartCount") for each in pod.get("status", {}).get("containerStatuses", ())
+        )
+        return node in away or (
+            self.others_follow and node != self.node and has_crashed and not step_waits.is_ready(pod)
+        )
+
+
+def before_other_machines(step: Step) -> Step:
+    """Adapt the wait for DNS to a run that continues on the other machines. Other steps are unchanged."""
+    if isinstance(step, step_waits.Await) and isinstance(step.condition, DnsAnswersOnceItRuns):
+        return dataclasses.replace(step, condition=dataclasses.replace(step.condition, others_follow=True))
+    return step
 
 
 _NOT_READY = "node.kubernetes.io/not-ready"

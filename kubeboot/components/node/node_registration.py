@@ -10,6 +10,7 @@ from kubeboot import errors
 from kubeboot.components.kubelet import config
 from kubeboot.components.network import (
     cni_config,
+    coredns_resolver,
     flannel,
     former_backend,
     pod_addresses,
@@ -195,6 +196,7 @@ def steps(
         mark,
         _wait_until_ready(spec, node),
         *_pod_network_steps(spec, node),
+        *coredns_resolver.steps(spec, node),
     )
 
 
@@ -206,6 +208,7 @@ def worker_steps(
         _wait_for_registration(spec, node, requires),
         _wait_until_ready(spec, node),
         *_pod_network_steps(spec, node),
+        *coredns_resolver.steps(spec, node),
     )
 
 

@@ -91,20 +91,6 @@ def test_external_names_must_resolve_in_the_cluster_if_they_resolve_on_the_machi
     assert found(context, (resolver.external_names,)) == expected
 
 
-def test_the_fix_for_stale_name_servers_updates_the_kubelet_before_it_restarts_coredns() -> None:
-    host = Networked()
-    host.process_table[9] = Process(9, "coredns", "/kubepods.slice/x")
-    host.write("/proc/9/root/etc/resolv.conf", f"nameserver {NAME_SERVER}\n".encode())
-    assert not list(resolver.stale_name_servers(on(host)))
-    host.write("/proc/9/root/etc/resolv.conf", b"nameserver 192.0.2.99\n")
-    (finding,) = resolver.stale_name_servers(on(host))
-    assert finding.hint == "kubectl -n kube-system rollout restart deployment/coredns"
-    host.write(kubelet_service.CONFIG, b"resolvConf: /etc/kubernetes/resolv.conf")
-    assert [f.hint for f in resolver.stale_name_servers(on(host))] == [
-        f"sudo kubeboot init; then: {finding.hint}"
-    ]
-
-
 @pytest.mark.parametrize(("leaked", "level"), [(1, "warning"), (251, "warning"), (252, "error")])
 def test_leaked_addresses_are_counted_and_only_they_are_freed(leaked: int, level: str) -> None:
     context, directory = well(), pod_addresses.DIRECTORY
