@@ -16,12 +16,13 @@ from collections.abc import Iterable, Iterator
 
 from kubeboot import errors, timeouts
 from kubeboot.engine.known_causes import CAUSES, Cause
+from kubeboot.host import pod_logs
 from kubeboot.host.api import HostView
 from kubeboot.host.cri.logs import parse_line
 from kubeboot.host.no_machine import NO_MACHINE
 from kubeboot.kube.clients.api import ApiView, NoApi, Object
 
-LOG_DIR = "/var/log/pods"
+LOG_DIR = pod_logs.DIRECTORY
 MAX_LINES = 40
 RECENT = 30.0
 """Maximum age of a running component's error, in unscaled seconds. A persistent error is logged again."""
@@ -149,10 +150,10 @@ def _read_logs(host: HostView, wait: FailedWait) -> Iterator[LogLine]:
         component = _component_of(name)
         if namespace in ("kube-system", "kube-flannel") and wait.concerns(component):
             since = now - (running_age if component in running else stopped_age)
-            yield from _read_pod_logs(host, f"{LOG_DIR}/{pod}", since)
+            yield from read_pod_logs(host, f"{LOG_DIR}/{pod}", since)
     for container, name, namespace, uid in _CRASHING.findall(wait.last):
         since = now - (running_age if container in running else stopped_age)
-        lines = _read_pod_logs(host, f"{LOG_DIR}/{namespace}_{name}_{uid}", since)
+        lines = read_pod_logs(host, f"{LOG_DIR}/{namespace}_{name}_{uid}", since)
         yield from (line for line in lines if line.source == container)
 
 
@@ -227,10 +228,10 @@ def _running_containers(host: HostView) -> frozenset[str]:
         return frozenset()
 
 
-def _read_pod_logs(host: HostView, directory: str, since: float) -> Iterator[LogLine]:
-    """Yield the end of each container's two newest logs. After a restart, the newest may still be empty."""
+def read_pod_logs(host: HostView, directory: str, since: float, newest: int = 2) -> Iterator[LogLine]:
+    """Yield the end of each container's newest logs. After a restart, the last one may still be empty."""
     for container in host.listdir(directory):
-        logs = sorted(host.listdir(f"{directory}/{container}"), key=lambda name: (len(name), name))[-2:]
+        logs = sorted(host.listdir(f"{directory}/{container}"), key=lambda name: (len(name), name))[-newest:]
         for log in logs:
             data = host.read(f"{directory}/{container}/{log}") or b""
             for line in data.decode(errors="replace").splitlines()[-MAX_LINES:]:

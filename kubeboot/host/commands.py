@@ -309,17 +309,29 @@ def nft_blocking_rules() -> Query[tuple[Rule, ...]]:
     return Query(argv, _blocking_rules, if_absent=((),), absent_statuses=(1, NOT_FOUND_STATUS))
 
 
+def nft_rules() -> Query[tuple[Rule, ...]]:
+    """Query all rules of nftables with their handles, without the elements of named sets."""
+    return Query(("nft", "--terse", "--handle", "list", "ruleset"), _rules)
+
+
 def _blocking_rules(out: bytes) -> tuple[Rule, ...]:
+    return tuple(rule for rule in _rules(out) if _BLOCKS.search(f" {rule.text}"))
+
+
+def _rules(out: bytes) -> tuple[Rule, ...]:
     rules: list[Rule] = []
     family = table = chain = ""
     for line in out.decode(errors="replace").splitlines():
-        words = line.split()
-        if words[:1] == ["table"] and len(words) >= 3:
-            family, table, chain = words[1], words[2], ""
-        elif words[:1] == ["chain"] and len(words) >= 2:
-            chain = words[1]
-        elif chain and _BLOCKS.search(line) and words[0] != "type":
-            rules.append(Rule(family, table, chain, " ".join(words)))
+        text, _, handle = line.partition(" # handle ")
+        match words := text.split():
+            case ["table", _, _, *_]:
+                family, table, chain = words[1], words[2], ""
+            case ["chain", name, *_]:
+                chain = name
+            case [] | ["}"] | ["type", *_]:
+                pass
+            case _ if chain or (words[0] == "flags" and "dormant" in text):
+                rules.append(Rule(family, table, chain, " ".join(words), handle))
     return tuple(rules)
 
 

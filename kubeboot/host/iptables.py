@@ -37,9 +37,10 @@ def _tables(text: str) -> Iterator[IptablesTable]:
         tool, _, saved = part.partition("\n")
         for table in f"\n{saved}".split("\n*")[1:]:
             name, *lines = table.splitlines()
-            chains = (line[1:].split() for line in lines if line.startswith(":"))
+            chains = [line[1:].split() for line in lines if line.startswith(":")]
             rules = (line.removeprefix("-A ") for line in lines if line.startswith("-A "))
-            yield IptablesTable(tool, name, tuple(c[0] for c in chains if c[1] == "-"), tuple(rules))
+            own, dropping = (tuple(c[0] for c in chains if c[1] == policy) for policy in ("-", "DROP"))
+            yield IptablesTable(tool, name, own, tuple(rules), dropping)
 
 
 def empty_tables() -> Query[tuple[tuple[str, str], ...]]:

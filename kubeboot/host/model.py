@@ -122,6 +122,8 @@ class Rule:
     table: str
     chain: str
     text: str
+    handle: str = ""
+    """Identifies the rule in a command that deletes it."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -132,6 +134,8 @@ class IptablesTable:
     name: str
     chains: tuple[str, ...] = ()
     rules: tuple[str, ...] = ()
+    dropping: tuple[str, ...] = dataclasses.field(default=(), compare=False)
+    """The built-in chains whose policy is DROP."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -143,6 +147,12 @@ class Listener:
     port: int
     pid: int = 0
     process: str = ""
+
+    @property
+    def place(self) -> str:
+        """Where the socket listens, for a message."""
+        address = self.address.removeprefix("::ffff:")
+        return "all addresses" if is_ip(address) and ipaddress.ip_address(address).is_unspecified else address
 
 
 @dataclasses.dataclass(frozen=True)

@@ -105,7 +105,7 @@ def listener_conflicts(listeners: Iterable[Listener]) -> Iterator[Finding]:
         process = listener.process or "another process"
         yield Finding(
             f"Port-{port}",
-            f"the gateway needs port {port}, which {process} uses on {listener.address}",
+            f"the gateway needs port {port}, which {process} uses on {listener.place}",
             f"stop the process that `ss -ltnp sport = :{port}` shows, {_EXCLUDE}",
         )
 

@@ -80,7 +80,7 @@ def _port_finding(listener: Listener, component: str, alternative: str) -> Findi
     return Finding(
         f"Port-{listener.port}",
         f"{component} needs port {listener.port}, which {listener.process or 'another process'}"
-        f"{f' (pid {pid})' if pid else ''} uses on {listener.address}",
+        f"{f' (pid {pid})' if pid else ''} uses on {listener.place}",
         f"{_stop_hint(listener)}{alternative}",
     )
 
@@ -326,15 +326,15 @@ def _check_usable(context: PreflightContext) -> Iterable[Finding]:
     if not servers:
         yield Finding(
             "ResolverEmpty",
-            "/etc/resolv.conf has no name server, so pods can only resolve cluster-internal names",
+            "/etc/resolv.conf has no name server, so pods cannot resolve names outside the cluster",
             _ADD_NAME_SERVER,
             "warning",
         )
     elif not any(map(is_reachable_by_pods, servers)) and context.node.nameservers:
         yield Finding(
             "Resolver",
-            f"/etc/resolv.conf has only {', '.join(servers)}, which pods cannot reach, so they can only "
-            "resolve cluster-internal names",
+            f"/etc/resolv.conf has only {', '.join(servers)}, which pods cannot reach, so they cannot "
+            "resolve names outside the cluster",
             "set DNS= in /etc/systemd/resolved.conf, then: systemctl restart systemd-resolved"
             if _RESOLVED_STUB in servers
             else _ADD_NAME_SERVER,

@@ -75,6 +75,35 @@ def test_a_stopped_service_is_the_only_error(cp: Machine, unit: str) -> None:
     await_health(cp)
 
 
+@pytest.mark.parametrize(
+    ("name", "fault"),
+    [
+        ("Hung-kube-proxy", "kill -STOP $(pidof kube-proxy)"),
+        ("Forwarding-flannel.1", "sysctl -w net/ipv4/conf/flannel.1/forwarding=0"),
+        ("Dropped-forward", "iptables -A FORWARD -i cni0 -o cni0 -j DROP"),
+    ],
+)
+def test_a_fault_that_leaves_pods_ready_is_the_only_error(cp: Machine, name: str, fault: str) -> None:
+    cp.run("sh", "-c", fault)
+    cp.run("sh", "-c", only_error(cp, name)["hint"].rpartition("sudo ")[2])
+    await_health(cp)
+
+
+def test_up_ends_the_dns_loop_of_a_local_name_server(lab: Lab, cp: Machine, worker: Machine) -> None:
+    for machine in (cp, worker):
+        machine.run("sh", "-c", f"echo nameserver {machine.address} >/etc/resolv.conf")
+    kubeboot(lab, "up")
+    for machine in (cp, worker):
+        machine.run("sh", "-c", "echo nameserver 127.0.0.1 >/etc/resolv.conf")
+    kubectl(cp, "-n", "kube-system", "delete", "pod", "-l", "k8s-app=kube-dns")
+    eventually(
+        "CoreDNS to crash", 120, lambda: "CrashLoopBackOff" in kubectl(cp, "get", "pods", "-A"), every=2
+    )
+    assert "[ERROR DNSLoop]" in kubeboot(lab, "doctor", code=1).out
+    kubeboot(lab, "up")
+    await_health(cp, worker)
+
+
 def test_the_pods_of_a_silent_node_are_consequences(lab: Lab, cp: Machine, worker: Machine) -> None:
     worker.run("systemctl", "stop", "kubelet")
     eventually("the Node to time out", 120, lambda: "NotReady" in kubectl(cp, "get", "nodes"), every=3)

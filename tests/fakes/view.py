@@ -90,6 +90,7 @@ class FakeView:
         self.namespaces: tuple[str, ...] = ()
         self.containerd_config = ""
         self.chains: list[Chain] = []
+        self.earlier_rules: list[Rule] = []
         self.refusals: list[Rule] = []
         self.sync: float | None = 0.001
         self.dialers: dict[tuple[str, int], Callable[[], socket.socket]] = {}
@@ -345,6 +346,10 @@ class FakeView:
     def nft_chains(self) -> tuple[Chain, ...]:
         self._reach()
         return tuple(self.chains)
+
+    def nft_rules(self) -> tuple[Rule, ...]:
+        self._reach()
+        return (*self.earlier_rules, *self.refusals)
 
     def nft_blocking_rules(self) -> tuple[Rule, ...]:
         self._reach()

@@ -36,7 +36,7 @@ def require_none(
         return
     for finding in findings:
         if finding.level == "error":
-            message = f"{finding.message}: nothing was changed"
+            message = f"{finding.message}; nothing was changed"
             raise errors.PreflightFailed(message, hint=finding.hint, reason="KB_ADDON")
         emit(Notice("warning", f"{finding.message}; {finding.hint}"))
 

@@ -93,6 +93,10 @@ _MANIFESTS = f"File-{path_to_name(MANIFEST_DIR)}-* Drift-etcd/* Drift-control-pl
 _FLANNEL = "Pod-kube-flannel-*"
 _TUNNEL = "Flannel Route-* Neighbour-* Overlay-* TunnelRoute"
 _POD_TRAFFIC = "NodeUnreachable PodUnreachable-*"
+_NO_TUNNEL = "Dropped-*put Dropped-*routing PodLink-flannel*"
+_NO_FORWARDING = (
+    "Dropped-forward Forwarding-cni0 Forwarding-flannel* Drift-kernel/sysctl-*forward* PodLink-cni0"
+)
 _DNS = "DNS Drift-dns/answers"
 
 RULES = (
@@ -122,10 +126,12 @@ RULES = (
     Rule(_SERVICES, _NODE),
     Rule("Unit-kubeboot-certificates", "Drift-renewal/timer"),
     Rule("Unit-kubeboot-approver", "Drift-approver/service"),
+    Rule("NftCrash", "RestrictedPorts Drift-ports/service Drift-packet-rules/service Unchecked-firewalls"),
     Rule("RestrictedPorts", "Drift-ports/service"),
     Rule("Image-*", "Drift-runtime/unpacked-images"),
     *(Rule(f"Image-{name}", f"Pod-*{name}-*") for name in ("kube-proxy", "flannel", "coredns")),
-    Rule("Drift-kubelet/binary", "Drift-kubelet/inputs Drift-kubelet/service"),
+    Rule("Drift-kubelet/resolv-conf", "Drift-kubelet/node-config"),
+    Rule("Drift-kubelet/binary Drift-kubelet/*config", "Drift-kubelet/inputs Drift-kubelet/service"),
     # Certificates
     *_certificates(),
     Rule(_key_pair("etcd/*"), "Etcd"),
@@ -167,6 +173,18 @@ RULES = (
     Rule("Missing-*coredns Missing-Service-kube-dns PodRefused-coredns-*", _DNS, "cluster"),
     Rule("Pod-kube-proxy-*", f"Drift-proxy/ready {_DNS}"),
     Rule(_FLANNEL, f"Drift-network/ready NetworkUnavailable-* {_NODE} {_TUNNEL}"),
+    Rule("Hung-kube-network-policies", "NetworkPolicies"),
+    Rule("Hung-coredns DNSLoop", "Pod-coredns-* Restarts-coredns-*"),
+    Rule("DNSLoop", "Resolver Drift-kubelet/resolv-conf"),
+    Rule("DNSLoop", _DNS),
+    Rule("Dropped-forward", "Drift-runtime/forwarding*"),
+    Rule("Dropped-*", "Firewall-policy Firewall-rules"),
+    Rule(f"{_NO_TUNNEL} {_NO_FORWARDING} BridgeRoute", "PodUnreachable-*"),
+    Rule(_NO_TUNNEL, "NodeUnreachable"),
+    Rule(_NO_TUNNEL, _POD_TRAFFIC, "observer"),
+    Rule("PodLink-flannel*", _TUNNEL),
+    Rule("PodRoute-*", f"Route-* {_POD_TRAFFIC}", "observer"),
+    Rule("Drift-node/mtu", "PacketSize"),
     Rule("NetworkPolicies", "Pod-kube-network-policies-*"),
     Rule("Route-* Neighbour-*", _POD_TRAFFIC, "peer"),
     Rule("Neighbour-*", "Overlay-*"),

@@ -9,12 +9,16 @@ from kubeboot.actions.doctor import (
     addons,
     api_path,
     control_plane,
+    crashes,
+    dropped_packets,
     extensions,
+    hung_programs,
     kubelets,
     mixed_clusters,
     network,
     packet_filters,
     packets,
+    pod_paths,
     resolver,
     stale_inputs,
     tunnel,
@@ -225,7 +229,7 @@ def pods(context: DoctorContext) -> Iterable[Finding]:
         if pod.starting:
             message = f"{subject} is starting: {pod.detail}"
             yield Finding(f"Pod-{pod.name}", message, hint, "warning", about=pod.node)
-        elif not pod.ready:
+        elif not pod.ready and pod not in context.status.moving:
             message = f"{subject} is not ready: {pod.detail or 'unknown'}"
             yield Finding(f"Pod-{pod.name}", message, hint, about=pod.node)
         elif pod.restarts >= RESTARTS:
@@ -303,4 +307,6 @@ CHECKS: tuple[Callable[[DoctorContext], Iterable[Finding]], ...] = (
     packet_filters.restricted_ports, packet_filters.bypassed_tables,
     packets.full_size_packets, network.free_addresses, resolver.external_names, resolver.stale_name_servers,
     stale_inputs.changed_files, stale_inputs.changed_memory, mixed_clusters.backend_clusters,
+    crashes.own_pods, dropped_packets.dropped_packets, pod_paths.links, pod_paths.routes,
+    hung_programs.hung_programs,
 )  # fmt: skip

@@ -13,7 +13,9 @@ from kubeboot import errors
 from kubeboot.actions.doctor import (
     api_path,
     cluster_checks,
+    crashes,
     drift,
+    dropped_packets,
     etcd_machine,
     explanation,
     load_balancer_machine,
@@ -234,7 +236,7 @@ def _api(host: HostView, kubeconfig: str, server: str | None = None) -> Client:
 
 def _preflight(machine: _Machine) -> Iterable[Finding]:
     access = machine.access
-    return preflight.check_running_machine(
+    found = preflight.check_running_machine(
         machine.spec,
         machine.node,
         machine.facts,
@@ -242,6 +244,12 @@ def _preflight(machine: _Machine) -> Iterable[Finding]:
         machine.surroundings,
         access.clock_offset,
         has_settings=machine.cluster is not None or machine.node.role == "control_plane",
+    )
+    return (
+        each
+        for each in found
+        if each.name != "Firewall-policy"
+        or not dropped_packets.are_policies_harmless(machine.host, machine.spec, machine.node.interface)
     )
 
 
@@ -259,7 +267,8 @@ def _check_cluster(machine: _Machine) -> Iterable[Finding]:
     )
     with ThreadPoolExecutor(8, thread_name_prefix="checkup") as pool:
         results = pool.map(lambda check: _run_check(check, context), cluster_checks.CHECKS)
-        return [*api_path.findings(machine.path, context), *(each for found in results for each in found)]
+        findings = [*api_path.findings(machine.path, context), *(each for found in results for each in found)]
+    return crashes.with_causes(context, findings)
 
 
 def _run_check(

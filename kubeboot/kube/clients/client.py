@@ -164,6 +164,13 @@ class Client:
     def ask(self, path: str) -> Mapping[str, Any]:
         return self._decode(self._send("GET", path))
 
+    def log_tail(self, pod: str, namespace: str, container: str, lines: int) -> Sequence[str]:
+        """Return the last lines of a container's latest log; none if it is unavailable. No retries."""
+        query = {"container": container, "tailLines": str(lines)}
+        path = f"/api/v1/namespaces/{namespace}/pods/{pod}/log"
+        answer = self._send("GET", path, query, timeout=READYZ_TIMEOUT)
+        return answer.body.decode(errors="replace").splitlines() if answer.status == 200 else ()
+
     def forward(
         self,
         method: str,

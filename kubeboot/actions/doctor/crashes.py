@@ -1,0 +1,106 @@
+"""Adds the known cause to the findings about system pods that crash or cannot start."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+from collections.abc import Iterable, Iterator
+
+from kubeboot import errors
+from kubeboot.actions.doctor.context import DoctorContext
+from kubeboot.engine import diagnosis
+from kubeboot.engine.diagnosis import LikelyCause, LogLine
+from kubeboot.host import pod_logs
+from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.clients.client import Client
+from kubeboot.preflight.model import Finding
+
+_PROBED = {"Etcd": "etcd", "APIServer": "kube-apiserver", "LoadBalancer": "haproxy"}
+"""The static pod behind each probe. While one of them is down, the API may not know of its crashes."""
+_LAST_LINES = 10
+"""A program has survived the errors that it logged earlier."""
+_LONGEST_BACK_OFF = 360.0
+_REMOTE_PODS = 3
+"""The number of pods on other Nodes whose logs are fetched."""
+
+
+def with_causes(context: DoctorContext, findings: Iterable[Finding]) -> Iterator[Finding]:
+    """Yield the findings, with a cause and its fix wherever a pod's last words show one."""
+    ready = {node.name for node in context.status.nodes if node.ready} - {context.name}
+    pods = [pod for pod in context.status.unready_pods if not pod.starting]
+    remote = [pod for pod in pods if pod.node in ready][:_REMOTE_PODS]
+    examined = {f"Pod-{pod.name}": pod for pod in pods if pod.node == context.name or pod in remote}
+    for finding in findings:
+        found = None
+        with contextlib.suppress(errors.KubebootError):
+            if pod := examined.get(finding.name):
+                found = _cause_of_pod(context, pod.namespace, pod.name)
+            elif finding.name in _PROBED:
+                found = _cause_of_static_pod(context, _PROBED[finding.name])
+        yield _explained(finding, found) if found else finding
+
+
+def own_pods(context: DoctorContext) -> Iterable[Finding]:
+    """Report a worker's system pods that fail for a known cause. A worker can read pods only by name."""
+    if context.status.pods or not context.api_ready:
+        return
+    for namespace, name in sorted({(pod.namespace, pod.name) for pod in pod_logs.list_pods(context.host)}):
+        with contextlib.suppress(errors.KubebootError):
+            if namespace in SYSTEM_NAMESPACES and (found := _cause_of_pod(context, namespace, name)):
+                message = f"{namespace}/{name} on {context.name} is not ready"
+                yield _explained(Finding(f"Pod-{name}", message, ""), found)
+
+
+def _explained(finding: Finding, found: LikelyCause) -> Finding:
+    evidence = f"{found.line.source}: {found.line.text.strip()[:200]}"
+    message = f"{finding.message}; likely cause: {found.cause.meaning} ({evidence})"
+    return dataclasses.replace(finding, message=message, hint=found.cause.fix)
+
+
+def _cause_of_static_pod(context: DoctorContext, program: str) -> LikelyCause | None:
+    if any(process.name == program for process in context.host.processes()):
+        return None
+    return diagnosis.find_cause(_local_log(context, f"{program}-{context.name}", program), context.host)
+
+
+def _cause_of_pod(context: DoctorContext, namespace: str, name: str) -> LikelyCause | None:
+    """A cause that must be confirmed on the pod's machine is left to the examination of that machine."""
+    pod = context.api.get("v1", "Pod", name, namespace)
+    if (
+        pod is None
+        or "deletionTimestamp" in pod["metadata"]
+        or pod.get("status", {}).get("phase") == "Failed"
+    ):
+        return None
+    if pod["spec"].get("nodeName") == context.name:
+        return diagnosis.find_cause(_evidence(context, pod), context.host)
+    found = diagnosis.find_cause(_evidence(context, pod))
+    return found if found and found.cause.is_still_true is None else None
+
+
+def _evidence(context: DoctorContext, pod: Object) -> Iterator[LogLine]:
+    """Yield the kubelet's messages about each failed container, and the end of its log."""
+    status, meta = pod.get("status", {}), pod["metadata"]
+    for container in (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())):
+        name, state = container.get("name", ""), container.get("state", {})
+        if container.get("ready") or "running" in state:
+            continue
+        ended = state.get("terminated") or container.get("lastState", {}).get("terminated") or {}
+        for each in (state.get("waiting", {}), ended):
+            yield LogLine(name, f"{each.get('reason', '')} {each.get('message', '')}")
+        if ended.get("reason") == "OOMKilled" or not (ended.get("exitCode") or container.get("restartCount")):
+            continue
+        if pod["spec"].get("nodeName") == context.name:
+            yield from _local_log(context, meta["name"], name)
+        elif isinstance(context.api, Client):
+            lines = context.api.log_tail(meta["name"], meta["namespace"], name, _LAST_LINES)
+            yield from (LogLine(name, text) for text in lines)
+
+
+def _local_log(context: DoctorContext, pod: str, container: str) -> Iterator[LogLine]:
+    since = context.host.facts().clock - _LONGEST_BACK_OFF
+    for each in pod_logs.list_pods(context.host):
+        if each.name == pod:
+            lines = diagnosis.read_pod_logs(context.host, each.directory, since, newest=1)
+            yield from [line for line in lines if line.source == container][-_LAST_LINES:]

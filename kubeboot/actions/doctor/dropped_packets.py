@@ -1,0 +1,136 @@
+"""Checks whether the loaded firewall rules drop the traffic of pods, or of flannel's tunnel."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterable, Iterator
+
+from kubeboot.actions.doctor import network, pod_paths
+from kubeboot.actions.doctor.context import DoctorContext
+from kubeboot.components.effective import packet_filter
+from kubeboot.components.effective.packet_filter import LEGACY_TOOLS, Packet
+from kubeboot.components.network import flannel_backends, pod_mtu
+from kubeboot.components.network.flannel_backends import VXLAN, Backend
+from kubeboot.components.network.pod_network import BRIDGE
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.host.api import CommandFailed, HostView
+from kubeboot.host.model import Chain, Rule
+from kubeboot.kube.objects.cluster import node_addresses
+from kubeboot.preflight.model import Finding
+
+_SAMPLED_NODES = 8
+_KINDS = (
+    ("traffic", "", 0),
+    ("TCP traffic", "tcp", 0),
+    ("UDP traffic", "udp", 0),
+    ("DNS queries", "udp", 53),
+)
+_OPEN = "run init, join or up with --open-firewall"
+
+
+def dropped_packets(context: DoctorContext) -> Iterable[Finding]:
+    """Report, for each hook, the first rule or policy that is certain to drop such packets."""
+    backend = network.backend(context)
+    if backend is None:
+        return ()
+    try:
+        loaded = packet_filter.read(context.host)
+    except CommandFailed:  # Preflight reports an nft that fails.
+        return ()
+    found: dict[str, Finding] = {}
+    for traffic, packet in _packets(context, backend) if loaded.chains else ():
+        if packet.hook not in found and (culprit := loaded.find_drop(packet)):
+            message = f"{_describe(culprit)} drops {traffic}"
+            found[packet.hook] = Finding(f"Dropped-{packet.hook}", message, _fix(context, culprit))
+    return found.values()
+
+
+def are_policies_harmless(host: HostView, spec: ClusterSpec, interface: str) -> bool:
+    """Return whether only forwarding has the policy `drop`, and rules accept the pods' packets before it."""
+    try:
+        loaded = packet_filter.read(host)
+    except CommandFailed:
+        return False
+    packets = [
+        packet
+        for pods in spec.networking.pod_ranges
+        for packet in (
+            Packet("forward", pods, pods, BRIDGE, BRIDGE),
+            *_both_ways(pods, pods, flannel_backends.of(spec)),
+            Packet("forward", pods, "", BRIDGE, interface),
+        )
+    ]
+    return spec.networking.has_flannel and all(
+        chain.hook == "forward" and chain not in loaded.outcomes(chain, packet)
+        for chain in loaded.chains
+        if chain.policy == "drop"
+        for packet in packets
+    )
+
+
+def _packets(context: DoctorContext, backend: Backend) -> Iterator[tuple[str, Packet]]:
+    others = pod_paths.other_ranges(context)[:_SAMPLED_NODES]
+    for own in pod_paths.own_ranges(context):
+        ways = [("between the pods of this Node", Packet("forward", own, own, BRIDGE, BRIDGE))]
+        for other in (each for each in others if (":" in each) == (":" in own)):
+            directions = (f"to the pods in {other}", f"from the pods in {other}")
+            ways += zip(directions, _both_ways(own, other, backend), strict=True)
+        for kind, protocol, port in _KINDS:
+            for way, packet in ways:
+                yield f"{kind} {way}", dataclasses.replace(packet, protocol=protocol, port=port)
+    if others:
+        yield from _tunnel_packets(context, backend)
+
+
+def _both_ways(own: str, other: str, backend: Backend) -> tuple[Packet, Packet]:
+    device = backend.device_for(own).name
+    return Packet("forward", own, other, BRIDGE, device), Packet("forward", other, own, device, BRIDGE)
+
+
+def _tunnel_packets(context: DoctorContext, backend: Backend) -> Iterator[tuple[str, Packet]]:
+    """VXLAN's packets are never replies, because their source ports vary. WireGuard's may be."""
+    own, link = context.address, pod_mtu.find_interface(context.host.links(), context.address)
+    nodes = (
+        each for each in context.fleet_nodes or context.nodes if each["metadata"]["name"] != context.name
+    )
+    peers = [each for node in nodes for each in node_addresses(node)[:1] if (":" in each) == (":" in own)]
+    port, name = backend.device_for(own).port, link.name if link else ""
+    traffic, state = f"flannel's {backend.title} packets (UDP {port})", "new" if backend is VXLAN else ""
+    for peer in ("", *peers[:_SAMPLED_NODES]):
+        whom = peer or "other Nodes"
+        for hook in ("prerouting", "input"):
+            yield f"{traffic} from {whom}", Packet(hook, peer, own, name, "", "udp", port, state)
+        for hook in ("output", "postrouting"):
+            yield f"{traffic} to {whom}", Packet(hook, own, peer, "", name, "udp", port, state)
+
+
+def _describe(culprit: Rule | Chain) -> str:
+    if isinstance(culprit, Rule):
+        return f"the rule `{culprit.text}` in the chain {culprit.family} {culprit.table} {culprit.chain}"
+    return f"the policy of the chain {culprit.family} {culprit.table} {culprit.name}"
+
+
+def _fix(context: DoctorContext, culprit: Rule | Chain) -> str:
+    family, table = culprit.family, culprit.table
+    if isinstance(culprit, Chain) and culprit.name == "FORWARD" and _has_docker(context.host, culprit):
+        return f"{context.rerun_command}: this adds rules for the pods to Docker's"
+    if isinstance(culprit, Rule):
+        legacy = f"-D {culprit.chain} {culprit.text}"
+        nft = f"delete rule {family} {table} {culprit.chain} handle {culprit.handle}"
+    else:
+        legacy, nft = (
+            f"-P {culprit.name} ACCEPT",
+            f"'chain {family} {table} {culprit.name} {{ policy accept; }}'",
+        )
+    command = f"{family} -t {table} {legacy}" if family in LEGACY_TOOLS else f"nft {nft}"
+    can_open = (
+        family not in LEGACY_TOOLS and isinstance(culprit, Chain) and culprit.hook in ("input", "forward")
+    )
+    accept = _OPEN if can_open else "accept these packets in an earlier rule"
+    return f"{accept}; or, if the machine does not need this protection: sudo {command}"
+
+
+def _has_docker(host: HostView, chain: Chain) -> bool:
+    if chain.family in LEGACY_TOOLS:
+        return any(each.tool == chain.family and "DOCKER" in each.chains for each in host.iptables())
+    return Chain(chain.family, chain.table, "DOCKER") in host.nft_chains()
