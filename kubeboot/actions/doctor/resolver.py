@@ -60,7 +60,7 @@ def stale_name_servers(context: DoctorContext) -> Iterable[Finding]:
         finding.name: finding
         for name, used in copies.items()
         if (finding := _compare(context, used, current))
-        if not context.api_ready or coredns_resolver.is_in_service(context.api, name)
+        if not context.api_ready or coredns_resolver.is_in_service(context.host, context.api, name)
     }
     return found.values()
 

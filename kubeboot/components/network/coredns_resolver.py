@@ -5,11 +5,13 @@ A pod's sandbox copies the kubelet's resolv.conf once, and restarted containers 
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import re
 from collections.abc import Mapping, Sequence
 
 from kubeboot.components.effective import kubelet as effective_kubelet
+from kubeboot.components.kubelet import kubeconfig
 from kubeboot.components.network import coredns
 from kubeboot.config.node import AUTOMATIC_RESOLV_CONFS, NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -18,7 +20,8 @@ from kubeboot.engine.values import Values
 from kubeboot.host import pod_logs
 from kubeboot.host.api import HostView
 from kubeboot.host.model import is_reachable_by_pods
-from kubeboot.kube.clients.api import ApiAccessDenied, ApiView
+from kubeboot.kube.clients import client
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
 from kubeboot.pki.addresses import is_ip
 from kubeboot.steps.objects import check_api
 
@@ -60,17 +63,27 @@ def read_copies(host: HostView) -> Mapping[str, tuple[str, ...]]:
     }
 
 
-def is_in_service(api: ApiView, name: str) -> bool:
+def _as_kubelet(host: HostView) -> contextlib.closing[client.Client]:
+    """A join token has no access to pods, but a kubelet may read and delete its own."""
+    data = host.read(kubeconfig.PATH) or b""
+    return contextlib.closing(client.from_kubeconfig(data, host.dial, host.read, retry_connection=True))
+
+
+def _read_pod(host: HostView, api: ApiView, name: str) -> Object | None:
+    with contextlib.suppress(ApiAccessDenied):
+        return api.get("v1", "Pod", name, coredns.NAMESPACE)
+    with contextlib.suppress(ApiAccessDenied), _as_kubelet(host) as own:
+        return own.get("v1", "Pod", name, coredns.NAMESPACE)
+    return None  # A kubelet is denied a pod that no longer exists.
+
+
+def is_in_service(host: HostView, api: ApiView, name: str) -> bool:
     """Return whether the pod uses its machine's name servers, and is not being deleted."""
-    try:
-        pod = api.get("v1", "Pod", name, coredns.NAMESPACE)
-    except ApiAccessDenied:  # A kubelet gets this response for a pod that no longer exists.
-        return False
+    pod = _read_pod(host, api, name)
     if pod is None or "deletionTimestamp" in pod["metadata"]:
         return False
-    return pod["spec"].get("dnsPolicy") == "Default" and not pod["spec"].get("dnsConfig", {}).get(
-        "nameservers"
-    )
+    has_own_servers = pod["spec"].get("dnsConfig", {}).get("nameservers")
+    return pod["spec"].get("dnsPolicy") == "Default" and not has_own_servers
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -90,7 +103,11 @@ class ReplaceOutdatedPods(Step):
 
     def apply(self, target: Target, values: Values) -> None:
         for name in self._outdated(target.host, target.api):
-            target.api.delete("v1", "Pod", name, coredns.NAMESPACE)
+            try:
+                target.api.delete("v1", "Pod", name, coredns.NAMESPACE)
+            except ApiAccessDenied:
+                with _as_kubelet(target.host) as own:
+                    own.delete("v1", "Pod", name, coredns.NAMESPACE)
 
     def _outdated(self, host: HostView, api: ApiView) -> Sequence[str]:
         copies = read_copies(host)
@@ -103,7 +120,9 @@ class ReplaceOutdatedPods(Step):
             wanted = set(read_servers(host, path))
         if not wanted or not all(map(is_reachable_by_pods, wanted)):
             return ()  # A new pod would crash.
-        return [name for name in sorted(copies) if set(copies[name]) != wanted and is_in_service(api, name)]
+        return [
+            name for name in sorted(copies) if set(copies[name]) != wanted and is_in_service(host, api, name)
+        ]
 
     def _planned(self, host: HostView) -> set[str]:
         if "resolvConf" in self.spec.kubelet:
@@ -114,7 +133,7 @@ class ReplaceOutdatedPods(Step):
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """Return the step for a Node. A worker's credentials suffice: a kubelet may delete its own pods."""
+    """Return the step for a Node, unless CoreDNS does not use the machine's name servers."""
     step = ReplaceOutdatedPods(
         id=STEP_ID,
         title="Check the name servers of CoreDNS's pods",
