@@ -183,7 +183,7 @@ RULES = (
     Rule(_NO_TUNNEL, "NodeUnreachable"),
     Rule(_NO_TUNNEL, _POD_TRAFFIC, "observer"),
     Rule("PodLink-flannel*", _TUNNEL),
-    Rule("PodRoute-*", f"Route-* {_POD_TRAFFIC}", "observer"),
+    Rule("PodRoute-*", f"Route-* RouteOverlap {_POD_TRAFFIC}", "observer"),
     Rule("Drift-node/mtu", "PacketSize"),
     Rule("NetworkPolicies", "Pod-kube-network-policies-*"),
     Rule("Route-* Neighbour-*", _POD_TRAFFIC, "peer"),
