@@ -97,7 +97,7 @@ _NO_SPACE = re.compile(r"^(?!.*watch).*no space left on device", re.IGNORECASE)
 """inotify reports its limit on watches with the same error number."""
 NFT_CRASH_FIX = (
     "upgrade the package nftables; if `sudo nft list sets` still crashes, stop the workload that has created "
-    "the set, such as Istio's CNI or fail2ban in a container, and reboot"
+    "the set, such as Istio's CNI or fail2ban in a container, then drain the Node if it has pods, and reboot"
 )
 _SEGMENTATION_FAULT = (-signal.SIGSEGV, 128 + signal.SIGSEGV)
 """The status as Python reports it, and as a shell does."""

@@ -12,7 +12,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable
 
-from kubeboot import errors, render
+from kubeboot import render
 from kubeboot.components.kubelet import kubeconfig
 from kubeboot.components.network import flannel_backends, wireguard
 from kubeboot.components.network.flannel_backends import VXLAN
@@ -21,7 +21,7 @@ from kubeboot.config.rules.ports import node_port_range
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import CLUSTER, Check, Drift, Impact, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.host.api import HostView
+from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.model import Unit
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.records.addon_records import LABEL
@@ -150,7 +150,7 @@ class EnsureRestriction(units.EnsureUnit):
     def apply(self, target: Target, values: Values) -> None:
         try:
             super().apply(target, values)
-        except errors.KubebootError:
+        except CommandFailed:
             target.host.nft_blocking_rules()  # If nft crashes, this raises the error that explains it.
             raise
 
