@@ -36,6 +36,7 @@ nav:
       - install.md
       - quick-start.md
       - rented-servers.md
+      - verify.md
       - fleet.md
       - cloud-init.md
       - adopt.md

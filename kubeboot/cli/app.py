@@ -49,6 +49,10 @@ COMMANDS = {
     "cp": (f"{_COMMANDS}.ssh:cp", "copy files to or from a machine of an inventory"),
     "status": (f"{_COMMANDS}.status:status", "show nodes, components, versions and certificates"),
     "doctor": (f"{_COMMANDS}.doctor:doctor", "diagnose problems with a cluster and its machines"),
+    "verify": (
+        f"{_COMMANDS}.verify:verify",
+        "test the network, DNS, policies and storage from pods on every Node",
+    ),
     "preflight": (f"{_COMMANDS}.preflight:preflight", "check whether this machine can become a node"),
     "token": (
         f"{_COMMANDS}.token:token",

@@ -65,7 +65,7 @@ _EVERYDAY = Trait.API | Trait.LOCAL | Trait.STAYS
 _FLEET = Trait.SETTINGS | Trait.MERGES
 _COMMANDS = {
     ("status", "token", "access"): _EVERYDAY,
-    ("addon", "open"): _EVERYDAY | Trait.SETTINGS,
+    ("addon", "open", "verify"): _EVERYDAY | Trait.SETTINGS,
     ("addon list", "addon show"): _EVERYDAY | Trait.SETTINGS | Trait.EXPLICIT,
     ("doctor",): _EVERYDAY | Trait.SETTINGS | Trait.ANY_STATE,
     ("support",): _EVERYDAY | Trait.EXPLICIT | Trait.ANY_STATE,

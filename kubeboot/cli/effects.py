@@ -21,7 +21,7 @@ _COMMANDS = {
         "upgrade apply", "upgrade abort", "upgrade node", "os upgrade", "os reboot",
         "token create", "token delete", "certs rotate-ca", "certs upload", "certs renew",
         "etcd init", "etcd join", "etcd remove", "etcd snapshot restore", "etcd recover",
-        "addon enable", "addon disable", "access issue", "access revoke",
+        "addon enable", "addon disable", "access issue", "access revoke", "verify",
     ),
     Effect.SESSION: ("exec", "ssh", "cp", "open"),
     Effect.FILES: (

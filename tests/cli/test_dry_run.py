@@ -115,6 +115,7 @@ IN_A_DATA_CENTRE = (
     Case("cp-1$ kubeconfig --merge", "write the context shop", UP),
     Case("cp-1$ addon enable local-path", "StorageClass", UP),
     Case("cp-1$ addon disable local-path --delete-volumes", "delete", ADDON),
+    Case("cp-1$ verify", "4 test pods", UP),
     Case("cloud-init --virtual-ip 192.0.2.100", "create user-data/worker.yaml"),
     Case("cp-1$ support -o support.tar.gz", "add versions.json", UP),
 )

@@ -98,5 +98,6 @@ def test_every_command_is_in_the_table() -> None:
         "init", "join", "reset", "status", "preflight", "token", "kubeconfig", "config", "completion",
         "version", "certs", "node", "artifacts", "bundle", "support", "doctor", "etcd", "backup", "restore",
         "up", "plan", "down", "exec", "os", "ssh", "cp", "upgrade", "adopt", "addon", "open", "cloud-init",
+        "verify",
         "access",
     }  # fmt: skip

@@ -27,6 +27,7 @@ from tests.e2e.support.upgrading import (
     NEW,
     require_version,
 )
+from tests.e2e.support.verifying import WITHOUT_POLICIES
 from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2, ipv6=True, since="1.36")]
@@ -133,7 +134,7 @@ def test_customizations_are_preserved(lab: Lab, cp: Machine) -> None:
 
 def test_both_ip_families_work(lab: Lab, cp: Machine) -> None:
     kubectl(cp, "delete", "deployment/web", "service/web", "--cascade=foreground")
-    check_network(lab, [4, 6])
+    check_network(lab, [4, 6], WITHOUT_POLICIES)
 
 
 def test_the_next_minor_upgrade_installs_kubeboots_containerd(lab: Lab, cp: Machine) -> None:

@@ -12,7 +12,7 @@ from tests.e2e.support import calico, vpn, workstation
 from tests.e2e.support.balancers import has_haproxy, run_nginx, server_of
 from tests.e2e.support.harness import Lab, Machine, await_health, difference, eventually, snapshot
 from tests.e2e.support.ip_families import answers
-from tests.e2e.support.kube import FETCH, apply, items, kubectl, ready
+from tests.e2e.support.kube import items, kubectl, ready
 from tests.e2e.support.on_machine import join_command
 from tests.e2e.support.pod_network import (
     BRIDGE,
@@ -21,9 +21,9 @@ from tests.e2e.support.pod_network import (
     findings,
     in_pods,
     install_network,
-    reaches,
 )
 from tests.e2e.support.power import boot, power
+from tests.e2e.support.verifying import NEED_ADDONS, WITHOUT_POLICIES, verify
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1, balancers=1)]
 
@@ -71,19 +71,14 @@ def over_vpn(cluster: Lab, place: Path) -> str:
     return f"--config={path}"
 
 
-def check_pods(cp: Machine, worker: Machine) -> None:
-    """Assert that pods reach each other and a Service, and that doctor finds no problem."""
-    deploy_web(cp)
-    assert ready(cp) == {"cp-1": "True", "worker-1": "True"}
-    pods = {pod["spec"]["nodeName"]: pod["status"]["podIP"] for pod in items(cp, "pods", "-l", "app=web")}
-    for host in (pods["cp-1"], pods["worker-1"], "web.default.svc.cluster.local"):
-        eventually(f"a response from {host}", 120, lambda host=host: reaches(cp, host))
-    await_health(cp, worker)
+def check_pods(cp: Machine, worker: Machine, skipped: tuple[str, ...] = NEED_ADDONS) -> None:
+    await_health(cp, worker, seconds=300)
+    verify(cp, skipped=skipped)
 
 
-def check_cluster(cp: Machine, worker: Machine) -> None:
+def check_cluster(cp: Machine, worker: Machine, skipped: tuple[str, ...] = NEED_ADDONS) -> None:
     """Assert that the cluster works, and that `init` and `join` change nothing."""
-    check_pods(cp, worker)
+    check_pods(cp, worker, skipped)
     for machine, command in ((cp, ["kubeboot", "init"]), (worker, join_command(cp))):
         assert json.loads(machine.run(*command, "-o", "json").out.splitlines()[-1])["changed"] == 0
 
@@ -92,10 +87,10 @@ def test_nodes_use_their_vpn_addresses(cluster: Lab, cp: Machine, over_vpn: str,
     vpn.connect(cp, cluster["worker-1"], tmp_path)
     workstation.kubeboot(cluster, "up", over_vpn, f"--bundle={build.bundle_path()}", inventory=None)
     check_pods(*cluster.machines)
+    deploy_web(cp)
     assert in_pods(cp, "cat", "/sys/class/net/eth0/mtu") == {str(vpn.MTU - 50)}
     for pod in items(cp, "pods", "-l", "app=web"):
         assert pod["status"]["hostIP"] == vpn.ADDRESSES[pod["spec"]["nodeName"]]
-        assert all(in_pods(cp, *FETCH, "--header", f"Large: {'x' * 6000}", pod["status"]["podIP"]))
 
 
 def test_the_pod_network_returns_when_the_vpn_restarts(cluster: Lab, cp: Machine) -> None:
@@ -117,7 +112,6 @@ def test_the_vpn_may_start_late_at_boot(cluster: Lab, cp: Machine) -> None:
     failure = ("grep", "-rq", "cannot assign requested address", "/var/log/pods")
     eventually("etcd to fail without its address", 120, lambda: cp.run(*failure, check=False).code == 0)
     cp.run("systemctl", "start", vpn.UNIT)
-    await_health(*cluster.machines, seconds=300)
     check_pods(*cluster.machines)
 
 
@@ -148,8 +142,9 @@ def test_clients_use_the_name_of_the_load_balancer(lab: Lab, cp: Machine) -> Non
 
 
 def test_pods_communicate_over_routed_bridges(cluster: Lab) -> None:
+    """These Nodes lack haproxy's image, so `verify` uses their own Perl."""
     install_network(cluster)
-    check_cluster(*cluster.machines)
+    check_cluster(*cluster.machines, WITHOUT_POLICIES)
 
 
 def test_services_use_iptables_and_flannel_stays_absent(cluster: Lab, cp: Machine) -> None:
@@ -178,14 +173,6 @@ def test_pods_of_a_new_cluster_communicate_over_calico(cluster: Lab, cp: Machine
     cluster["worker-1"].run(*join_command(cp))
     calico.install(cluster)
     check_cluster(*cluster.machines)
-
-
-def test_calico_enforces_network_policies(cp: Machine) -> None:
-    server = items(cp, "pods", "-l", "app=web")[0]["status"]["podIP"]
-    assert reaches(cp, server)
-    policy = "metadata: {name: deny}\nspec: {podSelector: {}, policyTypes: [Ingress]}"
-    apply(cp, f"apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\n{policy}")
-    eventually("the policy to take effect", 60, lambda: not reaches(cp, server))
 
 
 def test_reset_reports_what_calico_leaves_behind(lab: Lab) -> None:

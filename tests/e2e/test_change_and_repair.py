@@ -71,7 +71,6 @@ def test_coredns_is_spread_after_a_worker_joins(lab: Lab, cp: Machine) -> None:
 
 def test_the_cluster_has_both_ip_families(lab: Lab, cp: Machine) -> None:
     check_network(Lab(lab.name, (cp, lab["worker-1"])), [4, 6])
-    kubectl(cp, "delete", "daemonset/web")
 
 
 @pytest.mark.parametrize(

@@ -175,6 +175,7 @@ def test_ipv6_is_added_without_disturbing_pods_although_up_is_killed(
 
 def test_new_pods_get_both_ip_families(lab: Lab, cp: Machine) -> None:
     kubectl(cp, "rollout", "restart", "daemonset/web")
+    kubectl(cp, "rollout", "status", "daemonset/web", "--timeout=300s")
     check_network(lab, [4, 6])
 
 

@@ -12,16 +12,17 @@ import pytest
 
 from kubeboot.components.network.flannel_backends import VXLAN, WIREGUARD
 from tests.e2e.support.adoption import WEB_PORT, write_config
-from tests.e2e.support.capture import MARKER, Captured, capturing, sending_marker
+from tests.e2e.support.capture import Captured, capturing, sending_marker
 from tests.e2e.support.harness import Lab, Machine, await_health, difference, eventually, repeatedly, snapshot
 from tests.e2e.support.ip_families import DUAL_STACK
-from tests.e2e.support.kube import FETCH, KUBECTL, get, items, kubectl, versions
+from tests.e2e.support.kube import get, items, kubectl, versions
 from tests.e2e.support.on_machine import join_command
 from tests.e2e.support.outside_client import OutsideClient
 from tests.e2e.support.pod_network import deploy_web, findings, in_pods, undisturbed
 from tests.e2e.support.power import boot, power
 from tests.e2e.support.traffic import using
 from tests.e2e.support.upgrading import NEW, OLD
+from tests.e2e.support.verifying import verify
 from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2, ipv6=True, since="1.36")]
@@ -65,16 +66,6 @@ def public_key(cp: Machine, machine: Machine) -> str:
     return str(json.loads(annotations["flannel.alpha.coreos.com/backend-data"])["PublicKey"])
 
 
-def pods_exchange_marker(lab: Lab) -> bool:
-    """Send the marker between all web pods in full-size packets, and return whether all of them answered."""
-    cp = lab["cp-1"]
-    hosts = [f"[{address}]" if ":" in address else address for address in pod_addresses(cp)]
-    fetch = (*FETCH, "--header", f"Text: {MARKER * 200}", *(f"http://{host}/" for host in hosts))
-    pods = kubectl(cp, "get", "pods", "-l", "app=web", "-o", "name").split()
-    pages = (cp.run(*KUBECTL, "exec", pod, "--", *fetch, check=False).out for pod in pods)
-    return all(page.count("It works") == 2 * len(lab.machines) for page in pages)
-
-
 @contextlib.contextmanager
 def observed(lab: Lab) -> Iterator[dict[str, Captured]]:
     """Capture on every machine while all pods send the marker to each other."""
@@ -84,7 +75,8 @@ def observed(lab: Lab) -> Iterator[dict[str, Captured]]:
         for machine in lab.machines:
             stack.enter_context(sending_marker(machine, *addresses))
         yield captures
-        eventually("answers from all pods", 180, lambda: pods_exchange_marker(lab), every=2)
+        await_health(*lab.machines, seconds=180)
+        verify(lab["cp-1"])
 
 
 @contextlib.contextmanager
@@ -133,7 +125,7 @@ def test_after_adding_ipv6_both_families_are_encrypted(lab: Lab, cp: Machine, pl
     deploy_web(cp)
     kubectl(cp, "patch", "service/web", "-p", json.dumps(NODE_PORT))
     with encrypted(lab):
-        await_health(cp)
+        assert len(pod_addresses(cp)) == 2 * len(lab.machines)
 
 
 def test_after_a_switch_to_vxlan_the_marker_is_readable(lab: Lab, cp: Machine) -> None:
@@ -153,7 +145,7 @@ def test_the_switch_to_wireguard_resumes_after_a_closed_port_and_a_kill(
         with closed_port(worker):
             assert "gets no response through WireGuard" in kubeboot(lab, "up", *config, code=1).err
         kubeboot(lab, "up", *config, code=-signal.SIGKILL, KUBEBOOT_FAIL=HALF_SWITCHED)
-        assert pods_exchange_marker(lab)
+        verify(cp)
         kubeboot(lab, "up", *config)
     assert in_pods(cp, *READ_MTU) == {"1420"}
 
@@ -183,7 +175,7 @@ def test_a_flannel_restart_is_short_and_leaks_nothing(lab: Lab, cp: Machine, wor
     with encrypted(lab), using(cp, "web", url, "5") as seen:
         kubectl(cp, "-n", "kube-flannel", "delete", "pods", on(worker))
         eventually("the new device", 120, lambda: device() not in ("", former))
-        eventually("answers from all pods", 60, lambda: pods_exchange_marker(lab))
+        verify(cp)
     print(f"flannel restart: longest gap {seen.gap:.1f} s, {len(seen.good)} answered, failed: {seen.failed}")
     assert seen.gap < STALE_SESSION_SECONDS
 

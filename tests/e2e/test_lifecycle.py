@@ -9,6 +9,7 @@ from __future__ import annotations
 import dataclasses
 import subprocess
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -17,8 +18,6 @@ from tests.e2e.support import adoption, kubeadm_cluster
 from tests.e2e.support.harness import Lab, Machine, await_health, eventually, members, repeatedly
 from tests.e2e.support.kube import (
     ADMIN,
-    FETCH,
-    KUBECTL,
     apply,
     configmaps,
     get,
@@ -33,6 +32,7 @@ from tests.e2e.support.power import container
 from tests.e2e.support.restoring import PASSPHRASE, destroy, write_inventory
 from tests.e2e.support.traffic import WEB
 from tests.e2e.support.upgrading import NEW, OLD
+from tests.e2e.support.verifying import WITHOUT_POLICIES, verify
 from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.machines(control_planes=2, workers=1, since="1.36")]
@@ -81,10 +81,11 @@ def check_cluster(lab: Lab, cp: Machine, hosts: Path, client: OutsideClient) -> 
     assert get(cp, "secret", "db")["data"] == {"password": "MQ=="}
     assert get(cp, "node", "worker-1")["status"]["capacity"]["pods"] == "42"
     assert "--{name}={value}".format(**OWN_FLAG) in cp.run("pgrep", "-ax", "kube-apiserver").out
-    kubeboot(lab, "plan", inventory=hosts)
-    by_name = (*KUBECTL, "exec", "deployment/web", "--", *FETCH, "http://web")
-    eventually("cluster DNS", 120, lambda: "It works" in cp.run(*by_name, check=False).out)
     await_health(cp, lab["worker-1"])
+    with ThreadPoolExecutor() as pool:
+        planned = pool.submit(kubeboot, lab, "plan", inventory=hosts)
+        verify(cp, skipped=WITHOUT_POLICIES)
+        planned.result()
     client.check()
 
 

@@ -17,6 +17,7 @@ from tests.e2e.support.addons import free_addresses, same_objects
 from tests.e2e.support.harness import SUPPORT, Lab, Machine, await_health, eventually, ill
 from tests.e2e.support.kube import apply, configmaps, get, items, kubectl
 from tests.e2e.support.on_machine import join_command
+from tests.e2e.support.verifying import verify
 from tests.fakes.charts import a_definition
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1, addons=True, ipv6=True)]
@@ -164,6 +165,10 @@ def test_the_addons_reach_each_other_through_the_firewalls(lab: Lab, cp: Machine
         eventually("MetalLB's speaker", 60, lambda m=machine, c=connect: m.run(*c, check=False).code == 0)
     addons.await_scrapes(cp, 2)
     assert ill(lab["worker-1"]) == []
+
+
+def test_verify_also_tests_a_volume_and_the_gateway(cp: Machine) -> None:
+    verify(cp, skipped=())
 
 
 def test_all_pods_start_again_after_image_garbage_collection(lab: Lab) -> None:

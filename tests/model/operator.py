@@ -21,7 +21,7 @@ T = TypeVar("T")
 _LENGTHS = {
     "down": 300, "restore": 400, "adopt": 250, "init": 330, "join": 200, "reset": 150, "etcd init": 150,
     "etcd join": 150, "up": 120, "upgrade apply": 150, "upgrade abort": 100, "certs rotate-ca": 100,
-    "access issue": 4, "access revoke": 2, "token create": 2, "token delete": 1,
+    "access issue": 4, "access revoke": 2, "token create": 2, "token delete": 1, "verify": 12,
 }  # fmt: skip
 """Roughly how many changes a command makes, so that it is killed in any phase."""
 _ASKS = ("down", "reset", *obstacles.REPAIRS)

@@ -62,6 +62,11 @@ haproxy:
   base: debian-slim
   debian:
     /usr/local/sbin/: [/usr/sbin/haproxy]
+    # The base image has the essential package perl-base. These are the parts that `kubeboot verify` uses.
+    /usr/bin/: [/usr/bin/perl]
+    /usr/lib/{triplet}/perl-base/: ["/usr/lib/{triplet}/perl-base/*.pm"]
+    /usr/lib/{triplet}/perl-base/warnings/: ["/usr/lib/{triplet}/perl-base/warnings/register.pm"]
+    /usr/lib/{triplet}/perl-base/auto/Socket/: ["/usr/lib/{triplet}/perl-base/auto/Socket/Socket.so"]
     /etc/ssl/certs/ca-certificates.crt: [/usr/share/ca-certificates/mozilla/*.crt]
   libraries: [libgcc_s.so.1]
   directories: {/usr/local/etc/haproxy: "0755", /var/lib/haproxy: "0755"}

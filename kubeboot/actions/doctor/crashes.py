@@ -13,7 +13,8 @@ from kubeboot.engine.diagnosis import LikelyCause, LogLine
 from kubeboot.host import pod_logs
 from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
 from kubeboot.kube.clients.api import Object
-from kubeboot.kube.clients.client import Client
+from kubeboot.kube.clients.client import READYZ_TIMEOUT, Client
+from kubeboot.kube.clients.pod_exec import Container
 from kubeboot.preflight.model import Finding
 
 _PROBED = {"Etcd": "etcd", "APIServer": "kube-apiserver", "LoadBalancer": "haproxy"}
@@ -94,8 +95,10 @@ def _evidence(context: DoctorContext, pod: Object) -> Iterator[LogLine]:
         if pod["spec"].get("nodeName") == context.name:
             yield from _local_log(context, meta["name"], name)
         elif isinstance(context.api, Client):
-            lines = context.api.log_tail(meta["name"], meta["namespace"], name, _LAST_LINES)
-            yield from (LogLine(name, text) for text in lines)
+            with contextlib.suppress(errors.KubebootError):
+                place = Container(meta["namespace"], meta["name"], name)
+                lines = context.api.log_tail(place, _LAST_LINES, READYZ_TIMEOUT)
+                yield from (LogLine(name, text) for text in lines)
 
 
 def _local_log(context: DoctorContext, pod: str, container: str) -> Iterator[LogLine]:

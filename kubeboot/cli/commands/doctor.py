@@ -72,4 +72,6 @@ def doctor(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
     command_output.print_output(
         runtime, "Diagnosis", data, lambda: results.format_findings(causes, diagnosis.checks)
     )
+    if diagnosis.reaches_api and not runtime.settings.json:
+        runtime.say("doctor starts no pods; to test the cluster from inside them, run `kubeboot verify`")
     return 0 if diagnosis.healthy else 1

@@ -5,7 +5,6 @@ from __future__ import annotations
 import dataclasses
 import re
 from collections.abc import Iterable, Iterator
-from typing import Any
 
 from kubeboot import errors
 from kubeboot.components.optional_addons import gateway_kinds, manual_rollouts
@@ -18,6 +17,7 @@ from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients import built_in_kinds, kinds
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiError, ApiView, Object, describe_object
 from kubeboot.kube.objects.names import shortened
+from kubeboot.kube.objects.storage_classes import IS_DEFAULT, is_default
 from kubeboot.kube.records.addon_records import LABEL, ObjectKey
 from kubeboot.steps.objects import EnsureObject, check_api
 
@@ -187,10 +187,6 @@ class EnsureDefinition(EnsureObject):
         return Ok() if is_provided else super()._compare(view, obj)
 
 
-_IS_DEFAULT = "storageclass.kubernetes.io/is-default-class"
-_DEFAULT_ANNOTATIONS = (_IS_DEFAULT, "storageclass.beta.kubernetes.io/is-default-class")
-
-
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureStorageClass(EnsureObject):
     """Applies a StorageClass. It does not become the default if a user-managed class is the default."""
@@ -203,8 +199,8 @@ class EnsureStorageClass(EnsureObject):
 
     def other_default(self, api: ApiView) -> str:
         """Return the name of the user-managed default class, if this class would be a second default."""
-        found = api.list("storage.k8s.io/v1", "StorageClass") if _is_default(self.obj) else ()
-        return next((c["metadata"]["name"] for c in found if _is_default(c) and not has_label(c)), "")
+        found = api.list("storage.k8s.io/v1", "StorageClass") if is_default(self.obj) else ()
+        return next((c["metadata"]["name"] for c in found if is_default(c) and not has_label(c)), "")
 
     def _effective(self, api: ApiView) -> Object:
         if not self.other_default(api):
@@ -212,16 +208,11 @@ class EnsureStorageClass(EnsureObject):
         meta = self.obj["metadata"]
         return {
             **self.obj,
-            "metadata": {**meta, "annotations": {**meta["annotations"], _IS_DEFAULT: "false"}},
+            "metadata": {**meta, "annotations": {**meta["annotations"], IS_DEFAULT: "false"}},
         }
 
     def apply(self, target: Target, values: Values) -> None:
         target.api.apply(self._effective(target.api))
-
-
-def _is_default(storage_class: Object) -> bool:
-    annotations: dict[str, Any] = storage_class["metadata"].get("annotations") or {}
-    return any(annotations.get(name) == "true" for name in _DEFAULT_ANNOTATIONS)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

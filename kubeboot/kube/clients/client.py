@@ -12,7 +12,7 @@ from typing import Any
 from urllib.parse import urlencode
 
 from kubeboot import errors
-from kubeboot.kube.clients import http, kinds, kubeconfig, port_forward
+from kubeboot.kube.clients import http, kinds, kubeconfig, pod_exec, port_forward
 from kubeboot.kube.clients.answers import (
     DISRUPTION_BUDGET,
     NAMESPACE_TERMINATING,
@@ -164,13 +164,6 @@ class Client:
     def ask(self, path: str) -> Mapping[str, Any]:
         return self._decode(self._send("GET", path))
 
-    def log_tail(self, pod: str, namespace: str, container: str, lines: int) -> Sequence[str]:
-        """Return the last lines of a container's latest log; none if it is unavailable. No retries."""
-        query = {"container": container, "tailLines": str(lines)}
-        path = f"/api/v1/namespaces/{namespace}/pods/{pod}/log"
-        answer = self._send("GET", path, query, timeout=READYZ_TIMEOUT)
-        return answer.body.decode(errors="replace").splitlines() if answer.status == 200 else ()
-
     def forward(
         self,
         method: str,
@@ -185,6 +178,22 @@ class Client:
     def forward_port(self, port: PodPort, client: socket.socket) -> None:
         """Connect a client to a pod's port until either side closes the connection."""
         port_forward.forward(self._session, port, client)
+
+    def execute(self, container: pod_exec.Container, command: Sequence[str], timeout: float) -> str:
+        """Run a command in a container, and return its standard output."""
+        try:
+            return pod_exec.execute(self._session, container, command, timeout)
+        except http.UpgradeRefused as refusal:
+            raise response_error(self.server, refusal.response) from None
+
+    def log_tail(
+        self, container: pod_exec.Container, lines: int, timeout: float = http.ANSWER
+    ) -> Sequence[str]:
+        """Return the last lines of a container's latest log. No retries."""
+        answer = self._send("GET", container.path("log", tailLines=str(lines)), timeout=timeout)
+        if answer.status >= 400:
+            raise response_error(self.server, answer)
+        return answer.body.decode(errors="replace").splitlines()
 
     def apply(self, obj: Object) -> Object:
         return self._apply(obj, {})
@@ -246,6 +255,10 @@ class Client:
             return next(attempts) > 1  # the first attempt, whose answer was lost, deleted it
         self._decode(answer)
         return True
+
+    def delete_all(self, api_version: str, kind: str, namespace: str) -> None:
+        """Delete all objects of a kind in a namespace."""
+        self._decode(self._request("DELETE", self._resource(api_version, kind).path(namespace)))
 
     def evict(self, name: str, namespace: str, uid: str = "") -> str | None:
         path = self._resource("v1", "Pod").path(namespace, name) + "/eviction"

@@ -116,6 +116,15 @@ class Stream:
     chunks: Iterator[bytes]
 
 
+class UpgradeRefused(ApiUnavailable):
+    """The server has responded, but has not switched to the requested protocol."""
+
+    def __init__(self, server: str, response: Response) -> None:
+        why = response.body.decode(errors="replace").strip()
+        super().__init__(_no_answer(server, f"HTTP {response.status}: {why}"))
+        self.response = response
+
+
 class Session:
     """Sends requests to one endpoint. The first request opens the connection."""
 
@@ -184,8 +193,7 @@ class Session:
         limits = AnswerLimits(ANSWER * self._scale, MAX_ANSWER)
         with self._named_errors(), self._open("GET", path, None, headers, limits, None) as answer:
             if answer.status != 101:
-                why = answer.read().decode(errors="replace").strip()
-                raise ApiUnavailable(_no_answer(self.endpoint.server, f"HTTP {answer.status}: {why}"))
+                raise UpgradeRefused(self.endpoint.server, _response(answer))
             yield answer.extensions["network_stream"]
 
     @contextlib.contextmanager

@@ -41,6 +41,8 @@ _BUILT_IN = (
     ("v1", "Event", "events", True),
     ("v1", "Namespace", "namespaces", False),
     ("v1", "Node", "nodes", False),
+    ("v1", "PersistentVolume", "persistentvolumes", False),
+    ("v1", "PersistentVolumeClaim", "persistentvolumeclaims", True),
     ("v1", "Pod", "pods", True),
     ("v1", "Secret", "secrets", True),
     ("v1", "Service", "services", True),
@@ -52,6 +54,7 @@ _BUILT_IN = (
     ("coordination.k8s.io/v1", "Lease", "leases", True),
     ("discovery.k8s.io/v1", "EndpointSlice", "endpointslices", True),
     ("networking.k8s.io/v1", "IPAddress", "ipaddresses", False),
+    ("networking.k8s.io/v1", "NetworkPolicy", "networkpolicies", True),
     ("policy/v1", "PodDisruptionBudget", "poddisruptionbudgets", True),
     (_RBAC, "ClusterRole", "clusterroles", False),
     (_RBAC, "ClusterRoleBinding", "clusterrolebindings", False),
@@ -59,6 +62,7 @@ _BUILT_IN = (
     (_RBAC, "RoleBinding", "rolebindings", True),
     ("scheduling.k8s.io/v1", "PriorityClass", "priorityclasses", False),
     ("storage.k8s.io/v1", "CSINode", "csinodes", False),
+    ("storage.k8s.io/v1", "StorageClass", "storageclasses", False),
     ("storage.k8s.io/v1", "VolumeAttachment", "volumeattachments", False),
 )
 RESOURCES: Mapping[tuple[str, str], Resource] = MappingProxyType(

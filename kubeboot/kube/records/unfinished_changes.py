@@ -43,6 +43,7 @@ ALLOWED_DURING: Mapping[str, tuple[ChangeKind, ...]] = {
     "down": _ANY,
     "node remove": _ANY,
     "certs renew": _ANY,
+    "verify": _ANY,
     "token create": _ANY,
     "token delete": _ANY,
     "access issue": _ANY,

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import ipaddress
 
-from tests.e2e.support.harness import Lab, Machine, eventually, ill
-from tests.e2e.support.kube import ADMIN, get, items, kubectl
+from tests.e2e.support.harness import Lab, Machine, await_health
+from tests.e2e.support.kube import items
+from tests.e2e.support.verifying import NEED_ADDONS, verify
 
 DUAL_STACK = """
 apiVersion: kubeboot.io/v1alpha1
@@ -44,29 +45,16 @@ def answers(machine: Machine, address: str) -> bool:
     return machine.run("curl", "-sf", "-m", "3", "-o", "/dev/null", f"http://{host}", check=False).code == 0
 
 
-def check_network(lab: Lab, families: list[int]) -> None:
-    """Assert that Nodes, pods and Services have these IP families, and are reachable from every machine."""
-    cp = lab["cp-1"]
-    cp.run("kubectl", "--kubeconfig", ADMIN, "apply", "-f", "-", stdin=WEB.encode())
-    kubectl(cp, "rollout", "status", "daemonset/web", "--timeout=300s")
-    nodes, pods = items(cp, "nodes"), items(cp, "pods", "-l", "app=web")
+def check_network(lab: Lab, families: list[int], skipped: tuple[str, ...] = NEED_ADDONS) -> None:
+    """Assert that the Nodes have these IP families, and that their pods communicate."""
+    nodes = items(lab["cp-1"], "nodes")
     machines = [machine for machine in lab.machines if machine.role in ("control_plane", "worker")]
-    assert len(nodes) == len(pods) == len(machines)
+    assert len(nodes) == len(machines)
     for node in nodes:
         internal = [a["address"] for a in node["status"]["addresses"] if a["type"] == "InternalIP"]
         assert versions(internal) == versions(node["spec"]["podCIDRs"]) == families
-    addresses = list(get(cp, "service", "web")["spec"]["clusterIPs"])  # type: ignore[index]
-    assert versions(addresses) == families
-    for pod in pods:
-        own = [each["ip"] for each in pod["status"]["podIPs"]]
-        assert versions(own) == families
-        addresses += own
-    for machine in machines:
-        for address in addresses:
-            eventually(f"{address} from {machine.name}", 60, lambda m=machine, a=address: answers(m, a))
-    for pod in pods:  # the API server verifies the kubelets' serving certificates
-        kubectl(cp, "logs", pod["metadata"]["name"])
-        assert ill(lab[pod["spec"]["nodeName"].partition(".")[0]]) == []
+    verify(lab["cp-1"], skipped=skipped)
+    await_health(*machines)
 
 
 def address(machine: Machine) -> str:

@@ -10,7 +10,7 @@ from typing import Any
 
 from tests.e2e.support.harness import SUPPORT, Lab, Machine, restarts
 from tests.e2e.support.ip_families import WEB
-from tests.e2e.support.kube import ADMIN, FETCH, apply, get, items, kubectl
+from tests.e2e.support.kube import ADMIN, apply, get, items, kubectl
 from tests.e2e.support.traffic import using
 
 DROP_LARGE_PACKETS = b"""
@@ -60,12 +60,6 @@ def install_network(lab: Lab) -> None:
         for other in lab.machines:
             if other != machine:
                 machine.run("ip", "route", "add", RANGES[other.name], "via", other.address)
-
-
-def reaches(cp: Machine, host: str) -> bool:
-    """Return whether every web pod reaches the web server on this host."""
-    fetch = f"{' '.join(FETCH)} http://{host} || true"
-    return {"It works" in page for page in in_pods(cp, "sh", "-c", fetch)} == {True}
 
 
 def deploy_web(cp: Machine) -> None:

@@ -9,7 +9,7 @@ import json
 import re
 import time
 from typing import Any
-from urllib.parse import parse_qsl, unquote
+from urllib.parse import parse_qs, parse_qsl, unquote
 
 from kubeboot.components.rotation import service_account_tokens
 from kubeboot.kube.clients import built_in_kinds
@@ -18,7 +18,7 @@ from kubeboot.kube.clients.http import Endpoint, Response
 from kubeboot.pki import pem, tokens
 from tests.fakes import managed_fields
 from tests.fakes.api import copied, has_field, matches, merge
-from tests.fakes.datacentre import trust
+from tests.fakes.datacentre import trust, verify_pods
 from tests.fakes.datacentre.programs import Program, Request, answer, parsed
 from tests.fakes.datacentre.store import Entry, Key, Store, name_of, plural
 
@@ -118,10 +118,21 @@ class ApiServer(Program):
         name = f"{namespace}/{name}" if namespace else name
         if request.method == "GET" and not found[5]:
             return self._list(resource, name, query)
+        if request.method == "DELETE" and not found[5]:
+            for each in [each for each in self.store.tables[resource] if each.startswith(name)]:
+                self._delete(resource, each, "delete")
+            return answer({})
         entry = self._decrypted(self.store.tables[resource].get(name))
         may_create = "apply" in request.content_type or (request.method == "POST" and not action)
         if entry is None and not may_create:
             raise _Status(404, f'{resource} "{name}" not found')
+        if action == "log":
+            return Response(200, b"listening\n")
+        if action == "exec":
+            command = parse_qs(request.path.partition("?")[2])["command"]
+            return Response(
+                200, verify_pods.execute(self.machine.centre, self.store, entry.obj, command).encode()
+            )
         if action == "token":
             return self._token(name)
         if request.method == "DELETE" or action == "eviction":
@@ -170,6 +181,7 @@ class ApiServer(Program):
                 obj["metadata"]["name"] = f"{obj['metadata']['generateName']}{self.store.revision}"
             if self.store.get(resource, name_of(obj)):
                 raise _Status(409, f'{resource} "{name_of(obj)}" already exists')
+            verify_pods.complete(obj, self.flags["service-cluster-ip-range"], self.store.revision)
         elif obj.get("metadata", {}).get("resourceVersion") not in (
             None,
             entry.obj["metadata"]["resourceVersion"],

@@ -27,7 +27,7 @@ from kubeboot.components.kubelet import serving
 from kubeboot.fleet.access import login
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.inventory import ansible
-from kubeboot.kube.clients import http
+from kubeboot.kube.clients import http, pod_exec
 from kubeboot.kube.etcd import etcd_snapshot
 from kubeboot.pki import age
 from tests.fakes.datacentre import releases, threads, trust
@@ -128,6 +128,9 @@ def connected(centre: DataCentre, here: Machine) -> contextlib.AbstractContextMa
         response = request(*arguments)
         return contextlib.nullcontext(http.Stream(response.status, (), iter((response.body,))))
 
+    def execute(session: Any, container: pod_exec.Container, command: Any, _: float) -> str:
+        return request(session, "GET", container.path("exec", command=command)).body.decode()
+
     def real_path(path: Any) -> Path:
         """Return a copy of the machine's file, for the code that opens local files without a host."""
         if not str(path).startswith(("/etc/", "/var/lib/", "/var/backups/", "/mnt/")):
@@ -157,6 +160,7 @@ def connected(centre: DataCentre, here: Machine) -> contextlib.AbstractContextMa
         (socket, "create_connection", lambda where, *_: here.dial(*where)),
         (http.Session, "request", request),
         (http.Session, "stream", stream),
+        (pod_exec, "execute", execute),
         (serving, "problem", _kubelet_problem),
         (ansible, "_run_ansible_inventory", lambda path: json.loads(path.read_text())),
         (sources, "select_source", releases.select),

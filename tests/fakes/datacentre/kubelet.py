@@ -8,7 +8,7 @@ from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.network import cni_config, flannel
 from kubeboot.kube.clients.http import Response
-from tests.fakes.datacentre import pod_network, pod_probe, trust
+from tests.fakes.datacentre import pod_network, pod_probe, trust, verify_pods
 from tests.fakes.datacentre.programs import Crash, Program, Request, parsed, read_kubeconfig
 from tests.fakes.datacentre.store import Store, name_of
 
@@ -136,7 +136,8 @@ class Kubelet(Program):
                 if static not in self.machine.programs:
                     store.delete("pods", name_of(pod))
                 continue
-            if pod.get("status") != (running := status_of_pod(True) | pod_probe.dns_addresses(pod, node)):
+            running = status_of_pod(True) | pod_probe.dns_addresses(pod, node) | verify_pods.status(pod, node)
+            if pod.get("status") != running:
                 store.put("pods", {**pod, "status": running})
             if pod["metadata"]["namespace"] == flannel.NAMESPACE and "podCIDR" in node["spec"]:
                 annotations = pod_network.run_flannel(self.machine, store, node, name_of(pod))

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 def dns_addresses(pod: Any, node: Any) -> dict[str, Any]:
     """Return the addresses for the status of a DNS pod."""
-    found = _addresses(node, 2 + zlib.crc32(name_of(pod).encode()) % 200) if _is_dns(pod) else ()
+    found = addresses(node, 2 + zlib.crc32(name_of(pod).encode()) % 200) if _is_dns(pod) else ()
     return {"podIP": found[0], "podIPs": [{"ip": each} for each in found]} if found else {}
 
 
@@ -35,13 +35,13 @@ def send(source: Machine, probe: PodProbe) -> PodReplies:
     node = server and server.store.get("nodes", kubelet.node)
     if not node or (probe.plugin and cni_config.SUBNET_FILE not in source.files):
         return PodReplies(obstacle="flannel has not started")
-    if not _forwards(source):
-        return PodReplies(_addresses(node, 250))
+    if not forwards(source):
+        return PodReplies(addresses(node, 250))
     store = server.store
     reached = {
         each.programs["kubelet"].node: each
         for each in source.centre.machines.values()
-        if "kubelet" in each.programs and (each is source or not probe.plugin or _has_tunnel(source, each))
+        if "kubelet" in each.programs and (each is source or not probe.plugin or has_tunnel(source, each))
     }
     is_isolated = any(
         each["metadata"]["namespace"] == "kube-system" for each in store.list("networkpolicies")
@@ -49,23 +49,23 @@ def send(source: Machine, probe: PodProbe) -> PodReplies:
     servers = {
         entry["ip"]
         for pod in _pods(store)
-        if (machine := reached.get(pod["spec"]["nodeName"])) and _forwards(machine) and not is_isolated
+        if (machine := reached.get(pod["spec"]["nodeName"])) and forwards(machine) and not is_isolated
         for entry in pod["status"]["podIPs"]
     }
     if servers and (service := store.get("services", "kube-system/kube-dns")):
         servers.add(service["spec"]["clusterIP"])
     tunnels = {
-        each for peer in store.list("nodes") if name_of(peer) in reached for each in _addresses(peer, 0)
+        each for peer in store.list("nodes") if name_of(peer) in reached for each in addresses(peer, 0)
     }
     return PodReplies(
-        _addresses(node, 250),
+        addresses(node, 250),
         {each: answer("10.96.0.1") for each in probe.name_servers if each in servers},
         tuple(each for each in probe.kubelets if each in tunnels),
-        _addresses(node, 251) if probe.neighbour else (),
+        addresses(node, 251) if probe.neighbour else (),
     )
 
 
-def _forwards(machine: Machine) -> bool:
+def forwards(machine: Machine) -> bool:
     opened = {
         (each.family, each.table) for each in machine.chains if each.name.lower().startswith("kubeboot")
     }
@@ -75,7 +75,7 @@ def _forwards(machine: Machine) -> bool:
     )
 
 
-def _has_tunnel(one: Machine, other: Machine) -> bool:
+def has_tunnel(one: Machine, other: Machine) -> bool:
     return bool(pod_network.carrier(one, other) and pod_network.carrier(other, one))
 
 
@@ -87,6 +87,6 @@ def _pods(store: Store) -> list[Any]:
     return [pod for pod in store.list("pods") if _is_dns(pod) and "podIPs" in pod.get("status", {})]
 
 
-def _addresses(node: Any, number: int) -> tuple[str, ...]:
+def addresses(node: Any, number: int) -> tuple[str, ...]:
     ranges = node["spec"].get("podCIDRs") or filter(None, [node["spec"].get("podCIDR")])
     return tuple(str(ipaddress.ip_network(each)[number]) for each in ranges)

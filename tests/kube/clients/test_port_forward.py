@@ -12,7 +12,8 @@ import pytest
 
 from kubeboot import errors, http_backend
 from kubeboot.kube.clients import port_forward
-from kubeboot.kube.clients.port_forward import Messages, PodPort, message
+from kubeboot.kube.clients.port_forward import PodPort
+from kubeboot.kube.clients.websocket import Messages, message
 from tests.fakes.api import FakeApi
 
 PLACE = PodPort("web", "web-1", 8080)

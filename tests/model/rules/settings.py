@@ -69,6 +69,13 @@ def change_addon(op: Operator, cluster: Cluster) -> None:
         op.anywhere(line, cluster, wants={facts.LOCAL_PATH: False})
 
 
+@rule("verify")
+def verify(op: Operator, cluster: Cluster) -> None:
+    """Whatever has happened before, the pods of a converged cluster reach each other."""
+    if cluster.is_converged and op.estate.is_calm(cluster):
+        op.anywhere("verify", cluster)
+
+
 @rule()
 def deploy(op: Operator, cluster: Cluster) -> None:
     op.estate.deploy(cluster, f"app-{len(op.log)}")

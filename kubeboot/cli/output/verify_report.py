@@ -1,0 +1,123 @@
+"""The report of `kubeboot verify` as text and as JSON."""
+
+from __future__ import annotations
+
+import collections
+import dataclasses
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any
+
+import kubeboot
+from kubeboot.actions.verify import causes
+from kubeboot.actions.verify.model import Check, Outcome, Report, Result
+from kubeboot.cli.output import results, text
+from kubeboot.log import escape_control_characters
+from kubeboot.preflight.model import Finding
+
+if TYPE_CHECKING:
+    from kubeboot.actions.doctor.examination import Diagnosis
+
+_SHOWN = 5
+"""The number of Nodes, and of failures of one check, that the text lists. JSON has all of them."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Presentation:
+    """A report, with what doctor has found. `adapt` fits a hint to the user's command line."""
+
+    report: Report
+    diagnosis: Diagnosis | None
+    seconds: float
+    adapt: Callable[[str], str]
+
+    def data(self) -> dict[str, Any]:
+        report = self.report
+        return {
+            "passed": report.has_passed,
+            "seconds": round(self.seconds, 3),
+            "kubebootVersion": kubeboot.__version__,
+            "kubernetesVersion": report.version,
+            "network": report.network,
+            "nodes": [{"name": name, "platform": platform} for name, platform in report.platforms],
+            "checks": list(map(self._check_data, Check)),
+            "failures": list(map(self._failure_data, report.failures)),
+        }
+
+    def text(self) -> str:
+        report = self.report
+        counts = collections.Counter(map(report.result, Check))
+        summary = ", ".join(f"{counts[each]} {each}" for each in reversed(Result) if counts[each])
+        unproved = "" if report.has_passed or report.failures else "; nothing was verified"
+        rows = [(check, report.result(check), self._details(check)) for check in Check]
+        lines = (
+            f"kubeboot {kubeboot.__version__}, Kubernetes {report.version}, {report.network}",
+            *_by_text(report.platforms),
+            "",
+            *results.format_table(("CHECK", "RESULT", "NODES"), rows).splitlines(),
+            "",
+            *(line for check in Check for line in self._failure_lines(report.of(check, Result.FAILED))),
+            f"{len(Check)} checks in {text.format_seconds(self.seconds)}: {summary}{unproved}",
+        )
+        return "\n".join(map(escape_control_characters, lines))
+
+    def _check_data(self, check: Check) -> dict[str, Any]:
+        outcomes = [
+            {"node": each.node or None, "result": each.result, "message": each.message}
+            for result in Result
+            for each in self.report.of(check, result)
+        ]
+        return {"name": check, "result": self.report.result(check), "nodes": outcomes}
+
+    def _failure_data(self, failure: Outcome) -> dict[str, Any]:
+        found = self._causes([failure])
+        return {
+            "check": failure.check,
+            "node": failure.node or None,
+            "message": failure.message,
+            "causes": list(map(results.finding_data, found)),
+            "hint": found[0].hint if found else self._advice([failure]),
+        }
+
+    def _details(self, check: Check) -> str:
+        failed, skipped, passed = (self.report.of(check, result) for result in Result)
+        if skipped and not failed:
+            others = [f"passed on {_nodes(each.node for each in passed)}"] if passed else []
+            return "; ".join((*_by_text((each.node, each.message) for each in skipped), *others))
+        return _nodes(each.node for each in failed or passed)
+
+    def _failure_lines(self, failures: Sequence[Outcome]) -> Iterator[str]:
+        if not failures:
+            return
+        for line in _by_text((each.node, each.message) for each in failures[:_SHOWN]):
+            yield f"[FAILED {failures[0].check}] {line}"
+        for cause in self._causes(failures):
+            yield f"    cause: [{cause.name}] {cause.host}: {cause.message}"
+            yield f"    fix: {cause.hint}"
+        if not self._causes(failures):
+            yield f"    hint: {self._advice(failures)}"
+        yield ""
+
+    def _causes(self, failures: Iterable[Outcome]) -> list[Finding]:
+        known = self.diagnosis.causes if self.diagnosis else ()
+        found = dict.fromkeys(each for failure in failures for each in causes.explaining(failure, known))
+        return [dataclasses.replace(each, hint=self.adapt(each.hint)) for each in found]
+
+    def _advice(self, failures: Sequence[Outcome]) -> str:
+        examined = self.diagnosis.machines if self.diagnosis else ()
+        others = _nodes(each.node for each in failures if each.node not in examined)
+        doctor = f"`sudo kubeboot doctor` on {others} may find the cause; otherwise, " if others else ""
+        return doctor + causes.ADVICE[failures[0].check]
+
+
+def _nodes(names: Iterable[str]) -> str:
+    listed = sorted(set(filter(None, names)))
+    more = f" and {len(listed) - _SHOWN} more" if len(listed) > _SHOWN else ""
+    return text.format_hosts(listed[:_SHOWN]) + more
+
+
+def _by_text(pairs: Iterable[tuple[str, str]]) -> list[str]:
+    """Return each text once, after the Nodes that have it."""
+    nodes: dict[str, list[str]] = {}
+    for node, words in pairs:
+        nodes.setdefault(words, []).append(node)
+    return [": ".join(filter(None, (_nodes(names), words))) for words, names in nodes.items()]

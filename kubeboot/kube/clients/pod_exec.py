@@ -1,0 +1,50 @@
+"""Runs a command in a container through the API server, as `kubectl exec` does."""
+
+from __future__ import annotations
+
+import collections
+import dataclasses
+from collections.abc import Sequence
+from urllib.parse import urlencode
+
+from kubeboot import errors
+from kubeboot.answer_limits import TooLarge
+from kubeboot.kube.clients import http, websocket
+
+_STDOUT, _STDERR, _STATUS = 1, 2, 3
+
+
+@dataclasses.dataclass(frozen=True)
+class Container:
+    """A container of a pod."""
+
+    namespace: str
+    pod: str
+    name: str
+
+    def path(self, subresource: str, **parameters: str | Sequence[str]) -> str:
+        query = urlencode({"container": self.name, **parameters}, doseq=True)
+        return f"/api/v1/namespaces/{self.namespace}/pods/{self.pod}/{subresource}?{query}"
+
+
+def execute(session: http.Session, container: Container, command: Sequence[str], timeout: float) -> str:
+    """Return the standard output of a command that succeeds, and is never silent for `timeout` seconds."""
+    channels: dict[int, bytes] = collections.defaultdict(bytes)
+    path, messages = (
+        container.path("exec", command=command, stdout="true", stderr="true"),
+        websocket.Messages(),
+    )
+    with session.upgrade(path, websocket.headers()) as stream:
+        while not channels[_STATUS] and (data := stream.read(websocket.CHUNK, timeout)):
+            for kind, content in messages.feed(data):
+                if kind == websocket.PING:
+                    stream.write(websocket.message(websocket.PONG, content), timeout)
+                elif kind == websocket.BINARY and content:
+                    channels[content[0]] += content[1:]
+            if sum(map(len, channels.values())) > http.MAX_ANSWER:
+                raise TooLarge(http.MAX_ANSWER)
+    status = http.json_object(channels[_STATUS]) or {"message": "the connection was closed"}
+    if status.get("status") != "Success":
+        why = " ".join(channels[_STDERR].decode(errors="replace").split()) or status.get("message")
+        raise errors.KubebootError(f"a command in the pod {container.pod} failed: {why}")
+    return channels[_STDOUT].decode(errors="replace")
