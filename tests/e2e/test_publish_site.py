@@ -25,6 +25,7 @@ from tests.e2e.support.harness import TOP, Lab, Machine, await_health, eventuall
 from tests.e2e.support.kube import KUBECTL, apply, kubectl
 from tests.e2e.support.on_machine import join_command
 from tests.e2e.support.power import boot, power
+from tests.e2e.support.verifying import verify
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2, addons=True)]
 
@@ -92,6 +93,10 @@ def test_every_node_of_a_hardened_cluster_serves_the_page(lab: Lab, cp: Machine)
     eventually("two ports of three Nodes", 60, lambda: len(gateway.enable(cp)) == 6)
     for port, authority in zip(gateway.enable(cp), (b"", gateway.cluster_issuer(cp)) * 3, strict=True):
         eventually(port, 60, lambda p=port, a=authority: WORKS in answers(p, HOST, "/", a))
+
+
+def test_verify_also_tests_the_gateway(cp: Machine) -> None:
+    verify(cp, skipped=("volume",))
 
 
 def test_the_nodes_own_addresses_serve_the_page_beside_metallb(lab: Lab, cp: Machine, address: str) -> None:

@@ -167,8 +167,8 @@ def test_the_addons_reach_each_other_through_the_firewalls(lab: Lab, cp: Machine
     assert ill(lab["worker-1"]) == []
 
 
-def test_verify_also_tests_a_volume_and_the_gateway(cp: Machine) -> None:
-    verify(cp, skipped=())
+def test_verify_also_tests_a_volume(cp: Machine) -> None:
+    verify(cp, skipped=("gateway",))
 
 
 def test_all_pods_start_again_after_image_garbage_collection(lab: Lab) -> None:
