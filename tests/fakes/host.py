@@ -424,8 +424,10 @@ def _without(found: IptablesTable, gone: IptablesTable) -> IptablesTable:
 
 
 def _keep_labels(host: FakeHost) -> None:
-    host.nft[:] = [table for table in host.nft if table != policy_labels.TABLE]
-    if b"ExecStartPre" in host.files[packet_rules.UNIT_FILE].data or network_policies.TABLE in host.nft:
+    is_enforced = b"ExecStartPre" in host.files[packet_rules.UNIT_FILE].data
+    if not is_enforced and network_policies.TABLE not in host.nft:
+        host.nft[:] = [table for table in host.nft if table != policy_labels.TABLE]
+    elif policy_labels.TABLE not in host.nft:
         host.nft.append(policy_labels.TABLE)
 
 

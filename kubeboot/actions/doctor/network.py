@@ -189,9 +189,8 @@ def network_policies(context: DoctorContext) -> Iterable[Finding]:
     if not policies.is_used(context.spec):
         return
     host, name = context.host, policies.NAME
-    tables = host.nft_tables()
-    has_rules, answers = policies.TABLE in tables, policies.answers(host)
-    if has_rules and policy_labels.TABLE not in tables:
+    has_rules, answers = policies.TABLE in host.nft_tables(), policies.answers(host)
+    if has_rules and not policy_labels.is_in_effect(host):
         yield _missing_labels(context)
     if has_rules and not answers:
         refuses = context.spec.network_policies.when_down == "refuse"
@@ -215,8 +214,8 @@ def _missing_labels(context: DoctorContext) -> Finding:
     has_tried = "KUBEBOOT_LABEL_RULES" in context.host.unit(unit).environment
     return Finding(
         "PolicyLabels",
-        f"the nftables table {' '.join(policy_labels.TABLE)} is missing, so an ingress policy can also cut "
-        "the outgoing connections of pods on this machine, including DNS",
+        f"the nftables table {' '.join(policy_labels.TABLE)} is missing or empty, so an ingress policy can "
+        "also cut the outgoing connections of pods on this machine, including DNS",
         f"sudo systemctl restart {unit}; if nft rejects the table, see `journalctl -n 20 -u {unit}`"
         if has_tried
         else context.rerun_command,

@@ -11,11 +11,21 @@ The service in packet_rules.py writes this table.
 
 from __future__ import annotations
 
+from kubeboot.host.api import HostView
+
 TABLE = ("inet", "kubeboot-policy-labels")
 LABEL = 28
 """Internal to the agent, like the priorities of its chains. Check both whenever its pin changes."""
 PRIORITIES = {"postrouting": 96, "input": 102}
 """Each chain runs directly after the agent's chain in the same hook, so it sees only accepted packets."""
+
+
+def is_in_effect(host: HostView) -> bool:
+    """Return whether the table exists with its rules. `nft flush table` leaves only its chains."""
+    if TABLE not in host.nft_tables():
+        return False
+    chains = {chain.name for chain in host.nft_chains() if (chain.family, chain.table) == TABLE}
+    return chains == {rule.chain for rule in host.nft_rules() if (rule.family, rule.table) == TABLE}
 
 
 def rules() -> str:

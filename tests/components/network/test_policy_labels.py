@@ -15,6 +15,7 @@ from kubeboot import render
 from kubeboot.artifacts import releases
 from kubeboot.components.network import network_policies, packet_rules, policy_labels
 from kubeboot.config import versions
+from kubeboot.host.local import LocalView
 from tests.actions.protections.scene import Scene
 from tests.components.network.test_restricted_ports_script import Namespace, arrives, eventually
 from tests.fakes.datacentre.centre import DataCentre
@@ -129,6 +130,13 @@ class TestWithNftables:
         eventually(node.has_table)
         node.run(f"nft '{policy_labels.rules()}'")
         assert node.run("nft list ruleset").count("ct label set") == 2
+
+    @pytest.mark.parametrize("damage", ["flush table {}", "flush chain {} input", "delete table {}"])
+    def test_a_damaged_table_is_noticed_and_rewritten(self, node: Node, damage: str) -> None:
+        rules = policy_labels.rules()
+        for commands in (rules, damage.format(" ".join(policy_labels.TABLE)), rules):
+            node.run(f"nft '{commands}'")
+            assert node.thread.submit(policy_labels.is_in_effect, LocalView()).result() == (commands == rules)
 
     def test_without_the_setting_the_table_exists_only_beside_the_agents(self, node: Node) -> None:
         node.start()
