@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 
 from kubeboot.actions.doctor import network
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.components.network import flannel_backends, pod_mtu
+from kubeboot.components.network import flannel_backends, pod_addresses, pod_mtu
 from kubeboot.components.network.flannel_backends import VXLAN
 from kubeboot.components.network.pod_network import BRIDGE
 from kubeboot.host.routes import Route, read_routes
@@ -67,7 +67,8 @@ def routes(context: DoctorContext) -> Iterator[Finding]:
         is_foreign = not route.device or (backend is VXLAN and _is_detour(route))
         if is_foreign and any(target[0] in part and target[-1] in part for part in ranges):
             yield _foreign_route(route)
-    for link in context.host.links():
+    has_pods = bool(pod_addresses.reserved(context.host))
+    for link in context.host.links() if has_pods else ():
         for address in map(ipaddress.ip_interface, link.addresses if link.name == BRIDGE and link.up else ()):
             if address.network in own and address.network not in used:
                 yield Finding(

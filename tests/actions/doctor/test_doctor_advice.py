@@ -125,6 +125,12 @@ def test_a_recent_crash_is_explained_without_the_api(cp: Machine, minutes: int, 
     assert ("extraArgs" in causes(cp)["APIServer"]["hint"]) == is_named
 
 
+def test_a_missing_route_to_the_bridge_counts_once_a_pod_has_an_address(cp: Machine) -> None:
+    assert "BridgeRoute" not in causes(cp)
+    cp.leave("/var/lib/cni/networks/cbr0/10.244.0.2")
+    assert "ip route add 10.244.0.0/24 dev cni0" in causes(cp)["BridgeRoute"]["hint"]
+
+
 def test_a_wildcard_address_is_put_into_words() -> None:
     places = [Listener("tcp", each, 80).place for each in ("::", "0.0.0.0", "::ffff:192.0.2.1")]  # noqa: S104
     assert places == ["all addresses", "all addresses", "192.0.2.1"]

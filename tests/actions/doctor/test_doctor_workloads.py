@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import dataclasses
+import datetime
 import random
 
 import pytest
 
-from kubeboot.actions.doctor import network, packets, resolver, stale_inputs
+from kubeboot.actions.doctor import crashes, network, packets, resolver, stale_inputs
 from kubeboot.actions.doctor.context import DoctorContext
+from kubeboot.actions.health.status import PodStatus, Status
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.network import pod_addresses
 from kubeboot.components.node.machine_paths import CA_STORES
@@ -17,6 +19,7 @@ from kubeboot.config.spec import ApiServer, Argument, ClusterSpec, Dns
 from kubeboot.engine.step import Target
 from kubeboot.engine.values import Values
 from kubeboot.host.model import Container, Facts, Link, Process
+from kubeboot.preflight.model import Finding
 from tests.every import every
 from tests.fakes.healthy_cluster import a_node, api_of, found, host_of, well
 from tests.fakes.host import FakeHost
@@ -149,3 +152,19 @@ def test_no_restart_is_advised_that_would_orphan_containers() -> None:
     host_of(context).later_changes.add((context.host.unit("containerd.service").pid, path))
     (finding,) = stale_inputs.changed_files(context)
     assert finding.hint.startswith("drain this Node and reboot")
+
+
+def test_the_log_of_a_crashing_pod_gives_the_cause_on_control_planes_and_workers() -> None:
+    worker = dataclasses.replace(well(), status=Status())
+    container = {"name": "main", "restartCount": 3, "state": {"waiting": {"reason": "CrashLoopBackOff"}}}
+    pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "flannel", "namespace": "kube-flannel"}}
+    api_of(worker).put(
+        {**pod, "spec": {"nodeName": worker.name}, "status": {"containerStatuses": [container]}}
+    )
+    line = f"{datetime.datetime.now(datetime.UTC).isoformat()} stderr F failed to create vxlan device\n"
+    host_of(worker).write("/var/log/pods/kube-flannel_flannel_1/main/3.log", line.encode())
+    listed = Status(pods=(PodStatus("kube-flannel", "flannel", worker.name, ready=False, restarts=3),))
+    explained = crashes.with_causes(
+        dataclasses.replace(worker, status=listed), [Finding("Pod-flannel", "", "")]
+    )
+    assert ["modprobe vxlan" in each.hint for each in (*crashes.own_pods(worker), *explained)] == [True, True]
