@@ -138,7 +138,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         id=STEP_ID,
         title="Check the name servers of CoreDNS's pods",
         on=node.name,
-        requires=frozenset({"kubelet/service", "node/registered"}),
+        requires=frozenset({"node/registered"}),
         spec=spec,
         node=node,
     )
