@@ -25,7 +25,7 @@ def send(probe: PodProbe) -> Query[PodReplies]:
         if_absent=(PodReplies(obstacle="bash is not installed"),),
         absent_statuses=(NOT_FOUND_STATUS,),
         stdin=script.encode(),
-        deadline=60.0,
+        deadline=60.0 + 2 * probe.seconds,
     )
 
 

@@ -10,7 +10,7 @@ import enum
 import json
 from collections.abc import Iterable, Iterator, Sequence
 
-from kubeboot import render
+from kubeboot import render, timeouts
 from kubeboot.actions.pod_traffic.targets import Survey, Target
 from kubeboot.components.kubelet import serving
 from kubeboot.components.network import coredns
@@ -68,7 +68,7 @@ def examine(host: HostTarget, name: str, spec: ClusterSpec, survey: Survey, *, q
             question, _QUERY_NUMBER, ipv6=":" in spec.networking.service_subnet.split(",")[0]
         ),
         (service, *(pod.address for pod in pods)),
-        _QUICK if quick else _THOROUGH,
+        max(1.0, timeouts.scaled(1.0)) * (_QUICK if quick else _THOROUGH),
     )
     if has_flannel:
         crossed = {_family(pod.address) for pod in pods if quick and pod.node != name}
