@@ -89,6 +89,15 @@ def test_a_fault_that_leaves_pods_ready_is_the_only_error(cp: Machine, name: str
     await_health(cp)
 
 
+def test_init_fails_while_the_packets_of_pods_are_not_forwarded(cp: Machine) -> None:
+    cp.run("iptables", "-P", "FORWARD", "DROP")
+    done = cp.run("kubeboot", "init", check=False)
+    cp.run("iptables", "-P", "FORWARD", "ACCEPT")
+    assert done.code == 1 and "KB_POD_TRAFFIC" in done.err and "FORWARD has the policy" in done.err, done.err
+    assert "kubeboot" not in cp.run("ls", "/var/lib/cni/flannel").out
+    await_health(cp)
+
+
 def test_up_ends_the_dns_loop_of_a_local_name_server(lab: Lab, cp: Machine, worker: Machine) -> None:
     for machine in (cp, worker):
         machine.run("sh", "-c", f"echo nameserver {machine.address} >/etc/resolv.conf")

@@ -102,7 +102,8 @@ def test_an_invalid_join_reports_the_reason_and_leaves_nothing_behind(
 def test_workers_join_through_either_port_and_become_ready(cp: Machine, workers: tuple[Machine, ...]) -> None:
     command = join_command(cp)
     for worker, port in zip(workers, ("8443", "6443"), strict=True):
-        worker.run(*command[:2], f"{cp.address}:{port}", *command[3:])
+        done = worker.run(*command[:2], f"{cp.address}:{port}", *command[3:])
+        assert "and it is Ready" in done.err, done.err
     assert ready(cp) == {"cp-1": "True", "worker-1": "True", "worker-2": "True"}
 
 

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from kubeboot import errors
 from kubeboot.actions.pod_traffic.hops import Hop, Problem
-from kubeboot.actions.pod_traffic.targets import Survey
-from kubeboot.components.network import firewall, flannel_backends
+from kubeboot.actions.pod_traffic.targets import Node, Survey
+from kubeboot.components.effective import packet_filter
+from kubeboot.components.effective.packet_filter import Packet
+from kubeboot.components.network import flannel_backends
+from kubeboot.components.network.pod_network import BRIDGE
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostView
+from kubeboot.host.model import Rule
 from kubeboot.kube.objects.names import shortened
 
 _ADVICE = {
@@ -31,10 +35,13 @@ def error(
         pods=spec.networking.pod_subnet,
         ports=" and ".join(map(str, flannel_backends.of(spec).ports(spec))),
     )
+    node = survey.nodes[name]
     with contextlib.suppress(errors.KubebootError):
         if problem.hop is Hop.BRIDGE:
-            advice = next(_closed_chains(host, spec), advice)
+            advice = next(_dropping_rules(host, _packets(spec, node, None)), advice)
         elif problem.hop is Hop.TUNNEL:
+            packets = _packets(spec, node, survey.nodes[problem.peers[0]])
+            advice = next(_dropping_rules(host, packets), advice)
             advice = "; ".join((advice, *_other_network(host, name, survey, problem.peers[0])))
     return errors.KubebootError(
         f"the pod network does not work on {name}: {problem.text}",
@@ -43,14 +50,24 @@ def error(
     )
 
 
-def _closed_chains(host: HostView, spec: ClusterSpec) -> Iterator[str]:
-    for chain in firewall.closed_chains(host.nft_chains()):
-        if (chain.hook, chain.policy) == ("forward", "drop"):
-            yield (
-                f"the chain {chain.family} {chain.table} {chain.name} has the policy `drop`: accept packets "
-                f"from and to {spec.networking.pod_subnet} there, or run `kubeboot init`, `join` or `up` "
-                "with --open-firewall"
-            )
+def _dropping_rules(host: HostView, packets: Iterable[Packet]) -> Iterator[str]:
+    loaded = packet_filter.read(host)
+    for culprit in filter(None, map(loaded.find_drop, packets)):
+        table = f"{culprit.family} {culprit.table}"
+        if isinstance(culprit, Rule):
+            cause = f"the chain {table} {culprit.chain} has the rule `{culprit.text}`"
+        else:
+            cause = f"the chain {table} {culprit.name} has the policy `drop`"
+        yield f"{cause}: accept the pods' traffic there, or run init, join or up with --open-firewall"
+
+
+def _packets(spec: ClusterSpec, node: Node, peer: Node | None) -> Iterator[Packet]:
+    """Yield the packets that this machine's firewall must pass on the way to a pod here, or on `peer`."""
+    for pods in spec.networking.pod_ranges:
+        device = flannel_backends.of(spec).device_for(pods)
+        yield Packet("forward", pods, pods, BRIDGE, device.name if peer else BRIDGE, "udp", 53)
+        if peer and (":" in pods) == (":" in node.address):
+            yield Packet("input", peer.address, node.address, protocol="udp", port=device.port)
 
 
 def _other_network(host: HostView, name: str, survey: Survey, peer: str) -> Iterator[str]:

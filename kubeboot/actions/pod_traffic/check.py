@@ -86,8 +86,7 @@ class TrafficCheck:
                 else:
                     verdict.unchecked[name] = problem.text
             if pending and rounds == _QUICK_ROUNDS:
-                text = problems[next(iter(pending))].text
-                self.emit(Notice("info", f"waiting for the pod network on {shortened(pending)}: {text}"))
+                self.emit(Notice("info", f"waiting for the pod network on {shortened(pending)}"))
             if pending and self.stop.wait(0.0 if quick else _PAUSE):
                 raise errors.Interrupted("stopped while waiting for the pod network")
             rounds += 1
