@@ -192,8 +192,8 @@ def raise_for_errors(findings: Iterable[Finding], *, installed: bool = False) ->
 def _final_hint(failed: Sequence[Finding]) -> str:
     """Never suggest ignoring a package that can be installed: the run would only fail later."""
     others = [each.name for each in failed if not (isinstance(each, Missing) and each.is_installable)]
-    ignore = f"or continue anyway with --ignore-preflight-errors={','.join(sorted(set(others)))}"
+    ignore = f", or continue anyway with --ignore-preflight-errors={','.join(sorted(set(others)))}"
     if len(others) == len(failed):
-        return f"fix these errors, {ignore}"
+        return f"fix these errors{ignore}"
     install = f"install the missing packages, or {USE_FLAG}"
-    return f"{install}; fix the other errors, {ignore}" if others else install
+    return f"{install}; fix the other errors{ignore}" if others else install

@@ -27,7 +27,7 @@ from kubeboot.kube.records import addon_records
 from kubeboot.plans import node_settings
 from kubeboot.preflight import addon_addresses, checks
 from kubeboot.preflight.model import Check, ClusterToJoin, Finding, PreflightContext
-from kubeboot.steps.packages import Requirement
+from kubeboot.steps.packages import InstallPackages, Requirement
 
 _NO_IP = "FileExisting-ip"
 
@@ -47,7 +47,7 @@ def _is_managed(context: PreflightContext) -> bool:
     return batch_reads.fetch_and_read(context.host, lambda: foreign_cluster.was_set_up(context.host))
 
 
-def find_missing_packages(context: PreflightContext, ignored: frozenset[str]) -> Step | None:
+def find_missing_packages(context: PreflightContext, ignored: frozenset[str]) -> InstallPackages | None:
     """Return the step that installs missing packages, for runs that skip the other checks."""
     return packages.plan_installation(
         context, checks.run_checks(context, checks.PACKAGE_CHECKS), ignored
