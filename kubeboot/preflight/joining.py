@@ -130,7 +130,8 @@ def networks(context: PreflightContext) -> Iterable[Finding]:
 
 def find_mixed_networks(node: NodeSettings, view: HostView, servers: Iterable[str]) -> Iterable[Finding]:
     """Warn about a mix of private and public addresses. It works only where both are routed without NAT."""
-    own, hosts = node.address, list(filter(pki_addresses.is_ip, servers))
+    own = node.address
+    hosts = [host for host in servers if pki_addresses.is_ip(host) and (":" in host) == (":" in own)]
     if not (node.is_node and hosts) or _scope(own) in map(_scope, hosts):
         return
     source = view.route_source(hosts[0])
