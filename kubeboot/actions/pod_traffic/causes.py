@@ -52,7 +52,9 @@ def error(
 
 def _dropping_rules(host: HostView, packets: Iterable[Packet]) -> Iterator[str]:
     loaded = packet_filter.read(host)
-    for culprit in filter(None, map(loaded.find_drop, packets)):
+    for packet in packets:
+        if (culprit := loaded.find_drop(packet)) is None:
+            continue
         table = f"{culprit.family} {culprit.table}"
         if isinstance(culprit, Rule):
             cause = f"the chain {table} {culprit.chain} has the rule `{culprit.text}`"
