@@ -63,7 +63,7 @@ def test_a_fault_is_found_on_its_node(lab: Lab, cp: Machine, name: str) -> None:
     print(json.dumps(failures, indent=1))
     assert {each["node"] for each in failures} == {node.name}
     (found,) = (each for each in failures if each["check"] == fault.check)
-    assert fault.cause in json.dumps(found["causes"])
+    assert fault.cause in json.dumps((found["message"], found["causes"]))
 
 
 def test_the_repaired_cluster_passes(cp: Machine) -> None:

@@ -43,6 +43,8 @@ class Outcome:
     node: str
     result: Result
     message: str = ""
+    hint: str = ""
+    """The fix, if the check itself knows the cause."""
 
 
 @dataclasses.dataclass(frozen=True)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-from kubeboot.actions.verify import blame, hops, objects, pods, prober, survey, volume, workspace
+from kubeboot.actions.verify import blame, forwarding, hops, objects, pods, prober, survey, volume, workspace
 from kubeboot.actions.verify.model import Check, Outcome, Probe, Report, Result
 from kubeboot.actions.verify.pods import Pair
 from kubeboot.actions.verify.survey import Survey
@@ -54,6 +54,7 @@ class _Run:
     def check_all(self, say: Callable[[str], None]) -> tuple[Outcome, ...]:
         say(f"starting two test pods on each Node, in the namespace {self._workspace.name}")
         service, *_ = in_parallel(self._workspace.create, (objects.local_service(), *objects.pod_inputs()))
+        were_not_forwarding = forwarding.find_failures(self._workspace.api, self._cluster)
         pairs = self._start_pods()
         without_volume = volume.start(self._workspace, pairs)
         say("testing the network")
@@ -64,7 +65,7 @@ class _Run:
             self._check_policy(ring)
         if not without_volume:
             say("waiting for the volume")
-        self._record([without_volume or volume.finish(self._workspace)])
+        self._record([*were_not_forwarding, without_volume or volume.finish(self._workspace)])
         if not self._cluster.gateway:
             self._skip(Check.GATEWAY, "the gateway addon is not enabled")
         return (*self._outcomes.values(), *self._unchecked())

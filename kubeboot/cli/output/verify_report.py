@@ -103,6 +103,8 @@ class Presentation:
         return [dataclasses.replace(each, hint=self.adapt(each.hint)) for each in found]
 
     def _advice(self, failures: Sequence[Outcome]) -> str:
+        if all(each.hint for each in failures):
+            return failures[0].hint
         examined = self.diagnosis.machines if self.diagnosis else ()
         others = _nodes(each.node for each in failures if each.node not in examined)
         doctor = f"`sudo kubeboot doctor` on {others} may find the cause; otherwise, " if others else ""

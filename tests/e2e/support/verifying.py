@@ -29,7 +29,7 @@ def leftovers(cp: Machine) -> list[str]:
 class Fault:
     """Shell commands that break a Node while its pods stay Ready, and the check that must then fail.
 
-    `cause` is a part of the cause that `verify` must name, if doctor can know it.
+    `cause` is a part of the cause that `verify` must name, if it can be known.
     """
 
     check: str
@@ -64,13 +64,14 @@ FAULTS = {
     "closed-api": _dropping("api", "forward", "tcp dport 6443"),
     "closed-kubelet": _dropping("exec", "input", "iifname eth1 tcp dport 10250"),
     "no-forwarding": _switched_off("across-nodes", "net.ipv4.ip_forward"),
+    "no-tunnel-forwarding": _switched_off("across-nodes", "net.ipv4.conf.flannel/1.forwarding"),
     "no-bridge-filter": _switched_off("service", "net.bridge.bridge-nf-call-iptables"),
     "narrow-network": _dropping("full-size", "input", "udp dport 8472 meta length gt 1400"),
     "narrow-tunnel": Fault(
-        "full-size", "ip link set flannel.1 mtu 1300", "ip link set flannel.1 mtu 1450", "MTU"
+        "full-size", "ip link set flannel.1 mtu 1300", "ip link set flannel.1 mtu 1450", "1300"
     ),
     "blackhole-routes": Fault("across-nodes", _BLACKHOLES.format("add"), _BLACKHOLES.format("delete")),
-    "frozen-kube-proxy": _frozen("service", "kube-proxy", "kube-proxy"),
+    "frozen-kube-proxy": _frozen("service", "kube-proxy", "Hung-kube-proxy"),
     "closed-dns": _dropping("dns", "prerouting", "iifname cni0 udp dport 53"),
     "frozen-policy-agent": _frozen("network-policy", "netpol"),
 }
