@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import threading
 from typing import Any
 
@@ -291,7 +292,7 @@ class Batched:
         assert not batch_reads.is_collecting(), "a check fetches while other checks still add their reads"
         self.trips += 1
         for name, subject in self._wanted:
-            self._known[name, subject] = getattr(self._near, name)(*subject)
+            self._known[name, subject] = functools.partial(getattr(self._near, name), *subject)
         self._wanted.clear()
 
     def __getattr__(self, name: str) -> Any:
@@ -300,7 +301,7 @@ class Batched:
             if (name, subject) not in self._known:
                 self._wanted.append((name, subject))
                 raise NotFetchedYet
-            return self._known[name, subject]
+            return self._known[name, subject]()
 
         return ask
 
