@@ -92,7 +92,8 @@ sub echo_requests {
 
 sub serve {
     $SIG{CHLD} = 'IGNORE';
-    $SIG{TERM} = sub { exit };    # The first process of a container ignores signals that have no handler.
+    # The first process of a container ignores signals without a handler. haproxy's image is stopped with USR1.
+    $SIG{TERM} = $SIG{USR1} = sub { exit };
     for my $port (@_) {
         my ($udp, $tcp) = map { bound_socket($_, $port) } SOCK_DGRAM, SOCK_STREAM;
         listen($tcp, SOMAXCONN) or fail();
