@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
-from tests.e2e.support.harness import Lab, Machine, eventually
-from tests.e2e.support.ip_families import IPV6, address, check_network
+from tests.e2e.support.harness import Lab, Machine, await_health, eventually
+from tests.e2e.support.ip_families import IPV6, address
 from tests.e2e.support.kube import kubectl
 from tests.e2e.support.on_machine import init
+from tests.e2e.support.pod_network import findings
 from tests.e2e.support.power import answers, power
+from tests.e2e.support.verifying import WITHOUT_POLICIES
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=3, ipv6=True)]
 
@@ -50,8 +54,20 @@ def test_init_and_join_create_the_cluster(lab: Lab, cp: Machine, virtual: str) -
     lab["cp-3"].run(*join, "--open-firewall")
 
 
-def test_pods_communicate_and_the_advertised_route_stays(lab: Lab, cp: Machine) -> None:
-    check_network(lab, [6])
+def test_verify_passes_unless_keepalived_disturbs_the_policy_agent(cp: Machine) -> None:
+    """That depends on the kernel of the test host."""
+    report = json.loads(cp.run("kubeboot", "verify", "-o", "json", check=False).out)
+    assert report["network"] == "flannel with VXLAN, IPv6"
+    assert {each["name"] for each in report["checks"] if each["result"] != "passed"} <= {*WITHOUT_POLICIES}
+    failures = report["failures"]
+    found = {(each["check"], cause["name"]) for each in failures for cause in each["causes"]}
+    is_disturbed = "PolicyPacketSocket" in findings(cp)
+    assert len(failures) == 3 * is_disturbed, failures
+    assert found == ({("network-policy", "PolicyPacketSocket")} if is_disturbed else set())
+
+
+def test_the_cluster_is_healthy_and_the_advertised_route_stays(lab: Lab, cp: Machine) -> None:
+    await_health(*lab.machines)
     assert cp.run("cat", FORWARDING).out.strip() == "1"
     await_advertisement(cp)
 

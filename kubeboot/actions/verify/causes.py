@@ -5,6 +5,7 @@ from __future__ import annotations
 import fnmatch
 from collections.abc import Iterable, Mapping
 
+from kubeboot.actions.doctor import packet_sockets
 from kubeboot.actions.verify.model import Check, Outcome
 from kubeboot.preflight.model import Finding
 
@@ -28,7 +29,7 @@ FINDINGS: Mapping[Check, str] = {
     Check.NODE_PORT: _PROXY,
     Check.DNS: f"{_PROXY} DNS* Drift-dns/* *-coredns* KubeletOverride-cluster-d*",
     Check.API: f"{_PROXY} APIServer",
-    Check.POLICY: f"{_BRIDGE_FILTER} NetworkPolicies PolicyLabels *-kube-network-policies*",
+    Check.POLICY: f"{_BRIDGE_FILTER} NetworkPolicies Policy* *-kube-network-policies*",
     Check.VOLUME: "Addon-local-path Pod-local-path-* Pod-kube-scheduler-*",
     Check.GATEWAY: "Addon-gateway Pod-contour-*",
 }
@@ -59,7 +60,7 @@ ADVICE: Mapping[Check, str] = {
 
 
 def explaining(failure: Outcome, causes: Iterable[Finding]) -> tuple[Finding, ...]:
-    """Return the errors that concern this check and Node, directly or through one of their consequences."""
+    """Return the causes that concern this check and Node, directly or through one of their consequences."""
 
     def concerns(finding: Finding) -> bool:
         is_there = failure.node in ("", finding.host, finding.about)
@@ -68,5 +69,10 @@ def explaining(failure: Outcome, causes: Iterable[Finding]) -> tuple[Finding, ..
         )
 
     return tuple(
-        each for each in causes if each.level == "error" and any(map(concerns, (each, *each.consequences)))
+        each for each in causes if _is_certain(each) and any(map(concerns, (each, *each.consequences)))
     )
+
+
+def _is_certain(finding: Finding) -> bool:
+    """A packet socket is only a warning because its Node may have no pod with a policy."""
+    return finding.level == "error" or finding.name == packet_sockets.NAME
