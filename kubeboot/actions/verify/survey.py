@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import dataclasses
+import datetime
 import ipaddress
+import math
 import re
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -51,6 +53,8 @@ class Survey:
     api_service: Endpoint
     api_servers: tuple[Endpoint, ...]
     gateway: Endpoint | None
+    api_uptime: float
+    """Seconds since an API server last started."""
 
     @property
     def families(self) -> tuple[int, ...]:
@@ -79,7 +83,7 @@ def read(api: Client) -> Survey:
     with ThreadPoolExecutor(8, thread_name_prefix="api") as pool:
         spec, version = pool.submit(cluster.cluster_spec, api), pool.submit(api.version)
         nodes, servers = pool.submit(_read_nodes, api), pool.submit(cluster.control_planes, api)
-        gateway = pool.submit(_read_gateway, api)
+        gateway, uptime = pool.submit(_read_gateway, api), pool.submit(_read_api_uptime, api)
         service = pool.submit(api.get, "v1", "Service", "kubernetes", "default")
     settings = spec.result()
     names = {address: node.name for node in nodes.result() for address in node.addresses}
@@ -92,6 +96,7 @@ def read(api: Client) -> Survey:
             Endpoint("the API server", (each,), port, names.get(each, "")) for each, port in servers.result()
         ),
         gateway.result(),
+        uptime.result(),
     )
 
 
@@ -118,6 +123,16 @@ def _read_gateway(api: ApiView) -> Endpoint | None:
     if service is None or api.get(GATEWAY_API, "Gateway", GATEWAY, GATEWAY_NAMESPACE) is None:
         return None
     return Endpoint("the gateway", cluster_addresses(service), 80)
+
+
+def _read_api_uptime(api: Client) -> float:
+    starts = [
+        datetime.datetime.fromisoformat(started).timestamp()
+        for pod in api.list("v1", "Pod", KUBE_SYSTEM, "component=kube-apiserver")
+        for each in pod.get("status", {}).get("containerStatuses", ())
+        if (started := each["state"].get("running", {}).get("startedAt"))
+    ]
+    return max(now - max(starts), 0.0) if starts and (now := api.clock()) else math.inf
 
 
 def _read_nodes(api: ApiView) -> tuple[Node, ...]:

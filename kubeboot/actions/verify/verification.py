@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from kubeboot.actions.verify import blame, forwarding, hops, objects, pods, prober, survey, volume, workspace
@@ -22,6 +23,11 @@ _WITHOUT_PROBES = {
     Check.ACROSS_NODES: "it needs a second working Node",
     Check.NODE_PORT: "kube-proxy serves no NodePorts on the Node's address",
 }
+_RECONNECTION = 180.0
+"""Seconds after the start of an API server in which CoreDNS, kube-proxy and others may miss new objects.
+
+client-go pauses for up to a minute before it reconnects, and again before it lists the objects anew.
+"""
 _UNKNOWN_ENFORCER = 4.0
 """Seconds to wait for a policy if kubeboot does not know whether anything enforces it."""
 
@@ -39,7 +45,7 @@ def verify(api: Client, say: Callable[[str], None]) -> Report:
     """Run all checks, and remove what they have created. `say` receives the progress."""
     cluster = survey.read(api)
     with workspace.opened(api, say) as opened:
-        outcomes = _Run(opened, cluster).check_all(say)
+        outcomes = _Run(opened, cluster, say).check_all()
     platforms = tuple((node.name, node.platform) for node in cluster.nodes)
     return Report(outcomes, cluster.version, cluster.network, platforms)
 
@@ -47,24 +53,25 @@ def verify(api: Client, say: Callable[[str], None]) -> Report:
 class _Run:
     """The checks in one workspace, and their outcomes so far."""
 
-    def __init__(self, place: Workspace, cluster: Survey) -> None:
-        self._workspace, self._cluster = place, cluster
+    def __init__(self, place: Workspace, cluster: Survey, say: Callable[[str], None]) -> None:
+        self._workspace, self._cluster, self._say = place, cluster, say
         self._outcomes: dict[tuple[Check, str], Outcome] = {}
+        self._reconnected_at = time.monotonic() + _RECONNECTION - cluster.api_uptime
 
-    def check_all(self, say: Callable[[str], None]) -> tuple[Outcome, ...]:
-        say(f"starting two test pods on each Node, in the namespace {self._workspace.name}")
+    def check_all(self) -> tuple[Outcome, ...]:
+        self._say(f"starting two test pods on each Node, in the namespace {self._workspace.name}")
         service, *_ = in_parallel(self._workspace.create, (objects.local_service(), *objects.pod_inputs()))
         were_not_forwarding = forwarding.find_failures(self._workspace.api, self._cluster)
         pairs = self._start_pods()
         without_volume = volume.start(self._workspace, pairs)
-        say("testing the network")
+        self._say("testing the network")
         self._check_kubelets(pairs)
         self._check_pod_traffic(self._ring(pairs))
         if ring := self._ring(pairs):
             self._check_services(ring, survey.cluster_addresses(service))
             self._check_policy(ring)
         if not without_volume:
-            say("waiting for the volume")
+            self._say("waiting for the volume")
         self._record([*were_not_forwarding, without_volume or volume.finish(self._workspace)])
         if not self._cluster.gateway:
             self._skip(Check.GATEWAY, "the gateway addon is not enabled")
@@ -100,10 +107,11 @@ class _Run:
         else:
             probes += hops.to_name_servers(ring, local, name_servers)
         problems = self._probe(probes)
-        # After a join, a DNS pod moves to the new Node.
-        current = survey.read_name_servers(api) if any(problems.values()) else name_servers
-        gone = {address for each in name_servers if each not in current for address in each.addresses}
-        self._judge(problems, lambda probe: probe.address not in gone)
+        if any(problems.values()):  # After a join, a DNS pod moves to the new Node.
+            current = survey.read_name_servers(api)
+            gone = {address for each in name_servers if each not in current for address in each.addresses}
+            problems = {probe: problem for probe, problem in problems.items() if probe.address not in gone}
+        self._record(blame.judge(self._after_reconnection(problems)))
 
     def _expose(self, pair: Pair) -> hops.NodePort:
         service = self._workspace.create(objects.node_port_service(pair.server.name))
@@ -120,7 +128,17 @@ class _Run:
         if all(denials.values()) and not is_expected:
             self._skip(Check.POLICY, "nothing enforces NetworkPolicies in this cluster")
         else:
-            self._record(blame.judge(denials | self._probe(hops.allowed_by_policy(ring))))
+            denials = self._after_reconnection(denials)
+            allowed = self._after_reconnection(self._probe(hops.allowed_by_policy(ring)))
+            self._record(blame.judge(denials | allowed))
+
+    def _after_reconnection(self, problems: dict[Probe, str]) -> dict[Probe, str]:
+        """Repeat the failed probes for as long as the start of an API server can explain them."""
+        seconds = self._reconnected_at - time.monotonic()
+        if seconds < 1 or not any(problems.values()):
+            return problems
+        self._say(f"waiting up to {seconds:.0f} s for clients to reconnect to a newly started API server")
+        return problems | self._probe(filter(problems.get, problems), seconds)
 
     def _probe(self, probes: Iterable[Probe], patience: float = prober.PATIENCE) -> dict[Probe, str]:
         problems, not_run = prober.run(self._workspace, probes, patience)
