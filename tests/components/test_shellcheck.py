@@ -14,6 +14,7 @@ from kubeboot.components.credentials import certificate_approver
 from kubeboot.components.etcd import defragmentation, snapshots
 from kubeboot.components.network import firewall, restricted_ports
 from kubeboot.config.node import NodeSettings
+from kubeboot.host.distributions import MANAGERS
 from tests.fakes import scripts
 from tests.fakes.settings import VALUES
 from tests.fakes.typed import read
@@ -60,7 +61,9 @@ def rendered() -> Iterator[str]:
     for is_used in (False, True):
         download = is_used and {"url": "https://example.org/kubeboot", "sha256": "0" * 64}
         options = {"download": download, "is_first": is_used, "ca_key_command": is_used}
-        yield render.template("first-boot/run.sh.j2", **options, **FIRST_BOOT)
+        yield render.template(
+            "first-boot/run.sh.j2", managers=MANAGERS if is_used else (), **options, **FIRST_BOOT
+        )
 
 
 @pytest.fixture(scope="module")

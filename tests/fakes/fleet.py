@@ -26,7 +26,7 @@ from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult
 from kubeboot.fleet.discovery import departed, discover, machine_state
 from kubeboot.fleet.discovery.machine_state import ControlPlaneState
 from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.fleet.runs import etcd, execute, health, last_task, workers
+from kubeboot.fleet.runs import etcd, execute, health, last_task, pod_traffic, workers
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.tasks import Task, TaskFactory
 from kubeboot.fleet.up import apply as up_apply
@@ -329,6 +329,7 @@ def noted(monkeypatch: pytest.MonkeyPatch) -> World:
         (last_task, "create", lambda *_: record_task),
     ):
         monkeypatch.setattr(where, name, stand_in)
+    monkeypatch.setattr(pod_traffic, "check", lambda *_: True)  # These machines run no plans, and so no pods.
     monkeypatch.setattr(ConnectedMachine, "view", lambda self: Batched(self.host))
     monkeypatch.setattr(execute.TaskRunner, "run", lambda self, task, stage: made.work(self, task, stage))
     return made
