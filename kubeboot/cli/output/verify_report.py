@@ -50,7 +50,7 @@ class Presentation:
         unproved = "" if report.has_passed or report.failures else "; nothing was verified"
         rows = [(check, report.result(check), self._details(check)) for check in Check]
         lines = (
-            f"kubeboot {kubeboot.__version__}, Kubernetes {report.version}, {report.network}",
+            f"Kubernetes {report.version}, {report.network}; tested by kubeboot {kubeboot.__version__}",
             *_by_text(report.platforms),
             "",
             *results.format_table(("CHECK", "RESULT", "NODES"), rows).splitlines(),
