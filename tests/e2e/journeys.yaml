@@ -51,4 +51,4 @@ use_addons: {minutes: 10, paths: [templates/addons/, kubeboot/components/optiona
 use_ipv6: {minutes: 4, core: true, paths: [kubeboot/pki/addresses.py, kubeboot/components/node/kernel.py]}
 use_own_runtime: {minutes: 6, core: true, paths: [kubeboot/components/runtime/external_runtime/, kubeboot/host/cri/, kubeboot/preflight/external_runtime.py]}
 use_virtual_ip: {minutes: 5, core: true, paths: [kubeboot/components/load_balancer/, templates/haproxy/, templates/keepalived/]}
-verify_cluster: {minutes: 14, paths: [kubeboot/actions/verify/, kubeboot/kube/clients/pod_exec.py, templates/verify/]}
+verify_cluster: {minutes: 20, paths: [kubeboot/actions/verify/, kubeboot/kube/clients/pod_exec.py, templates/verify/]}
