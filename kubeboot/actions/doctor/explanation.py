@@ -61,16 +61,17 @@ def _pairs(rule: Rule, findings: Sequence[Finding]) -> Iterator[tuple[int, int]]
     cause_key, effect_key = _KEYS[rule.scope]
     causes: dict[str, list[int]] = {}
     for index, each in enumerate(findings):
-        if each.level == "error" and not isinstance(each, NeverCause) and _matches(rule.causes, each):
+        if each.level == "error" and not isinstance(each, NeverCause) and matches(rule.causes, each):
             causes.setdefault(cause_key(each), []).append(index)
     for index, each in enumerate(findings) if causes else ():
-        if not isinstance(each, NeverConsequence) and _matches(rule.consequences, each):
+        if not isinstance(each, NeverConsequence) and matches(rule.consequences, each):
             others = (cause for cause in causes.get(effect_key(each), ()) if cause != index)
             if (cause := next(others, None)) is not None:
                 yield cause, index
 
 
-def _matches(patterns: str, finding: Finding) -> bool:
+def matches(patterns: str, finding: Finding) -> bool:
+    """Return whether the finding's name matches one of these shell patterns."""
     return _compile(patterns.format(machine=finding.about)).match(finding.name) is not None
 
 

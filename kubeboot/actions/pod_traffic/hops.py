@@ -64,11 +64,9 @@ def examine(host: HostTarget, name: str, spec: ClusterSpec, survey: Survey, *, q
     pods, service = survey.dns_pods(name), coredns.service_address(spec)
     question = f"kubernetes.default.svc.{spec.networking.dns_domain}"
     probe = PodProbe(
-        dns.encode_question(
-            question, _QUERY_NUMBER, ipv6=":" in spec.networking.service_subnet.split(",")[0]
-        ),
+        dns.encode_question(question, _QUERY_NUMBER, ipv6=":" in spec.networking.service_ranges[0]),
         (service, *(pod.address for pod in pods)),
-        max(1.0, timeouts.scaled(1.0)) * (_QUICK if quick else _THOROUGH),
+        timeouts.extended(_QUICK if quick else _THOROUGH),
     )
     if has_flannel:
         crossed = {_family(pod.address) for pod in pods if quick and pod.node != name}

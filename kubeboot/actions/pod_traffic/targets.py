@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from kubeboot.components.network import coredns
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
-from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
+from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, node_addresses
 from kubeboot.steps import waits
 
 _SAMPLE = 3
@@ -108,11 +108,11 @@ def _read_nodes(api: ApiView, own: Collection[str], with_dns: Collection[str]) -
 
 
 def _summarize(node: Object) -> Node:
-    spec, addresses = node.get("spec", {}), node.get("status", {}).get("addresses", ())
+    spec = node.get("spec", {})
     ranges = spec.get("podCIDRs") or filter(None, [spec.get("podCIDR")])
     return Node(
         node["metadata"]["name"],
-        next((each["address"] for each in addresses if each["type"] == "InternalIP"), ""),
+        next(iter(node_addresses(node)), ""),
         tuple(each.partition("/")[0] for each in ranges),
         waits.is_ready(node),
         waits.lacks_network(node),

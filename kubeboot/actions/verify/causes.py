@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import fnmatch
 from collections.abc import Iterable, Mapping
 
-from kubeboot.actions.doctor import packet_sockets
+from kubeboot.actions.doctor import explanation, packet_sockets
 from kubeboot.actions.verify.model import Check, Outcome
 from kubeboot.preflight.model import Finding
 
@@ -64,9 +63,7 @@ def explaining(failure: Outcome, causes: Iterable[Finding]) -> tuple[Finding, ..
 
     def concerns(finding: Finding) -> bool:
         is_there = failure.node in ("", finding.host, finding.about)
-        return is_there and any(
-            fnmatch.fnmatchcase(finding.name, each) for each in FINDINGS[failure.check].split()
-        )
+        return is_there and explanation.matches(FINDINGS[failure.check], finding)
 
     return tuple(
         each for each in causes if _is_certain(each) and any(map(concerns, (each, *each.consequences)))

@@ -31,7 +31,10 @@ class Pair:
     node: Node
     client: Endpoint
     server: Endpoint
-    perl: Perl
+
+    @property
+    def perl(self) -> Perl:
+        return self.node.perls[0]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -115,4 +118,4 @@ def _judge(
                 Check.POD, node.name, Result.FAILED, f"a new pod gets no IPv{min(missing)} address"
             )
     client, server = (Endpoint(each.name, each.addresses, objects.PORT, node.name) for each in states)
-    return Pair(node, client, server, node.perls[0])
+    return Pair(node, client, server)

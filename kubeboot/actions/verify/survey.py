@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot.actions.verify.model import Endpoint
+from kubeboot.components.network import flannel_backends
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiView, Object
@@ -58,14 +59,14 @@ class Survey:
 
     @property
     def families(self) -> tuple[int, ...]:
-        subnets = self.spec.networking.service_subnet.split(",")
+        subnets = self.spec.networking.service_ranges
         return tuple(ipaddress.ip_network(each.strip(), strict=False).version for each in subnets)
 
     @property
     def network(self) -> str:
         """A description of the pod network."""
         networking = self.spec.networking
-        backend = "WireGuard" if networking.encryption == "wireguard" else "VXLAN"
+        backend = flannel_backends.of(self.spec).title
         name = f"flannel with {backend}" if networking.has_flannel else "another pod network"
         return f"{name}, {' and '.join(f'IPv{each}' for each in self.families)}"
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import collections
 import dataclasses
+import functools
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -90,15 +91,20 @@ class Presentation:
             return
         for line in _by_text((each.node, each.message) for each in failures[:_SHOWN]):
             yield f"[FAILED {failures[0].check}] {line}"
-        for cause in self._causes(failures):
+        found = self._causes(failures)
+        for cause in found:
             yield f"    cause: [{cause.name}] {cause.host}: {cause.message}"
             yield f"    fix: {cause.hint}"
-        if not self._causes(failures):
+        if not found:
             yield f"    hint: {self._advice(failures)}"
         yield ""
 
+    @functools.cached_property
+    def _known(self) -> tuple[Finding, ...]:
+        return self.diagnosis.causes if self.diagnosis else ()
+
     def _causes(self, failures: Iterable[Outcome]) -> list[Finding]:
-        known = self.diagnosis.causes if self.diagnosis else ()
+        known = self._known
         found = dict.fromkeys(each for failure in failures for each in causes.explaining(failure, known))
         return [dataclasses.replace(each, hint=self.adapt(each.hint)) for each in found]
 

@@ -10,7 +10,7 @@ import pytest
 from kubeboot.actions.verify import blame, causes, hops
 from kubeboot.actions.verify.model import Check, Endpoint, Outcome, Probe, Result
 from kubeboot.actions.verify.pods import Pair
-from kubeboot.actions.verify.survey import Node, Perl
+from kubeboot.actions.verify.survey import Node
 from kubeboot.preflight.model import Finding
 
 FAULTS: dict[str, Callable[[Probe, str], bool]] = {
@@ -28,7 +28,7 @@ def probes(size: int) -> list[Probe]:
             f"pod-{number}", (f"10.244.{node}.{number}", f"fd00:{node}::{number}"), 80, f"n{node}"
         )
 
-    ring = [Pair(Node(f"n{node}", ()), pod(node, 2), pod(node, 3), Perl("")) for node in range(size)]
+    ring = [Pair(Node(f"n{node}", ()), pod(node, 2), pod(node, 3)) for node in range(size)]
     return list(hops.between_pods(ring, has_flannel=True))
 
 
