@@ -1,4 +1,4 @@
-"""Compare the CPU time and memory of an idle control plane and worker between kubeboot and kubeadm."""
+"""Compare the CPU time and memory of an idle control plane and worker with kubeadm and earlier commits."""
 
 from __future__ import annotations
 
@@ -16,7 +16,8 @@ from lablib import build
 from kubeboot.artifacts.bundle import Bundle
 from tests.bench import failover_cluster, idle_usage, machines, observe, peers
 from tests.bench.idle_usage import WHOLE, WITHOUT_FILES, Usage
-from tests.bench.machines import Machine, say
+from tests.bench.machines import BASELINE, CURRENT, Machine, say
+from tests.e2e.support import earlier
 
 WITHIN = 240.0
 Cluster = Mapping[str, Usage]
@@ -27,37 +28,47 @@ FIGURES = {
     "memory": "MiB",
 }
 TOTALS = (WHOLE, WITHOUT_FILES)
+BARS = {
+    ("kubeadm", "cp-1", "cpu"): 1.0,
+    ("kubeadm", "cp-1", "memory"): 1.0,
+    (BASELINE, "worker-1", "memory"): 0.92,
+}
+"""kubeboot's ratio to each of these figures must stay below the bar. Memory excludes the page cache."""
 LEAST = 0.05
 """Smaller values appear only in the JSON on the last line."""
 
 
 def main(argv: Sequence[str]) -> int:
-    """Run the benchmark, and return 0 if each kubeboot machine uses less CPU time than kubeadm's."""
+    """Run the benchmark, and return 1 if a bar is missed."""
     given = arguments(argv)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # the machines are removed on exit
-    found: dict[str, list[Cluster]] = {way: [] for way in given.only}
-    loads: dict[str, list[float]] = {way: [] for way in given.only}
+    found: dict[str, list[Cluster]] = {way: [] for way in (*given.only, *given.against)}
+    loads: dict[str, list[float]] = {way: [] for way in found}
     try:
         for number in range(given.samples):
-            for way in given.only:
+            for way in found:
                 cluster, load = sample(way, given.rest, given.seconds)
                 found[way].append(cluster)
                 loads[way].append(load)
-                used = ", ".join(f"{name} {usage.cpu[WHOLE]:.1f} %" for name, usage in cluster.items())
+                used = ", ".join(
+                    f"{name} {usage.cpu[WHOLE]:.1f} % {usage.memory[WITHOUT_FILES]:.0f} MiB"
+                    for name, usage in cluster.items()
+                )
                 say(f"round {number + 1}: {way}: {used}, load {load}")
     finally:
         medians = {way: median(clusters) for way, clusters in found.items() if clusters}
-        for line in lines(medians):
+        for line in (*lines(medians), *missed(medians)):
             print(line)
         more = {"rest_seconds": given.rest, "for_seconds": given.seconds, "load": loads}
         print(json.dumps({"ratio": ratios(medians), **more, **summary(medians)}))
-    return 0 if all(ratio < 1 for ratio in ratios(medians).values()) else 1
+    return 1 if any(missed(medians)) else 0
 
 
 def arguments(argv: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/bench/idle", description=__doc__)
     parser.add_argument("-n", "--samples", type=int, default=1, help="how often each is measured")
     parser.add_argument("--only", nargs="+", choices=[*WAYS], default=[*WAYS], help="which clusters")
+    parser.add_argument("--against", nargs="+", default=[], metavar="COMMIT", help="also earlier kubeboots")
     parser.add_argument("--rest", type=float, default=300, metavar="SECONDS", help="from Ready on")
     parser.add_argument(
         "--for", type=float, default=120, metavar="SECONDS", dest="seconds", help="how long it is measured"
@@ -67,11 +78,12 @@ def arguments(argv: Sequence[str]) -> argparse.Namespace:
 
 def sample(way: str, rest: float, seconds: float) -> tuple[Cluster, float]:
     """Create a cluster on fresh machines, and return its idle usage and the final load average."""
-    with machines.booted(1, f"idle-{way}") as lab:
+    tree = machines.TOP if way in WAYS else earlier.source(way)
+    with machines.booted(1, f"idle-{way}", tree=tree) as lab:
         control_plane, worker = lab["cp-1"], lab["worker-1"]
         for machine in (control_plane, worker):
-            machines.prepare(machine)
-        WAYS[way](control_plane, worker)
+            machines.prepare(machine, tree=tree)
+        WAYS.get(way, kubeboot)(control_plane, worker)
         failover_cluster.await_(lambda: unready(control_plane), WITHIN, f"{way}'s cluster")
         time.sleep(rest)
         return idle_usage.measure(lab, seconds), machines.load()
@@ -109,12 +121,27 @@ def median(clusters: Sequence[Cluster]) -> Cluster:
     return {name: idle_usage.median([one[name] for one in clusters]) for name in clusters[0]}
 
 
-def ratios(found: Mapping[str, Cluster]) -> dict[str, float]:
-    """Return the ratio of kubeboot's CPU time to kubeadm's by machine; empty unless both were measured."""
-    if {*found} != {*WAYS}:
-        return {}
-    ours, theirs = (found[way] for way in WAYS)
-    return {name: round(ours[name].cpu[WHOLE] / theirs[name].cpu[WHOLE], 3) for name in ours}
+def ratios(found: Mapping[str, Cluster]) -> dict[str, dict[str, dict[str, float]]]:
+    """Return the ratios of kubeboot's totals to those of each other cluster, by machine."""
+    ours = found.get(CURRENT, {})
+    return {
+        way: {name: _ratios(usage, theirs[name]) for name, usage in ours.items()}
+        for way, theirs in found.items()
+        if way != CURRENT
+    }
+
+
+def _ratios(ours: Usage, theirs: Usage) -> dict[str, float]:
+    return {
+        "cpu": round(ours.cpu[WHOLE] / theirs.cpu[WHOLE], 3),
+        "memory": round(ours.memory[WITHOUT_FILES] / theirs.memory[WITHOUT_FILES], 3),
+    }
+
+
+def missed(found: Mapping[str, Cluster]) -> Iterator[str]:
+    for (way, machine, figure), bar in BARS.items():
+        if {CURRENT, way} <= {*found} and (ratio := ratios(found)[way][machine][figure]) >= bar:
+            yield f"FAILED {figure} of {machine}: the ratio to {way} is {ratio}, and the bar is {bar}"
 
 
 def summary(found: Mapping[str, Cluster]) -> dict[str, Any]:

@@ -49,6 +49,7 @@ def main(argv: Sequence[str]) -> int:
             attempt(name, bundle, found, given)
     for name, seconds in init_report.differences(found).items():
         found.check_limit(name, seconds)
+    found.failed += init_report.missed(found)
     for line in init_report.lines(found, given.steps):
         print(line)
     print(json.dumps(init_report.summary(found)))

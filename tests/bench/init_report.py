@@ -8,6 +8,7 @@ import statistics
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
+from tests.bench.machines import BASELINE
 from tests.bench.peers import Sample
 
 RATIOS = {
@@ -19,6 +20,7 @@ RATIOS = {
 """The ratios that have target limits."""
 EARLIER = "kubeboot-at-"
 """Precedes the commit in the name of an earlier kubeboot."""
+BARS = {f"ratio_{BASELINE}": 0.88, f"ratio_{BASELINE}_join": 0.85}
 DIFFERENCES = {
     "restrict_ports_init": ("kubeboot", "kubeboot-open"),
     "restrict_ports_join": ("kubeboot-join", "kubeboot-open-join"),
@@ -75,6 +77,7 @@ def lines(found: Results, steps: int) -> Iterator[str]:
         loads = ", ".join(str(s.load) for s in samples)
         middle = shown(found.median(peer))
         yield f"{peer:16} median {middle:>8}  [{times}]  restarts [{restarts}]  load [{loads}]"
+        yield f"{'':16} median {shown(median([s.command for s in samples])):>8} until the command ended"
         busy = shown(median([s.processor.busy for s in samples]))
         stolen = ", ".join(f"{s.processor.stolen:.1f}" for s in samples)
         yield f"{'':16} median {busy:>8} of processor time  stolen by the hypervisor [{stolen}]"
@@ -137,6 +140,12 @@ def ratios(found: Results) -> dict[str, float | None]:
     return result
 
 
+def missed(found: Results) -> Iterator[str]:
+    for name, ratio in ratios(found).items():
+        if name in BARS and ratio is not None and ratio > BARS[name]:
+            yield f"FAILED {name}: {ratio}, the bar is {BARS[name]}"
+
+
 def differences(found: Results) -> dict[str, float]:
     """Return the seconds that each feature adds to the median, if both sides were measured."""
     medians = {name: (found.median(on), found.median(off)) for name, (on, off) in DIFFERENCES.items()}
@@ -167,6 +176,7 @@ def summary(found: Results) -> dict[str, Any]:
 def _short(sample: Sample) -> Mapping[str, float]:
     return {
         "seconds": round(sample.seconds, 2),
+        "command_seconds": round(sample.command, 2),
         "load": sample.load,
         "restarts": sample.restarts,
         "processor_seconds": sample.processor.busy,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import os
+import re
 import shlex
 import subprocess
 import sys
@@ -18,6 +19,9 @@ from lablib import build, lock, machine_share, machine_state
 TOP = Path(__file__).parents[2]
 LAB = TOP / "vagrant" / "lab"
 HERE = Path(__file__).parent
+CURRENT = "kubeboot"
+BASELINE = "a4b2c445"
+"""Bars are ratios to this commit in the same run, because ratios to kubeadm depend on the processor."""
 
 
 def workstation(**more: str) -> dict[str, str]:
@@ -101,11 +105,11 @@ class VirtualMachine(Machine):
 
 @contextmanager
 def booted(
-    workers: int, purpose: str, control_planes: int = 1, tree: Path = TOP
+    workers: int, purpose: str, control_planes: int = 1, tree: Path = TOP, balancers: int = 0
 ) -> Iterator[dict[str, Machine]]:
     """Boot the machines with the kubeboot of this source tree, and remove them afterwards."""
     name = f"bench-{purpose}-{os.getpid()}"
-    counts = ("--control-planes", str(control_planes), "--workers", str(workers))
+    counts = ("--control-planes", str(control_planes), "--workers", str(workers), "--lb", str(balancers))
     try:
         _lab("up", *counts, "--name", name)
         if tree != TOP:
@@ -178,6 +182,11 @@ def executable(name: str, kubernetes: str = "") -> Path:
     is_earlier = kubernetes not in ("", lock.load().kubernetes)
     minor = kubernetes.removeprefix("v").rpartition(".")[0] if is_earlier else ""
     return build.executables(lock.load(minor=minor), name)[name]
+
+
+def processor_name() -> str:
+    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
+    return f"{os.cpu_count()} cores of {model[1] if model else os.uname().machine}"
 
 
 def load() -> float:

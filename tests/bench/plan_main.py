@@ -11,9 +11,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tests.bench import failover_cluster, fleet_lab, machines
+from tests.bench.machines import CURRENT
 from tests.e2e.support import earlier
-
-CURRENT = "kubeboot"
 
 
 def main(argv: Sequence[str]) -> int:

@@ -83,7 +83,7 @@ def test_unobserved_processes_are_counted_and_attributed_to_an_ancestor() -> Non
 
 
 def usage(cpu: float, **processes: float) -> Usage:
-    return Usage({WHOLE: cpu, **processes}, {"systemd": 0.01}, {WHOLE: 512.0})
+    return Usage({WHOLE: cpu, **processes}, {"systemd": 0.01}, {WHOLE: 512.0, WITHOUT_FILES: 400.0})
 
 
 def test_the_report_shows_the_clusters_side_by_side(
@@ -96,10 +96,11 @@ def test_the_report_shows_the_clusters_side_by_side(
         return {"cp-1": usage(rounds[way].pop(), etcd=1.5), "worker-1": usage(2.0, **{way: 1.0})}, 0.2
 
     monkeypatch.setattr(idle_main, "sample", sample)
-    assert idle_main.main(["-n", "3", "--for", "60"]) == 1  # the worker only ties with kubeadm's
+    assert idle_main.main(["-n", "3", "--for", "60"]) == 1
     *shown, last = capsys.readouterr().out.splitlines()
     said = json.loads(last)
-    assert said["ratio"] == {"cp-1": 0.75, "worker-1": 1.0}
+    assert said["ratio"]["kubeadm"]["cp-1"] == {"cpu": 0.75, "memory": 1.0}
+    assert shown[-1] == "FAILED memory of cp-1: the ratio to kubeadm is 1.0, and the bar is 1.0"
     assert said["kubeboot"]["cp-1"]["cpu"] == {WHOLE: 6.0, "etcd": 1.5}
     assert [line.split() for line in shown[:4]] == [
         ["cp-1,", "%", "of", "a", "core"],

@@ -105,6 +105,14 @@ def test_the_pod_ignores_the_dns_server_address_and_failed_lookups(tmp_path: Pat
     assert len((tmp_path / "asked").read_text()) >= 3
 
 
+def test_a_ratio_to_the_baseline_is_compared_with_its_bar() -> None:
+    found = results()
+    found.earlier_second["kubeboot-at-a4b2c445"] = [2.0]
+    found.add(Sample("kubeboot-at-a4b2c445", 10.0, 11.0, 1.0))
+    assert list(init_report.missed(found)) == ["FAILED ratio_a4b2c445: 1.0, the bar is 0.88"]
+    assert "11.00 s until the command ended" in "\n".join(init_report.lines(found, 2))
+
+
 def test_a_failed_sample_is_reported() -> None:
     found = Results(failed=["FAILED kubeadm: no answer"])
     assert "FAILED kubeadm: no answer" in [*init_report.lines(found, 5)]

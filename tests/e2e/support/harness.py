@@ -76,6 +76,17 @@ class Lab:
 
     @classmethod
     @contextmanager
+    def connected(cls, name: str) -> Iterator[Lab]:
+        """Connect to the machines of a running lab."""
+        lab = cls(name, _machines(name))
+        try:
+            yield lab
+        finally:
+            for machine in lab.machines:
+                machine.host.close()
+
+    @classmethod
+    @contextmanager
     def up(
         cls,
         request: pytest.FixtureRequest,
@@ -107,18 +118,16 @@ class Lab:
         counts += ("--since", since) if since else ()
         counts += () if bundle else ("--no-build",)
         subprocess.run((str(LAB), "up", *counts, "--name", name, "--provider", provider), check=True)
-        made = cls(name, _machines(name))
         running = request.config.stash.setdefault(failure_logs.RUNNING_LABS, [])
         running.append(name)
         try:
-            yield made
+            with cls.connected(name) as made:
+                yield made
         except (Exception, pytest.fail.Exception) as error:  # the lab is gone before pytest reports this
             error.add_note(f"logs: {failure_logs.save(request.node.nodeid, repr(error), [name])}")
             raise
         finally:
             running.remove(name)
-            for machine in made.machines:
-                machine.host.close()
             subprocess.run((str(LAB), "down", "--name", name), check=True)
 
 
