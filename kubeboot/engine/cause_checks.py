@@ -61,7 +61,7 @@ def is_kubelet_down(host: HostView, line: str) -> bool:
 
 def lacks_subnet(host: HostView, line: str) -> bool:
     """flannel writes the file when the node has its pod subnet."""
-    return host.stat(SUBNET_FILE) is None
+    return host.read(SUBNET_FILE) is None
 
 
 def lacks_cni_config(host: HostView, line: str) -> bool:

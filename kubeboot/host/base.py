@@ -282,6 +282,10 @@ class CommandTarget(CommandView):
         """Start a unit and wait until systemd reports it as started."""
         self._execute(commands.start(unit))
 
+    def start_transient(self, name: str, script: str, variables: Mapping[str, str], part_of: str) -> None:
+        """Start a script as a service with the directory /run/NAME. It stops before the unit `part_of`."""
+        self._execute(commands.start_transient(name, script, variables, part_of))
+
     def restart(self, unit: str) -> None:
         """Stop and start a unit."""
         self._execute(commands.restart(unit))
@@ -294,10 +298,10 @@ class CommandTarget(CommandView):
         """Stop a unit."""
         self._execute(commands.stop(unit))
 
-    def enable(self, unit: str, *, reload: bool = True) -> None:
-        """Start the unit at boot. Without `reload`, systemd is reloaded only if it then asks for that."""
+    def enable(self, unit: str, *others: str, reload: bool = True) -> None:
+        """Start the units at boot. Without `reload`, systemd is reloaded only if it then asks for that."""
         with self._changing_unit_files:
-            self._execute(commands.enable(unit, reload=reload))
+            self._execute(commands.enable(unit, *others, reload=reload))
             if not reload and self._read_unit(unit).stale:
                 self.daemon_reload()
 

@@ -112,9 +112,9 @@ disable = functools.partial(_systemctl, "disable", _WITHOUT_UNIT)
 reset_failed = functools.partial(_systemctl, "reset-failed", _WITHOUT_UNIT)
 
 
-def enable(name: str, *, reload: bool = True) -> Command:
+def enable(*names: str, reload: bool = True) -> Command:
     """`reload`: systemd reads all units again, which keeps it busy for a tenth of a second."""
-    return Command(("systemctl", "enable", *(() if reload else ("--no-reload",)), "--", name))
+    return Command(("systemctl", "enable", *(() if reload else ("--no-reload",)), "--", *names))
 
 
 def load_module(name: str) -> Command:
@@ -153,6 +153,17 @@ def delete_address(address: str, link: str) -> Command:
 
 def run_nft() -> Command:
     return Command(("nft", "-f", "-"))
+
+
+def start_transient(name: str, script: str, variables: Mapping[str, str], part_of: str) -> Command:
+    """The script is passed as a variable, because systemd would expand its variables in an argument."""
+    properties = (f"RuntimeDirectory={name}", f"PartOf={part_of}", f"After={part_of}")
+    options = (
+        *("--quiet", "--collect", f"--unit={name}", f"--description={name}"),
+        *(f"--property={each}" for each in properties),
+        *(f"--setenv={key}={value}" for key, value in {**variables, "SCRIPT": script}.items()),
+    )
+    return Command(("systemd-run", *options, "/bin/sh", "-c", "${SCRIPT}"), repeatable=False)
 
 
 def delete_nft_table(family: str, name: str) -> Command:

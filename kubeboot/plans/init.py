@@ -22,7 +22,7 @@ from kubeboot.components.etcd import defragmentation, external_etcd, snapshots, 
 from kubeboot.components.etcd.learner import CorrectAddress
 from kubeboot.components.kubelet import config, kubelet_service
 from kubeboot.components.load_balancer import haproxy, keepalived
-from kubeboot.components.network import flannel
+from kubeboot.components.network import api_shortcut, flannel
 from kubeboot.components.node import node_registration
 from kubeboot.components.optional_addons import enabled_addons
 from kubeboot.config import endpoint
@@ -65,6 +65,7 @@ def plan(
         *addon_steps,
         *_cluster_info(spec, node),
         *node_registration.steps(spec, node),
+        api_shortcut.removal_step(node),
         *token_steps,
     )
     title = (

@@ -26,7 +26,7 @@ from kubeboot.components.load_balancer import (
     registration,
 )
 from kubeboot.components.load_balancer.haproxy import MANIFEST, Backend
-from kubeboot.components.network import coredns, flannel
+from kubeboot.components.network import api_shortcut, coredns, flannel
 from kubeboot.components.node import node_registration
 from kubeboot.config import endpoint, existing_cluster
 from kubeboot.config.node import NodeSettings
@@ -150,6 +150,7 @@ def plan_control_plane(
         *haproxy.ready_steps(spec, node, control_plane_pods.READY),
         *kubelet_service.steps(spec, node, catalog, source, cluster.kubelet_config, before_kubelet),
         *node_registration.steps(spec, node),
+        api_shortcut.removal_step(node),
         *haproxy_kubeadm_nodes.server_steps(spec, node),
         *((coredns.spread_step("node/ready"),) if spec.dns.managed else ()),
     )

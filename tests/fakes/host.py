@@ -223,6 +223,10 @@ class FakeHost(FakeView):
     def start(self, unit: str) -> None:
         self._start("start", unit)
 
+    def start_transient(self, name: str, script: str, variables: Mapping[str, str], part_of: str) -> None:
+        with self._change("start_transient", name):
+            pass
+
     def restart(self, unit: str) -> None:
         self._start("restart", unit)
 
@@ -240,9 +244,10 @@ class FakeHost(FakeView):
         with self._change("stop", full_name(unit)):
             self.systemd.stop(unit)
 
-    def enable(self, unit: str, *, reload: bool = True) -> None:
+    def enable(self, unit: str, *others: str, reload: bool = True) -> None:
         with self._change("enable", full_name(unit)):
-            self.systemd.enable(unit, reload=reload)
+            for name in (unit, *others):
+                self.systemd.enable(name, reload=reload and name == unit)
 
     def disable(self, unit: str) -> None:
         with self._change("disable", full_name(unit)):

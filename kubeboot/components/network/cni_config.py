@@ -41,6 +41,12 @@ def _parse(data: bytes | None) -> dict[str, Any] | None:
         return None
 
 
+def has_subnet_file(host: HostView) -> bool:
+    """Return whether the subnet file exists. A link is from pod_gate.py, and precedes flannel's file."""
+    stat = host.stat(SUBNET_FILE)
+    return stat is not None and stat.kind != "link"
+
+
 def content(host: HostView) -> bytes:
     """Return kubeboot's configuration with any plugins chained by other tools, keeping their formatting."""
     template = render.template("flannel/cni-conf.json").encode()
@@ -62,7 +68,7 @@ class EnsureCniConfig(Step):
     """If flannel has run since boot, its CNI configuration is a regular file with flannel's plugins."""
 
     def check(self, view: View, values: Values) -> Check:
-        if view.host.stat(SUBNET_FILE) is None:
+        if not has_subnet_file(view.host):
             return Ok()
         stat = view.host.stat(PATH)
         if stat is None:

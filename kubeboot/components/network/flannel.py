@@ -8,7 +8,7 @@ import json
 import posixpath
 import signal
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, TypeVar
 
 from kubeboot import render
 from kubeboot.components.network import cni_config, flannel_backends, wireguard
@@ -20,7 +20,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import CLUSTER, Check, Drift, Impact, Later, Ok, Step, StepRef, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
-from kubeboot.host.api import HostView
+from kubeboot.host.api import HostTarget, HostView
 from kubeboot.host.model import Process
 from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
 from kubeboot.pki import addresses
@@ -108,7 +108,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
             cost=2.0,
         ),
         wait_for_root_ca(NAMESPACE, "network/root-ca", f"network/namespace-{NAMESPACE}"),
-        *early_pod_steps(spec, node),
+        *((open_step(OpenPodNetwork, spec, node),) if can_open_early(spec, node) else ()),
     )
 
 
@@ -157,8 +157,9 @@ def net_conf(
 # Pods on a single machine need nothing but a bridge and addresses. flannel writes the same files a second
 # later, because it checks its cache only once a second; `init` waits for its pod anyway. Pods start after
 # kube-proxy: otherwise CoreDNS cannot connect to the API, and repeats that only after one and two more
-# seconds.
+# seconds. plans/early_network.py avoids that wait on a new machine.
 
+FIRST_PODS = "network/first-pods"
 FALLBACK_MTU = 1500
 
 
@@ -171,6 +172,8 @@ class OpenPodNetwork(Step):
     network: str
     mtu: int | None
     backend: Backend
+    pod_range: str = ""
+    """The Node's range, if it is known before the Node exists."""
 
     def check(self, view: View, values: Values) -> Check:
         if view.host.stat(SUBNET_FILE) is not None and view.host.stat(cni_config.PATH) is not None:
@@ -183,17 +186,18 @@ class OpenPodNetwork(Step):
         return tuple(undo for path in (SUBNET_FILE, cni_config.PATH) for undo in files.undo_path(view, path))
 
     def apply(self, target: Target, values: Values) -> None:
-        """The CNI configuration comes last, because containerd waits for it."""
-        pod_subnet = self._pod_cidr(target.view)
-        if pod_subnet is None:
-            return
-        if target.host.stat(SUBNET_FILE) is None:
-            target.host.write(
-                SUBNET_FILE, subnet_env(self.network, pod_subnet, self._mtu(target.view)).encode(), 0o644
-            )
-        target.host.write(cni_config.PATH, cni_config.content(target.host))
+        if pod_subnet := self._pod_cidr(target.view):
+            self.publish(target.host, subnet_env(self.network, pod_subnet, self._mtu(target.view)))
+
+    def publish(self, host: HostTarget, subnet: str) -> None:
+        """Write the files. The CNI configuration comes last, because containerd waits for it."""
+        if host.stat(SUBNET_FILE) is None:
+            host.write(SUBNET_FILE, subnet.encode(), 0o644)
+        host.write(cni_config.PATH, cni_config.content(host))
 
     def _pod_cidr(self, view: View) -> str | None:
+        if self.pod_range:
+            return self.pod_range
         try:
             node: dict[str, Any] = dict(view.api.get("v1", "Node", self.node) or {})
         except ApiUnavailable:
@@ -218,13 +222,19 @@ def subnet_env(network: str, pod_range: str, mtu: int) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-def early_pod_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """Return the step, only for IPv4 and a known interface. Otherwise pods start once flannel runs."""
+def can_open_early(spec: ClusterSpec, node: NodeSettings) -> bool:
+    """Return whether kubeboot can write flannel's files, which needs IPv4 only and a known interface."""
     subnets = spec.networking.pod_ranges
-    if len(subnets) != 1 or ":" in subnets[0] or not node.interface:
-        return ()
-    opened = OpenPodNetwork(
-        id="network/first-pods",
+    return len(subnets) == 1 and ":" not in subnets[0] and bool(node.interface)
+
+
+_Opening = TypeVar("_Opening", bound=OpenPodNetwork)
+
+
+def open_step(kind: type[_Opening], spec: ClusterSpec, node: NodeSettings) -> _Opening:
+    """Return the step that writes flannel's files."""
+    return kind(
+        id=FIRST_PODS,
         title="Write flannel's subnet file and CNI configuration",
         on=node.name,
         requires=frozenset(
@@ -232,11 +242,10 @@ def early_pod_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         ),
         node=node.name,
         interface=node.interface,
-        network=str(ipaddress.ip_network(subnets[0])),
+        network=str(ipaddress.ip_network(spec.networking.pod_ranges[0])),
         mtu=spec.networking.mtu,
         backend=flannel_backends.of(spec),
     )
-    return (opened,)
 
 
 # A machine whose address has changed: flannel read the former address when it started.

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from kubeboot import errors
 from kubeboot.components.load_balancer import keepalived
 from kubeboot.components.network import (
+    api_shortcut,
     flannel_backends,
     handover,
     packet_rules,
@@ -135,6 +136,7 @@ _COMPONENT_TABLES = (
     "flannel-ipv4",
     "flannel-ipv6",
     "kube-network-policies",
+    api_shortcut.TABLE[1],
     policy_labels.TABLE[1],
     restricted_ports.TABLE[1],
 )

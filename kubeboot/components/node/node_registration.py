@@ -14,6 +14,7 @@ from kubeboot.components.network import (
     flannel,
     former_backend,
     pod_addresses,
+    pod_gate,
     pod_mtu,
     pod_network,
 )
@@ -250,7 +251,9 @@ def _wait_for_registration(spec: ClusterSpec, node: NodeSettings, requires: Iter
 
 
 def _wait_until_ready(spec: ClusterSpec, node: NodeSettings) -> Step:
-    condition = waits.NodeReady if spec.networking.has_flannel else waits.NodeReadyOrWithoutNetwork
+    condition = (
+        pod_gate.NodeReadyWithTunnel if spec.networking.has_flannel else waits.NodeReadyOrWithoutNetwork
+    )
     return waits.Await(
         id="node/ready",
         title=f"Wait for {node.name} to be Ready",

@@ -28,7 +28,7 @@ MTU = "/sys/class/net/eth1/mtu"
 
 
 def opened(spec: ClusterSpec = SPEC, node: NodeSettings = NODE) -> list[Step]:
-    return list(flannel.early_pod_steps(spec, node))
+    return [step for step in flannel.steps(spec, node) if step.id == flannel.FIRST_PODS]
 
 
 def machine(mtu: bytes | None = b"1500\n") -> FakeHost:
