@@ -71,5 +71,20 @@ $program"
   [ -z "$ended" ] || systemctl --no-block try-reload-or-restart kubeboot-firewall.service 2>/dev/null || :
 }
 
-{ echo && exec nft monitor tables; } | while read -r _; do restore; done
+# Prints a line whenever the tables may have changed. A monitor needs 5 MiB, so that of restrict-ports is shared while
+# that service runs. The file KUBEBOOT_TABLE_EVENTS then begins with its PID, and grows with each event.
+watch_tables() {
+  shared=${KUBEBOOT_TABLE_EVENTS:-}
+  while echo; do
+    [ -n "$shared" ] || exec nft monitor tables
+    if read -r pid 2>/dev/null <"$shared" && [ -d "/proc/$pid" ]; then
+      tail -n 1 -f --pid="$pid" "$shared" || shared=
+    else
+      timeout --foreground 20 nft monitor tables
+      [ $? -eq 124 ] || return
+    fi
+  done
+}
+
+watch_tables | while read -r _; do restore; done
 exit 1 # systemd restarts this script.

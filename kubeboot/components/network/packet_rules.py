@@ -14,7 +14,7 @@ import functools
 from collections.abc import Mapping
 
 from kubeboot import render
-from kubeboot.components.network import flannel, kube_proxy, network_policies, policy_labels
+from kubeboot.components.network import flannel, kube_proxy, network_policies, policy_labels, restricted_ports
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, Target, View
@@ -103,5 +103,11 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     writers = tuple(f"{program}:{table}" for program, table in tables(spec).items())
     kind = functools.partial(EnsurePacketRules, spec=spec, settle=RulesWritten(spec))
     labels = policy_labels.rules()
-    values = {"writers": writers, "label_rules": labels, "enforces_policies": network_policies.is_used(spec)}
-    return _RESTORER.daemon_steps(node.name, script, values, inputs=(*writers, labels), kind=kind)
+    events = restricted_ports.TABLE_EVENTS if spec.networking.restrict_ports else ""
+    values = {
+        "table_events": events,
+        "writers": writers,
+        "label_rules": labels,
+        "enforces_policies": network_policies.is_used(spec),
+    }
+    return _RESTORER.daemon_steps(node.name, script, values, inputs=(*writers, labels, events), kind=kind)

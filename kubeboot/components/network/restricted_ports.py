@@ -14,7 +14,7 @@ from collections.abc import Iterable
 
 from kubeboot import render
 from kubeboot.components.kubelet import kubeconfig
-from kubeboot.components.network import flannel_backends, wireguard
+from kubeboot.components.network import flannel_backends, kube_proxy, wireguard
 from kubeboot.components.network.flannel_backends import VXLAN
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.rules.ports import node_port_range
@@ -33,6 +33,8 @@ SCRIPT = "/usr/local/lib/kubeboot/restrict-ports"
 UNIT = "kubeboot-ports.service"
 UNIT_FILE = f"{units.UNIT_DIRECTORY}/{UNIT}"
 STATE_DIR = "/var/lib/kubeboot-ports"
+TABLE_EVENTS = "/run/kubeboot-ports/table-events"
+"""While the service runs: its PID, and then an empty line whenever an nftables table is added or deleted."""
 SERVICE_STEP = "ports/service"
 ROLE = "kubeboot:watch-nodes"
 
@@ -41,6 +43,8 @@ EXPORTER_PORT = 9100
 """Restricted only on Nodes that run the node-exporter of the victoria-metrics addon."""
 EXPORTER_LABELS = f"{LABEL}=victoria-metrics,app=node-exporter"
 EXPORTER_LOGS = "/var/log/containers/node-exporter-*_monitoring_*.log"
+CHECKS_AFTER_MOUNT = 15
+"""How often the service looks for a new container, two seconds apart, after a file system was mounted."""
 GATEWAY_LABELS = f"{LABEL}=gateway"
 """Selects the Services whose `healthCheckNodePort` is restricted together with kube-proxy's own."""
 
@@ -109,6 +113,7 @@ def cluster_steps(spec: ClusterSpec, requires: Iterable[StepRef]) -> tuple[Step,
 def script(spec: ClusterSpec, node: NodeSettings) -> str:
     """Return the script that writes the table and keeps it current."""
     has_flannel, restricted = spec.networking.has_flannel, ports(spec, node)
+    watches_gateway = ("tcp", PROXY_HEALTH_PORT) in restricted
     guards_services = wireguard.is_used(spec) and spec.networking.kube_proxy
     return render.template(
         "firewall/restrict-ports.sh.j2",
@@ -122,13 +127,16 @@ def script(spec: ClusterSpec, node: NodeSettings) -> str:
         exporter_port=EXPORTER_PORT,
         exporter_labels=EXPORTER_LABELS,
         exporter_logs=EXPORTER_LOGS,
-        watches_gateway=("tcp", PROXY_HEALTH_PORT) in restricted,
+        checks_after_mount=CHECKS_AFTER_MOUNT,
+        watches_gateway=watches_gateway,
+        has_rule_events=not watches_gateway or kube_proxy.mode(spec) == "nftables",
         gateway_labels=GATEWAY_LABELS,
         node_ports=node_port_range(spec),
         service_ranges=spec.networking.service_ranges if guards_services else (),
         kubeconfig=kubeconfig.PATH,
         node=node.name,
         state=STATE_DIR,
+        table_events=TABLE_EVENTS,
     )
 
 

@@ -88,8 +88,8 @@ def test_machines_without_pods_have_no_such_service() -> None:
 
 NFT = """#!/bin/sh
 case "$*" in
-    "list tables") cat tables ;;
-    "monitor tables") exec tail -n +1 -f events ;;
+    "list tables") cat tables; echo >>listed ;;
+    "monitor tables") touch monitors; exec tail -n +1 -f events ;;
 esac
 """
 RULES = "table ip kube-proxy\ntable ip flannel-ipv4\ntable inet kube-network-policies\n"
@@ -103,11 +103,12 @@ class Machine:
     script: subprocess.Popen[bytes] | None = None
     programs: list[subprocess.Popen[bytes]] = dataclasses.field(default_factory=list)
 
-    def start(self, *writers: str, patience: int = 0) -> None:
+    def start(self, *writers: str, patience: int = 0, shared: str = "") -> None:
         path = self.root / "restore"
         path.write_text(render.read("kube-proxy/restore-packet-rules.sh"))
         env = {"PATH": f"{self.root}:{os.environ['PATH']}", "KUBEBOOT_RULES_PATIENCE": str(patience)}
         env["KUBEBOOT_LABEL_RULES"] = "add table inet labels"
+        env["KUBEBOOT_TABLE_EVENTS"] = shared
         with (self.root / "said").open("wb") as said:
             self.script = subprocess.Popen(
                 ["sh", str(path), *writers], cwd=self.root, env=env, stdout=said, start_new_session=True
@@ -220,3 +221,23 @@ def test_a_process_that_has_just_started_gets_time_to_write_its_table(machine: M
     machine.flush(RULES)
     time.sleep(2)
     assert starting.poll() is None
+
+
+@pytest.mark.slow
+@pytest.mark.needs("linux")
+def test_the_monitor_of_the_port_restriction_is_used_only_while_that_runs(machine: Machine) -> None:
+    owner, first, second = map(machine.program, ("kb-ports", "kb-shared-1", "kb-shared-2"))
+    shared, listed = machine.root / "shared", machine.root / "listed"
+    shared.write_text(f"{owner.pid}\n")
+    machine.start("kb-shared-1:kube-proxy", "kb-shared-2:flannel-ipv4", shared=str(shared))
+    until(lambda: listed.exists() and len(listed.read_text()) == 2)
+    machine.flush("table ip flannel-ipv4\n")
+    with shared.open("a") as events:
+        events.write("\n")
+    first.wait(10)
+    assert not (machine.root / "monitors").exists()
+    owner.kill()
+    owner.wait()
+    until((machine.root / "monitors").exists)
+    machine.flush()
+    second.wait(10)

@@ -97,11 +97,19 @@ class Site:
         (self.directory / "script").write_text(restricted_ports.script(spec, NODE))
         self.node.run(f"sh {self.directory}/script load")
 
-    def follow(self, **networking: object) -> None:
+    def follow(self, **networking: object) -> int:
+        """Start the service with private mounts, and return its PID."""
         self.load(**networking)
-        command = (*self.node.enter, "sh", f"{self.directory}/script", "follow")
+        command = (*self.node.enter, "unshare", "--mount", "sh", f"{self.directory}/script", "follow")
         process = self.stack.enter_context(subprocess.Popen(command, start_new_session=True))
         self.stack.callback(os.killpg, process.pid, signal.SIGKILL)
+        return process.pid
+
+    def wrap(self, name: str, line: str) -> None:
+        """Run a line of shell whenever the program starts."""
+        program = self.directory / name
+        program.write_text(f'#!/bin/sh\n{line}\nexec {shutil.which(name)} "$@"\n')
+        program.chmod(0o755)
 
     def admits(self, source: str, port: int, origin: Namespace | None = None) -> bool:
         """Return whether traffic from the source arrives at a port of the Node."""
@@ -138,6 +146,7 @@ def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
     monkeypatch.setattr(kubeconfig, "PATH", os.devnull)
     monkeypatch.setattr(restricted_ports, "STATE_DIR", f"{tmp_path}/state")
     monkeypatch.setattr(restricted_ports, "EXPORTER_LOGS", f"{tmp_path}/*.log")
+    monkeypatch.setattr(restricted_ports, "TABLE_EVENTS", f"{tmp_path}/table-events")
     with contextlib.ExitStack() as stack:
         yield Site(stack, tmp_path)
 
@@ -254,6 +263,44 @@ def test_only_the_health_check_ports_of_the_gateway_are_restricted(site: Site) -
         assert not site.admits(PEER6, 30002) and site.admits(PEER, 30003)
         services.write_text("")
     eventually(lambda: site.admits(PEER, 30001))
+
+
+@pytest.mark.parametrize("has_events", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_an_idle_service_closes_the_ports_of_new_addons(
+    site: Site, monkeypatch: pytest.MonkeyPatch, has_events: bool
+) -> None:
+    monkeypatch.setattr(restricted_ports, "CHECKS_AFTER_MOUNT", 1)
+    checked = site.directory / "checked"
+    site.wrap("ss", f"touch {checked}")
+    if not has_events:
+        site.wrap("nft", '[ "$*" != monitor ] || exit 139')
+        site.wrap("findmnt", "exit 1")
+    (site.directory / "services").write_text("30001")
+    (site.directory / "pods").write_text("pod/node-exporter-abcde\n")
+    pid = site.follow()
+
+    def await_rest() -> None:
+        if has_events:
+            eventually(lambda: checked.exists() and time.time() - checked.stat().st_mtime > 2.5)
+        else:
+            time.sleep(6)
+
+    await_rest()
+    (site.directory / "addon.log").symlink_to("0.log")
+    (site.directory / "rootfs").mkdir()
+    site.node.run(f"nsenter --mount --target {pid} mount -t tmpfs tmpfs {site.directory}/rootfs")
+    eventually(lambda: not site.admits(PEER, 9100))
+    site.node.run("nft add table ip kube-proxy")
+    await_rest()
+    site.node.run("nft add chain ip kube-proxy external-gateway")
+    with site.node.bind("127.0.0.1", 30001, socket.SOCK_STREAM) as kube_proxy:
+        kube_proxy.listen()
+        eventually(lambda: not site.admits(PEER, 30001))
+    shared = site.directory / "table-events"
+    before = shared.read_text()
+    site.node.run("nft delete table ip kube-proxy")
+    eventually(lambda: shared.read_text() != before)
+    assert before.split() == [str(pid)]
 
 
 def test_with_wireguard_no_packet_leaves_for_a_service_address(site: Site) -> None:
