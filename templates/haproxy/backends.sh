@@ -13,6 +13,8 @@ kubeconfig=${KUBEBOOT_BACKENDS_KUBECONFIG:-/etc/kubernetes/kubelet.conf}
 proc=${KUBEBOOT_BACKENDS_PROC:-/proc}
 kubectl=${KUBEBOOT_BACKENDS_KUBECTL:-kubectl}
 others=${KUBEBOOT_BACKENDS_OTHERS:-}
+identity=${KUBEBOOT_BACKENDS_IDENTITY:-/var/lib/kubelet/pki/kubelet-client-current.pem}
+authority=${KUBEBOOT_BACKENDS_AUTHORITY:-/etc/kubernetes/pki/ca.crt}
 keep=3600
 base=$dir/haproxy.base.cfg
 config=$dir/haproxy.cfg
@@ -31,6 +33,17 @@ listed_servers() {
       n = split($1, a, " ")
       for (i = 1; i <= n; i++) if (a[i] ~ /:/) print "[" a[i] "]:" $2; else if (a[i] ~ /^[0-9.]+$/) print a[i] ":" $2
     }' | sort -u
+}
+
+# Prints the EndpointSlice with a fraction of kubectl's processor time. It only tells whether kubectl needs to run.
+preview() {
+  [ -r "$identity" ] || return
+  endpoint=$(sed -n 's|^ *server: https://||p' "$kubeconfig")
+  [ -n "$endpoint" ] || return
+  printf 'GET /apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes HTTP/1.0\r\nHost: kubernetes\r\n\r\n' |
+    timeout 2 openssl s_client -quiet -connect "$endpoint" -cert "$identity" -key "$identity" \
+      -CAfile "$authority" -partial_chain -verify_hostname kubernetes -verify_return_error |
+    grep -F '"kind":"EndpointSlice"'
 }
 
 servers() { awk '$1 == "server" { print $3 }' "$config"; }
@@ -84,7 +97,7 @@ master_pid() {
   done
 }
 
-# Reloads each configuration once. If haproxy is not running, it reads the file when it starts.
+# Reloads each configuration once, and sets `sum`. If haproxy is not running, it reads the file when it starts.
 reload() {
   sum=$(cksum <"$config")
   [ "$sum" != "$(cat "$state/loaded" 2>/dev/null || true)" ] || return 0
@@ -102,6 +115,10 @@ unchanged() {
 }
 
 reload # The API may be reachable only with a configuration that kubeboot has just repaired.
+slice=$(preview 2>/dev/null) || slice=
+if [ -n "$slice" ] && [ ! -s "$state/missing" ] && [ "$sum $slice" = "$(cat "$state/applied" 2>/dev/null)" ]; then
+  exit 0
+fi
 listed_servers >"$state/live.new" || unchanged "the API does not respond"
 [ -s "$state/live.new" ] || unchanged "the cluster lists no API server"
 mv "$state/live.new" "$state/live"
@@ -119,3 +136,4 @@ else
   rm -f "$dir/.haproxy.cfg.new"
 fi
 reload
+printf '%s\n' "$sum $slice" >"$state/applied"

@@ -70,6 +70,7 @@ class Machine:
             "KUBEBOOT_BACKENDS_PROC": f"{self.place}/proc",
             "KUBEBOOT_BACKENDS_KUBECTL": f"{self.place}/bin/kubectl",
             "KUBEBOOT_BACKENDS_KILL": f"{self.place}/bin/kill",
+            "KUBEBOOT_BACKENDS_IDENTITY": f"{self.place}/identity",
             "KUBEBOOT_BACKENDS_OTHERS": self.role,
             "KUBEBOOT_BACKENDS_NOW": str(self.now),
             **self.settings,
@@ -200,3 +201,27 @@ def test_a_load_balancer_renews_its_token_every_hour(
     assert (token.read_text() != "old") is renewed
     assert not list(tmp_path.glob("token.*"))
     assert (token.stat().st_mode & 0o777 == 0o600) or not renewed
+
+
+@pytest.mark.slow
+def test_kubectl_runs_only_if_the_servers_may_have_to_change(tmp_path: Path) -> None:
+    machine, response = Machine(tmp_path, role=""), tmp_path / "response"
+    machine.script = f"timeout() {{ cat {response}; }}\n{machine.script}"
+    machine.settings["KUBEBOOT_BACKENDS_KUBECONFIG"] = f"{tmp_path}/kubeconfig"
+    (tmp_path / "kubeconfig").write_text("    server: https://127.0.0.1:8443\n")
+    (tmp_path / "identity").touch()
+    machine.servers(f"{A} {A}")
+
+    def count(listed: int, version: int, *, code: int = 0, after: int = 60) -> int:
+        """Return the number of haproxy's servers. With version 0, the preview is refused."""
+        kind = "EndpointSlice" if version else "Status"
+        response.write_text(f'{{"kind":"{kind}","metadata":{{"resourceVersion":"{version}"}}}}\n')
+        machine.answer("".join(f"10.0.0.{11 + n} " for n in range(listed)) + ":6443" * (not code), code)
+        return len(machine.run(after))
+
+    assert (count(1, 1), count(2, 1)) == (1, 1), "kubectl is not asked about the same version"
+    assert (count(0, 2, code=1), count(2, 2)) == (1, 2), "a failed request is repeated"
+    machine.servers(f"{A} {A}")
+    assert count(2, 2) == 2, "an edited list is repaired"
+    assert (count(1, 3), count(1, 3, after=3600)) == (2, 1), "a missing server expires"
+    assert (count(2, 0), count(3, 0)) == (2, 3)
