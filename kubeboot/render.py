@@ -5,10 +5,10 @@ from __future__ import annotations
 import base64
 import functools
 import hashlib
+import importlib.machinery
 import json
 import re
-from collections.abc import Mapping
-from importlib import resources
+from collections.abc import Mapping, MutableMapping
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +16,8 @@ import jinja2
 import jinja2.sandbox
 import yaml
 
+COMPILED = Path(__file__).parent / "compiled_templates"
+"""The templates as Python modules. Only the wheel has this directory."""
 MAX_BYTES = 4 << 20
 MAX_DEPTH = 64
 MAX_NODES = 100_000
@@ -24,14 +26,41 @@ _NEEDS_NO_ESCAPE = re.compile(r"[ !#-\[\]-~]*")
 
 
 def _directories() -> list[Path]:
-    packaged = Path(str(resources.files("kubeboot"))) / "templates"
+    packaged = Path(__file__).parent / "templates"
     source = Path(__file__).parent.parent / "templates"
     return [path for path in (packaged, source) if path.is_dir()]
 
 
+class _Loader(jinja2.FileSystemLoader):
+    """Loads a template's compiled module if there is one for its text and for this version of Jinja."""
+
+    def load(
+        self, environment: jinja2.Environment, name: str, globals: MutableMapping[str, Any] | None = None
+    ) -> jinja2.Template:
+        path = COMPILED / _module_file(name, self.get_source(environment, name)[0])
+        code = importlib.machinery.SourceFileLoader(name, str(path)).get_code(name) if path.exists() else None
+        if code is None:
+            return super().load(environment, name, globals)
+        return environment.template_class.from_code(environment, code, globals or {})
+
+
+def _module_file(name: str, text: str) -> str:
+    return hashlib.sha256(f"{jinja2.__version__} {name} {text}".encode()).hexdigest()[:32] + ".py"
+
+
+def compile_templates(directory: Path) -> None:
+    """Write the content of COMPILED. Addons are omitted, because they are rendered in the sandbox."""
+    environment = _environment()
+    for name in environment.list_templates(["j2"]):
+        if not name.startswith("addons/"):
+            text = read(name)
+            code = environment.compile(text, name, raw=True)
+            (directory / _module_file(name, text)).write_text(code, encoding="utf-8")
+
+
 def _environment_of(kind: type[jinja2.Environment]) -> jinja2.Environment:
     environment = kind(
-        loader=jinja2.FileSystemLoader(_directories()),
+        loader=_Loader(_directories()),
         undefined=jinja2.StrictUndefined,
         keep_trailing_newline=True,
         trim_blocks=True,

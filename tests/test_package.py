@@ -58,6 +58,13 @@ def test_the_sdist_builds_an_identical_wheel(built: dict[str, Path], tmp_path: P
     assert again[".gz"].read_bytes() == built[".gz"].read_bytes()
 
 
+def test_the_wheel_has_compiled_templates(built: dict[str, Path]) -> None:
+    with zipfile.ZipFile(built[".whl"]) as archive:
+        names = archive.namelist()
+    sources = [name for name in names if name.endswith(".j2") and "/addons/" not in name]
+    assert sum(name.startswith("kubeboot/compiled_templates/") for name in names) == len(sources)
+
+
 def test_the_project_and_the_program_have_the_same_version() -> None:
     assert tomllib.loads((TOP / "pyproject.toml").read_text())["project"]["version"] == kubeboot.__version__
 
