@@ -68,9 +68,12 @@ current_version() {
   [ -z "$server" ] || http_get 10 limit=1 | grep -o '"resourceVersion":"[0-9]*"' | sed -n '1s/[^0-9]//gp'
 }
 
-# Fails if no request changes in time.
+# Matches the events of the two kinds. Each of the others would cost a run of kubectl while a machine joins.
+events='^\{"type":"(ADDED".*/kubelet-serving"|(ADDED|MODIFIED)".*-client-kubelet".*"certificate":)'
+
+# Fails if no request needs action in time.
 await_change() { # SECONDS VERSION
-  http_get "$1" "watch=true&resourceVersion=$2" | { grep -Eq '^\{"type":"(ADDED|MODIFIED)"' && { end_watch || :; }; }
+  http_get "$1" "watch=true&resourceVersion=$2" | { grep -Eq "$events" && { end_watch || :; }; }
 }
 
 # A refused request is retried sooner, because an administrator may correct the cause.

@@ -19,6 +19,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.name import _ASN1Type as StringType
 from cryptography.x509.oid import AttributeOID, ExtendedKeyUsageOID, NameOID, ObjectIdentifier
 
+from kubeboot import render
 from kubeboot.components.credentials import certificate_approver
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -136,6 +137,7 @@ class Cluster:
         settings = {
             "KUBEBOOT_APPROVER_PATH": f"{self.place}:{self.path}",
             "KUBEBOOT_APPROVER_ONCE": "yes",
+            "KUBEBOOT_APPROVER_DNS_DELAY": "0",
             "KUBEBOOT_APPROVER_DNS_TRIES": "1",
             "KUBEBOOT_APPROVER_PATIENCE": "1",
             "KUBEBOOT_APPROVER_RESERVED": "kubernetes kubernetes.default cp-1 10.0.0.11 10.0.0.100 fd00::100",
@@ -471,6 +473,24 @@ def test_a_refused_request_is_reviewed_again_after_a_short_timeout(cluster: Clus
     assert seen.read_text().split() == ["300", "15", "300"]
 
 
+def watch_event(kind: str, signer: str, status: dict[str, object]) -> bytes:
+    request = {"spec": {"signerName": f"kubernetes.io/{signer}"}, "status": status}
+    return json.dumps({"type": kind, "object": request}, separators=(",", ":")).encode() + b"\n"
+
+
+def test_only_the_events_that_need_action_wake_the_approver() -> None:
+    approved: dict[str, object] = {"conditions": [{"type": "Approved", "status": "True"}]}
+    issued = approved | {"certificate": "LS0t"}
+    client, serving = "kube-apiserver-client-kubelet", "kubelet-serving"
+    life = (("ADDED", {}), ("MODIFIED", approved), ("MODIFIED", issued), ("DELETED", issued))
+    events = b"".join(
+        watch_event(kind, signer, status) for signer in (client, serving) for kind, status in life
+    )
+    pattern = render.read("approver/watch.sh").partition("events='")[2].partition("'")[0]
+    matched = subprocess.run(("grep", "-E", pattern), input=events, capture_output=True, check=True).stdout
+    assert matched == watch_event("MODIFIED", client, issued) + watch_event("ADDED", serving, {})
+
+
 @pytest.mark.parametrize("is_allowed", [True, False])
 def test_kubectl_watches_only_when_the_openssl_watch_is_not_possible(
     cluster: Cluster, is_allowed: bool
@@ -479,7 +499,7 @@ def test_kubectl_watches_only_when_the_openssl_watch_is_not_possible(
 
     def answer(request: tls.Request) -> tls.Reply:
         if "watch" in request.path:
-            return tls.Reply(body=b'{"type":"ADDED"}\n')
+            return tls.Reply(body=watch_event("ADDED", "kubelet-serving", {}))
         listed = b'{"metadata":{"resourceVersion":"90"},"items":[{"metadata":{"resourceVersion":"7"}}]}'
         return tls.Reply(body=listed, close=True) if is_allowed else tls.Reply(403, close=True)
 
