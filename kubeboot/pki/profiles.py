@@ -140,6 +140,14 @@ class Identity:
         return Profile(self.common_name, self.organizations, CLIENT)
 
 
+def _serving_certificate(component: str) -> Certificate:
+    """It names no address, not even 127.0.0.1, because its holder could then pose as the API server."""
+    program = f"kube-{component}"
+    return Certificate(
+        f"{component}-server", f"{component}/{program}", "ca", program, SERVER, lambda _: (program,)
+    )
+
+
 AUTHORITIES = (
     Authority("ca", "ca", "kubernetes"),
     Authority("front-proxy-ca", "front-proxy-ca", "front-proxy-ca"),
@@ -158,6 +166,8 @@ CERTIFICATES = (
         "controller-manager", "controller-manager/client", "ca", "system:kube-controller-manager", CLIENT
     ),
     Certificate("scheduler", "scheduler/client", "ca", "system:kube-scheduler", CLIENT),
+    _serving_certificate("controller-manager"),
+    _serving_certificate("scheduler"),
     Certificate("etcd-server", "etcd/server", "etcd-ca", "{node}", SERVER_AND_CLIENT, _etcd_server_names),
     Certificate("etcd-peer", "etcd/peer", "etcd-ca", "{node}", SERVER_AND_CLIENT, _etcd_peer_names),
     Certificate(

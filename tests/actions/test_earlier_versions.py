@@ -27,7 +27,13 @@ LOCAL_LB = "kubeboot-local-lb"
 POLICIES = "kube-network-policies"
 NEW_KEYS = {
     f"/etc/kubernetes/pki/{name}.key"
-    for name in ("controller-manager/client", "kubelet-server", "scheduler/client")
+    for name in (
+        "controller-manager/client",
+        "kubelet-server",
+        "scheduler/client",
+        "controller-manager/kube-controller-manager",
+        "scheduler/kube-scheduler",
+    )
 }
 WAITING = f"/etc/kubernetes/etcd-data/{revive().host.sha256('/etc/kubernetes/manifests/etcd.yaml')}.yaml"
 """etcd is not restarted for its new manifest."""
@@ -99,6 +105,10 @@ CHANGED = {
     "snapshots/timer-file": "create /etc/systemd/system/kubeboot-etcd-snapshot.timer",
     "snapshots/timer": "start kubeboot-etcd-snapshot.timer",
     "pki/controller-manager": "create /etc/kubernetes/pki/controller-manager/client.crt and its key",
+    **{
+        f"pki/{name}-server": f"create /etc/kubernetes/pki/{name}/kube-{name}.crt and its key"
+        for name in ("controller-manager", "scheduler")
+    },
     "pki/kubelet-server": "create /etc/kubernetes/pki/kubelet-server.crt and its key",
     "pki/scheduler": "create /etc/kubernetes/pki/scheduler/client.crt and its key",
     "proxy/daemonset-kube-proxy": "change DaemonSet kube-system/kube-proxy: spec.updateStrategy",

@@ -51,6 +51,7 @@ def _everything() -> dict[str, bytes]:
     for row in profiles.IDENTITIES:  # kubeadm embeds these certificates in the kubeconfig
         if row.local:
             made[f"{row.name}.conf"] = made.pop(f"{row.name}/client")
+            del made[f"{row.name}/kube-{row.name}"]  # with kubeadm, the component self-signs it
     del made["kubelet-server"]  # kubeadm's kubelets self-sign this certificate
     made["kubelet.conf"] = leaf(profiles.kubelet_profile("cp-1"), signers["ca"]).certificate
     return made

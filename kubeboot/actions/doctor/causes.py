@@ -75,7 +75,8 @@ def _static_pod(name: str, step: str, port: str, probe: str, waits: str) -> Iter
 
 def _controller(name: str, port: str) -> Iterator[Rule]:
     step = f"control-plane/kube-{name}"
-    yield Rule(f"{_key_pair(f'{name}/client')} APIServer", f"Pod-kube-{name}-* Drift-{step}-ready")
+    key_pairs = _key_pair(f"{name}/client", f"{name}/kube-{name}")
+    yield Rule(f"{key_pairs} APIServer", f"Pod-kube-{name}-* Drift-{step}-ready")
     yield from _static_pod(f"kube-{name}", step, port, "", f"Drift-{step}-ready")
 
 

@@ -9,7 +9,12 @@ from typing import Any
 from kubeboot import errors, render
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.cluster import default_rbac
-from kubeboot.components.control_plane import availability, signing_certificate, static_pod
+from kubeboot.components.control_plane import (
+    availability,
+    serving_certificate,
+    signing_certificate,
+    static_pod,
+)
 from kubeboot.components.control_plane.static_pod import (
     PKI,
     RUNS,
@@ -66,10 +71,15 @@ def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step
     )
 
 
+_MANIFEST_STEPS: Mapping[str, type[EnsureStaticPod]] = {
+    "kube-apiserver": EnsureStaticPod,
+    "kube-controller-manager": signing_certificate.EnsureControllerManager,
+    "kube-scheduler": serving_certificate.EnsureServingPod,
+}
+
+
 def _manifest(node: NodeSettings, pod: StaticPod, impact: Impact, *requires: StepRef) -> Step:
-    signs = pod.name == "kube-controller-manager"
-    kind = signing_certificate.EnsureControllerManager if signs else EnsureStaticPod
-    return kind(
+    return _MANIFEST_STEPS[pod.name](
         id=f"control-plane/{pod.name}",
         title=f"Write the {pod.name} static pod manifest",
         on=node.name,

@@ -9,7 +9,8 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Sequence
 
-from kubeboot.components.control_plane.static_pod import PKI, EnsureStaticPod, StaticPod
+from kubeboot.components.control_plane.serving_certificate import EnsureServingPod
+from kubeboot.components.control_plane.static_pod import PKI, StaticPod
 from kubeboot.components.credentials.certificates import CERTIFICATE_MODE
 from kubeboot.engine.step import Check, Drift, Ok, Target, View
 from kubeboot.engine.undo import Undo
@@ -36,12 +37,12 @@ def with_separate_file(pod: StaticPod) -> StaticPod:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class EnsureControllerManager(EnsureStaticPod):
+class EnsureControllerManager(EnsureServingPod):
     """The controller manager's manifest, and the separate file if it needs one. A user's signer is kept."""
 
     def pod_on(self, host: HostView) -> StaticPod:
-        is_separate = _signs_with(self.pod, _AUTHORITY) and is_needed(host)
-        return with_separate_file(self.pod) if is_separate else self.pod
+        pod = super().pod_on(host)
+        return with_separate_file(pod) if _signs_with(pod, _AUTHORITY) and is_needed(host) else pod
 
     def check(self, view: View, values: Values) -> Check:
         manifest = super().check(view, values)

@@ -13,7 +13,7 @@ import yaml
 
 from kubeboot import render
 from kubeboot.components.cluster import cluster_description
-from kubeboot.components.control_plane import control_plane_pods, static_pod
+from kubeboot.components.control_plane import control_plane_pods, serving_certificate, static_pod
 from kubeboot.components.control_plane.static_pod import StaticPod
 from kubeboot.components.etcd import stacked_etcd
 from kubeboot.config.node import NodeSettings
@@ -95,6 +95,7 @@ def find_edits(pod: StaticPod, host: HostView) -> Edits | None:
     previous = _previous_pod(pod, host)
     if _has_digest(previous, host, text):
         return None
+    pod, previous = (serving_certificate.as_in(current, each) for each in (pod, previous))
     try:
         new, old = (_compare(each, host, render.load_untrusted(text)) for each in (pod, previous))
     except (ValueError, KeyError, IndexError, TypeError, AttributeError):

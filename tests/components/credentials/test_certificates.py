@@ -35,8 +35,8 @@ def test_the_step_ids_that_other_steps_depend_on_are_stable() -> None:
     assert list(steps()) == [
         "pki/ca", "pki/front-proxy-ca", "pki/etcd-ca", "pki/sa", "pki/apiserver",
         "pki/apiserver-kubelet-client", "pki/kubelet-server", "pki/front-proxy-client",
-        "pki/controller-manager", "pki/scheduler", "pki/etcd-server", "pki/etcd-peer",
-        "pki/etcd-healthcheck-client", "pki/apiserver-etcd-client",
+        "pki/controller-manager", "pki/scheduler", "pki/controller-manager-server", "pki/scheduler-server",
+        "pki/etcd-server", "pki/etcd-peer", "pki/etcd-healthcheck-client", "pki/apiserver-etcd-client",
     ]  # fmt: skip
 
 
@@ -49,12 +49,13 @@ def test_every_step_converges_and_is_taken_back() -> None:
             vals.put(key, step.read(Target(host, NoApi()).view, key))
 
 
-def test_the_layout_is_kubeadms_with_two_more_clients_and_the_kubelet(done: FakeHost) -> None:
+def test_the_layout_is_kubeadms_with_pairs_for_the_controllers_and_the_kubelet(done: FakeHost) -> None:
     modes = {name: file.mode for name, file in pki(done).items()}
     pairs = (
         "ca", "front-proxy-ca", "etcd/ca", "apiserver", "apiserver-kubelet-client", "front-proxy-client",
         "etcd/server", "etcd/peer", "etcd/healthcheck-client", "apiserver-etcd-client",
         "controller-manager/client", "scheduler/client", "kubelet-server",
+        "controller-manager/kube-controller-manager", "scheduler/kube-scheduler",
     )  # fmt: skip
     wanted = {f"{name}.crt": 0o644 for name in pairs} | {f"{name}.key": 0o600 for name in pairs}
     assert modes == wanted | {"sa.key": 0o600, "sa.pub": 0o600}
@@ -91,7 +92,7 @@ def test_the_run_after_a_kill_at_any_write_keeps_every_key(host: FakeHost, write
     host.faults.clear()
     keys = {name: file for name, file in pki(host).items() if name.endswith(".key")}
     run(host, steps())
-    assert len(pki(host)) == 28
+    assert len(pki(host)) == 32
     assert {name: pki(host)[name] for name in keys} == keys
     assert set(run(host, steps())[1].values()) == {Ok()}
 

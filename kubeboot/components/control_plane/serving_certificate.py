@@ -1,0 +1,58 @@
+"""The serving certificates of the controller manager and the scheduler.
+
+Without one, each generates two RSA keys at every start. With `--cert-dir`, it reads COMPONENT.crt and
+COMPONENT.key from that directory, and reloads them after a renewal. A user's `--tls-cert-file` has priority.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+
+from kubeboot.components.control_plane import static_pod
+from kubeboot.components.control_plane.static_pod import PKI, EnsureStaticPod, StaticPod
+from kubeboot.host.api import HostView
+
+_DIRECTORIES = {f"kube-{name}": f"{PKI}/{name}" for name in ("controller-manager", "scheduler")}
+_USER_FLAGS = ("--cert-dir=", "--tls-cert-file=", "--tls-private-key-file=")
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureServingPod(EnsureStaticPod):
+    """A manifest that uses the component's serving certificate, if that exists.
+
+    A faster start does not justify a restart. So a pod of kubeadm or of an earlier version gets the flag
+    only together with another image.
+    """
+
+    def pod_on(self, host: HostView) -> StaticPod:
+        pod, manifest = self.pod, host.read(self.pod.path)
+        container = static_pod.read_container(manifest)
+        if container and container.get("image") == _patched_image(pod):
+            return as_in(manifest, pod)
+        exists = all(host.stat(f"{_DIRECTORIES[pod.name]}/{pod.name}.{end}") for end in ("crt", "key"))
+        return _with_flag(pod) if exists else pod
+
+
+def as_in(manifest: bytes | None, pod: StaticPod) -> StaticPod:
+    """Return the pod with its serving certificate if the manifest uses that. Other pods are unchanged."""
+    is_used = pod.name in _DIRECTORIES and _flag(pod).encode() in (manifest or b"")
+    return _with_flag(pod) if is_used else pod
+
+
+def _flag(pod: StaticPod) -> str:
+    return f"--cert-dir={_DIRECTORIES[pod.name]}"
+
+
+def _with_flag(pod: StaticPod) -> StaticPod:
+    """Append the flag, so that a user's patches find the other flags at the same positions."""
+    is_mounted = any(v.path == v.mount_path and v.path in (PKI, _DIRECTORIES[pod.name]) for v in pod.volumes)
+    if not is_mounted or any(word.startswith(_USER_FLAGS) for word in pod.command):
+        return pod
+    return dataclasses.replace(pod, command=(*pod.command, _flag(pod)))
+
+
+def _patched_image(pod: StaticPod) -> object:
+    if not pod.patches:
+        return pod.image
+    manifest = pod.render("", (volume.path for volume in pod.volumes))
+    return static_pod.read_container(manifest.encode()).get("image")
