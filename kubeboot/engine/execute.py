@@ -39,6 +39,8 @@ MAX_ATTEMPTS = 5
 """Attempts for a step whose connection is lost. An upload resumes where it was interrupted."""
 POLL_SECONDS = 0.1
 """Seconds between two polls of a condition. Polling a local API server takes about 3 ms."""
+BACKGROUND_POLL_FACTOR = 5
+"""The interval is this many times longer for a step that is not urgent."""
 MAX_CPU_SHARE = 0.05
 """Maximum share of one CPU that polling may take: slow machines are polled less often."""
 FAILURE_CHECK_INTERVAL = 5.0
@@ -196,6 +198,7 @@ def wait_for(
     check_interval = timeouts.scaled(FAILURE_CHECK_INTERVAL)
     start = time.monotonic()
     end, next_check = start + timeout, start + check_interval
+    interval = POLL_SECONDS * (1 if step.is_urgent else BACKGROUND_POLL_FACTOR)
     reported, shortened = "", False
     while True:
         cpu_before = time.thread_time()
@@ -213,7 +216,7 @@ def wait_for(
                 raise error
         if time.monotonic() > end:
             raise _timed_out(condition, target, state, time.monotonic() - start)
-        if run.stop.wait(max(POLL_SECONDS, (time.thread_time() - cpu_before) / MAX_CPU_SHARE)):
+        if run.stop.wait(max(interval, (time.thread_time() - cpu_before) / MAX_CPU_SHARE)):
             raise errors.Interrupted(f"stopped while waiting for {condition.sentence}")
 
 

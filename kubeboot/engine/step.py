@@ -219,6 +219,8 @@ class Step:
     """Decides whether the rollback includes this step's file."""
     settle: Condition | None = None
     """The condition that must hold before the step is finished."""
+    is_urgent: bool = True
+    """If False, `settle` is polled less often, which leaves the processor to what is starting."""
     semaphores: frozenset[Semaphore] = frozenset()
     cost: float = 0.05
     """Estimated seconds. The steps with the longest remaining path start first."""

@@ -140,6 +140,8 @@ class EnsureUnitFile(EnsureFile):
     unit: str
 
     def undo(self, view: View) -> Sequence[Undo]:
+        if self.unit.startswith("kubeboot-") and not view.host.stat(self.path):
+            return super().undo(view)  # No package has such a unit in another directory.
         unit = view.host.unit(self.unit)
         is_active = unit.active == "active"
         restore = (RestoreUnit(self.unit, is_active, unit.enabled),) if is_active or unit.enabled else ()

@@ -30,12 +30,15 @@ class EnsureActive(Step):
         unit = view.host.unit(self.unit)
         if unit.active != "active":
             return _not_active(self.unit)
-        if self._is_stale(view.host):
+        if unit.stale or self._triggers_stale_unit(view.host):
             return Drift(f"restart {self.unit}: its file has changed", "change")
         return Ok() if unit.enabled else Drift(f"enable {self.unit}", "change")
 
     def _is_stale(self, host: api.HostView) -> bool:
-        return any(host.unit(unit).stale for unit in (self.unit, self.triggers) if unit)
+        return host.unit(self.unit).stale or self._triggers_stale_unit(host)
+
+    def _triggers_stale_unit(self, host: api.HostView) -> bool:
+        return bool(self.triggers) and host.unit(self.triggers).stale
 
     def undo(self, view: View) -> Sequence[Undo]:
         """Stopping a timer does not stop a run of its service, which could then write files again."""
@@ -43,7 +46,10 @@ class EnsureActive(Step):
         return (*service, *undo_unit(view, self.unit))
 
     def apply(self, target: Target, values: Values) -> None:
-        target.host.enable(self.unit, reload=self._is_stale(target.host))
+        unit = target.host.unit(self.unit)
+        is_stale = unit.stale or self._triggers_stale_unit(target.host)
+        if is_stale or not (unit.enabled and unit.never_ran):
+            target.host.enable(self.unit, reload=is_stale)
         target.host.restart(self.unit)
 
 
@@ -52,16 +58,22 @@ class EnsureEnabled(Step):
     """A unit that starts at boot. Enabling it reloads systemd early, before other steps need that."""
 
     unit: str
+    new_units: tuple[str, ...] = ()
+    """Units that did not exist before this run. The same command enables them, with the same reload."""
+    triggered_units: tuple[str, ...] = ()
+    """The services that these start, which `reset` must stop after them."""
     cost: float = 0.2
 
     def check(self, view: View, values: Values) -> Check:
-        return Ok() if view.host.unit(self.unit).enabled else Drift(f"enable {self.unit}", "create")
+        names = ", ".join((self.unit, *self.new_units))
+        return Ok() if view.host.unit(self.unit).enabled else Drift(f"enable {names}", "create")
 
     def undo(self, view: View) -> Sequence[Undo]:
-        return undo_unit(view, self.unit)
+        new = (RestoreUnit(unit, False, False) for unit in (*self.triggered_units, *self.new_units))
+        return (*undo_unit(view, self.unit), *new)
 
     def apply(self, target: Target, values: Values) -> None:
-        target.host.enable(self.unit)
+        target.host.enable(self.unit, *self.new_units)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

@@ -66,7 +66,8 @@ HOST_USES: Mapping[str, Uses] = {
     **dict.fromkeys(("start", "restart", "reload_or_restart"), _unit("changes")),
     **dict.fromkeys(("stop", "reset_failed"), _unit("stops")),
     **dict.fromkeys(
-        ("enable", "disable"), lambda unit, **_: (("changes", f"the links of {full_name(unit)}"),)
+        ("enable", "disable"),
+        lambda *units, **_: [("changes", f"the links of {full_name(u)}") for u in units],
     ),
     "set_sysctl": lambda key, value: (("changes", f"sysctl {key}"),),
 }

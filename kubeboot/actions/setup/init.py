@@ -51,7 +51,7 @@ from kubeboot.kube.objects import cluster
 from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.kube.records import kubeboot_version, unfinished_changes
 from kubeboot.pki import addresses, sealed, tokens
-from kubeboot.plans import early_network, first_start, settings
+from kubeboot.plans import early_network, first_start, new_machine, settings
 from kubeboot.plans import init as init_plan
 from kubeboot.preflight.model import ClusterToJoin, PreflightContext
 from kubeboot.steps import restarts
@@ -78,6 +78,7 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     api = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, own_server)
     plan, access = _plan(options, node, source, host, facts, api)
     if facts.uid == 0:
+        plan = new_machine.shorten(plan, host)
         plan = identity.add_to(plan, node.name, _cluster_id(host, own_server))
     plan = packages.with_installation(plan, installation)
     if options.dry_run:

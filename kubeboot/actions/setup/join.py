@@ -48,7 +48,7 @@ from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.kube.objects import environment
 from kubeboot.kube.records import kubeboot_version, load_balancers, unfinished_changes
 from kubeboot.pki import addresses, tokens
-from kubeboot.plans import early_network, settings
+from kubeboot.plans import early_network, new_machine, settings
 from kubeboot.plans import join as join_plan
 from kubeboot.preflight.model import ClusterToJoin, PreflightContext
 from kubeboot.steps import restarts
@@ -83,6 +83,8 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
     plan = _plan(machine, source).without(options.skip, strict=True)
     if machine.is_new_worker:
         plan = early_network.for_new_worker(plan, machine.spec, machine.node)
+    if machine.facts.uid == 0:
+        plan = new_machine.shorten(plan, machine.host)
     plan = identity.add_to(plan, machine.node.name, machine.cluster.identity)
     plan = packages.with_installation(plan, installation)
     local_api, access = _access(machine, emit)
