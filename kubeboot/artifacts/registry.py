@@ -263,21 +263,28 @@ class AuthenticatedClient:
                 answer = oci.parse_object(reply.read(MAX_DOCUMENT_SIZE))
                 return str(answer.get("token") or answer["access_token"])
 
-    def public_url(self, url: str) -> str | None:
+    def public_url(self, url: str, size: int = 0) -> str | None:
         """Return the URL after redirects, if it works without a login or with an anonymous token; else None.
 
-        The redirect after a login is secret: for some minutes its signature gives access to everybody.
+        The redirect after a login is secret: for some minutes its signature gives access to everybody. The
+        request is therefore sent without any login. It asks only for the last of the file's `size` bytes.
         """
+        client = self._anonymous
         try:
-            with self.open(url, {}) as reply:
+            with client.open(url, {"Range": f"bytes={size - 1}-"} if size else {}) as reply:
                 scope = _scope(url, "GET")
                 first, last = (
-                    (http.origin(each), scope) in self._authorizations for each in (url, reply.url)
+                    (http.origin(each), scope) in client._authorizations for each in (url, reply.url)
                 )
                 needs_login = last or (first and self._login(url) != Login())
-                return reply.url if reply.status == 200 and not needs_login else None
+                is_public = not needs_login and "@" not in urlsplit(reply.url).netloc
+                return reply.url if reply.status in (200, 206) and is_public else None
         except DownloadError:
             return None
+
+    @functools.cached_property
+    def _anonymous(self) -> AuthenticatedClient:
+        return AuthenticatedClient(self._web, Credentials()) if self._credentials.logins else self
 
 
 def _has_safe_token_server(challenge: Challenge, url: str) -> bool:

@@ -7,10 +7,12 @@ import functools
 import hashlib
 import posixpath
 import tarfile
+import threading
 import zlib
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Protocol, TypeVar
+from typing import Protocol, TypeVar, runtime_checkable
 
 from kubeboot.artifacts import api, cache, oci
 from kubeboot.artifacts.api import CHUNK
@@ -23,6 +25,7 @@ from kubeboot.artifacts.releases import Executable, ImageRef, Release
 T = TypeVar("T")
 
 _UNKNOWN = Entry("")
+_CONCURRENT_LOOKUPS = 4
 
 
 class Storage(Protocol):
@@ -67,11 +70,33 @@ class Storage(Protocol):
 
 @dataclasses.dataclass(frozen=True)
 class RemoteFile:
-    """A file that machines can download. `member`: the file to extract from it, if it is a gzipped tar."""
+    """A file and its public URLs, if it has any. `size` is 0 if it is unknown."""
 
     urls: tuple[str, ...]
     sha256: str
+    size: int = 0
+
+
+@dataclasses.dataclass(frozen=True)
+class Places:
+    """How a machine can download an artifact: as the concatenation of `parts`, or as their `member`."""
+
+    parts: tuple[bytes | RemoteFile, ...]
     member: str = ""
+    members: tuple[str, ...] = ()
+    """All members that are used from the same archives. A later archive takes precedence."""
+
+    @property
+    def files(self) -> tuple[RemoteFile, ...]:
+        return tuple(part for part in self.parts if isinstance(part, RemoteFile))
+
+
+@runtime_checkable
+class Published(Protocol):
+    """A source whose artifacts other machines can download."""
+
+    def places(self, artifact: api.Binary | api.Image) -> Places: ...
+    def fetch(self, artifact: api.Binary | api.Image) -> int: ...
 
 
 class ReleaseSource:
@@ -80,6 +105,9 @@ class ReleaseSource:
     def __init__(self, release: Release, depot: Storage) -> None:
         self._wanted = release
         self.storage = depot
+        self._fetched: set[str] = set()
+        self._fetch_locks: dict[str, threading.Lock] = {}
+        self._sizes_lock = threading.Lock()
 
     def __enter__(self) -> ReleaseSource:
         return self
@@ -175,35 +203,53 @@ class ReleaseSource:
             lambda digest: read(blobs[digest], self.storage.blob(image.name, blobs[digest])),
         )
 
-    def download_parts(self, artifact: api.Binary | api.Image) -> tuple[bytes | RemoteFile, ...]:
-        """The stream of `binary` or `image` as bytes and downloads; empty if other machines cannot get it."""
-        parts = (
-            self._binary_places(artifact)
-            if isinstance(artifact, api.Binary)
-            else self._image_places(artifact)
-        )
-        return parts if all(isinstance(part, bytes) or part.urls for part in parts) else ()
-
-    def _binary_places(self, artifact: api.Binary) -> tuple[bytes | RemoteFile, ...]:
+    def places(self, artifact: api.Binary | api.Image) -> Places:
+        """Return the stream of `binary` or `image` as downloads, without downloading it."""
+        if isinstance(artifact, api.Image):
+            return self._image_places(artifact)
         executable = self._executable(artifact)
         if executable.image:
-            return ()
-        entry = self.lock_data.files[executable.url]
-        return (RemoteFile(self.storage.urls(executable.url), entry.sha256, executable.member),)
+            files = self._remote_blobs(executable.image, self.manifest(executable.image).layers)
+        else:
+            entry = self.lock_data.files[executable.url]
+            files = (RemoteFile(self.storage.urls(executable.url), entry.sha256, entry.size),)
+        return Places(files, executable.member, self.release.members(executable.image or executable.url))
 
-    def _image_places(self, artifact: api.Image) -> tuple[bytes | RemoteFile, ...]:
-        image_manifest = self.manifest(artifact.name)
-        entry = image_manifest.descriptor(image_annotations(ImageRef(artifact.component, artifact.name)))
-        blobs = {blob.digest: blob for blob in image_manifest.blobs}
+    def _image_places(self, image: api.Image) -> Places:
+        manifest = self.manifest(image.name)
+        entry = manifest.descriptor(image_annotations(ImageRef(image.component, image.name)))
+        content: dict[str, bytes | RemoteFile] = {entry.digest: manifest.data}
+        content |= {f"sha256:{file.sha256}": file for file in self._remote_blobs(image.name, manifest.blobs)}
+        sizes = [(blob.digest, blob.size) for blob in (entry, *manifest.blobs)]
+        return Places(tuple(oci.layout(entry, sizes, lambda digest: iter((content[digest],)))))
 
-        def read(digest: str) -> Iterator[bytes | RemoteFile]:
-            if digest == entry.digest:
-                yield image_manifest.data
-            else:
-                yield RemoteFile(self.storage.blob_urls(artifact.name, blobs[digest]), blobs[digest].sha256)
+    def _remote_blobs(self, name: str, blobs: Sequence[oci.Descriptor]) -> tuple[RemoteFile, ...]:
+        def locate(blob: oci.Descriptor) -> RemoteFile:
+            return RemoteFile(self.storage.blob_urls(name, blob), blob.sha256, blob.size)
 
-        sizes = [(blob.digest, blob.size) for blob in (entry, *blobs.values())]
-        return tuple(oci.layout(entry, sizes, read))
+        with ThreadPoolExecutor(_CONCURRENT_LOOKUPS, thread_name_prefix="locate") as pool:
+            return tuple(pool.map(locate, blobs))
+
+    def fetch(self, artifact: api.Binary | api.Image) -> int:
+        """Download and verify only this artifact, once for all machines. Return its size."""
+        if isinstance(artifact, api.Image):
+            self._fetch_once(artifact.name, (), (ImageRef(artifact.component, artifact.name),))
+            return self.manifest(artifact.name).size
+        executable = self._executable(artifact)
+        self._fetch_once(executable.image or executable.url, (executable,), ())
+        if not self._binary(executable).size:  # the download has added it to the lock file
+            with self._sizes_lock:
+                self.lock_data = self.storage.lock_data(self.release)
+        return self._binary(executable).size
+
+    def _fetch_once(
+        self, key: str, executables: tuple[Executable, ...], images: tuple[ImageRef, ...]
+    ) -> None:
+        with self._fetch_locks.setdefault(key, threading.Lock()):
+            if key not in self._fetched:
+                part = dataclasses.replace(self.release, executables=executables, images=images)
+                self.storage.verify(part, self.lock_data)
+                self._fetched.add(key)
 
     def identity(self) -> str:
         """Return a string that changes whenever the storage, a checksum or a digest changes."""
@@ -248,18 +294,26 @@ _ARCHIVE_ERRORS = (tarfile.TarError, EOFError, zlib.error, OSError)
 
 def extract(paths: Sequence[Path], name: str) -> Iterator[bytes]:
     """Stream a regular file from the first archive that contains it. Archives may be compressed."""
+    return (chunk for _, chunk in _extract_all(paths, (name,)))
+
+
+def _extract_all(paths: Sequence[Path], names: Sequence[str]) -> Iterator[tuple[str, bytes]]:
+    """Yield the chunks of several files with their names, and decompress each archive only once."""
+    missing = set(names)
     for path in paths:
         try:
             with tarfile.open(path) as tar:  # The stream mode of Python 3.11.2 fails on some gzip headers.
                 for member in tar:
-                    if member.isreg() and posixpath.normpath(member.name) == name:
-                        yield from _read_member(tar, member)
+                    if member.isreg() and (name := posixpath.normpath(member.name)) in missing:
+                        yield from ((name, chunk) for chunk in _read_member(tar, member))
+                        missing.remove(name)
+                    if not missing:
                         return
         except _ARCHIVE_ERRORS as error:
             cause = str(error).partition(":\n")[0]  # The other lines list each compression that was tried.
             raise invalid_artifact(f"{path} is not a readable archive: {cause}") from None
     raise invalid_artifact(
-        f"{' '.join(map(str, paths))} has no file {name}", "check that this is the expected version"
+        f"{' '.join(map(str, paths))} has no file {min(missing)}", "check that this is the expected version"
     )
 
 
@@ -271,12 +325,8 @@ def _read_member(tar: tarfile.TarFile, info: tarfile.TarInfo) -> Iterator[bytes]
 
 def member_checksums(paths: Sequence[Path], names: Sequence[str]) -> dict[str, Entry]:
     """Return the lock entries of files in archives."""
-    return {name: _measure(extract(paths, name)) for name in names}
-
-
-def _measure(data: Iterator[bytes]) -> Entry:
-    checksum, size = hashlib.sha256(), 0
-    for chunk in data:
-        checksum.update(chunk)
-        size += len(chunk)
-    return Entry(checksum.hexdigest(), size)
+    checksums, sizes = {name: hashlib.sha256() for name in names}, dict.fromkeys(names, 0)
+    for name, chunk in _extract_all(paths, names):
+        checksums[name].update(chunk)
+        sizes[name] += len(chunk)
+    return {name: Entry(checksums[name].hexdigest(), sizes[name]) for name in names}

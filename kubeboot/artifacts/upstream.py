@@ -7,6 +7,8 @@ import functools
 import itertools
 import posixpath
 import re
+import threading
+import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -30,6 +32,9 @@ from kubeboot.artifacts.registry import Credentials, Registries
 from kubeboot.artifacts.releases import Release
 from kubeboot.artifacts.source import Storage, read_manifest
 
+_REDIRECT_SECONDS = 60.0
+"""How long the signed URL of a blob is given to further machines."""
+
 
 class Upstream:
     """Storage of a release: upstream with a local cache.
@@ -42,6 +47,8 @@ class Upstream:
         self._locked = locked
         self._offline = offline
         self._registries = Registries(settings.web, settings.mirrors, settings.credentials, settings.retries)
+        self._redirects: dict[tuple[str, ...], tuple[float, tuple[str, ...]]] = {}
+        self._redirect_locks: dict[tuple[str, ...], threading.Lock] = {}
         self._downloader = Downloader(
             settings.cache,
             lambda url, headers: settings.web.open(url, headers),
@@ -100,6 +107,8 @@ class Upstream:
 
     def blob(self, name: str, blob: oci.Descriptor) -> Path:
         """Return the path of a blob in the cache, downloaded if necessary."""
+        if not (blob.size or self._offline):
+            self._delete_damaged((blob.sha256,))
         if self._settings.cache.has(blob.sha256):
             return self._settings.cache.path(blob.sha256)
         if not blob.size:
@@ -113,8 +122,13 @@ class Upstream:
 
     def blob_urls(self, name: str, blob: oci.Descriptor) -> tuple[str, ...]:
         """Return the registry's redirect target without a login, which is valid for some minutes."""
-        public_urls = (self._registries.public_url(url) for url in self._registries.blob(name, blob).urls)
-        return tuple(itertools.islice((url for url in public_urls if url), 1))
+        urls = self._registries.blob(name, blob).urls
+        with self._redirect_locks.setdefault(urls, threading.Lock()):
+            if urls not in self._redirects or self._redirects[urls][0] < time.monotonic():
+                public_urls = filter(None, (self._registries.public_url(url, blob.size) for url in urls))
+                found = tuple(itertools.islice(public_urls, 1))
+                self._redirects[urls] = (time.monotonic() + _REDIRECT_SECONDS, found)
+            return self._redirects[urls][1]
 
     def verify(self, release: Release, lock_data: LockData) -> None:
         """Download everything to the cache, and replace damaged files there."""

@@ -17,6 +17,7 @@ DEFAULTS: Mapping[str, object] = {
     "ClusterSpec.profile": NEW_CLUSTER_PROFILE,
     "ClusterSpec.saveMemory": True,
     "Networking.restrictPorts": True,
+    "Artifacts.delivery": "auto",
     "ApiServer.encryptSecrets": True,
     "ApiServer.verifyKubelets": True,
 }
@@ -48,6 +49,8 @@ def with_defaults(spec: ClusterSpec, skipped: Collection[str] = ()) -> ClusterSp
         "networking": networking,
         "network_policies": policies,
     }
+    if "delivery" not in spec.artifacts.model_fields_set and not spec.artifacts.is_offline:
+        updates["artifacts"] = spec.artifacts.model_copy(update={"delivery": "auto"})
     if spec.save_memory is None and profile != "kubeadm":
         spec = spec.model_copy(update={"save_memory": True})
     return spec.model_copy(update=updates)

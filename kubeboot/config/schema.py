@@ -237,7 +237,7 @@ DESCRIPTIONS: Mapping[str, str] = {
     "Artifacts.lockFile": "your own lock file: versions, URLs, checksums",
     "Artifacts.cacheDir": "the cache of downloads",
     "Artifacts.locked": "refuse artifacts without a checksum in a lock file",
-    "Artifacts.delivery": "how `up` delivers files: one by one, the bundle once, or fetched by the machines",
+    "Artifacts.delivery": "whether machines download their files, or get them from the workstation",
     "Registry.host": "the registry in image names, or `_default` for all others",
     "Registry.server": "replaces the registry for images that no mirror has",
     "Registry.mirrors": "mirrors that are tried first, in order",

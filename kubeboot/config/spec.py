@@ -400,7 +400,8 @@ class Artifacts(Model):
     With `bundleKeyFile`, a bundle must be signed by one of the SSH public keys in that file. `mirrors` maps a
     URL prefix to replacements that are tried in order. `locked` rejects artifacts that no lock file lists.
     `delivery` selects whether `up` sends each machine its missing files (`push`) or the whole `bundle`, or
-    lets the machines download the files (`fetch`).
+    lets the machines download the files (`fetch`). With `auto`, the default for a new cluster without a
+    bundle or directory, machines download what they can, and are sent the rest.
     """
 
     bundle: str | None = None
@@ -413,7 +414,7 @@ class Artifacts(Model):
     lock_file: str | None = None
     cache_dir: str | None = None
     locked: bool = False
-    delivery: Literal["push", "bundle", "fetch"] = "push"
+    delivery: Literal["auto", "push", "bundle", "fetch"] = "push"
 
     @property
     def is_offline(self) -> bool:

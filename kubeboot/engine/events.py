@@ -123,8 +123,34 @@ class HostFinished:
     reason: str | None = None
 
 
+TransferRoute = Literal["site", "workstation"]
+
+
+@dataclasses.dataclass(frozen=True)
+class Transfer:
+    """The progress of a binary or an image that a machine gets from a site or from the workstation."""
+
+    host: str
+    name: str
+    route: TransferRoute
+    done: int
+    total: int
+    """The size in bytes, or 0 if it is unknown."""
+    seconds_left: int | None = None
+    finished: bool = False
+    """Whether the transfer has ended, successfully or not."""
+
+
 Event = (
-    RunStarted | StepStarted | StepWaiting | StepFinished | Notice | RunFinished | HostStage | HostFinished
+    RunStarted
+    | StepStarted
+    | StepWaiting
+    | StepFinished
+    | Notice
+    | RunFinished
+    | HostStage
+    | HostFinished
+    | Transfer
 )
 
 Emit = Callable[[Event], None]

@@ -254,7 +254,7 @@ def _container(data: Mapping[str, Any], pids: Mapping[str, int]) -> Container:
 
 _LOGS = "/var/log/containers"
 """A link for each container that the kubelet keeps; its name ends in the container's id."""
-_LAYERS = f"{DATA_DIR}/io.containerd.content.v1.content/blobs/sha256"
+LAYERS = f"{DATA_DIR}/io.containerd.content.v1.content/blobs/sha256"
 _COMPLAINTS = (
     "exec format error|accessing a corrupted shared library|file too short|invalid ELF header|"
     "cannot read file data"
@@ -318,7 +318,7 @@ done
 """
 
 
-def list_damaged_images(logs: str = _LOGS, layers: str = _LAYERS) -> Query[tuple[DamagedImage, ...]]:
+def list_damaged_images(logs: str = _LOGS, layers: str = LAYERS) -> Query[tuple[DamagedImage, ...]]:
     """Query the images whose containers report damage and whose unpacked files differ from the layers."""
     script = sh("damaged images", _DAMAGED, logs, layers, _COMPLAINTS)
     return Query(

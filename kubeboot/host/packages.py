@@ -20,12 +20,17 @@ PROBLEM = (
 )
 """The lines in which apt, dnf and zypper say what went wrong, for both grep and Python."""
 
-_ENVIRONMENT = """\
+PROXY_ENVIRONMENT = """\
 export http_proxy="${http_proxy:-$HTTP_PROXY}" https_proxy="${https_proxy:-$HTTPS_PROXY}"
 export no_proxy="${no_proxy:-$NO_PROXY}"
 if [ "$http_proxy$https_proxy" ]; then cat >/dev/null; fi
 while IFS= read -r variable; do export "$variable"; done
 for name in http_proxy https_proxy no_proxy; do eval "[ \\"\\$$name\\" ]" || unset "$name"; done
+"""
+"""Reads `proxy_input`, unless the machine has a proxy of its own."""
+_ENVIRONMENT = (
+    PROXY_ENVIRONMENT
+    + """\
 export DEBIAN_FRONTEND=noninteractive APT_LISTCHANGES_FRONTEND=none NEEDRESTART_SUSPEND=1 SYSTEMD_OFFLINE=1
 export LC_ALL=C
 unlocked() { # COMMAND...: run it, and again while another program holds the lock
@@ -41,6 +46,7 @@ unlocked() { # COMMAND...: run it, and again while another program holds the loc
     done
 }
 """
+)
 """The environment of a package manager, and a function that waits for its lock until the time `$end`."""
 _RESULTS = rf"""
 printed() {{ printf '%s\n' "$output" | grep -Eq "$1"; }}

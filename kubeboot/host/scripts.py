@@ -14,7 +14,7 @@ from kubeboot.host.commands import ABSENT_STATUS, UNIT_PROPERTIES, sh
 from kubeboot.host.model import Listener, Process, Stat, Unit
 from kubeboot.host.shell import read as shell_read
 from kubeboot.host.shell import run, write
-from kubeboot.host.transfer import FileSlice, MachineDownload, Part
+from kubeboot.host.transfer import DownloadedFile, FileSlice, Part
 
 _ABSENT = (ABSENT_STATUS,)
 
@@ -329,8 +329,8 @@ def with_concatenated_input(parts: Iterable[Part], argv: tuple[str, ...]) -> tup
 def _source(part: Part) -> tuple[str, str]:
     if isinstance(part, FileSlice):
         return part.path, f"{part.offset}:{part.size}"
-    if isinstance(part, MachineDownload):
-        return "fetch", " ".join((part.sha256, part.member or "-", *part.urls))
+    if isinstance(part, DownloadedFile):
+        return "take", part.path
     return "data", base64.b64encode(part).decode()
 
 

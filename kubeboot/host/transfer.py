@@ -43,18 +43,13 @@ class FileSlice:
 
 
 @dataclasses.dataclass(frozen=True)
-class MachineDownload:
-    """A file that the machine downloads from the first URL that has it, and caches by its SHA-256.
+class DownloadedFile:
+    """A file that the machine has downloaded and verified. It is removed once it has been read."""
 
-    `member`: only this file of a gzipped tar archive is used.
-    """
-
-    urls: tuple[str, ...]
-    sha256: str
-    member: str = ""
+    path: str
 
 
-Part = bytes | FileSlice | MachineDownload
+Part = bytes | FileSlice | DownloadedFile
 
 
 @dataclasses.dataclass(frozen=True)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator, Mapping
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -51,3 +52,12 @@ def test_a_redirect_url_obtained_anonymously_is_shared(wants: str) -> None:
 @pytest.mark.parametrize("wants", [BEARER, 'Basic realm="x"'])
 def test_a_redirect_url_obtained_with_credentials_is_not_shared(wants: str) -> None:
     assert place(wants, {HOST: "user:hunter2"}) is None
+
+
+def test_the_login_of_a_registry_behind_a_redirect_is_not_used_for_a_shared_url() -> None:
+    def open_url(url: str, headers: Mapping[str, str], *_: object) -> Any:
+        return Leads('Basic realm="x"').open(BLOB, headers)
+
+    credentials = Credentials({HOST: Login("user:hunter2")})
+    registries = Registries(mock.Mock(open=open_url), Mirrors(), credentials)
+    assert registries.public_url(BLOB.replace(HOST, "redirector.example.org")) is None

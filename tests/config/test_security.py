@@ -37,7 +37,9 @@ def test_a_new_cluster_gets_the_security_defaults_unless_they_are_overridden() -
     assert made.api_server.verify_kubelets
     assert made.networking.restrict_ports
     api_server = {"encryptSecrets": False, "verifyKubelets": False}
-    said = spec("kubeadm", apiServer=api_server, networking={"restrictPorts": False})
+    said = spec(
+        "kubeadm", apiServer=api_server, networking={"restrictPorts": False}, artifacts={"delivery": "push"}
+    )
     assert new_cluster.with_defaults(said) == said
 
 

@@ -1,11 +1,12 @@
 """An operator has no bundle, so kubeboot downloads everything from the stand-ins for upstream.
 
-First, `up` creates a cluster with a virtual IP on Debian 13, with both delivery modes. Then `init` and `join`
-create one without a configuration, on a Debian 13 and a Debian 12 machine that have no default route.
+First, `up` creates a cluster with a virtual IP on Debian 13, with each kind of delivery. Then `init` and
+`join` create one without a configuration, on a Debian 13 and a Debian 12 machine that have no default route.
 """
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
@@ -31,6 +32,7 @@ pytestmark = [
 ]
 
 DIRECTORY = "/root/site"
+PLUGIN = "/opt/cni/bin/portmap"
 OF_THE_CONTROL_PLANE = ("kube-apiserver", "kube-controller-manager", "kube-scheduler", "etcd")
 
 
@@ -55,12 +57,20 @@ def worker(lab: Lab) -> Machine:
     return lab["worker-2"]
 
 
-def test_the_workstation_downloads_for_machines_without_internet_access(
+def fallback(output: str) -> str:
+    """Return the only line that says why the workstation sends files."""
+    (line,) = (line for line in output.splitlines() if "from the workstation" in line)
+    return line
+
+
+def test_the_workstation_downloads_for_a_machine_that_cannot(
     workstation: Workstation, lab: Lab, sites: StandIns
 ) -> None:
+    sites.limit(lab["cp-1"])  # it finds the sites, but does not trust their CA
     workstation.manage("cp-1")
     workstation.configure(loadBalancer={"virtualIP": {"address": VirtualIP(lab).address}})
-    assert "1 changed" in workstation.run("up").err
+    output = workstation.run("up").err
+    assert "1 changed" in output and "certificate" in fallback(output)
     assert VirtualIP(lab).holder() == "cp-1"
     assert f"https://{VirtualIP(lab).address}:8443" in lab["cp-1"].run("grep", "server:", ADMIN).out
     assert sites.requests(lab["cp-1"]) == []
@@ -71,12 +81,46 @@ def test_a_worker_fetches_its_own_files(lab: Lab, workstation: Workstation, site
     worker = lab["worker-1"]
     sites.connect(worker)
     workstation.manage("cp-1", worker.name)
-    workstation.configure({"delivery": "fetch"})
-    workstation.run("up")
+    workstation.configure({"cacheDir": str(workstation.directory / "empty")})
+    before = sites.megabytes(sites.machine)
+    events = map(json.loads, workstation.run("up", "-o", "json").out.splitlines())
+    assert {event["from"] for event in events if event["kind"] == "Transfer"} == {"site"}
+    assert sites.megabytes(sites.machine) - before < 1
+    assert worker.run("ls", "/var/lib/kubeboot/fetched").out.split() == []
     kubectl(lab["cp-1"], "wait", "node/worker-1", "--for=condition=Ready", "--timeout=1s")
     urls = [request.url for request in sites.requests(worker) if request.size]
     assert all(any(part in url for url in urls) for part in ("/kubelet", "/cni-plugins-", "/blobs/")), urls
     print(f"a worker fetches {sites.megabytes(worker):.0f} MB")
+
+
+def test_a_tampered_file_is_never_installed(lab: Lab, workstation: Workstation, sites: StandIns) -> None:
+    worker = lab["worker-1"]
+    worker.run("mv", PLUGIN, "/root/plugin")
+    workstation.configure()
+    with sites.tampering("cni-plugins-*.tgz"):
+        assert "the checksum is wrong" in fallback(workstation.run("up").err)
+    worker.run("cmp", PLUGIN, "/root/plugin")
+
+
+def test_dropped_packets_cost_seconds(lab: Lab, workstation: Workstation, sites: StandIns) -> None:
+    worker = lab["worker-1"]
+    chain = f"chain in {{ type filter hook input priority 0; ip saddr {sites.machine.address} drop; }}"
+    worker.run("nft", f"table ip silence {{ {chain}; }}")
+    worker.run("rm", PLUGIN)
+    assert "no response for" in fallback(workstation.run("up").err)
+    worker.run("nft", "delete table ip silence")
+    worker.run("cmp", PLUGIN, "/root/plugin")
+
+
+def test_push_and_fetch_keep_their_meaning(lab: Lab, workstation: Workstation, sites: StandIns) -> None:
+    worker = lab["worker-1"]
+    asked = sites.requests(worker)
+    for delivery in ("push", "fetch"):
+        worker.run("rm", PLUGIN)
+        workstation.configure({"delivery": delivery})
+        workstation.run("up")
+        worker.run("cmp", PLUGIN, "/root/plugin")
+        assert (sites.requests(worker) == asked) == (delivery == "push")
     for name in ("cp-1", "worker-1"):  # the next cluster needs the processors
         power(lab, lab[name], "kill")
 

@@ -61,7 +61,7 @@ artifacts:
   imageRepository: registry.k8s.io
   mirrors: {}
   locked: false
-  delivery: push
+  delivery: auto
 registries: []
 featureGates: {}
 kubelet: {}

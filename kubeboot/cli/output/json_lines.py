@@ -18,6 +18,7 @@ from kubeboot.engine.events import (
     StepFinished,
     StepStarted,
     StepWaiting,
+    Transfer,
 )
 
 _API_VERSION = "kubeboot.io/v1alpha1"
@@ -60,6 +61,16 @@ class JsonReporter:
                 return "Notice", dataclasses.asdict(event)
             case HostStage() | HostFinished():
                 return type(event).__name__, dataclasses.asdict(event)
+            case Transfer():
+                return "Transfer", {
+                    "host": event.host,
+                    "name": event.name,
+                    "from": event.route,
+                    "bytes": event.done,
+                    "totalBytes": event.total or None,
+                    "remainingSeconds": event.seconds_left,
+                    "finished": event.finished,
+                }
             case RunFinished():
                 fields = dataclasses.asdict(event) | {"seconds": round(event.seconds, 3)}
                 if not event.cluster:

@@ -15,6 +15,7 @@ from rich.text import Text
 from kubeboot.cli.console import Terminal
 from kubeboot.cli.output import text
 from kubeboot.cli.output.plain import LineFormatter
+from kubeboot.cli.output.transfers import TransferTracker
 from kubeboot.engine.events import (
     Event,
     HostFinished,
@@ -25,6 +26,7 @@ from kubeboot.engine.events import (
     StepFinished,
     StepStarted,
     StepWaiting,
+    Transfer,
 )
 
 _STEP_ROWS = 6
@@ -142,7 +144,7 @@ class LiveReporter:
 
     def _has_line(self, event: Event) -> bool:
         """Return whether the event is printed above the display, which already shows waits and stages."""
-        return not isinstance(event, StepWaiting) and (
+        return not isinstance(event, StepWaiting | Transfer) and (
             not self._is_fleet or self._verbose or has_fleet_line(event)
         )
 
@@ -173,6 +175,7 @@ class FleetBoard:
         self._started = clock()
         self._stages: dict[str, tuple[str, float]] = {}
         self._steps: dict[str, dict[str, str]] = {}
+        self._transfers = TransferTracker()
         self._results: Counter[str] = Counter()
         self._lock = threading.Lock()
 
@@ -191,6 +194,8 @@ class FleetBoard:
                 self._steps.setdefault(event.host, {})[event.step] = f"waiting for {event.sentence}"
             case StepFinished():
                 self._steps.get(event.host, {}).pop(event.step, None)
+            case Transfer():
+                self._transfers.record(event)
             case HostFinished():
                 self._stages.pop(event.host, None)
                 self._results[text.HOST_STATES[event.state][0]] += 1
@@ -213,6 +218,7 @@ class FleetBoard:
     def _row(self, host: str, stage: str, elapsed: float) -> str:
         steps = list(self._steps.get(host, {}).values())
         step = f"{steps[0]}{f' and {len(steps) - 1} more' if len(steps) > 1 else ''}" if steps else ""
+        step = self._transfers.describe(host) or step
         return f"  {host:<{_NAME_WIDTH}} {stage:<{_STAGE_WIDTH}} {text.format_seconds(elapsed):>6}  {step}"
 
     def __rich_console__(self, console: RichConsole, options: ConsoleOptions) -> RenderResult:

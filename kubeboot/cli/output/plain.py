@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 from kubeboot.cli.console import Console, Terminal
 from kubeboot.cli.output import brief, text
+from kubeboot.cli.output.transfers import TransferTracker
 from kubeboot.engine.events import (
     Event,
     HostFinished,
@@ -18,6 +19,7 @@ from kubeboot.engine.events import (
     StepFinished,
     StepStarted,
     StepWaiting,
+    Transfer,
 )
 
 _WAIT_INTERVAL = 5.0
@@ -40,6 +42,7 @@ class LineFormatter:
         self._waited: dict[tuple[str, str], dict[StepWaiting, float]] = {}
         self._phases = brief.PhaseTracker()
         self._waits = brief.WaitTracker()
+        self._transfers = TransferTracker()
         self._stages: dict[str, str] = {}
         self.hosts: tuple[str, ...] = ()
         self.total = 0
@@ -70,6 +73,8 @@ class LineFormatter:
                 is_repeated = self._stages.get(event.host) == event.stage
                 self._stages[event.host] = event.stage
                 return [text.format_stage(event, self._terminal)] if self._verbose or not is_repeated else []
+            case Transfer():
+                return self._transfers.take_lines(event, self._clock())
             case HostFinished():
                 return text.format_host_result(event, self._terminal)
 

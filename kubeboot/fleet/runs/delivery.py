@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 import threading
+import time
 from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
 
@@ -13,12 +14,15 @@ from kubeboot.actions.machine import artifact_source
 from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Binary, Catalog, Image, Source
 from kubeboot.artifacts.bundle import Bundle
-from kubeboot.artifacts.source import ReleaseSource
+from kubeboot.artifacts.source import Published, ReleaseSource
 from kubeboot.config import addons
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access.connect import ConnectedMachine
-from kubeboot.host.transfer import AssembledOnMachine, FileSlice, MachineDownload
+from kubeboot.fleet.runs.machine_downloads import PATIENCE, MachineDownloads
+from kubeboot.fleet.runs.transfers import Transfers
+from kubeboot.host.downloads import Download, Downloadable
+from kubeboot.host.transfer import AssembledOnMachine, FileSlice
 from kubeboot.steps import artifacts
 
 NO_CATALOGS: Mapping[str, Catalog] = MappingProxyType({})
@@ -79,35 +83,6 @@ class KnownCatalog:
 
 
 @dataclasses.dataclass(frozen=True)
-class DownloadedByMachine:
-    """A release that the machine downloads itself; files that need credentials are sent to it."""
-
-    stock: ReleaseSource
-
-    def catalog(self) -> Catalog:
-        return self.stock.catalog()
-
-    def binary(self, binary: Binary) -> Iterable[bytes]:
-        return self._download(binary, lambda: self.stock.binary(binary))
-
-    def image(self, image: Image) -> Iterable[bytes]:
-        return self._download(image, lambda: self.stock.image(image))
-
-    def _download(self, artifact: Binary | Image, send: Callable[[], Iterable[bytes]]) -> Iterable[bytes]:
-        places = self.stock.download_parts(artifact)
-        parts = tuple(
-            p if isinstance(p, bytes) else MachineDownload(p.urls, p.sha256, p.member) for p in places
-        )
-        return AssembledOnMachine(parts, send) if parts else send()
-
-    def identity(self) -> str:
-        return self.stock.identity()
-
-    def verify(self) -> None:
-        """Do nothing: each file is verified on the machine."""
-
-
-@dataclasses.dataclass(frozen=True)
 class Extended:
     """A source that is extended with images from a second source."""
 
@@ -132,6 +107,54 @@ class Extended:
         """Do nothing: each file is verified when it is sent."""
 
 
+@dataclasses.dataclass(frozen=True)
+class Delivered:
+    """A source for one machine. With `downloads`, the workstation fetches only the files that it sends."""
+
+    source: Source
+    transfers: Transfers
+    downloads: MachineDownloads | None
+
+    def catalog(self) -> Catalog:
+        return self.source.catalog()
+
+    def binary(self, binary: Binary) -> Iterable[bytes]:
+        return self._deliver(binary, lambda: self.source.binary(binary))
+
+    def image(self, image: Image) -> Iterable[bytes]:
+        return self._deliver(image, lambda: self.source.image(image))
+
+    def _deliver(self, artifact: Binary | Image, read: Callable[[], Iterable[bytes]]) -> Iterable[bytes]:
+        origin, downloads = _origin(self.source, artifact), self.downloads
+        if downloads is None or not isinstance(origin, Published):
+            return self.transfers.sending(artifact.name, read(), artifact.size)
+
+        def send() -> Iterable[bytes]:
+            size = origin.fetch(artifact)
+            return self.transfers.sending(artifact.name, read(), size)
+
+        def obtain(download: Download) -> Iterable[bytes]:
+            parts = downloads.obtain(artifact.name, lambda: origin.places(artifact), download)
+            return AssembledOnMachine(parts, send) if parts else send()
+
+        return Downloadable(obtain, send)
+
+    def identity(self) -> str:
+        return self.source.identity()
+
+    def verify(self) -> None:
+        """Verify the source, unless the machine verifies each file that it downloads."""
+        if self.downloads is None:
+            self.source.verify()
+
+
+def _origin(source: Source, artifact: Binary | Image) -> Source:
+    """Return the bundle or release that has the artifact."""
+    if isinstance(source, Extended):
+        return _origin(source.images_from if artifact in source.images else source.source, artifact)
+    return source.open_source() if isinstance(source, KnownCatalog) else source
+
+
 class ArtifactSources:
     """The sources for all machines of a run. Safe to use from several threads.
 
@@ -154,6 +177,8 @@ class ArtifactSources:
         self._stored_catalogs = {} if spec.artifacts.is_offline and not prefers_stored else stored_catalogs
         self._lock = threading.Lock()
         self._sources: dict[str, Source] = {}
+        self._machines_download = spec.artifacts.delivery in PATIENCE and not spec.artifacts.is_offline
+        self._downloads: dict[str, MachineDownloads] = {}
 
     def source(self, arch: str) -> Source:
         """Return the source for an architecture. It is complete before the first machine uses it."""
@@ -175,20 +200,23 @@ class ArtifactSources:
     def source_for(self, machine: ConnectedMachine) -> Source:
         """Return the source for one machine, which uses its own bundle copy or downloads where possible."""
         source, path = self.source(machine.facts.arch), machine.entry.bundle or self._spec.artifacts.bundle
-        if self._spec.artifacts.delivery == "fetch" and isinstance(source, ReleaseSource):
-            return DownloadedByMachine(source)
         if self._spec.artifacts.delivery == "bundle" and isinstance(source, Bundle):
             return OnMachineBundle(source, artifacts.bundle_path(source))
-        if self._dry_run or path is None or not isinstance(source, Bundle):
+        if self._dry_run:
             return source
-        copy = machine.host.stat(path)
-        is_same = copy is not None and copy.size == source.path.stat().st_size
-        return OnMachineBundle(source, path) if is_same else source
+        if path is not None and isinstance(source, Bundle):
+            copy = machine.host.stat(path)
+            if copy is not None and copy.size == source.path.stat().st_size:
+                return OnMachineBundle(source, path)
+        transfers = Transfers(machine.name, self._emit, time.monotonic)
+        if self._machines_download:
+            self._downloads.setdefault(machine.name, MachineDownloads(self._spec, transfers))
+        return Delivered(source, transfers, self._downloads.get(machine.name))
 
     def _find_source(self, arch: str) -> Source:
         catalog = self._stored_catalogs.get(arch)
         if catalog is not None and self._is_complete(catalog):
-            known = KnownCatalog(catalog, functools.cache(lambda: self._open_source(arch, catalog)))
+            known = KnownCatalog(catalog, _once(lambda: self._open_source(arch, catalog)))
             return self._with_later_images(known, arch)
         return self._open_source(arch)
 
@@ -205,7 +233,7 @@ class ArtifactSources:
             if isinstance(more, ReleaseSource):
                 more = more.only(missing)
             images = tuple(image for image in more.catalog().images if image.component in missing)
-            if not self._dry_run:
+            if not (self._dry_run or self._machines_download):
                 more.verify()
         except errors.KubebootError as error:
             names = ", ".join(sorted(missing))
@@ -220,7 +248,21 @@ class ArtifactSources:
 
     def _open_source(self, arch: str, stored: Catalog | None = None) -> Source:
         source = artifact_source.open_source(self._spec, arch, self._emit, dry=self._dry_run, stored=stored)
-        machines_download = self._spec.artifacts.delivery == "fetch"
-        if not (self._dry_run or machines_download or isinstance(source, Bundle)):
+        if self._dry_run or isinstance(source, Bundle):
+            return source
+        if self._machines_download:
+            source.catalog()  # decides every checksum
+        else:
             source.verify()
         return source
+
+
+def _once(open_source: Callable[[], Source]) -> Callable[[], Source]:
+    """Return a function that opens the source only once, even if several threads call it together."""
+    lock, cached = threading.Lock(), functools.cache(open_source)
+
+    def call() -> Source:
+        with lock:
+            return cached()
+
+    return call

@@ -34,52 +34,15 @@ done
 command that a lost connection has cut off is not run. After a command's output the mark and the exit status
 are printed, and the mark on stderr."""
 
-DOWNLOADS = "/var/lib/kubeboot/fetched"
-"""Where a machine keeps its own downloads until it is reset."""
-
-_FETCH = f"""\
-fetched() {{
-    printf '%s  %s\\n' "$1" "$2" | sha256sum -c --status 2>/dev/null
-}}
-get() {{
-    if command -v curl >/dev/null; then
-        curl -fsSL --connect-timeout 20 --speed-limit 1000 --speed-time 60 -o "$2" -- "$1"
-    elif command -v wget >/dev/null; then
-        wget -q -T 60 -t 2 -O "$2" -- "$1"
-    else
-        echo "neither curl nor wget is installed to download $1" >&2
-        return 127
-    fi
-}}
-fetch() {{
-    sum=$1 member=$2 file={DOWNLOADS}/$1
-    shift 2
-    mkdir -p -m 700 {DOWNLOADS} && exec 9>>"$file.lock" && flock 9 || return
-    for url in "$@"; do
-        fetched "$sum" "$file" && break
-        get "$url" "$file"
-    done
-    fetched "$sum" "$file" || {{ rm -f "$file"; echo "nothing with the sha256 $sum at $*" >&2; return 1; }}
-    flock -u 9
-    if [ "$member" = - ]; then
-        cat "$file"
-    else # an archive may name its members with ./, which tar takes for another name
-        tar -xOzf "$file" -- "./$member" 2>/dev/null || tar -xOzf "$file" -- "$member"
-    fi
-}}
-"""
-
-WITH_CONCATENATED_INPUT = (
-    _FETCH
-    + """\
+WITH_CONCATENATED_INPUT = """\
 count=$1
 shift
 (
     while [ "$count" -gt 0 ]; do
         if [ "$1" = data ]; then
             printf '%s' "$2" | base64 -d
-        elif [ "$1" = fetch ]; then
-            fetch $2
+        elif [ "$1" = take ]; then
+            cat -- "$2" && rm -f -- "$2" && { rmdir -- "${2%/*}" 2>/dev/null || :; }
         else
             dd if="$1" iflag=skip_bytes,count_bytes skip="${2%:*}" count="${2#*:}" bs=1M status=none
         fi || exit
@@ -91,10 +54,9 @@ shift
     exec "$@"
 )
 """
-)
-"""COUNT (data BASE64 | fetch "SUM MEMBER|- URL..." | PATH OFFSET:SIZE)... COMMAND...
+"""COUNT (data BASE64 | take PATH | PATH OFFSET:SIZE)... COMMAND...
 
-Run a command whose input the machine concatenates.
+Run a command whose input the machine concatenates. `take` removes the file afterwards.
 """
 
 WITH_FILE_AS_INPUT = """\

@@ -14,16 +14,17 @@ from typing import Any, BinaryIO, TypeVar
 
 import paramiko
 
-from kubeboot.host import containerd, files, locks, parse, proc, scripts, transfer
+from kubeboot.host import containerd, downloads, files, locks, packages, parse, proc, scripts, transfer
 from kubeboot.host.api import CommandFailed, ConnectionLost, HostView
 from kubeboot.host.base import CommandTarget, CommandView
 from kubeboot.host.command import Command, Query, Result, command_error
 from kubeboot.host.model import Listener, Mount, Process, Stat, Unit
 from kubeboot.host.ssh.connection import Connection
+from kubeboot.host.ssh.exec import RemoteProcess
 from kubeboot.host.ssh.host_keys import HostKeys
 from kubeboot.host.ssh.login import Deadlines, Login
 from kubeboot.host.ssh.transport import CONNECTION_ERRORS
-from kubeboot.host.transfer import AssembledOnMachine, partial_name
+from kubeboot.host.transfer import AssembledOnMachine, DownloadedFile, partial_name
 
 T = TypeVar("T")
 ATTEMPTS = 5
@@ -116,7 +117,7 @@ def retry_lost(action: Callable[[], T], is_safe: Callable[[ConnectionLost], bool
 
 
 _ASSEMBLY_TIMEOUT = 3600.0
-"""Seconds for a command whose input the machine assembles: it may have to download it first."""
+"""Seconds for a command whose input the machine assembles."""
 
 
 class SshHost(SshView, CommandTarget):
@@ -151,8 +152,12 @@ class SshHost(SshView, CommandTarget):
     def _execute(self, command: Command, chunks: Iterable[bytes] = ()) -> None:
         if isinstance(chunks, AssembledOnMachine):
             argv = scripts.with_concatenated_input(chunks.parts, command.argv)
+            keeps_input = not any(isinstance(part, DownloadedFile) for part in chunks.parts)
             command = dataclasses.replace(
-                command, argv=argv, deadline=max(command.deadline, _ASSEMBLY_TIMEOUT)
+                command,
+                argv=argv,
+                deadline=max(command.deadline, _ASSEMBLY_TIMEOUT),
+                repeatable=command.repeatable and keeps_input,
             )
             chunks = ()
         repeatable = command.repeatable and isinstance(chunks, tuple)
@@ -163,6 +168,22 @@ class SshHost(SshView, CommandTarget):
             command.verify(result, self.name)
 
         retry_lost(run, lambda lost: repeatable or not lost.command_sent)
+
+    def _download(
+        self, request: downloads.Request, on_progress: downloads.OnProgress
+    ) -> downloads.Failure | None:
+        """Download files, on a session of its own, whose output can be read while the command runs."""
+        connection, deadlines = self.connection, self.connection.login.deadlines
+        command, output, err = downloads.command(request), downloads.Output(request, on_progress), bytearray()
+        self._keep_locks()
+        with connection.session(command.argv, root=True) as session:
+            process = RemoteProcess(
+                session, output.feed, err.extend, lambda: connection.check_alive(session), deadlines.idle
+            )
+            stdin = (packages.proxy_input(request.proxy),)
+            status = process.run(stdin, command.argv, command.deadline * deadlines.scale, self.name)
+        command.verify(Result(status, b"", bytes(err)), self.name)
+        return output.failure
 
     def _keep_locks(self) -> None:
         for held in tuple(self._locks.values()):
@@ -195,6 +216,7 @@ class SshHost(SshView, CommandTarget):
         The checksum is that of the bytes as they are sent; SSH and the file system protect them from there
         on.
         """
+        chunks = downloads.resolve(chunks, self._download)
         if isinstance(chunks, AssembledOnMachine):
             return self._execute(scripts.replace(path, sha256, mode, "", transfer.CHECKSUMS_PATH), chunks)
         folder, _, name = path.rpartition("/")
@@ -228,6 +250,7 @@ class SshHost(SshView, CommandTarget):
 
     def import_images(self, chunks: Iterable[bytes], names: tuple[str, ...], pinned: bool = False) -> None:
         """Stream images into containerd; after a lost connection as a file, which can be resumed."""
+        chunks = downloads.resolve(chunks, self._download)
         command = containerd.import_images(pinned)
         if not isinstance(chunks, AssembledOnMachine) and self._file_fallback.has(self, names):
             path, partial = upload_paths(names)

@@ -6,11 +6,12 @@ configuration. The registries are Debian's docker-registry; all but one demand a
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import json
 import os
 import shutil
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from lablib import lock, machine_state
@@ -97,6 +98,21 @@ class StandIns:
         own = [line for line in machine.run("cat", "/etc/hosts").out.splitlines() if _MARK not in line]
         lines = (*own, *(f"{address} {host} {_MARK}" for host, address in addresses.items()))
         machine.put("/etc/hosts", "".join(f"{line}\n" for line in lines).encode())
+
+    @contextlib.contextmanager
+    def tampering(self, pattern: str) -> Iterator[None]:
+        """Serve other bytes for the matching files. They are renamed, because they are links to the cache."""
+        files = (self.code.parent / _SHARED / "files").rglob(pattern)
+        originals = {path: path.with_suffix(".original") for path in files}
+        assert originals
+        for path, original in originals.items():
+            path.rename(original)
+            path.write_bytes(b"tampered")
+        try:
+            yield
+        finally:
+            for path, original in originals.items():
+                original.replace(path)
 
     def workstation(self, directory: Path) -> dict[str, str]:
         """The environment in which kubeboot on this computer reaches the stand-ins, through their proxy."""

@@ -9,7 +9,7 @@ import hashlib
 import posixpath
 import signal
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -48,6 +48,7 @@ from tests.fakes.datacentre.programs import (
     read_kubeconfig,
     split,
 )
+from tests.fakes.datacentre.uplink import Uplink
 from tests.fakes.entries import File
 from tests.fakes.etcd import log_of
 from tests.fakes.host import FakeHost
@@ -89,6 +90,7 @@ class Machine(FakeHost):
         modules += "kernel/drivers/net/wireguard/wireguard.ko:\n"
         self.files[seeds.MODULES] = File(self.content(seeds.MODULES) + modules.encode())
         self.centre = centre
+        self.uplink = Uplink()
         self.set_address(address)
         if centre.has_ipv6:
             self.sysctls |= _IPV6_SYSCTLS
@@ -146,6 +148,12 @@ class Machine(FakeHost):
     def addresses(self) -> tuple[str, ...]:
         ipv6 = f"2001:db8::{self.address.rpartition('.')[2]}"
         return (self.address, ipv6) if self.centre.has_ipv6 else (self.address,)
+
+    def put(self, path: str, chunks: Iterable[bytes], sha256: str, mode: int = 0o755) -> None:
+        super().put(path, self.uplink.content(chunks), sha256, mode)
+
+    def import_images(self, chunks: Iterable[bytes], names: tuple[str, ...], pinned: bool = False) -> None:
+        super().import_images(self.uplink.content(chunks), names, pinned)
 
     def set_address(self, address: str) -> None:
         self.address = address

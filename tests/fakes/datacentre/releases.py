@@ -8,6 +8,7 @@ import hashlib
 
 from kubeboot.artifacts import recorded, releases
 from kubeboot.artifacts.api import Binary, Catalog, Image
+from kubeboot.artifacts.source import Places, RemoteFile
 from kubeboot.config import addons, endpoint
 from kubeboot.config.spec import ClusterSpec
 
@@ -26,6 +27,15 @@ class Source:
         return (image.name.encode(),)
 
     image_parts = image
+
+    def places(self, artifact: Binary | Image) -> Places:
+        (data,) = self.binary(artifact) if isinstance(artifact, Binary) else self.image(artifact)
+        site = "files.example" if isinstance(artifact, Binary) else artifact.name.partition("/")[0]
+        url = f"https://{site}/{data.decode()}"
+        return Places((RemoteFile((url,), hashlib.sha256(data).hexdigest(), len(data)),))
+
+    def fetch(self, artifact: Binary | Image) -> int:
+        return artifact.size
 
     def identity(self) -> str:
         return self.listed.kubernetes_version

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from typing import get_args
+
+from kubeboot.host.downloads import Cause
 from tests.model import obstacles
 from tests.model.commands import CONTROL_PLANE, ETCD, LB, WORKER, Command, Force, Obstacle
 from tests.model.operator import Operator
@@ -53,6 +56,23 @@ def add_or_replace(op: Operator, cluster: Cluster) -> None:
     op.up(cluster, (cluster.without(old) if is_swap else cluster.members) | {new: role})
     if old in removable(cluster) and op.chance(0.4):
         op.up(cluster, cluster.without(old))
+
+
+@rule("up")
+def add_with_any_delivery(op: Operator, cluster: Cluster) -> None:
+    """A machine joins whether or not it can download. It keeps its trouble for all later commands."""
+    list_all(op, cluster)
+    (new,) = op.estate.spares(1)
+    uplink, delivery = op.centre[new].uplink, op.pick(("auto", "auto", "push"))
+    uplink.trouble = op.pick((None, op.pick(get_args(Cause))))
+    asked, received = len(uplink.asked), uplink.received
+    result = op.up(cluster, cluster.members | {new: WORKER}, settings={"artifacts": {"delivery": delivery}})
+    notices = [each for each in result.events if "gets files from" in each.get("message", "")]
+    assert sum(each["host"] == new for each in notices) <= bool(uplink.trouble)
+    if delivery == "push":
+        assert len(uplink.asked) == asked
+    elif not uplink.trouble:
+        assert uplink.received == received
 
 
 @rule("up", weight=3)
