@@ -40,6 +40,7 @@ nav:
       - fleet.md
       - cloud-init.md
       - adopt.md
+      - delivery.md
       - offline.md
   - Plan:
       - ha.md

@@ -310,6 +310,7 @@ class ProgressMeter:
         self._clock = clock
         self._lock = threading.Lock()
         self._active: dict[str, tuple[int, int]] = {}
+        self._starts: dict[tuple[str, int], tuple[float, int]] = {}
         self._finished = 0
         self._last_message = clock()
 
@@ -317,6 +318,7 @@ class ProgressMeter:
         """Record one file's progress."""
         with self._lock:
             self._active[name] = (done, total)
+            self._starts.setdefault((name, total), (self._clock(), done))
             if total and done >= total:
                 del self._active[name]
                 self._finished += done
@@ -326,8 +328,17 @@ class ProgressMeter:
 
     def _message(self) -> str:
         downloaded = self._finished + sum(done for done, _ in self._active.values())
-        files = ", ".join(_file_progress(name, *counts) for name, counts in self._active.items())
+        files = ", ".join(
+            _file_progress(name, *counts) + self._time_left(name, *counts)
+            for name, counts in self._active.items()
+        )
         return f"{self._done} {downloaded // _MIB} MiB so far{f'; in progress: {files}' if files else ''}"
+
+    def _time_left(self, name: str, done: int, total: int) -> str:
+        began, first = self._starts[name, total]
+        if not total or done <= first:
+            return ""
+        return f" ({(total - done) * (self._clock() - began) / (done - first):.0f}s left)"
 
 
 def _file_progress(name: str, done: int, total: int) -> str:

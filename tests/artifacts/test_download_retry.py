@@ -25,6 +25,10 @@ def test_progress_is_reported_periodically_for_all_downloads_together() -> None:
     now[0] = 10.0
     watch.on_progress("a layer", 4 << 20, 4 << 20)
     assert said[1:] == ["downloaded 44 MiB so far"]
+    watch.on_progress("runc", 1 << 20, 4 << 20)
+    now[0] = 15.0
+    watch.on_progress("runc", 2 << 20, 4 << 20)
+    assert said[2].endswith("runc 50% (10s left)")
     watch.on_message("found")
     assert said[-1] == "found"
 

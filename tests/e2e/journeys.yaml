@@ -17,7 +17,7 @@ continue_from_874e1e2c: {minutes: 5, core: true, paths: [kubeboot/actions/machin
 continue_from_c72e09a: {minutes: 13, paths: [kubeboot/engine/journal.py, kubeboot/actions/setup/existing_settings.py]}
 continue_from_ce20b4fd: {minutes: 12, paths: [kubeboot/artifacts/lock.yaml, kubeboot/engine/edits/]}
 dedicate_machines: {minutes: 13, paths: [kubeboot/fleet/up/, kubeboot/fleet/discovery/, kubeboot/fleet/runs/etcd.py]}
-download_artifacts: {minutes: 4, core: true, paths: [kubeboot/artifacts/]}
+download_artifacts: {minutes: 4, core: true, paths: [kubeboot/artifacts/, kubeboot/host/downloads.py, kubeboot/fleet/runs/machine_downloads.py]}
 encrypt_traffic: {minutes: 12, core: true, paths: [kubeboot/actions/doctor/tunnel.py, kubeboot/components/network/handover.py, kubeboot/components/network/wireguard.py, kubeboot/fleet/network_switch/, kubeboot/plans/network_switch.py, templates/flannel/]}
 follow_advice: {minutes: 8, paths: [kubeboot/actions/doctor/, kubeboot/fleet/examine.py]}
 init_and_join: {minutes: 3, core: true, default: true, paths: [kubeboot/actions/setup/, kubeboot/actions/removal/, kubeboot/actions/support/, kubeboot/steps/, .ci/package]}

@@ -65,7 +65,8 @@ def test_upstream_artifacts_create_a_cluster_with_a_virtual_ip_and_all_addons(
     lab: Lab, workstation: Workstation
 ) -> None:
     workstation.manage("cp-1", "worker-1")
-    workstation.configure({"locked": True}, **everything(lab, RUNNABLE))
+    delivery = "push" if workstation.environment else "auto"  # only the workstation reaches the stand-ins
+    workstation.configure({"locked": True, "delivery": delivery}, **everything(lab, RUNNABLE))
     workstation.run("up", "--timeout-scale=3")
     virtual = lab["cp-1"].address.rpartition(".")[0] + ".100"
     assert virtual in lab["cp-1"].run("ip", "-brief", "address").out
