@@ -214,6 +214,12 @@ def test_anonymous_requests_reach_only_health_and_discovery(cp: Machine) -> None
     assert {status(path) for path in ("/version", "/api", "/metrics", "/openapi/v2")} == {"401"}
 
 
+def test_the_controllers_serve_with_their_own_certificates(cp: Machine) -> None:
+    for name, port in (("kube-controller-manager", 10257), ("kube-scheduler", 10259)):
+        trust = ("--cacert", "/etc/kubernetes/pki/ca.crt", "--resolve", f"{name}:{port}:127.0.0.1")
+        assert cp.run("curl", "-sS", "--noproxy", "*", *trust, f"https://{name}:{port}/healthz").out == "ok"
+
+
 def test_the_audit_log_records_access_to_a_secret_but_not_its_content(cp: Machine) -> None:
     path = "/var/log/kubernetes/audit/audit.log"
     kubectl(cp, "create", "secret", "generic", "canary", "--from-literal=word=c4n4ry")
