@@ -1,4 +1,4 @@
-"""The Go runtime settings of `saveMemory`, which reduce the memory that a control plane needs."""
+"""The Go runtime settings of `saveMemory`, which reduce the memory that a machine needs."""
 
 from __future__ import annotations
 
@@ -13,7 +13,18 @@ _SMALLER_HEAP = ("GOGC", "50")
 
 
 def variables(spec: ClusterSpec, program: str = "") -> Variables:
-    """Return a control plane program's environment. Only the API server's heap is worth more CPU time."""
+    """Return a control plane program's environment."""
     if not spec.save_memory:
         return ()
-    return (NO_HUGE_PAGES, _SMALLER_HEAP) if program == "kube-apiserver" else (NO_HUGE_PAGES,)
+    is_smaller = spec.tune_for_idle or program == "kube-apiserver"
+    return (NO_HUGE_PAGES, _SMALLER_HEAP) if is_smaller else (NO_HUGE_PAGES,)
+
+
+def node_variables(spec: ClusterSpec) -> Variables:
+    """Return the environment of the network's pods, and of a worker's kubelet and containerd."""
+    return variables(spec) if spec.tune_for_idle else ()
+
+
+def service_variables(spec: ClusterSpec, role: str) -> Variables:
+    """Return the environment of a machine's kubelet and containerd."""
+    return {"control_plane": variables(spec), "worker": node_variables(spec)}.get(role, ())

@@ -57,7 +57,7 @@ def derive(
         has_docker="dockerd" in facts.commands or any(nic.name == "docker0" for nic in facts.nics),
         keeps_containerd=_keeps_containerd(spec, facts),
         keeps_containerd_config=bool(facts.kept_containerd),
-        memory_variables=memory.variables(spec) if role == "control_plane" else (),
+        memory_variables=memory.service_variables(spec, role),
         proxy_variables=derived.proxy_variables(spec, *filter(None, (chosen, ipv6_address))),
         kubelet_arguments=tuple((a.name, a.value) for a in spec.node.kubelet_extra_args),
         timeout_scale=timeouts.factor(),

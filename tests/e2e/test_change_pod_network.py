@@ -198,6 +198,8 @@ def test_a_node_reaches_the_internal_ports_until_it_is_removed(lab: Lab, cp: Mac
 def test_the_ports_are_closed_again_after_a_flush(lab: Lab, cp: Machine) -> None:
     cp.run("nft", "flush", "ruleset")
     eventually("the table", 10, lambda: "kubeboot-ports" in cp.run("nft", "list", "tables").out)
+    eventually("kube-proxy's table", 60, lambda: "kube-proxy" in cp.run("nft", "list", "tables").out)
+    eventually("a single monitor", 30, lambda: cp.run("pgrep", "-cf", "^nft monitor").out.strip() == "1")
     check_as_outsider(lab)
 
 

@@ -6,6 +6,7 @@ profile: default
 single: false
 openFirewall: false
 saveMemory: true
+tuneForIdle: true
 networking:
   podNetwork: flannel
   kubeProxy: true

@@ -5,6 +5,7 @@ A new addon is a row here, its template, and its image in artifacts/lock.yaml.
 
 from __future__ import annotations
 
+import copy
 import dataclasses
 import functools
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -15,6 +16,7 @@ from kubeboot.components.control_plane.control_plane_pods import READY, SCHEDULE
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
 from kubeboot.components.network import coredns, flannel, kube_proxy, network_policies
 from kubeboot.components.upgrade.held_pods import ReplaceHeldPods
+from kubeboot.config import memory
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.patches import user_patches
 from kubeboot.config.spec import ClusterSpec
@@ -40,6 +42,7 @@ class Addon:
     `waits`: whether a step waits until the pods are Ready, which takes about `seconds`.
     `steps`: additional steps. `after`: steps that the pods must not delay.
     `workload`: the class of the workload's step. `unused`: the steps for a cluster without the addon.
+    `is_go`: whether the program is written in Go, so that `saveMemory` applies to it.
     """
 
     name: str
@@ -49,6 +52,7 @@ class Addon:
     values: Callable[[ClusterSpec], Mapping[str, object]] = lambda spec: {}
     is_used: Callable[[ClusterSpec], bool] = lambda spec: True
     requires: tuple[StepRef, ...] = (kube_proxy.ROOT_CA,)
+    is_go: bool = True
     waits: bool = True
     seconds: float = 3.0
     steps: Callable[[ClusterSpec, NodeSettings], tuple[Step, ...]] = lambda spec, node: ()
@@ -58,10 +62,21 @@ class Addon:
 
     def objects(self, spec: ClusterSpec, image: str) -> tuple[Object, ...]:
         """Return the addon's objects with the user's patches applied."""
+        objects = load_template(self.template, image=image, **self.values(spec))
+        variables = memory.node_variables(spec) if self.is_go else ()
         return tuple(
             user_patches.apply(obj, user_patches.for_target(spec, f"{self.image}{obj['kind'].lower()}"))
-            for obj in load_template(self.template, image=image, **self.values(spec))
+            for obj in (_with_variables(each, variables) for each in objects)
         )
+
+
+def _with_variables(obj: Object, variables: memory.Variables) -> Object:
+    if obj["kind"] not in WORKLOADS or not variables:
+        return obj
+    workload = copy.deepcopy(obj)
+    for container in workload["spec"]["template"]["spec"]["containers"]:
+        container.setdefault("env", []).extend({"name": name, "value": value} for name, value in variables)
+    return workload
 
 
 ADDONS = (
@@ -105,6 +120,7 @@ ADDONS = (
         values=haproxy_kubeadm_nodes.values,
         is_used=haproxy_kubeadm_nodes.is_used,
         requires=(haproxy_kubeadm_nodes.SERVER,),
+        is_go=False,
         waits=False,
         steps=haproxy_kubeadm_nodes.steps,
     ),

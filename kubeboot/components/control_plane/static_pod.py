@@ -27,6 +27,11 @@ RUNS = ConfiguredUnit("kubelet.service")
 """The kubelet notices changed manifests without a restart."""
 STARTUP = 240
 """Seconds that a process may need to start, before --timeout-scale."""
+IDLE_READINESS = 5
+"""Seconds between readiness probes with `tuneForIdle`. A new kubelet delays the first probe by up to one
+period, so it must be shorter than the start of an API server."""
+_STAY_READY = ("kube-scheduler", "haproxy")
+"""Once these are ready, a readiness probe tests nothing that their liveness probe does not."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -144,12 +149,15 @@ def read_flags(container: Mapping[str, Any]) -> list[str]:
 def with_patches(pod: StaticPod, spec: ClusterSpec, address: str = own_address.PLACEHOLDER) -> StaticPod:
     """Return the pod with the user's patches, and with the machine's address in its flags and patches.
 
+    A pod whose probes are patched keeps those for which the patch was written; others follow `tuneForIdle`.
     Raises ConfigInvalid if a patch cannot be applied.
     """
     patches = tuple(
         each.model_copy(update={"patch": own_address.fill_in(each.patch, address)})
         for each in user_patches.for_target(spec, pod.name)
     )
+    if not any("Probe" in each.patch for each in patches):
+        pod = with_idle_probes(pod, spec)
     command = tuple(own_address.fill_in(word, address) for word in pod.command)
     patched_pod = dataclasses.replace(pod, command=command, patches=patches)
     patched_pod.render("", tuple(volume.path for volume in pod.volumes))
@@ -194,6 +202,28 @@ def build_probes(live: str, ready: str | None, start: str) -> tuple[Probe, ...]:
     """
     readiness = (Probe("readiness", ready, 0, 1, 3),) if ready else ()
     return (Probe("liveness", live, 10, 10, 8), *readiness, Probe("startup", start, 0, 1, STARTUP))
+
+
+def with_idle_probes(pod: StaticPod, spec: ClusterSpec) -> StaticPod:
+    """Return the pod with fewer probes if `tuneForIdle` is set.
+
+    A start is still noticed within a second, because the kubelet tests readiness as soon as the startup probe
+    passes. Failover does not depend on these probes: haproxy checks the API servers itself.
+    """
+    probes = {probe.kind: probe for probe in pod.probes}
+    if not spec.tune_for_idle or "readiness" not in probes:
+        return pod
+    if pod.name in _STAY_READY:
+        probes["startup"] = dataclasses.replace(probes.pop("readiness"), kind="startup", failures=STARTUP)
+    else:
+        probes["readiness"] = dataclasses.replace(probes["readiness"], period=IDLE_READINESS, failures=2)
+    return dataclasses.replace(pod, probes=tuple(probes.values()))
+
+
+def has_idle_probes(manifest: bytes | None) -> bool:
+    """Return whether the scheduler's manifest was written with `tuneForIdle`."""
+    container = read_container(manifest)
+    return "startupProbe" in container and "readinessProbe" not in container
 
 
 # The step for a manifest, which restarts the pod when one of its input files has changed.

@@ -9,6 +9,7 @@ from collections.abc import Container, Iterable, Sequence
 
 from kubeboot import render
 from kubeboot.artifacts.api import Catalog
+from kubeboot.components.control_plane import static_pod
 from kubeboot.components.control_plane.static_pod import PKI, EnsureStaticPod, Probe, StaticPod, Volume
 from kubeboot.components.load_balancer import haproxy_machine
 from kubeboot.config import endpoint
@@ -456,7 +457,7 @@ def pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticPod:
     because a restart closes all connections anyway.
     """
     directory = CONFIG.rpartition("/")[0]
-    return StaticPod(
+    haproxy = StaticPod(
         name="haproxy",
         image=image,
         command=("haproxy", "-W", "-db", "-f", CONFIG),
@@ -477,3 +478,4 @@ def pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticPod:
         user=USER,
         grace=1,
     )
+    return static_pod.with_idle_probes(haproxy, spec)
