@@ -216,7 +216,8 @@ def test_status_and_doctor_work_on_a_machine_of_an_earlier_version() -> None:
         home = examination._read_machine(read("").spec, world.host, "/etc/kubernetes/admin.conf")
         found = {finding.name for finding in examination._drift(home)}
     assert home.spec.networking.pod_subnet == "10.50.0.0/16"
-    assert found == {f"Drift-{step}" for step in CHANGED.keys() - VERIFIES}
+    unused = {"pki/controller-manager-server", "pki/scheduler-server"}
+    assert found == {f"Drift-{step}" for step in CHANGED.keys() - unused - VERIFIES}
 
 
 def test_reset_restores_the_original_state_of_the_machine() -> None:

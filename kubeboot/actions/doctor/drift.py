@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterator
 
 from kubeboot import errors
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run
+from kubeboot.components.control_plane import serving_certificate
 from kubeboot.components.etcd import data
 from kubeboot.components.network import coredns_resolver, pod_addresses
 from kubeboot.components.runtime import containerd, crictl
@@ -54,7 +55,7 @@ def by_plan(
     for step in (step for step in steps if not step.step.startswith(_IGNORED_STEPS)):
         if step.reason == ApiAccessDenied.reason:
             refused = step
-        elif not _is_reported_elsewhere(step):
+        elif not (_is_reported_elsewhere(step) or serving_certificate.is_unused(step.step, host)):
             hint = step.hint or f"{rerun}: this changes only what is reported here as Drift"
             yield Finding(f"Drift-{step.step}", f"{step.title}: {step.summary}", hint)
     if refused is not None:

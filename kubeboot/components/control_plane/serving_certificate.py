@@ -11,8 +11,10 @@ import dataclasses
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.control_plane.static_pod import PKI, EnsureStaticPod, StaticPod
 from kubeboot.host.api import HostView
+from kubeboot.steps.restarts import MANIFEST_DIR
 
 _DIRECTORIES = {f"kube-{name}": f"{PKI}/{name}" for name in ("controller-manager", "scheduler")}
+_STEPS = {f"pki/{name.removeprefix('kube-')}-server": name for name in _DIRECTORIES}
 _USER_FLAGS = ("--cert-dir=", "--tls-cert-file=", "--tls-private-key-file=")
 
 
@@ -35,12 +37,18 @@ class EnsureServingPod(EnsureStaticPod):
 
 def as_in(manifest: bytes | None, pod: StaticPod) -> StaticPod:
     """Return the pod with its serving certificate if the manifest uses that. Other pods are unchanged."""
-    is_used = pod.name in _DIRECTORIES and _flag(pod).encode() in (manifest or b"")
+    is_used = pod.name in _DIRECTORIES and _flag(pod.name).encode() in (manifest or b"")
     return _with_flag(pod) if is_used else pod
 
 
-def _flag(pod: StaticPod) -> str:
-    return f"--cert-dir={_DIRECTORIES[pod.name]}"
+def is_unused(step_id: str, host: HostView) -> bool:
+    """Return whether the step issues a serving certificate that its component's manifest does not use."""
+    name = _STEPS.get(step_id)
+    return name is not None and _flag(name).encode() not in (host.read(f"{MANIFEST_DIR}/{name}.yaml") or b"")
+
+
+def _flag(name: str) -> str:
+    return f"--cert-dir={_DIRECTORIES[name]}"
 
 
 def _with_flag(pod: StaticPod) -> StaticPod:
@@ -48,7 +56,7 @@ def _with_flag(pod: StaticPod) -> StaticPod:
     is_mounted = any(v.path == v.mount_path and v.path in (PKI, _DIRECTORIES[pod.name]) for v in pod.volumes)
     if not is_mounted or any(word.startswith(_USER_FLAGS) for word in pod.command):
         return pod
-    return dataclasses.replace(pod, command=(*pod.command, _flag(pod)))
+    return dataclasses.replace(pod, command=(*pod.command, _flag(pod.name)))
 
 
 def _patched_image(pod: StaticPod) -> object:

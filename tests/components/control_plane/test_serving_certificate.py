@@ -76,16 +76,20 @@ def test_they_are_listed_renewed_and_rotated() -> None:
     assert len(serials) == 6
     listed = centre.run("certs status", on="cp-1").out
     assert all(f"{name}-server" in listed for name in COMPONENTS)
+    centre["cp-1"].remove(f"{PKI}/scheduler/kube-scheduler.crt")
+    assert "kube-scheduler.crt" in centre.run("doctor", on="cp-1").text
 
 
 @pytest.mark.sim
 @pytest.mark.slow
-def test_a_cluster_of_an_earlier_version_restarts_nothing() -> None:
+def test_a_cluster_of_an_earlier_version_is_healthy_and_restarts_nothing() -> None:
     centre = DataCentre()
     up = f"up --config {centre.config('cp-1')}"
     earlier = tuple(row for row in profiles.CERTIFICATES if "/kube-" not in row.file)
     with mock.patch.object(profiles, "CERTIFICATES", earlier):
         centre.run(up).require_success()
+    for line in ("doctor", "status", "certs status", "certs renew"):
+        centre.run(line, on="cp-1").require_success()
     for _ in range(2):
         assert centre.run(up).require_success().disruptions == []
     assert FLAG.encode() not in centre["cp-1"].read("/etc/kubernetes/manifests/kube-scheduler.yaml")
