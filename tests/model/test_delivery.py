@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
 from kubeboot.host.downloads import Cause
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
+from tests.model import sequence
 from tests.model.commands import WORKER
+from tests.model.estate import Estate
+from tests.model.operator import Operator
+from tests.model.rules import members
 from tests.model.script import Script
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -49,3 +55,11 @@ def test_an_adoption_can_let_the_machines_download() -> None:
     script.fleet("adopt", settings={"artifacts": {"delivery": "auto"}}).require_success()
     script.fleet("upgrade apply 1.37").require_success()
     assert script.centre["a-cp-1"].uplink.asked and not script.centre["a-cp-1"].uplink.received
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("seed", range(4))
+def test_the_rule_agrees_with_the_model(seed: int) -> None:
+    op = Operator(Estate.of("small", "small"), random.Random(seed), sequence.RULES)  # noqa: S311
+    op.apply([members.add_with_any_delivery], op.estate.clusters[0])
+    assert op.counts

@@ -97,7 +97,7 @@ class MachineDownloads:
             self._count(failure)
 
     def _choose_url(self, file: RemoteFile, failed: dict[str, Failure]) -> str | Failure:
-        choices = [failed.get(url) or self._abandoned_sites.get(http.origin(url), url) for url in file.urls]
+        choices = [failed.get(url) or self._abandoned_sites.get(http.origin(url)) or url for url in file.urls]
         return next((choice for choice in choices if isinstance(choice, str)), choices[-1])
 
     def _count(self, failure: Failure) -> None:
