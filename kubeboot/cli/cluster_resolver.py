@@ -19,7 +19,7 @@ from kubeboot.actions.machine import affiliation, named_cluster, user_kubeconfig
 from kubeboot.actions.machine.named_cluster import Found, Named
 from kubeboot.actions.machine.user_kubeconfig import UserKubeconfig
 from kubeboot.actions.options import ADMIN_CONF
-from kubeboot.cli import cluster_files, cluster_sources
+from kubeboot.cli import cluster_files, cluster_sources, preloading
 from kubeboot.cli.cluster_files import ClusterFile
 from kubeboot.cli.cluster_sources import BY_KUBECONFIG, BY_SSH, THIS_MACHINE, Choice, Kind, Source, Trait
 from kubeboot.cli.effects import EFFECTS, Effect
@@ -335,7 +335,8 @@ class Resolver:
     def _probe(self, machines: Sequence[Machine], named: Sequence[Named]) -> Survey:
         from kubeboot.fleet.access import cluster_probe
 
-        return self._ctx.with_resource(cluster_probe.probing(machines, self.lists.prompter, named))
+        preload = functools.partial(preloading.preload, self._ctx)
+        return self._ctx.with_resource(cluster_probe.probing(machines, self.lists.prompter, named, preload))
 
 
 def _with_identity(named: Named, found: Found) -> Named:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import click
 from click.core import ParameterSource
 
-from kubeboot import errors
+from kubeboot import errors, read_only
 from kubeboot.actions.machine import cluster_access, named_cluster, user_kubeconfig
 from kubeboot.actions.machine.named_cluster import Named
 from kubeboot.actions.machine.user_kubeconfig import UserKubeconfig
@@ -183,7 +183,7 @@ class Selection:
         over_ssh = self._verified(inventory, "" if self._kind is Kind.FROM else self.spec.cluster_name)
         machine, api = self._ctx.with_resource(admin_api.connected(*over_ssh))
         self._runtime.say(f"using the control plane {machine.name} over SSH")
-        return Remote(api, machine.host, over_ssh)
+        return Remote(api, machine.view() if read_only.is_active() else machine.host, over_ssh)
 
     def _machines_of(self, found: UserKubeconfig) -> tuple[Inventory, LoginPrompter]:
         """Read the machines from the cluster or, if its API is down, from the file that `up` saved."""

@@ -13,7 +13,7 @@ from click.core import ParameterSource
 from kubeboot import errors
 from kubeboot.cli import node_commands
 from kubeboot.cli.advice import Advice
-from kubeboot.cli.effects import EFFECTS, Effect
+from kubeboot.cli.effects import EFFECTS, THOROUGH, Effect
 from kubeboot.cli.runtime import current_runtime
 
 ENVIRONMENT_PREFIX = "KUBEBOOT"
@@ -185,9 +185,17 @@ class Command(_WithHelp):
                 param.type = FileName()
 
     def invoke(self, ctx: click.Context) -> object:
-        node_commands.require_supported(ctx.command_path.partition(" ")[2])
+        name = ctx.command_path.partition(" ")[2]
+        node_commands.require_supported(name)
         current_runtime(ctx).advice = Advice(flag for param in self.params for flag in param.opts)
-        return super().invoke(ctx)
+        if name == "up" and ctx.params["dry_run"]:
+            name = "plan"
+        if EFFECTS.get(name) is not Effect.NOTHING:
+            return super().invoke(ctx)
+        from kubeboot import read_only
+
+        with read_only.scope(is_thorough=name in THOROUGH):
+            return super().invoke(ctx)
 
 
 class Group(_WithHelp, click.Group):

@@ -37,5 +37,8 @@ _COMMANDS = {
     ),
 }  # fmt: skip
 
+THOROUGH = frozenset({"plan", "upgrade plan", "doctor"})
+"""The commands without an effect that examine whole machines, including their keys."""
+
 EFFECTS: Mapping[str, Effect] = {name: effect for effect, names in _COMMANDS.items() for name in names}
 """The effect of each command, by its full name, such as `etcd snapshot save`."""

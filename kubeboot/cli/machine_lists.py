@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import importlib
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -11,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot.cli import config_flags, logins
+from kubeboot.cli import config_flags, logins, preloading
 from kubeboot.cli.cluster_sources import Kind, Trait
 from kubeboot.config import layers
 from kubeboot.config.problems import Origin
@@ -22,9 +21,6 @@ if TYPE_CHECKING:
     from kubeboot.config.loader import LoadedConfig
     from kubeboot.fleet.access.login import LoginPrompter
     from kubeboot.fleet.discovery.from_cluster import StoredFleet
-
-_PRELOADED = ("kubeboot.fleet.up.apply", "kubeboot.config.loader", "kubeboot.kube.clients.http_backend")
-"""Slow imports, which are loaded while Ansible reads the inventory in a separate process."""
 
 
 class MachineLists:
@@ -88,8 +84,7 @@ class MachineLists:
 
         with ThreadPoolExecutor(1) as executor:
             reading = ansible.read_in_background(Path(self._ctx.params["inventory"]), executor)
-            for module in _PRELOADED:
-                importlib.import_module(module)
+            preloading.preload(self._ctx)
             return reading.result()
 
 

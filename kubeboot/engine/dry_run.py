@@ -73,7 +73,7 @@ class _Checks:
 
     def run_pending(self) -> bool:
         """Run the incomplete checks. Return True if all data that they read was available."""
-        with batch_reads.collecting():
+        with batch_reads.collecting(*(view.host for view in self._views.values())):
             unread = [key for key in self._order if key in self._pending and not self._run(key)]
         return not unread
 

@@ -22,7 +22,7 @@ from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.config.spec import ClusterSpec, NodeOptions
 from kubeboot.fleet.access import admin_api, connect, login
 from kubeboot.fleet.access.connect import ConnectedMachine
-from kubeboot.fleet.discovery import left_out, members, record
+from kubeboot.fleet.discovery import left_out, members, read_ahead, record
 from kubeboot.fleet.discovery.members import Member
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.inventory.model import Inventory, Machine
@@ -47,6 +47,7 @@ def diagnose(
     # Each machine has recorded its own `node` section.
     spec = spec.model_copy(update={"node": NodeOptions()})
     with connect.Connector(lambda event: None, opener) as connector:
+        connector.connect_early(machines)
         catalogs, nodes = _read_cluster(connector, inventory)
         done, failed = _read_all(
             connector, machines, lambda machine: _diagnose(machine, spec, catalogs, nodes)
@@ -91,6 +92,7 @@ def _read_cluster(
     try:
         _, api = admin_api.choose(connector.connect_all(control_planes).machines)
         with contextlib.closing(api):
+            read_ahead.start(api)
             return record.read_record(api).catalogs, api.list("v1", "Node", keep=cluster.without_images)
     except errors.Occupied:
         raise

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import abc
 import threading
-from collections.abc import Iterable, Mapping
+from collections.abc import Hashable, Iterable, Mapping
 from typing import TypeVar
 
+from kubeboot import read_only
 from kubeboot.config import cri
 from kubeboot.host import (
     commands,
@@ -58,6 +59,8 @@ class CommandView(abc.ABC):
     def __init__(self, name: str, runner: Runner) -> None:
         self._name = name
         self._runner = runner
+        self._identity: Hashable = name
+        """Equal for all views of one machine."""
         self._changing_unit_files = threading.Lock()
 
     @property
@@ -66,7 +69,17 @@ class CommandView(abc.ABC):
         return self._name
 
     def _query(self, query: Query[T]) -> T:
-        return query.parse_result(self._runner(query.argv, (query.stdin,), query.deadline), self._name)
+        if query.stdin:
+            return self._measure(query)
+        result = read_only.once((self._identity, query.argv), lambda: self._run_query(query))
+        return query.parse_result(result, self._name)
+
+    def _measure(self, query: Query[T]) -> T:
+        """Run a query whose result is never shared with another caller."""
+        return query.parse_result(self._run_query(query), self._name)
+
+    def _run_query(self, query: Query[T]) -> Result:
+        return self._runner(query.argv, (query.stdin,), query.deadline)
 
     def unit(self, name: str) -> Unit:
         """Return a systemd unit, and the environment of its main process.
@@ -243,7 +256,7 @@ class CommandView(abc.ABC):
 
     def sync_seconds(self, path: str) -> float | None:
         """Return mean seconds of a small synced write."""
-        return self._query(commands.sync_seconds(path))
+        return self._measure(commands.sync_seconds(path))
 
     def has_module(self, name: str) -> bool:
         """Return whether the kernel module is loaded or built in."""
@@ -333,7 +346,7 @@ class CommandTarget(CommandView):
 
     def probe_pod_network(self, probe: PodProbe) -> PodReplies:
         """Send packets from a pod's network namespace. A temporary one is gone afterwards."""
-        return self._query(pod_probe.send(probe))
+        return self._measure(pod_probe.send(probe))
 
     def run_etcd_tool(self, database: str, argv: tuple[str, ...]) -> str:
         """Run a program of the running etcd member, and return its output."""

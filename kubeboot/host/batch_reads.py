@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import contextlib
 import contextvars
-from collections.abc import Callable, Iterable, Iterator
+import functools
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from typing import Protocol, TypeVar, runtime_checkable
 
-from kubeboot.host.api import HostView, NotFetchedYet
+from kubeboot import errors, read_only
+from kubeboot.host.api import CommandFailed, HostView, NotFetchedYet
 
 T = TypeVar("T")
 
@@ -54,6 +56,30 @@ def fetch_and_read(view: HostView, read: Callable[[], T]) -> T:
             if not isinstance(view, BatchedView):
                 raise
             view.fetch()
+
+
+def prefetch(view: HostView, *reads: Callable[[], object]) -> None:
+    """Let a batched view fetch together what these functions read. Their later calls raise their errors."""
+
+    def request(read: Callable[[], object]) -> None:
+        with contextlib.suppress(CommandFailed, errors.ConfigInvalid):
+            read()
+
+    if isinstance(view, BatchedView):
+        fetch_and_read(view, lambda: read_together(functools.partial(request, read) for read in reads))
+
+
+def beside_batch(view: HostView, name: Hashable, probe: Callable[[], T]) -> T:
+    """Return the result of a network probe. A read-only command runs it while the next batch is fetched."""
+    scope = read_only.Scope.current
+    if scope is None or not isinstance(view, BatchedView):
+        return probe()
+    shared = functools.partial(read_only.once, (view, name), probe)
+    if is_collecting() and not scope.find(started := (view, name, "started")):
+        read_only.once(started, lambda: True)
+        read_only.ahead(shared)
+        raise NotFetchedYet
+    return shared()
 
 
 def read_together(reads: Iterable[Callable[[], T]]) -> list[T]:

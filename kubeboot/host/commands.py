@@ -316,7 +316,7 @@ def _chains(out: bytes) -> tuple[Chain, ...]:
 
 def nft_blocking_rules() -> Query[tuple[Rule, ...]]:
     """Query the rules of nftables that drop or reject packets, without the elements of sets."""
-    argv = ("nft", "--terse", "list", "ruleset")
+    argv = nft_rules().argv
     return Query(argv, _blocking_rules, if_absent=((),), absent_statuses=(1, NOT_FOUND_STATUS))
 
 

@@ -240,21 +240,6 @@ def parse_stats(out: bytes) -> Mapping[str, bytes]:
     return entries
 
 
-def reads(out: bytes) -> Mapping[str, bytes]:
-    """Files by name: parses their sizes, then all bytes in that order. ValueError if one has changed."""
-    head, _, data = out.partition(b"BYTES\n")
-    rows = [line.split(None, 1) for line in head.splitlines()]
-    sizes = [(name.decode(), int(size)) for size, name in rows]
-    entries = sizes[:-1] if len(sizes) > 1 else sizes
-    if sum(size for _, size in entries) != len(data):
-        raise ValueError("a file changed while it was read")
-    contents, start = {}, 0
-    for name, size in entries:
-        contents[name] = data[start : start + size]
-        start += size
-    return contents
-
-
 def sums(out: bytes) -> Mapping[str, bytes]:
     """Checksums by name."""
     pairs = (line.split(b"  ", 1) for line in out.splitlines())

@@ -89,7 +89,7 @@ def answered(number: int, command: str, given: bytes) -> Answer:
     argv = argv[_ENV:] if argv[:1] == ("env",) else argv
     if argv[:3] == ("sh", "-c", run.BATCH):
         mark = given.decode().strip()
-        return Answer(0, b"".join(_marked(mark, one) for one in _commands(argv[4:])))
+        return Answer(0, b"".join(_marked(number, mark, one) for one in _commands(argv[4:])))
     return facts(number, given) if given else looked(argv)
 
 
@@ -100,8 +100,8 @@ def _commands(words: tuple[str, ...]) -> Iterator[tuple[str, ...]]:
         words = words[count + 1 :]
 
 
-def _marked(mark: str, argv: tuple[str, ...]) -> bytes:
-    found = looked(argv)
+def _marked(number: int, mark: str, argv: tuple[str, ...]) -> bytes:
+    found = facts(number, argv[2].encode()) if argv[3:] == ("facts",) else looked(argv)
     return found.out + f"{mark}{found.status}\n".encode()
 
 

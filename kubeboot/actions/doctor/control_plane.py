@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from kubeboot import errors
@@ -233,9 +234,13 @@ def signing(context: DoctorContext) -> Iterable[Finding]:
 
 
 def _keys(context: DoctorContext, admin: bytes) -> Iterator[tuple[str, frozenset[str]]]:
-    for address, port in haproxy.read_api_servers(context.host):
-        server = addresses.join(address, port)
+    def read(server: str) -> tuple[str, frozenset[str]] | None:
         api = client.from_kubeconfig(admin, context.host.dial, server=f"https://{server}")
         with contextlib.suppress(errors.KubebootError):
             if api.readiness_problem() is None:
-                yield server, api.service_account_key_ids()
+                return server, api.service_account_key_ids()
+        return None
+
+    servers = (addresses.join(*server) for server in haproxy.read_api_servers(context.host))
+    with ThreadPoolExecutor(8, thread_name_prefix="api") as pool:
+        return filter(None, pool.map(read, servers))

@@ -9,7 +9,7 @@ import functools
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot import errors
+from kubeboot import errors, read_only
 from kubeboot.actions.doctor import (
     api_path,
     cluster_checks,
@@ -176,7 +176,12 @@ def _read_machine(
     path = api_path.ApiPath(access.api or _api(host, kubeconfig))
     if kubeconfig == ADMIN_CONF and not access.api:  # Any other may belong to a different cluster.
         path = api_path.find(host, path.api, functools.partial(_api, host, kubeconfig))
-    facts, api = host.facts(), path.api
+    api = path.api
+    if not path.problem or path.ready_server:
+        kube_cluster.request_facts(api)
+        preflight.request_join_context(api)
+        read_only.ahead(lambda: kube_cluster.clock_skew(api))
+    facts = host.facts()
     authority = host.read(f"{profiles.PKI_DIRECTORY}/ca.crt") or b""
     try:
         cluster = kube_cluster.read_facts(api, authority)
@@ -260,12 +265,12 @@ def _check_cluster(machine: _Machine) -> Iterable[Finding]:
         machine.spec,
         machine.host,
         machine.api,
-        status.read_status(machine.host, machine.api, datetime.datetime.now(datetime.UTC)),
+        status.read_status(machine.access.view(), machine.api, datetime.datetime.now(datetime.UTC)),
         machine.node.role == "control_plane",
         machine.rerun_command,
         fleet_nodes=machine.access.fleet_nodes,
     )
-    with ThreadPoolExecutor(8, thread_name_prefix="checkup") as pool:
+    with ThreadPoolExecutor(16, thread_name_prefix="checkup") as pool:
         results = pool.map(lambda check: _run_check(check, context), cluster_checks.CHECKS)
         findings = [*api_path.findings(machine.path, context), *(each for found in results for each in found)]
     return crashes.with_causes(context, findings)

@@ -6,6 +6,7 @@ import ipaddress
 import json
 import re
 from collections.abc import Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.components.effective import kubelet as effective_kubelet
@@ -296,8 +297,10 @@ def haproxy(host: HostView, address: str, port: int) -> Iterable[Finding]:
         )
     config, gone = ((host.read(path) or b"").decode(errors="replace") for path in (CONFIG, UNNAMED_SERVERS))
     unnamed = {line.split()[0] for line in gone.splitlines() if line}
-    for name, address in _SERVER.findall(config):
-        problem = None if address in unnamed else readiness_problem(host, f"https://{address}")
+    servers = [(name, server) for name, server in _SERVER.findall(config) if server not in unnamed]
+    with ThreadPoolExecutor(8, thread_name_prefix="api") as pool:
+        problems = pool.map(lambda server: readiness_problem(host, f"https://{server[1]}"), servers)
+    for (name, address), problem in zip(servers, problems, strict=True):
         if problem:
             machine = addresses.host_of(address)
             yield Finding(

@@ -14,6 +14,7 @@ from kubeboot.actions.etcd import local
 from kubeboot.components.etcd import snapshots
 from kubeboot.config import cron
 from kubeboot.config.spec import Snapshots
+from kubeboot.host import batch_reads
 from kubeboot.host.api import CommandFailed, HostTarget, HostView
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.kube.etcd import etcd_snapshot
@@ -166,9 +167,17 @@ def read_status(host: HostView, at: datetime.datetime, cluster: str = "") -> Sna
     """
     try:
         spec = snapshots.find_spec(host)
-        if spec is None or not spec.etcd.snapshots.enabled or not host.unit(snapshots.TIMER).loaded:
+        if spec is None or not spec.etcd.snapshots.enabled:
             return None
         settings = spec.etcd.snapshots
+        batch_reads.prefetch(
+            host,
+            lambda: host.unit(snapshots.TIMER),
+            lambda: host.listdir(settings.directory),
+            lambda: _failure(host),
+        )
+        if not host.unit(snapshots.TIMER).loaded:
+            return None
         saved = snapshots.list_snapshots(host, settings.directory)
         newest = next((one for one in saved if not cluster or cluster.startswith(one.cluster)), None)
         failure = _failure(host)

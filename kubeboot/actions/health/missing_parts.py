@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
+import functools
 from collections.abc import Container, Iterable, Iterator
 
-from kubeboot import errors
+from kubeboot import errors, read_only
 from kubeboot.artifacts.api import LATER_IMAGES
 from kubeboot.components.cluster import addons
 from kubeboot.config.spec import ClusterSpec
@@ -41,6 +42,20 @@ class MissingPart:
     node: str = ""
 
 
+def request(api: ApiView) -> None:
+    """Start the reads of `find` that do not depend on the configuration."""
+    _request(api, (_SETTINGS, *_FOR_JOINING))
+    read_only.ahead(lambda: _request(api, _addon_objects(api)), lambda: _control_planes(api))
+
+
+def _request(api: ApiView, keys: Iterable[Key]) -> None:
+    read_only.ahead(*(functools.partial(api.get, *key) for key in keys))
+
+
+def _control_planes(api: ApiView) -> Iterable[Object]:
+    return api.list("v1", "Node", labels=cluster.CONTROL_PLANE_LABEL, keep=cluster.without_images)
+
+
 def find(api: ApiView, pods: Container[str], at: datetime.datetime) -> tuple[MissingPart, ...]:
     """Return all missing parts; none if the configuration is unreadable. `pods` has the system pod names."""
     try:
@@ -56,8 +71,12 @@ def find(api: ApiView, pods: Container[str], at: datetime.datetime) -> tuple[Mis
 
 def _system_objects(api: ApiView, spec: ClusterSpec) -> Iterator[Key]:
     """Yield the system objects. A cluster created from an older bundle lacks the newer addons entirely."""
-    for addon in addons.ADDONS:
-        keys = [object_key(obj) for obj in addon.objects(spec, "")] if addon.is_used(spec) else []
+    used = []
+    for addon in (each for each in addons.ADDONS if each.is_used(spec)):
+        keys = [object_key(obj) for obj in addon.objects(spec, "")]
+        _request(api, keys)
+        used.append((addon, keys))
+    for addon, keys in used:
         if addon.image not in LATER_IMAGES or any(api.get(*key) for key in keys):
             yield from keys
 
@@ -81,7 +100,7 @@ def _static_pods(
     api: ApiView, spec: ClusterSpec, pods: Container[str], at: datetime.datetime
 ) -> Iterator[MissingPart]:
     early = ("kube-apiserver", *(("etcd",) if spec.etcd.external is None else ()))
-    for node in api.list("v1", "Node", labels=cluster.CONTROL_PLANE_LABEL, keep=cluster.without_images):
+    for node in _control_planes(api):
         name, since = node["metadata"]["name"], _ready_since(node)
         if since is None:
             continue

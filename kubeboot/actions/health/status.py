@@ -8,7 +8,7 @@ import functools
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from kubeboot import errors
+from kubeboot import errors, read_only
 from kubeboot.actions.etcd import scheduled
 from kubeboot.actions.etcd.scheduled import SnapshotStatus
 from kubeboot.actions.health import missing_parts
@@ -19,6 +19,7 @@ from kubeboot.components.etcd import data
 from kubeboot.components.etcd.data import MissingData
 from kubeboot.components.network import other_pod_network
 from kubeboot.config import versions
+from kubeboot.host import batch_reads
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM, SYSTEM_NAMESPACES
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
@@ -174,11 +175,26 @@ def read_status(host: HostView | None, api: ApiView, at: datetime.datetime) -> S
 
     An unavailable API is reported in `problem`. A workstation has no `host`.
     """
+    read_only.ahead(lambda: _request_cluster(api))
     if host is None:
         return _read_cluster(None, api, at)
+    batch_reads.prefetch(
+        host, host.reboot_reasons, lambda: data.find_missing(host), lambda: scheduled.read_status(host, at)
+    )
     return dataclasses.replace(
         _read_cluster(host, api, at), missing_data=_find_missing_data(host), reboot=host.reboot_reasons()
     )
+
+
+def _request_cluster(api: ApiView) -> None:
+    if api.readiness_problem() is None:
+        missing_parts.request(api)
+        read_only.ahead(
+            lambda: api.list("v1", "Node", keep=bool),
+            *(functools.partial(api.list, "v1", "Pod", each, keep=bool) for each in SYSTEM_NAMESPACES),
+            lambda: _read_uid(api),
+            lambda: serving_requests.read(api, ()),
+        )
 
 
 def _find_missing_data(host: HostView) -> MissingData | None:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager
 from pathlib import Path
 
-from kubeboot import errors, timeouts, user_files
+from kubeboot import errors, read_only, timeouts, user_files
 from kubeboot.actions.options import ADMIN_CONF, TokenCreateOptions, TokenCreateResult
 from kubeboot.components.cluster import drill_machine, foreign_cluster
 from kubeboot.components.credentials import shared_certs
@@ -248,7 +248,8 @@ def connect_etcd(
     if shared_files.keys() >= {*_ETCD_CLIENT}:
         identity = etcd_client.ClientCredentials(*(shared_files[name] for name in _ETCD_CLIENT))
     else:
-        identity = etcd_client.issue_credentials(_certificate_authority(shared_files, "etcd/ca"))
+        authority = _certificate_authority(shared_files, "etcd/ca")
+        identity = read_only.once((connect_etcd, authority), lambda: etcd_client.issue_credentials(authority))
 
     def lock() -> AbstractContextManager[None]:
         if api is None:

@@ -21,6 +21,7 @@ from kubeboot.engine.step import CLUSTER, Target, View
 from kubeboot.host.api import HostTarget, HostView
 from kubeboot.host.batch_reads import BatchedView
 from kubeboot.kube.clients.api import Api, ApiView
+from kubeboot.kube.clients.cached import CachedApi, CachedEtcd, ReadCache
 from kubeboot.kube.etcd.etcd_api import Etcd, NoEtcd
 
 
@@ -37,11 +38,29 @@ def dry_run(
 ) -> bool:
     """Report what the plan would change. Return True if it would change nothing."""
     access = cluster or ClusterAccess()
-    views = {
-        name: View(host, api, access.etcd),
-        CLUSTER: View(host, access.api or api, access.etcd),
-    }
-    fetch = host.fetch if isinstance(host, BatchedView) else lambda: None
+    if isinstance(host, BatchedView):
+        with ReadCache() as answers:
+            return dry_run_in_batches(
+                plan, name, View(host, api, access.etcd), access.api or api, emit, answers
+            )
+    views = {name: View(host, api, access.etcd), CLUSTER: View(host, access.api or api, access.etcd)}
+    return engine_dry_run.preview(plan, views, emit)
+
+
+def dry_run_in_batches(
+    plan: Plan, name: str, machine: View, cluster_api: ApiView, emit: Emit, answers: ReadCache
+) -> bool:
+    """Like `dry_run`, but send the reads of all checks together."""
+    host, etcd = machine.host, CachedEtcd(machine.etcd, answers)
+    own, shared = CachedApi(machine.api, answers), CachedApi(cluster_api, answers)
+
+    def fetch() -> None:
+        if isinstance(host, BatchedView):
+            host.fetch()
+        for server in (own, shared, etcd):
+            server.reads.wait()
+
+    views = {name: View(host, own, etcd), CLUSTER: View(host, shared, etcd)}
     return engine_dry_run.preview(plan, views, emit, fetch)
 
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import os
 from collections.abc import Iterable, Sequence
 
-from kubeboot import errors
+from kubeboot import errors, read_only
 from kubeboot.actions.machine import membership
 from kubeboot.actions.machine.run_plan import interruptible
 from kubeboot.actions.options import PackageOffer, RunOptions
@@ -21,6 +22,7 @@ from kubeboot.host.api import HostView
 from kubeboot.host.batch_reads import BatchedView
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.host.model import Facts
+from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.kube.records import addon_records
@@ -158,6 +160,12 @@ def check_running_machine(
     environ = {} if isinstance(host, BatchedView) else os.environ
     context = PreflightContext(spec, node, facts, host, True, environ, cluster, is_diagnosis=True)
     return checks.run_checks(context, checks.CHECKS if has_settings else checks.CHECKS_WITHOUT_SETTINGS)
+
+
+def request_join_context(api: ApiView) -> None:
+    """Start the reads of `load_join_context` together, if the command is read-only."""
+    addons = (functools.partial(addon_records.read, api, name) for name in addon_addresses.ADDONS)
+    read_only.ahead(lambda: kube_cluster.list_nodes(api), *addons)
 
 
 def load_join_context(api: kube_cluster.ApiWithClock, cluster: ClusterFacts) -> ClusterToJoin:

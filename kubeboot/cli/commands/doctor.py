@@ -31,8 +31,6 @@ from kubeboot.cli.output import command_output
 @click.pass_context
 def doctor(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print all findings. The exit code is 1 if any of them is an error."""
-    from kubeboot.actions.doctor import examination
-    from kubeboot.actions.doctor.context import MachineAccess
     from kubeboot.cli.cluster_selection import Selection
     from kubeboot.cli.output import results
 
@@ -49,6 +47,9 @@ def doctor(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
         diagnosis = examine.diagnose(*machines, spec, params["limit"])
         runtime.say(f"examined over SSH: {', '.join(diagnosis.machines) or 'no machine'}")
     else:
+        from kubeboot.actions.doctor import examination
+        from kubeboot.actions.doctor.context import MachineAccess
+
         selection.require_member()
         diagnosis = examination.examine(
             spec, selection.kubeconfig, MachineAccess(selection.host, api=selection.plugin_api())

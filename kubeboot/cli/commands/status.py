@@ -45,24 +45,25 @@ def status(ctx: click.Context, /, **_: object) -> int:
 
 def _read(selection: Selection) -> tuple[Status, str]:
     """Return the status, and the machine whose files it includes. A missing cluster counts as unhealthy."""
-    from kubeboot.actions.health import status as status_action
     from kubeboot.cli.cluster_selection import NoCluster, OutdatedKubeconfig
     from kubeboot.kube.clients.api import ApiAccessDenied, ApiUnavailable
 
-    now = datetime.datetime.now(datetime.UTC)
+    now, remote, problem = datetime.datetime.now(datetime.UTC), None, None
     try:
         remote = selection.remote()
     except (NoCluster, OutdatedKubeconfig) as error:
-        return status_action.Status(problem=f"{error.message}; {error.hint}"), ""
+        problem = f"{error.message}; {error.hint}"
     except ApiAccessDenied:
         raise
     except ApiUnavailable as error:
-        return status_action.Status(problem=error.message), ""
+        problem = error.message
+    from kubeboot.actions.health.status import Status, read_status
+
+    if problem is not None:
+        return Status(problem=problem), ""
     if remote:
-        return status_action.read_status(
-            remote.host, remote.api, now
-        ), remote.host.name if remote.host else ""
-    return status_action.read_status(selection.host, selection.local_api(), now), "this machine"
+        return read_status(remote.host, remote.api, now), remote.host.name if remote.host else ""
+    return read_status(selection.host, selection.local_api(), now), "this machine"
 
 
 def _data(cluster: Status) -> dict[str, Any]:

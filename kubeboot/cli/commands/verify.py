@@ -41,22 +41,25 @@ _MAX_EXAMINED = 8
 @click.pass_context
 def verify(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print the result of each check. The exit code is 1 if any has failed."""
+    from kubeboot import read_only
     from kubeboot.actions.verify import verification
     from kubeboot.cli.cluster_selection import Selection
     from kubeboot.cli.output.verify_report import Presentation
 
     started, selection = time.monotonic(), Selection(ctx)
     runtime = command_output.open_log(ctx, dry_run=True)
-    api = selection.connect()
-    if params["dry_run"]:
-        return command_output.print_preview(runtime, verification.preview(api))
+    with read_only.scope():
+        api = selection.connect()
+        if params["dry_run"]:
+            return command_output.print_preview(runtime, verification.preview(api))
     with _interrupted_by_sigterm():
         report = verification.verify(api, runtime.say)
     diagnosis = None
     if report.failures:
         runtime.say("looking for the cause")
         try:
-            diagnosis = _diagnose(selection, {each.node for each in report.failures})
+            with read_only.scope(is_thorough=True):
+                diagnosis = _diagnose(selection, {each.node for each in report.failures})
         except errors.KubebootError as error:
             runtime.say(f"note: the machines cannot be examined: {error.message}")
     shown = Presentation(report, diagnosis, time.monotonic() - started, runtime.advice.adapt)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import signal
 from collections.abc import Mapping
 
 from kubeboot.components.control_plane import static_pod
 from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
+from kubeboot.host import batch_reads
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
 from kubeboot.kube.objects.names import shortened
@@ -58,7 +60,11 @@ DEFAULTS: Mapping[str, tuple[str, ...]] = {
 
 def find_missing(api: ApiView) -> tuple[str, ...]:
     """Return the deleted defaults. A cluster that has none at all does not use the RBAC authorizer."""
-    labelled = {kind: api.list(rbac.API_VERSION, kind, labels=LABEL, keep=_full_name) for kind in DEFAULTS}
+    lists = (
+        functools.partial(api.list, rbac.API_VERSION, kind, labels=LABEL, keep=_full_name)
+        for kind in DEFAULTS
+    )
+    labelled = dict(zip(DEFAULTS, batch_reads.read_together(lists), strict=True))
     if not any(labelled.values()):
         return ()
     return tuple(

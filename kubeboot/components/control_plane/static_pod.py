@@ -18,6 +18,7 @@ from kubeboot.config.spec import Argument, ClusterSpec, Component, HostPathMount
 from kubeboot.engine.step import Check, ConfiguredUnit, Drift, Impact, Ok, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
+from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.steps import files
 from kubeboot.steps.restarts import INPUTS_ANNOTATION, MANIFEST_DIR
@@ -284,6 +285,11 @@ class EnsureStaticPod(Step):
         written = _startup_seconds(current or b"")
         scale = 1.0 if written and self.keeps_timeouts else self.timeout_scale
         pod = self.pod_on(host).enduring(max(math.ceil(STARTUP * scale), written))
+        batch_reads.prefetch(
+            host,
+            *(functools.partial(host.stat, volume.path) for volume in pod.volumes if volume.optional),
+            *(functools.partial(host.sha256, path) for path in pod.inputs),
+        )
         present = tuple(v.path for v in pod.volumes if v.optional and host.stat(v.path))
         digests = tuple(host.sha256(path) for path in pod.inputs)
         repairs = _repair_count((current or b"").decode(errors="replace"))

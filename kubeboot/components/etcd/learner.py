@@ -11,6 +11,7 @@ from kubeboot.components.etcd import local_member
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
 from kubeboot.engine.step import Blocked, Check, Drift, Later, Ok, Step, Target, View
 from kubeboot.engine.values import Key, Values
+from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.host.model import machine_addresses
 from kubeboot.kube.clients import client
@@ -267,7 +268,9 @@ _QUORUM_READ = "/readyz?exclude=non_learner"
 def quorum_read_problem(view: View, address: str) -> str | None:
     """Return why this machine's etcd cannot read with a quorum, or None if it can."""
     metrics = f"http://{addresses.join(loopback(address), METRICS_PORT)}"
-    return client.readiness_problem(Endpoint(metrics), view.host.dial, _QUORUM_READ)
+    return batch_reads.beside_batch(
+        view.host, metrics, lambda: client.readiness_problem(Endpoint(metrics), view.host.dial, _QUORUM_READ)
+    )
 
 
 @dataclasses.dataclass(frozen=True)

@@ -12,6 +12,7 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
+from kubeboot.host import batch_reads
 from kubeboot.kube.clients import dns
 from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
 from kubeboot.kube.objects.cluster import without_images
@@ -38,7 +39,8 @@ class DnsAnswers:
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
         """Query twice if necessary, because a lost packet makes the first query time out after a second."""
-        return self._query(view) and self._query(view)
+        query = (self.server, self.name, self.expected)
+        return batch_reads.beside_batch(view.host, query, lambda: self._query(view) and self._query(view))
 
     def _query(self, view: View) -> str | None:
         try:

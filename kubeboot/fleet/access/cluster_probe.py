@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import functools
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 
 from kubeboot import errors
@@ -31,10 +31,16 @@ class Survey:
 
 
 @contextlib.contextmanager
-def probing(machines: Sequence[Machine], prompter: LoginPrompter, named: Sequence[Named]) -> Iterator[Survey]:
+def probing(
+    machines: Sequence[Machine],
+    prompter: LoginPrompter,
+    named: Sequence[Named],
+    meanwhile: Callable[[], None] = lambda: None,
+) -> Iterator[Survey]:
     """Raise Occupied if a machine is not in the named cluster. The logins last until the block ends."""
     with Connector(lambda event: None, prompter, takes_over=False) as connector:
         readings = [connector.connect_and_read(machine, _read) for machine in machines]
+        meanwhile()
         while (pending := [each for each in readings if not each.done()]) and not any(_results(readings)):
             wait(pending, return_when=FIRST_COMPLETED)
         wait(readings, GRACE)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from types import MappingProxyType
 
-from kubeboot import errors
+from kubeboot import errors, read_only
 from kubeboot.actions.machine import affiliation, cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.setup import preflight
@@ -25,7 +25,7 @@ from kubeboot.fleet.access.connect import (
     SshDialler,
     map_parallel,
 )
-from kubeboot.fleet.discovery import moved_together, silent_cluster
+from kubeboot.fleet.discovery import moved_together, read_ahead, silent_cluster
 from kubeboot.fleet.discovery.machine_state import (
     ControlPlaneState,
     address_of,
@@ -311,6 +311,8 @@ def _read_cluster(
     moved: Mapping[str, str],
     read: Callable[[cluster.ApiWithVersion, bytes], ClusterFacts | None],
 ) -> Cluster | None:
+    read_ahead.start(api)
+    read_only.ahead(lambda: cluster.clock_skew(api))
     facts = read(api, shared["ca.crt"])
     if facts is None:
         return None

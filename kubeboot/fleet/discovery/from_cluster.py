@@ -17,7 +17,7 @@ from kubeboot.components.cluster import drill_machine, identity
 from kubeboot.config import included_files
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.access import connect, login
-from kubeboot.fleet.discovery import departed, members, reachable, record
+from kubeboot.fleet.discovery import departed, members, reachable, read_ahead, record
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts, machine_addresses
 from kubeboot.inventory import ansible, host_keys
@@ -59,6 +59,7 @@ def fetch(where: str, opener: login.OpenHost = login.open_host) -> StoredFleet:
                 reason="KB_NO_CONTROL_PLANE",
             )
         api = _connect(host)
+        read_ahead.start(api)
         spec, stored = _without_local_files(cluster.cluster_spec(api)), record.read_record(api)
         machines = _read_machines(api, spec, origin, opener)
         is_restored = host.stat(identity.RESTORED) is not None
@@ -74,6 +75,7 @@ def read_inventory(api: ApiView) -> tuple[Inventory, Mapping[str, tuple[str, ...
 
     Members that `up` has not stored get the logins in the user's ssh_config.
     """
+    read_ahead.start(api)
     spec, stored = cluster.cluster_spec(api), record.read_record(api)
     origin = reachable.Origin(spec, Access(), lambda node: departed.is_reporting(api, node, None))
     name, machines = spec.cluster_name, reachable.machines(members.read(api, spec, None), origin)

@@ -9,8 +9,8 @@ import threading
 import time
 
 from kubeboot import errors
-from kubeboot.actions.machine.run_plan import publish_progress, without_frame
-from kubeboot.engine import dry_run, failpoints, journal
+from kubeboot.actions.machine.run_plan import dry_run_in_batches, publish_progress, without_frame
+from kubeboot.engine import failpoints, journal
 from kubeboot.engine.events import (
     Emit,
     Event,
@@ -25,8 +25,7 @@ from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.runs.results import failure
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host.api import ConnectionLost
-from kubeboot.host.batch_reads import BatchedView
-from kubeboot.kube.clients.cached import CachedApi, CachedEtcd, ReadCache
+from kubeboot.kube.clients.cached import ReadCache
 
 ATTEMPTS = 3
 """How often a task is tried if the connection keeps getting lost."""
@@ -54,19 +53,10 @@ class Preview:
 
 def preview(task: Task, answers: ReadCache) -> Preview:
     """Run all checks of a task, on views that cannot change anything."""
-    host, etcd = task.machine.view(), CachedEtcd(task.access.etcd, answers)
-    own, shared = CachedApi(task.api, answers), CachedApi(task.access.api or task.api, answers)
-    views = {task.on: View(host, own, etcd), CLUSTER: View(host, shared, etcd)}
+    view = View(task.machine.view(), task.api, task.access.etcd)
     events: list[Event] = []
-
-    def fetch() -> None:
-        if isinstance(host, BatchedView):
-            host.fetch()
-        for server in (own, shared, etcd):
-            server.reads.wait()
-
     with task.machine.keep_connected():
-        dry_run.preview(task.plan, views, events.append, fetch)
+        dry_run_in_batches(task.plan, task.on, view, task.access.api or task.api, events.append, answers)
     return Preview(task, tuple(event for event in events if isinstance(event, StepFinished)))
 
 

@@ -12,7 +12,7 @@ import threading
 import time
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 
-from kubeboot import errors
+from kubeboot import errors, read_only
 from kubeboot.actions.machine.run_plan import ClusterAccess, interruptible
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.etcd import etcd_machine
@@ -25,7 +25,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, HostFinished, Notice
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access import login
-from kubeboot.fleet.access.connect import Connector
+from kubeboot.fleet.access.connect import DISCOVERY_ROLES, Connector
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.discovery.discover import Cluster, existing_cluster_error
 from kubeboot.fleet.options import FleetOptions, FleetResult
@@ -72,6 +72,8 @@ def preview_cluster(
     """Yield the same run as `change_cluster`, for a preview that changes nothing."""
     request = _check_options(options, emit)
     with Connector(emit, opener) as connector:
+        if read_only.is_active():
+            connector.connect_early(each for each in request.machines if each.role not in DISCOVERY_ROLES)
         runner = TaskRunner(emit, threading.Event())
         yield _discover(purpose, request, connector, runner, dry_run=True)
 

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import itertools
 from collections.abc import Callable, Iterable, Iterator
 
-from kubeboot import render
+from kubeboot import read_only, render
 from kubeboot.actions.health import status
 from kubeboot.actions.setup import preflight
 from kubeboot.components.cluster.addons import WORKLOADS
@@ -34,7 +35,7 @@ from kubeboot.fleet.upgrade.begin import NextUpgrade
 from kubeboot.fleet.upgrade.snapshot_place import SnapshotPlace
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
-from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM, SYSTEM_NAMESPACES
 from kubeboot.kube.clients.api import describe_object
 from kubeboot.kube.objects import configmaps, edited_fields
 from kubeboot.pki import build
@@ -95,6 +96,11 @@ def find_problems(
         any(task.machine.facts.selinux == "enforcing" for task in tasks),
         correction,
     )
+    read_only.ahead(
+        *(functools.partial(cluster.api.get, *object_key(step.obj)) for step in _editable(tasks, cluster)),
+        *(functools.partial(cluster.api.list, "v1", "Pod", each, keep=bool) for each in SYSTEM_NAMESPACES),
+        lambda: tuple(owners_parts.find_for_upgrade(cluster.api, spec, change.source, changes[-1].target)),
+    )
     place = find_snapshot_place(run, cluster, tasks, upgrade.etcd.get(changes[-1].target))
     kubelets = "" if record.kubelet_source and correction.is_under_way else _kubelet_config(cluster)
     by_machine, failed = connect.map_parallel(
@@ -150,14 +156,19 @@ def _kubelet_config(cluster: Cluster) -> str:
 _EDITED_KINDS = (*WORKLOADS, "ConfigMap", "Service")
 
 
-def _edited_objects(tasks: Iterable[Task], cluster: Cluster) -> Iterator[Finding]:
-    """Report manual edits to objects, such as CoreDNS's Corefile, that the upgrade would revert."""
+def _editable(tasks: Iterable[Task], cluster: Cluster) -> Iterator[EnsureObject]:
     lead = next((task for task in tasks if task.name == cluster.lead.name), None)
     for step in lead.plan.steps if lead else ():
         if not isinstance(step, EnsureObject) or step.consumes or step.obj["kind"] not in _EDITED_KINDS:
             continue
         if step.obj["metadata"]["name"] == configmaps.KUBEBOOT:
             continue  # an edit of it takes effect, because the configuration is read from there
+        yield step
+
+
+def _edited_objects(tasks: Iterable[Task], cluster: Cluster) -> Iterator[Finding]:
+    """Report manual edits to objects, such as CoreDNS's Corefile, that the upgrade would revert."""
+    for step in _editable(tasks, cluster):
         live = cluster.api.get(*object_key(step.obj))
         if live and (edits := edited_fields.describe(live, step.obj)):
             meta, kind = step.obj["metadata"], step.obj["kind"].lower()
@@ -192,13 +203,15 @@ class _MachineChecks:
         view = self.task.machine.view()
 
         def complete(check: Callable[[HostView], Iterator[Finding]]) -> tuple[Finding, ...]:
-            return batch_reads.fetch_and_read(view, lambda: tuple(check(view)))
+            return tuple(check(view))
 
         checks = (
             self._disk_space, self._certificates, self._flags, self._edited_manifests, self._edited_kubelet,
             self._data_locations, self._containerd,
         )  # fmt: skip
-        found = (finding for check in checks for finding in complete(check))
+        reads = [functools.cache(functools.partial(complete, check)) for check in checks]
+        results = batch_reads.fetch_and_read(view, lambda: batch_reads.read_together(reads))
+        found = (finding for findings in results for finding in findings)
         return tuple(dataclasses.replace(finding, host=self.task.name) for finding in found)
 
     def _disk_space(self, view: HostView) -> Iterator[Finding]:

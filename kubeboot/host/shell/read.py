@@ -35,13 +35,32 @@ exit 0
 """
 
 READ_MANY = """\
+separator=$1
+shift
+count=$#
 for path; do
-    shift
-    if [ -e "$path" ] && [ ! -d "$path" ]; then set -- "$@" "$path"; fi
+    [ -e "$path" ] && [ ! -d "$path" ] || continue
+    printf '%s\\0' "$path"
+    set -- "$@" "$path" /proc/self/environ
 done
-[ $# -gt 0 ] || exit 0
-wc -c -- "$@" && echo "BYTES" && cat -- "$@"
+shift "$count"
+exec env -i "$separator" "$(command -v cat)" -- /proc/self/environ "$@"
 """
+"""NAME=VALUE PATH...: the paths that are files, and then their bytes between separators.
+
+Sizes cannot delimit them: logs grow, and /proc and /sys report wrong ones. The separator is the environment
+of `cat`, so that one process reads all files without a temporary one.
+"""
+
+FIND = """\
+existing= links=$2
+for path in $1; do
+    [ ! -d "$path" ] || existing="$existing $path"
+done
+shift 2
+[ -z "$existing" ] || exec find "$links" $existing -mindepth 1 -maxdepth 1 "$@"
+"""
+"""'DIRECTORY...' -H|-L EXPRESSION...: apply the expression to the entries of the directories that exist."""
 
 STATE_FUNCTION = f"""\
 state() {{ # PATH...

@@ -13,6 +13,7 @@ from typing import Any, BinaryIO
 
 import paramiko
 
+from kubeboot import read_only
 from kubeboot.host.ssh.client_config import Settings
 from kubeboot.host.ssh.host_keys import Verifier
 from kubeboot.host.ssh.identities import Identities
@@ -90,6 +91,7 @@ class Hop:
             self.port,
             username=self.user,
             sock=self._dial(),
+            compress=read_only.is_active(),  # It shortens TCP's slow start, but would slow down uploads.
             transport_factory=self._transport,
             auth_strategy=self.identities,  # type: ignore[arg-type]
             **self._timeouts,
@@ -131,6 +133,8 @@ class Hop:
             sock = socket.socket(kind, socket.SOCK_STREAM)
             try:
                 sock.settimeout(self._timeouts.get("timeout"))
+                # Otherwise, the second of two small messages waits a round trip, already during the login.
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 if source_address:
                     sock.bind((source_address, 0))
                 sock.connect(address)

@@ -14,12 +14,26 @@ from typing import Any, BinaryIO, TypeVar
 
 import paramiko
 
-from kubeboot.host import containerd, downloads, files, locks, packages, parse, proc, scripts, transfer
+from kubeboot import read_only
+from kubeboot.host import (
+    commands,
+    containerd,
+    downloads,
+    files,
+    locks,
+    packages,
+    parse,
+    proc,
+    scripts,
+    transfer,
+)
 from kubeboot.host.api import CommandFailed, ConnectionLost, HostView
 from kubeboot.host.base import CommandTarget, CommandView
 from kubeboot.host.command import Command, Query, Result, command_error
-from kubeboot.host.model import Listener, Mount, Process, Stat, Unit
+from kubeboot.host.model import Facts, Listener, Mount, Process, Stat, Unit
+from kubeboot.host.ssh import directories, many
 from kubeboot.host.ssh.connection import Connection
+from kubeboot.host.ssh.directories import Directories
 from kubeboot.host.ssh.exec import RemoteProcess
 from kubeboot.host.ssh.host_keys import HostKeys
 from kubeboot.host.ssh.login import Deadlines, Login
@@ -36,10 +50,32 @@ class SshView(CommandView):
 
     def __init__(self, connection: Connection) -> None:
         super().__init__(connection.name, connection.run)
-        self.connection = connection
+        self.connection = self._identity = connection
 
-    def _query(self, query: Query[T]) -> T:
-        return retry_lost(lambda: super(SshView, self)._query(query), lambda lost: True)
+    def _run_query(self, query: Query[T]) -> Result:
+        run = super()._run_query
+        return self._copied(query.argv) or retry_lost(lambda: run(query), lambda lost: True)
+
+    def _copied(self, argv: tuple[str, ...]) -> Result | None:
+        scope = read_only.Scope.current
+        copy: Directories | None = scope.find((self.connection, Directories)) if scope else None
+        return copy.answer(argv) if copy else None
+
+    def facts(self) -> Facts:
+        """Return the facts. A read-only command copies the cluster's directories in the same round trip."""
+        scope, key = read_only.Scope.current, (self.connection, Directories)
+        if scope is None or scope.find(key):
+            return super().facts()
+        probe, paths = commands.probe(), directories.wanted(is_thorough=scope.is_thorough)
+        batch = [
+            *directories.commands(paths, with_keys=scope.is_thorough),
+            commands.sh("facts", probe.stdin.decode()),
+        ]
+        listing, contents, facts = retry_lost(
+            lambda: many.run_each(self.connection, batch, probe.deadline), lambda lost: True
+        )
+        read_only.once(key, lambda: directories.parse(paths, listing, contents))
+        return super().facts() if facts.status else probe.parse_result(facts, self.name)
 
     def read(self, path: str) -> bytes | None:
         """A file's bytes."""

@@ -185,9 +185,7 @@ def _log_in(login: Login, hop: Hop) -> paramiko.Transport:
         transport = hop.open()
     transport.set_keepalive(login.deadlines.keepalive)
     transport.packetizer.REKEY_BYTES = REKEY_BYTES
-    if isinstance(transport.sock, socket.socket):  # or each new channel waits 40 ms for an ACK
-        with contextlib.suppress(OSError):  # a ProxyCommand has no TCP socket
-            transport.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    if isinstance(transport.sock, socket.socket):
         transport.sock.settimeout(READ_TIMEOUT)
     return transport
 

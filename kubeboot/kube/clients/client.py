@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import itertools
 import json
 import socket
@@ -11,7 +12,7 @@ from contextlib import AbstractContextManager
 from typing import Any
 from urllib.parse import urlencode
 
-from kubeboot import errors
+from kubeboot import errors, read_only
 from kubeboot.kube.clients import http, kinds, kubeconfig, pod_exec, port_forward
 from kubeboot.kube.clients.answers import (
     DISRUPTION_BUDGET,
@@ -42,6 +43,8 @@ FORWARD_TIMEOUT = 60.0
 """Seconds until a response must begin. Queries of VictoriaMetrics and VictoriaLogs may take 30 s."""
 ADMISSION = 40.0
 """Seconds for a dry run: a server waits up to 30 for a webhook, and then reports which one timed out."""
+MAX_REUSED = 1 << 20
+"""Bytes."""
 PAGE = 500
 """Objects per page of a list, as in kubectl. The page size is reduced if the objects are large."""
 
@@ -82,7 +85,11 @@ class Client:
 
     def readiness_problem(self, path: str = "/readyz") -> str | None:
         try:
-            answer = self._session.request("GET", path, timeout=READYZ_TIMEOUT, max_size=MAX_READYZ)
+            answer = read_only.once(
+                (self._session.identity, path),
+                lambda: self._session.request("GET", path, timeout=READYZ_TIMEOUT, max_size=MAX_READYZ),
+                _is_reusable,
+            )
         except errors.KubebootError as error:
             return error.message
         self._retries.record_readiness(is_ready=answer.status == 200)
@@ -284,7 +291,7 @@ class Client:
 
     def clock(self) -> float | None:
         """Return the server's time, in whole seconds since the epoch."""
-        return self._request("GET", "/version").date
+        return self._retries.call(lambda: self._session.request("GET", "/version")).date
 
     def _creation_path(self, api_version: str, kind: str, meta: Mapping[str, Any]) -> str:
         """Return the path to POST an object to: its collection, or its parent's for a subresource."""
@@ -328,7 +335,10 @@ class Client:
         target = f"{path}?{urlencode(query)}" if query else path
         named = {"Content-Type": content, "Accept": accept}
         headers = {name: value for name, value in named.items() if value}
-        return self._session.request(method, target, body, headers, timeout)
+        send = functools.partial(self._session.request, method, target, body, headers, timeout)
+        if method != "GET":
+            return send()
+        return read_only.once((self._session.identity, target, accept), send, _is_reusable)
 
     def _decode(self, answer: Response) -> dict[str, Any]:
         if answer.status == 401 and self._session.endpoint.plugin:
@@ -350,6 +360,11 @@ class Client:
         answer = self._request("GET", path)
         rows: Sequence[Mapping[str, Any]] = () if answer.status == 404 else self._decode(answer)["resources"]
         return rows
+
+
+def _is_reusable(answer: Response) -> bool:
+    """A failure may be retried, and the pages of a large cluster's lists would fill the memory."""
+    return answer.status in (200, 403, 404) and len(answer.body) < MAX_REUSED
 
 
 def _next_page(body: Mapping[str, Any] | None) -> str:

@@ -14,17 +14,19 @@ import socket
 import ssl
 import tempfile
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from urllib.parse import unquote, urlsplit
 
-from kubeboot import errors, timeouts, tls
+from kubeboot import errors, read_only, timeouts, tls
 from kubeboot.answer_limits import AnswerLimits, TooLarge, TooSlow, from_socket
 from kubeboot.kube.clients.api import AnswerTooLarge, ApiConnectionError, ApiTimeout, ApiUnavailable
 from kubeboot.pki import addresses
 
 if TYPE_CHECKING:
     import httpcore2
+
+    from kubeboot.kube.clients.pipeline import Pipeline
 
 T = TypeVar("T")
 
@@ -138,6 +140,12 @@ class Session:
         self._has_responded = False
         self._lock = threading.Lock()
         self._pools: dict[tuple[int | None, bytes], httpcore2.ConnectionPool] = {}
+        self._pipeline: Pipeline | None = None
+
+    @property
+    def identity(self) -> Hashable:
+        """Equal for sessions that reach the same server by the same route, with the same credentials."""
+        return self if self.endpoint.plugin else (self.endpoint, self._dialler)
 
     def request(
         self,
@@ -157,7 +165,48 @@ class Session:
                 return _response(answer)
 
         with self._named_errors():
+            if read_only.is_active() and not self.endpoint.plugin:
+                limits = AnswerLimits(timeout * self._scale, max_size)
+                if response := self._pipelined(method, path, body, headers or {}, limits):
+                    return response
             return _repeat_if_broken(method, send)
+
+    def _pipelined(
+        self, method: str, path: str, body: bytes | None, headers: Mapping[str, str], limits: AnswerLimits
+    ) -> Response | None:
+        """Return None if the request needs a connection of its own."""
+        from kubeboot.kube.clients import pipeline
+
+        url = urlsplit(self.endpoint.server)
+        if url.scheme not in ("http", "https") or url.username or not url.hostname:
+            return None
+        host, timeout = url.hostname, self._seconds_to_connect(limits)
+
+        def connect() -> pipeline.Stream:
+            if url.scheme == "http":
+                return pipeline.Stream(self._dialler(host, url.port or 80, timeout))
+            context, name = tls_context(self.endpoint), self.endpoint.tls_server_name or host
+            return pipeline.TlsStream(self._dialler(host, url.port or 443, timeout), context, name)
+
+        with self._lock:
+            shared = self._pipeline = self._pipeline or pipeline.Pipeline(connect, timeout)
+        sent = (("Host", url.netloc), *self._headers(self.endpoint.credentials(), headers))
+        try:
+            status, received, data = shared.exchange(
+                pipeline.encode(method, url.path + path, sent, body), limits
+            )
+        except pipeline.NotAnswered:
+            return None
+        self._has_responded = True
+        return Response(status, data, _parse_retry_after(received), _parse_date(received), tuple(received))
+
+    def _headers(self, credentials: Credentials, headers: Mapping[str, str]) -> list[tuple[str, str]]:
+        token = {"Authorization": f"Bearer {credentials.token}"} if credentials.token else {}
+        defaults = {"Accept": "application/json", "User-Agent": "kubeboot", **token}
+        return [*self.endpoint.headers, *{**defaults, **headers}.items()]
+
+    def _seconds_to_connect(self, limits: AnswerLimits) -> float:
+        return max(self._connect_timeout, limits.seconds if self._has_responded else 0.0)
 
     @contextlib.contextmanager
     def stream(
@@ -210,7 +259,9 @@ class Session:
         with self._lock:
             for pool in self._pools.values():
                 pool.close()
-            self._pools = {}
+            if self._pipeline is not None:
+                self._pipeline.close()
+            self._pools, self._pipeline = {}, None
 
     @contextlib.contextmanager
     def _open(
@@ -228,14 +279,11 @@ class Session:
         """
         server_name = {"sni_hostname": self.endpoint.tls_server_name} if self.endpoint.tls_server_name else {}
         credentials = self.endpoint.credentials()
-        token = {"Authorization": f"Bearer {credentials.token}"} if credentials.token else {}
-        defaults = {"Accept": "application/json", "User-Agent": "kubeboot", **token}
-        connect = max(self._connect_timeout, limits.seconds if self._has_responded else 0.0)
-        seconds = {"connect": connect, "read": limits, "write": limits.seconds}
+        seconds = {"connect": self._seconds_to_connect(limits), "read": limits, "write": limits.seconds}
         with self._pool(connections, credentials).stream(
             method,
             self.endpoint.server + path,
-            headers=[*self.endpoint.headers, *{**defaults, **headers}.items()],
+            headers=[*self._headers(credentials, headers)],
             content=body,
             extensions={"timeout": seconds, **server_name},
         ) as answer:

@@ -5,12 +5,13 @@ from __future__ import annotations
 import base64
 import contextlib
 import dataclasses
+import functools
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any
 
-from kubeboot import errors
+from kubeboot import errors, read_only
 from kubeboot.kube.clients import answers, http
 from kubeboot.kube.clients.api import ApiUnavailable
 from kubeboot.kube.clients.http import Endpoint, Session
@@ -73,7 +74,9 @@ class Client:
         self._sessions: dict[str, Session] = {}
 
     def members(self) -> tuple[Member, ...]:
-        return self._list_members(linearizable=True)
+        members = self._list_members(linearizable=True)
+        read_only.ahead(*(functools.partial(self.health_problem, member) for member in members))
+        return members
 
     def stored_members(self) -> tuple[Member, ...]:
         """Return the members as one member has stored them. This needs no quorum."""
@@ -237,8 +240,11 @@ class Client:
 
     def _post(self, server: str, path: str, data: Mapping[str, Any], timeout: float) -> Mapping[str, Any]:
         body = json.dumps(data).encode()
-        answer = self._session_to(server).request(
-            "POST", path, body, {"Content-Type": "application/json"}, timeout, MAX_ANSWER
+        session, headers = self._session_to(server), {"Content-Type": "application/json"}
+        answer = read_only.once(
+            (session.identity, path, body),
+            lambda: session.request("POST", path, body, headers, timeout, MAX_ANSWER),
+            lambda response: response.status == 200 and not path.startswith("/v3/kv/"),
         )
         fields = _json_object(answer.body)
         if answer.status == 200 and fields is not None:

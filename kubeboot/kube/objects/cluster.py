@@ -11,7 +11,7 @@ from typing import Any, Protocol, TypeVar
 import pydantic
 import yaml
 
-from kubeboot import errors, render
+from kubeboot import errors, read_only, render
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiUnavailable, ApiView, Object
@@ -98,6 +98,17 @@ class MadeByKubeadm(errors.Unreachable):
 def require_own(api: ApiView) -> None:
     """Raise MadeByKubeadm if kubeadm manages this cluster."""
     _read_settings(api)
+
+
+def request_facts(api: ApiView) -> None:
+    """Start the reads of `read_facts` together, if the command is read-only."""
+    read_only.ahead(
+        lambda: _read_settings(api),
+        lambda: addon_records.read_all(api),
+        lambda: api.get("v1", "ConfigMap", configmaps.KUBELET, rbac.KUBE_SYSTEM),
+        lambda: control_planes(api),
+        lambda: api.ask("/version"),
+    )
 
 
 def read_facts(api: ApiWithVersion, authority: bytes) -> ClusterFacts:
@@ -302,6 +313,10 @@ def _node_info(node: Object) -> NodeInfo:
 
 def clock_skew(api: ApiWithClock) -> float | None:
     """Return seconds by which this machine's clock is ahead of the server's, to about one second."""
+    return read_only.once((api, clock_skew), lambda: _measure_skew(api))
+
+
+def _measure_skew(api: ApiWithClock) -> float | None:
     started = time.time()
     server_time = api.clock()
     if server_time is None:

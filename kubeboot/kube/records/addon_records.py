@@ -16,7 +16,7 @@ import re
 from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
-from kubeboot import render
+from kubeboot import read_only, render
 from kubeboot.config import url_credentials
 from kubeboot.config.addons import ENABLED, Addon
 from kubeboot.config.spec import AddonTemplate, ClusterSpec
@@ -217,7 +217,9 @@ def read_all(api: ApiView) -> tuple[Record, ...]:
             raise
         return ()
     # The ConfigMaps that an addon itself has in this namespace have the label too.
-    return tuple(_with_secret(api, each) for each in found if each["metadata"]["name"].startswith(_PREFIX))
+    records = [each for each in found if each["metadata"]["name"].startswith(_PREFIX)]
+    read_only.ahead(*(functools.partial(_with_secret, api, each) for each in records[1:]))
+    return tuple(_with_secret(api, each) for each in records)
 
 
 def readable_options(api: ApiView, names: Collection[str]) -> Mapping[str, Mapping[str, Any]]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import threading
 from collections.abc import Callable, Iterable, Iterator
@@ -9,17 +10,18 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
+from kubeboot import errors, read_only
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.host import batch_reads, scripts
+from kubeboot.host import batch_reads
 from kubeboot.host.api import CommandFailed, HostView, NotFetchedYet
 from kubeboot.host.command import Result
 from kubeboot.host.local import LocalView
 from kubeboot.host.model import Facts
-from kubeboot.host.ssh import batch
+from kubeboot.host.ssh import batch, directories
 from kubeboot.host.ssh.batch import BatchView
 from kubeboot.host.ssh.connection import Connection
+from kubeboot.host.ssh.host import SshView
 from kubeboot.host.ssh.login import Login
 from kubeboot.kube.clients.api import ApiUnavailable, LazyApi
 from kubeboot.kube.clients.cached import BackgroundReads, CachedApi, ReadCache
@@ -132,10 +134,80 @@ def test_a_read_that_fails_in_a_batch_is_repeated_alone_and_keeps_its_error_mess
         all_of(remote, [lambda v: v.route_source("fe80::1%nowhere")])
 
 
-def test_batch_output_is_rejected_if_a_file_changed_size_during_the_read() -> None:
-    with pytest.raises(ValueError, match="changed"):
-        scripts.reads(b"5 /a\nBYTES\nfour")
-    assert scripts.reads(b" 2 /a\n 3 /b\n 5 total\nBYTES\nxxyyy") == {"/a": b"xx", "/b": b"yyy"}
+@pytest.fixture
+def sent(remote: BatchView, monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, ...]]:
+    commands, run = [], remote.connection._by_shell
+    monkeypatch.setattr(
+        remote.connection, "_by_shell", lambda *given: commands.append(given[1]) or run(*given)
+    )
+    return commands
+
+
+def test_files_with_changing_or_misreported_sizes_take_one_command(
+    remote: BatchView, sent: list[object], tmp_path: Path
+) -> None:
+    log, has_ended = tmp_path / "log", threading.Event()
+    log.write_bytes(b"x")
+
+    def grow() -> None:
+        with log.open("ab", buffering=0) as file:
+            while not has_ended.wait(0.0005):
+                file.write(b"x")
+
+    fixed = ("/sys/class/net/lo/mtu", "/proc/version", __file__)
+    paths = (str(log), "/proc/stat", "/proc/self/status", *fixed)
+    writer = threading.Thread(target=grow)
+    writer.start()
+    try:
+        batch_reads.prefetch(remote, *(functools.partial(remote.read, path) for path in paths))
+    finally:
+        has_ended.set()
+        writer.join()
+    assert set(remote.read(str(log))) == {ord("x")} and remote.read("/proc/stat").startswith(b"cpu ")
+    assert [remote.read(path) for path in fixed] == [Path(path).read_bytes() for path in fixed]
+    assert len(sent) == 1
+
+
+def test_an_unreadable_file_does_not_split_its_batch_into_single_reads(
+    remote: BatchView, sent: list[object]
+) -> None:
+    files = sorted(Path(__file__).parent.glob("*.py"))
+    batch_reads.prefetch(
+        remote, *(functools.partial(remote.read, str(each)) for each in ("/proc/self/mem", *files))
+    )
+    assert [remote.read(str(each)) for each in files] == [each.read_bytes() for each in files]
+    with pytest.raises(CommandFailed, match="Input/output error"):
+        remote.read("/proc/self/mem")
+    assert len(sent) == 3
+
+
+@pytest.mark.slow
+def test_copied_directories_match_local_reads(
+    remote: BatchView, sent: list[object], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    top, host = tmp_path / "top", SshView(remote.connection)
+    (top / "folder").mkdir(parents=True, mode=0o1750)
+    files = {"bytes": bytes(range(256)), "empty": b"", ".a name\n": b"\0", "ca.key": b"key"}
+    for name, data in {**files, "large": bytes(300_000), "folder/inner": b"inner"}.items():
+        (top / name).write_bytes(data)
+    for name, target in {"link": "bytes", "dangling": "nowhere", "door": "folder"}.items():
+        (top / name).symlink_to(target)
+    monkeypatch.setattr(directories, "IDENTITY", (str(top), f"{top}/door", f"{tmp_path}/absent"))
+
+    def count_commands(*names: str) -> int:
+        sent.clear()
+        for look in (look for name in names for look in _of(f"{top}/{name}")):
+            assert look(host) == look(remote) == look(LocalView())
+        return len(sent)
+
+    with read_only.scope():
+        assert host.facts().machine_id == LocalView().facts().machine_id
+        assert host.listdir(str(top)) == LocalView().listdir(str(top)) and len(sent) == 1
+        assert count_commands("bytes", "empty", ".a name\n", "link", "door/inner", "absent/below") == 0
+        assert count_commands("ca.key", "large") == 4
+        count_commands("folder", "folder/inner", "dangling", "../top/bytes", "")
+    (top / "bytes").write_bytes(b"new")
+    assert host.read(f"{top}/bytes") == b"new"
 
 
 def test_a_failed_read_is_cached_and_not_repeated() -> None:

@@ -1,0 +1,19 @@
+"""Starts together the API requests with which a read-only fleet command learns about its cluster."""
+
+from __future__ import annotations
+
+from kubeboot import read_only
+from kubeboot.actions.setup import preflight
+from kubeboot.fleet.discovery import record
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.clients.api import ApiView
+from kubeboot.kube.objects import cluster
+from kubeboot.kube.records import load_balancers
+
+
+def start(api: ApiView) -> None:
+    cluster.request_facts(api)
+    preflight.request_join_context(api)
+    read_only.ahead(
+        lambda: api.get("v1", "Secret", record.NAME, KUBE_SYSTEM), lambda: load_balancers.read(api)
+    )
