@@ -18,7 +18,7 @@ _USED_BY_CLUSTERS = (
     "vagrant/",
     "tests/e2e/",
     "pyproject.toml",
-    "hatch_build.py",
+    ".ci/build_hook.py",
     "requirements",
 )
 

@@ -102,7 +102,7 @@ def _unpack_wheel(target: Path, checkout: Path, pythons: Sequence[Python]) -> No
 
 
 def _sources(checkout: Path) -> list[object]:
-    files = [checkout / "pyproject.toml", checkout / "README.md"]
+    files = [checkout / "pyproject.toml", checkout / "README.md", *checkout.glob(".ci/build_hook.py")]
     for top in ("kubeboot", "templates"):
         files += [f for f in sorted((checkout / top).rglob("*")) if f.is_file() and f.suffix != ".pyc"]
     return [part for f in files for part in (str(f.relative_to(checkout)), f)]
