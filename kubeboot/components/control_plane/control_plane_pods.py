@@ -161,7 +161,7 @@ def api_server_pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticP
         annotations=((_ENDPOINT, addresses.join(node.address, port)),),
         capabilities=("NET_BIND_SERVICE",),
     )
-    return static_pod.with_user_settings(pod, component)
+    return static_pod.with_user_settings(static_pod.with_idle_probes(pod, spec), component)
 
 
 def controller_manager_pod(spec: ClusterSpec, image: str) -> StaticPod:
@@ -195,7 +195,7 @@ def scheduler_pod(spec: ClusterSpec, image: str) -> StaticPod:
         variables=memory.variables(spec, name),
         inputs=(profiles.component_kubeconfig("scheduler"),),
     )
-    return static_pod.with_user_settings(pod, component)
+    return static_pod.with_user_settings(static_pod.with_idle_probes(pod, spec), component)
 
 
 _PKI_VOLUME = Volume("k8s-certs", PKI, PKI)

@@ -150,15 +150,12 @@ def read_flags(container: Mapping[str, Any]) -> list[str]:
 def with_patches(pod: StaticPod, spec: ClusterSpec, address: str = own_address.PLACEHOLDER) -> StaticPod:
     """Return the pod with the user's patches, and with the machine's address in its flags and patches.
 
-    A pod whose probes are patched keeps those for which the patch was written; others follow `tuneForIdle`.
     Raises ConfigInvalid if a patch cannot be applied.
     """
     patches = tuple(
         each.model_copy(update={"patch": own_address.fill_in(each.patch, address)})
         for each in user_patches.for_target(spec, pod.name)
     )
-    if not any("Probe" in each.patch for each in patches):
-        pod = with_idle_probes(pod, spec)
     command = tuple(own_address.fill_in(word, address) for word in pod.command)
     patched_pod = dataclasses.replace(pod, command=command, patches=patches)
     patched_pod.render("", tuple(volume.path for volume in pod.volumes))
@@ -210,9 +207,11 @@ def with_idle_probes(pod: StaticPod, spec: ClusterSpec) -> StaticPod:
 
     A start is still noticed within a second, because the kubelet tests readiness as soon as the startup probe
     passes. Failover does not depend on these probes: haproxy checks the API servers itself.
+    Patched probes stay as they are, because the patch was written for them.
     """
     probes = {probe.kind: probe for probe in pod.probes}
-    if not spec.tune_for_idle or "readiness" not in probes:
+    is_patched = any("Probe" in each.patch for each in user_patches.for_target(spec, pod.name))
+    if not spec.tune_for_idle or is_patched:
         return pod
     if pod.name in _STAY_READY:
         probes["startup"] = dataclasses.replace(probes.pop("readiness"), kind="startup", failures=STARTUP)

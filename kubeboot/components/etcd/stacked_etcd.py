@@ -206,6 +206,8 @@ def pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticPod:
         probe_scheme="HTTP",
         annotations=((ADVERTISED, addresses.url(node.address, CLIENT_PORT)),),
     )
+    if node.role == "control_plane":
+        etcd = static_pod.with_idle_probes(etcd, spec)
     return static_pod.with_patches(static_pod.with_user_settings(etcd, component), spec, node.address)
 
 

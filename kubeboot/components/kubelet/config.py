@@ -26,7 +26,7 @@ SERVING_CERTIFICATE = "/etc/kubernetes/pki/kubelet-server"
 """The path, without suffix, of a control plane's kubelet serving certificate, which it issues itself."""
 
 RESYNC = "10s"
-"""etcd starts before the API server, so its mirror pod is created at a resync: by default a minute later."""
+"""A mirror pod that the API server could not accept is retried at a resync: by default a minute later."""
 
 RESTART = "10s"
 """The longest delay before a crashed container restarts on a control plane. Without etcd's quorum API servers

@@ -478,4 +478,4 @@ def pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticPod:
         user=USER,
         grace=1,
     )
-    return static_pod.with_idle_probes(haproxy, spec)
+    return static_pod.with_idle_probes(haproxy, spec) if node.is_node else haproxy
