@@ -34,6 +34,8 @@ class Entry:
     members: Mapping[str, Entry] = dataclasses.field(default_factory=dict)
     mirror: str = ""
     """The mirror that supplied the checksum, unless another source confirms it."""
+    reported: Mapping[str, Entry] = dataclasses.field(default_factory=dict)
+    """Members as a control plane found them in the verified file. `members` replace them."""
 
     @property
     def digest(self) -> str:
@@ -44,7 +46,15 @@ class Entry:
         if self.sha256 != other.sha256 or (self.size and other.size and self.size != other.size):
             raise ValueError(f"sha256 {self.sha256} in one file, {other.sha256} in the other")
         members = _merge_entries(self.members, other.members)
-        return Entry(self.sha256, self.size or other.size, members, self.mirror if other.mirror else "")
+        reported = {
+            name: each for name, each in {**self.reported, **other.reported}.items() if name not in members
+        }
+        mirror = self.mirror if other.mirror else ""
+        return Entry(self.sha256, self.size or other.size, members, mirror, reported)
+
+    def with_reported(self) -> Entry:
+        """Return the entry as if the reported members were locked."""
+        return dataclasses.replace(self, members={**self.reported, **self.members})
 
 
 @dataclasses.dataclass(frozen=True)
@@ -56,6 +66,14 @@ class LockData:
 
     def image(self, name: str, arch: str) -> Entry | None:
         return self.images.get(name, {}).get(arch)
+
+    def with_reported(self) -> LockData:
+        """Return the data as if the reported members were locked. It must not be written to a lock file."""
+        images = {
+            name: {arch: entry.with_reported() for arch, entry in archs.items()}
+            for name, archs in self.images.items()
+        }
+        return LockData({url: entry.with_reported() for url, entry in self.files.items()}, images)
 
     def merge(self, other: LockData) -> LockData:
         """Merge with other lock data; ConfigInvalid (KB_ARTIFACT) when they contradict each other."""
@@ -98,8 +116,11 @@ def _parse_entry(data: Mapping[str, Any], key: str) -> Entry:
     sha256, size = data[key].removeprefix("sha256:"), data.get("size", 0)
     if not _HEX.match(sha256) or not isinstance(size, int) or size < 0:
         raise ValueError(f"{data} has no valid {key} and size")
-    members = {name: _parse_entry(member, "sha256") for name, member in data.get("members", {}).items()}
-    return Entry(sha256, size, members, str(data.get("mirror") or ""))
+    members, reported = (
+        {name: _parse_entry(member, "sha256") for name, member in data.get(section, {}).items()}
+        for section in ("members", "reported")
+    )
+    return Entry(sha256, size, members, str(data.get("mirror") or ""), reported)
 
 
 def to_dict(lock_data: LockData) -> dict[str, Any]:
@@ -118,8 +139,10 @@ def _entry_to_dict(entry: Entry, *, digest: bool = False) -> dict[str, Any]:
     data: dict[str, Any] = {"digest": entry.digest} if digest else {"sha256": entry.sha256}
     data |= {"size": entry.size} if entry.size else {}
     data |= {"mirror": entry.mirror} if entry.mirror else {}
-    members = {name: _entry_to_dict(member) for name, member in sorted(entry.members.items())}
-    return data | ({"members": members} if members else {})
+    for section, members in (("members", entry.members), ("reported", entry.reported)):
+        if members:
+            data[section] = {name: _entry_to_dict(member) for name, member in sorted(members.items())}
+    return data
 
 
 _CREATE_LOCK = (

@@ -9,7 +9,7 @@ import posixpath
 import tarfile
 import threading
 import zlib
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Protocol, TypeVar, runtime_checkable
@@ -89,6 +89,10 @@ class Places:
     @property
     def files(self) -> tuple[RemoteFile, ...]:
         return tuple(part for part in self.parts if isinstance(part, RemoteFile))
+
+
+Inspect = Callable[[str, Places], Mapping[str, Entry]]
+"""Asks a machine for the members of the archives with this name. The result is empty if it cannot tell."""
 
 
 @runtime_checkable
@@ -209,7 +213,7 @@ class ReleaseSource:
             return self._image_places(artifact)
         executable = self._executable(artifact)
         if executable.image:
-            files = self._remote_blobs(executable.image, self.manifest(executable.image).layers)
+            files = remote_blobs(self.storage, executable.image, self.manifest(executable.image).layers)
         else:
             entry = self.lock_data.files[executable.url]
             files = (RemoteFile(self.storage.urls(executable.url), entry.sha256, entry.size),)
@@ -219,16 +223,11 @@ class ReleaseSource:
         manifest = self.manifest(image.name)
         entry = manifest.descriptor(image_annotations(ImageRef(image.component, image.name)))
         content: dict[str, bytes | RemoteFile] = {entry.digest: manifest.data}
-        content |= {f"sha256:{file.sha256}": file for file in self._remote_blobs(image.name, manifest.blobs)}
+        content |= {
+            f"sha256:{file.sha256}": file for file in remote_blobs(self.storage, image.name, manifest.blobs)
+        }
         sizes = [(blob.digest, blob.size) for blob in (entry, *manifest.blobs)]
         return Places(tuple(oci.layout(entry, sizes, lambda digest: iter((content[digest],)))))
-
-    def _remote_blobs(self, name: str, blobs: Sequence[oci.Descriptor]) -> tuple[RemoteFile, ...]:
-        def locate(blob: oci.Descriptor) -> RemoteFile:
-            return RemoteFile(self.storage.blob_urls(name, blob), blob.sha256, blob.size)
-
-        with ThreadPoolExecutor(_CONCURRENT_LOOKUPS, thread_name_prefix="locate") as pool:
-            return tuple(pool.map(locate, blobs))
 
     def fetch(self, artifact: api.Binary | api.Image) -> int:
         """Download and verify only this artifact, once for all machines. Return its size."""
@@ -262,6 +261,16 @@ class ReleaseSource:
     def verify(self) -> None:
         """Download all artifacts and verify them."""
         self.storage.verify(self.release, self.lock_data)
+
+
+def remote_blobs(storage: Storage, name: str, blobs: Sequence[oci.Descriptor]) -> tuple[RemoteFile, ...]:
+    """Return where other machines can download these blobs of an image."""
+
+    def locate(blob: oci.Descriptor) -> RemoteFile:
+        return RemoteFile(storage.blob_urls(name, blob), blob.sha256, blob.size)
+
+    with ThreadPoolExecutor(_CONCURRENT_LOOKUPS, thread_name_prefix="locate") as pool:
+        return tuple(pool.map(locate, blobs))
 
 
 def locked_executable(executable: Executable, arch: str, lock_data: LockData) -> Entry | None:

@@ -18,7 +18,7 @@ from kubeboot.artifacts.mirrors import Mirrors
 from kubeboot.artifacts.provenance import Publishers
 from kubeboot.artifacts.registry import Credentials
 from kubeboot.artifacts.releases import Executable
-from kubeboot.artifacts.source import ReleaseSource, locked_executable
+from kubeboot.artifacts.source import Inspect, ReleaseSource, locked_executable
 from kubeboot.artifacts.upstream import Upstream, UpstreamSettings
 from kubeboot.config import addons, endpoint, existing_cluster, versions
 from kubeboot.config.spec import Artifacts, ClusterSpec
@@ -33,6 +33,7 @@ def select_source(
     progress: ProgressCallbacks | None = None,
     offline: bool = False,
     stored: Catalog | None = None,
+    inspect: Inspect | None = None,
 ) -> Bundle | ReleaseSource:
     """Return the artifact source for one architecture. Raise ConfigInvalid if the source is invalid.
 
@@ -44,7 +45,7 @@ def select_source(
     if (bundle := _bundle_file(settings)) is not None:
         lock_data = releases.shipped_lock().merge(user_lock(settings).read()) if settings.locked else None
         return open_bundle(bundle, spec.kubernetes_version, arch, lock_data, bundle_key(settings))
-    return release_source(spec, arch, progress=progress, offline=offline, stored=stored)
+    return release_source(spec, arch, progress=progress, offline=offline, stored=stored, inspect=inspect)
 
 
 def _bundle_file(settings: Artifacts) -> Path | None:
@@ -198,6 +199,7 @@ def release_source(
     progress: ProgressCallbacks | None = None,
     offline: bool = False,
     stored: Catalog | None = None,
+    inspect: Inspect | None = None,
 ) -> ReleaseSource:
     """Return the release from a directory or from upstream. See `select_source` for the arguments."""
     settings = spec.artifacts
@@ -210,7 +212,7 @@ def release_source(
         release = recorded.from_lock(release, depot.contents(), of_own_addons)
         return ReleaseSource(depot.without_missing(release, LATER_IMAGES), depot)
     upstream = upstream_settings(settings, progress or ProgressCallbacks())
-    upstream = dataclasses.replace(upstream, publishers=publishers(spec))
+    upstream = dataclasses.replace(upstream, publishers=publishers(spec), inspect=inspect)
     if settings.locked:
         release = recorded.from_lock(release, upstream.shipped.merge(upstream.lock.read()), of_own_addons)
     elif stored is not None:

@@ -30,7 +30,7 @@ from kubeboot.artifacts.lock import INDEX, Entry, LockData, UserLock
 from kubeboot.artifacts.mirrors import Mirrors
 from kubeboot.artifacts.registry import Credentials, Registries
 from kubeboot.artifacts.releases import Release
-from kubeboot.artifacts.source import Storage, read_manifest
+from kubeboot.artifacts.source import Inspect, Places, RemoteFile, Storage, read_manifest
 
 _REDIRECT_SECONDS = 60.0
 """How long the signed URL of a blob is given to further machines."""
@@ -74,7 +74,9 @@ class Upstream:
             message = error.message
             rest = release.without_optional(lambda executable: executable.url in message)
             known = self._settings.shipped.merge(self._settings.lock.read())
-            if rest == release or (not self._settings.mirrors.table and missing_entries(rest, known)):
+            if rest == release or (
+                not self._settings.mirrors.table and missing_entries(rest, known.with_reported())
+            ):
                 raise
             self._settings.progress.on_message(f"skipping an optional tool: {message}")
             return rest
@@ -84,12 +86,13 @@ class Upstream:
     def lock_data(self, release: Release) -> LockData:
         """Return the lock data; missing entries are read from upstream and added to the user's lock file."""
         lock_data = self._settings.shipped.merge(self._settings.lock.read())
-        unlocked = missing_entries(release, lock_data)
-        if unlocked and not self._offline:
-            if self._locked:
+        if missing_entries(release, lock_data) and not self._offline:
+            if self._locked and (unlocked := missing_entries(release, lock_data.with_reported())):
                 raise unlocked_error(unlocked)
             updater = LockUpdater(self._settings, self._registries, self, self._download_files)
             lock_data = updater.over(release, lock_data)
+        if self._offline or self._settings.inspect:
+            lock_data = lock_data.with_reported()
         trusted = self._settings.publishers.trusted_mirrors(release, lock_data, self._settings.mirrors)
         if trusted and not self._locked:
             self._settings.progress.on_warning(provenance.warning(trusted))
@@ -151,7 +154,9 @@ class Upstream:
     def _record_sizes(self, files: Mapping[str, Entry]) -> None:
         """Add sizes to the user's lock file, so that the next run can show its progress."""
         sizes = {
-            url: dataclasses.replace(entry, size=self._settings.cache.path(entry.sha256).stat().st_size)
+            url: Entry(
+                entry.sha256, self._settings.cache.path(entry.sha256).stat().st_size, mirror=entry.mirror
+            )
             for url, entry in files.items()
             if not entry.size
         }
@@ -186,7 +191,7 @@ class LockUpdater:
 
     def over(self, release: Release, lock_data: LockData) -> LockData:
         """Add the release's missing entries; returns the complete lock data."""
-        for update in (self._files, self._images, self._file_members, self._image_members):
+        for update in (self._files, self._images, self._reports, self._file_members, self._image_members):
             added = update(release, lock_data)
             lock_data = lock_data.merge(self._settings.lock.add(added)) if added != LockData() else lock_data
         return lock_data
@@ -244,10 +249,39 @@ class LockUpdater:
         )
         return Entry(manifest.sha256, manifest.size, mirror=mirror)
 
+    def _reports(self, release: Release, lock_data: LockData) -> LockData:
+        """Ask a machine for the members of the archives and images that are not in the cache."""
+        if (inspect := self._settings.inspect) is None:
+            return LockData()
+
+        def ask(name: str) -> LockData:
+            entry = lock_data.files.get(name) or lock_data.images[name][release.arch]
+            files = self._remote_files(name, entry, is_image=name not in lock_data.files)
+            if all(self._settings.cache.has(file.sha256) for file in files):
+                return LockData()
+            found = inspect(name.rpartition("/")[2], Places(files, members=release.members(name)))
+            entry = dataclasses.replace(entry, reported=found)
+            return (
+                LockData({name: entry})
+                if name in lock_data.files
+                else LockData({}, {name: {release.arch: entry}})
+            )
+
+        reports = map_all(ask, missing_entries(release, lock_data.with_reported()))
+        return functools.reduce(LockData.merge, reports.values(), LockData())
+
+    def _remote_files(self, name: str, entry: Entry, *, is_image: bool) -> tuple[RemoteFile, ...]:
+        if is_image:
+            return source.remote_blobs(self._storage, name, read_manifest(self._storage, name, entry).layers)
+        return (RemoteFile(self._storage.urls(name), entry.sha256, entry.size),)
+
+    def _must_read(self, entry: Entry, members: Sequence[str]) -> bool:
+        return _is_incomplete(entry.with_reported() if self._settings.inspect else entry, members)
+
     def _file_members(self, release: Release, lock_data: LockData) -> LockData:
         """Download archives and compute the checksums of the files in them."""
         incomplete = [
-            url for url in release.urls() if _is_incomplete(lock_data.files[url], release.members(url))
+            url for url in release.urls() if self._must_read(lock_data.files[url], release.members(url))
         ]
         self._download_files({url: lock_data.files[url] for url in incomplete})
         return LockData({url: self._with_members(url, release, lock_data.files[url]) for url in incomplete})
@@ -261,7 +295,7 @@ class LockUpdater:
         images: dict[str, dict[str, Entry]] = {}
         for name in release.image_names():
             entry, members = lock_data.images[name][release.arch], release.members(name)
-            if _is_incomplete(entry, members):
+            if self._must_read(entry, members):
                 layers = reversed(read_manifest(self._storage, name, entry).layers)
                 paths = [self._storage.blob(name, layer) for layer in layers]
                 images[name] = {
@@ -322,6 +356,8 @@ class UpstreamSettings:
     progress: ProgressCallbacks = dataclasses.field(default_factory=ProgressCallbacks)
     retries: RetryPolicy = dataclasses.field(default_factory=RetryPolicy)
     publishers: provenance.Publishers = dataclasses.field(default_factory=provenance.Publishers)
+    inspect: Inspect | None = None
+    """With it, a machine's report of an archive's members is accepted, which saves the download."""
 
 
 # Parallel requests.

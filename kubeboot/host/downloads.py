@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import posixpath
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Literal, cast, get_args
 
@@ -13,6 +14,7 @@ from kubeboot.host.commands import sh
 
 DIRECTORY = "/var/lib/kubeboot/fetched"
 """Downloads stay here until they are installed. A reset removes it with the journal's directory."""
+_SHA256 = re.compile("[0-9a-f]{64}")
 _MAX_SIZE = 1 << 30
 """The limit in bytes for a file whose size is unknown."""
 
@@ -39,7 +41,10 @@ class Patience:
 
 @dataclasses.dataclass(frozen=True)
 class Request:
-    """Files for one folder. With `members`, they are archives, and only these members are kept."""
+    """Files for one folder. With `members`, they are archives, and only these members are kept.
+
+    Without a `folder`, nothing is kept, and the checksums and sizes of the members are reported.
+    """
 
     folder: str
     files: tuple[File, ...]
@@ -60,7 +65,9 @@ class Failure:
 
 OnProgress = Callable[[int, int], None]
 """Receives the bytes so far, and the total or 0."""
-Download = Callable[[Request, OnProgress], Failure | None]
+Members = Mapping[str, tuple[str, int]]
+"""The checksum and size of each reported member."""
+Download = Callable[[Request, OnProgress], Failure | Members]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -85,19 +92,18 @@ def path(folder: str, name: str) -> str:
 
 
 _SCRIPT = """\
-folder=$1 layers=$2 seconds=$3 least=$4 members=$5 sum=- before=0
+folder=$1 layers=$2 seconds=$3 least=$4 members=$5 sum=- before=0 keeps=$1
 shift 5
 fail() {
     echo "failed $1 $sum $2"
-    rm -rf -- "$folder"
+    [ -z "$folder" ] || rm -rf -- "$folder"
     exit 0
 }
 has() { command -v "$1" >/dev/null; }
-intact() { # openssl takes a fifth of the time
-    [ -f "$sum" ] || return
-    found=$(openssl dgst -sha256 -r <"$sum" 2>/dev/null || sha256sum <"$sum")
-    [ "${found%% *}" = "$sum" ]
+checksum() { # FILE: openssl takes a fifth of the time
+    found=$(openssl dgst -sha256 -r <"$1" 2>/dev/null || sha256sum <"$1") && echo "${found%% *}"
 }
+intact() { [ -f "$sum" ] && [ "$(checksum "$sum")" = "$sum" ]; }
 get() {
     if has curl; then exec curl -fsSLgv --proto-redir =http,https -- "$url"; fi
     exec wget -S -t 1 $(wget --no-hsts --version >/dev/null 2>&1 && echo --no-hsts) -O - -- "$url"
@@ -139,7 +145,13 @@ unpack() { # in one pass; tar reports an error because only one spelling of each
 has curl || has wget || fail no-client "neither curl nor wget is installed"
 for tool in ${members:+tar gzip}; do has "$tool" || fail machine "$tool is not installed"; done
 umask 077
-find "${folder%/*}" -mindepth 1 -maxdepth 1 -mtime +0 -exec rm -rf -- {} + 2>/dev/null
+if [ "$keeps" ]; then
+    find "${folder%/*}" -mindepth 1 -maxdepth 1 -mtime +0 -exec rm -rf -- {} + 2>/dev/null
+else
+    folder=$(mktemp -d /var/tmp/kubeboot-XXXXXXXX) || fail machine "it cannot write to /var/tmp"
+    trap 'rm -rf -- "$folder"' EXIT
+    trap 'exit 1' HUP INT TERM PIPE
+fi
 until [ "$folder" -ef "/proc/$$/fd/9" ]; do # the process of a lost connection may use it, or remove it
     mkdir -p -- "$folder" && cd "$folder" && exec 9<. && flock 9 || exit
 done
@@ -155,12 +167,13 @@ while [ $# -gt 0 ]; do
 done
 for member in $members; do
     mv -f -- "unpacked/$member" . || fail machine "tar cannot extract $member"
+    [ "$keeps" ] || echo "member $(checksum "${member##*/}") $(stat -c %s "${member##*/}") $member"
 done
 rm -rf unpacked log stalled error
 """
 """FOLDER LAYERS SECONDS BYTES MEMBERS (URL SHA256 MAX_SIZE)...: LAYERS has the blobs that containerd stores.
 
-Prints lines `received BYTES LENGTH`, and at most one line `failed CAUSE SHA256 WHY`.
+Prints lines `received BYTES LENGTH` and `member SHA256 SIZE NAME`, and at most one `failed CAUSE SHA256 WHY`.
 """
 
 
@@ -168,7 +181,8 @@ def command(request: Request) -> Command:
     """Return the command, whose input is `packages.proxy_input`."""
     files = (word for each in request.files for word in (each.url, each.sha256, str(each.size or _MAX_SIZE)))
     limits = (str(request.patience.seconds), str(request.patience.size))
-    arguments = (f"{DIRECTORY}/{request.folder}", containerd.LAYERS, *limits, " ".join(request.members))
+    folder = request.folder and f"{DIRECTORY}/{request.folder}"
+    arguments = (folder, containerd.LAYERS, *limits, " ".join(request.members))
     return Command(sh("download", packages.PROXY_ENVIRONMENT + _SCRIPT, *arguments, *files), deadline=3600.0)
 
 
@@ -180,6 +194,7 @@ class Output:
         self._total = sum(each.size for each in request.files)
         self._on_progress = on_progress
         self._rest = b""
+        self.members: dict[str, tuple[str, int]] = {}
         self.failure: Failure | None = None
 
     def feed(self, data: bytes) -> None:
@@ -189,6 +204,8 @@ class Output:
             match line.decode(errors="replace").split(" ", 3):
                 case ["received", done, length] if done.isdecimal() and length.isdecimal():
                     self._on_progress(int(done), self._total or int(length))
+                case ["member", sha256, size, name] if _SHA256.fullmatch(sha256) and size.isdecimal():
+                    self.members[name] = (sha256, int(size))
                 case ["failed", cause, sha256, why] if cause in get_args(Cause):
                     url = "" if cause == "machine" else self._urls.get(sha256, "")
                     self.failure = Failure(cast(Cause, cause), why.strip().rstrip("."), url)

@@ -63,34 +63,40 @@ def fallback(output: str) -> str:
     return line
 
 
-def test_the_workstation_downloads_for_a_machine_that_cannot(
+def test_a_machine_downloads_everything_and_the_workstation_nothing(
     workstation: Workstation, lab: Lab, sites: StandIns
 ) -> None:
-    sites.limit(lab["cp-1"])  # it finds the sites, but does not trust their CA
+    first = lab["cp-1"]
+    sites.connect(first)
     workstation.manage("cp-1")
     workstation.configure(loadBalancer={"virtualIP": {"address": VirtualIP(lab).address}})
-    output = workstation.run("up").err
-    assert "1 changed" in output and "certificate" in fallback(output)
-    assert VirtualIP(lab).holder() == "cp-1"
-    assert f"https://{VirtualIP(lab).address}:8443" in lab["cp-1"].run("grep", "server:", ADMIN).out
-    assert sites.requests(lab["cp-1"]) == []
-    print(f"the workstation downloads {sites.megabytes(sites.machine):.0f} MB")
-
-
-def test_a_worker_fetches_its_own_files(lab: Lab, workstation: Workstation, sites: StandIns) -> None:
-    worker = lab["worker-1"]
-    sites.connect(worker)
-    workstation.manage("cp-1", worker.name)
-    workstation.configure({"cacheDir": str(workstation.directory / "empty")})
-    before = sites.megabytes(sites.machine)
-    events = map(json.loads, workstation.run("up", "-o", "json").out.splitlines())
+    output = workstation.run("up", "-o", "json").out
+    assert [line for line in output.splitlines() if "from the workstation" in line] == []
+    events = map(json.loads, output.splitlines())
     assert {event["from"] for event in events if event["kind"] == "Transfer"} == {"site"}
-    assert sites.megabytes(sites.machine) - before < 1
-    assert worker.run("ls", "/var/lib/kubeboot/fetched").out.split() == []
+    assert VirtualIP(lab).holder() == "cp-1"
+    assert f"https://{VirtualIP(lab).address}:8443" in first.run("grep", "server:", ADMIN).out
+    assert sites.megabytes(sites.machine) < 2
+    assert first.run("ls", "/var/lib/kubeboot/fetched").out == ""
+    assert "kubeboot-" not in [name[:9] for name in first.run("ls", "/var/tmp").out.split()]
+    asked = sites.requests(first), sites.requests(sites.machine)
+    workstation.run("plan")
+    assert (sites.requests(first), sites.requests(sites.machine)) == asked
+    print(f"the first control plane downloads {sites.megabytes(first):.0f} MB")
+
+
+def test_the_workstation_downloads_for_a_machine_that_cannot(
+    lab: Lab, workstation: Workstation, sites: StandIns
+) -> None:
+    worker = lab["worker-1"]
+    sites.limit(worker)  # it finds the sites, but does not trust their CA
+    workstation.manage("cp-1", worker.name)
+    workstation.configure()
+    assert "certificate" in fallback(workstation.run("up").err)
     kubectl(lab["cp-1"], "wait", "node/worker-1", "--for=condition=Ready", "--timeout=1s")
-    urls = [request.url for request in sites.requests(worker) if request.size]
-    assert all(any(part in url for url in urls) for part in ("/kubelet", "/cni-plugins-", "/blobs/")), urls
-    print(f"a worker fetches {sites.megabytes(worker):.0f} MB")
+    print(f"the workstation downloads {sites.megabytes(sites.machine):.0f} MB for a worker")
+    assert sites.megabytes(sites.machine) < sites.megabytes(lab["cp-1"]) - 50
+    sites.connect(worker)
 
 
 def test_a_tampered_file_is_never_installed(lab: Lab, workstation: Workstation, sites: StandIns) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from kubeboot.artifacts import download, sources
 from kubeboot.artifacts.api import Binary, Catalog, Image, Source
 from kubeboot.artifacts.bundle import Bundle
-from kubeboot.artifacts.source import ReleaseSource
+from kubeboot.artifacts.source import Inspect, ReleaseSource
 from kubeboot.components.runtime import containerd
 from kubeboot.config.node import Role
 from kubeboot.config.spec import ClusterSpec
@@ -59,13 +59,21 @@ def select(
 
 
 def open_source(
-    spec: ClusterSpec, arch: str, emit: Emit, *, dry: bool = False, stored: Catalog | None = None
+    spec: ClusterSpec,
+    arch: str,
+    emit: Emit,
+    *,
+    dry: bool = False,
+    stored: Catalog | None = None,
+    inspect: Inspect | None = None,
 ) -> Bundle | ReleaseSource:
     """Return the source of binaries and images for any machine. `stored` is a catalog of versions to use."""
     progress = download.text_progress(
         lambda text: emit(Notice("info", text)), warn=lambda text: emit(Notice("warning", text))
     )
-    selected = sources.select_source(spec, arch, progress=progress, offline=dry, stored=stored)
+    selected = sources.select_source(
+        spec, arch, progress=progress, offline=dry, stored=stored, inspect=inspect
+    )
     if spec.artifacts.bundle_key_file is not None and not isinstance(selected, Bundle):
         emit(Notice("warning", "a bundle key is configured but no bundle is used, so the key has no effect"))
     missing = sources.missing_images(spec, selected.catalog()) if spec.artifacts.is_offline else ()

@@ -73,7 +73,9 @@ def begin(
     stored = () if is_local else (*inventory.machines, *absent)
     factory = RestoreTasks(
         fleet.spec,
-        ArtifactSources(fleet.spec, runner.emit, dry_run=dry_run, stored_catalogs=saved.catalogs),
+        ArtifactSources(
+            fleet.spec, runner.emit, dry_run=dry_run, stored_catalogs=saved.catalogs, control_plane=first
+        ),
         request.hooks,
         fleet.ignore_preflight,
         cluster_id=cluster_id,

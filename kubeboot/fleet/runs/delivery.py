@@ -14,7 +14,8 @@ from kubeboot.actions.machine import artifact_source
 from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Binary, Catalog, Image, Source
 from kubeboot.artifacts.bundle import Bundle
-from kubeboot.artifacts.source import Published, ReleaseSource
+from kubeboot.artifacts.lock import Entry
+from kubeboot.artifacts.source import Places, Published, ReleaseSource
 from kubeboot.config import addons
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
@@ -22,6 +23,7 @@ from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.runs.machine_downloads import PATIENCE, MachineDownloads
 from kubeboot.fleet.runs.transfers import Transfers
 from kubeboot.host.downloads import Download, Downloadable
+from kubeboot.host.ssh.host import SshHost
 from kubeboot.host.transfer import AssembledOnMachine, FileSlice
 from kubeboot.steps import artifacts
 
@@ -160,6 +162,7 @@ class ArtifactSources:
 
     With `dry_run`, no server is contacted. `stored_catalogs` are the cluster's catalogs by architecture. A
     configured bundle or directory takes precedence over them, unless `prefers_stored` is set.
+    `control_plane` reports the contents of archives; a worker is not trusted with that.
     """
 
     def __init__(
@@ -170,7 +173,9 @@ class ArtifactSources:
         dry_run: bool,
         stored_catalogs: Mapping[str, Catalog] = NO_CATALOGS,
         prefers_stored: bool = False,
+        control_plane: ConnectedMachine | None = None,
     ) -> None:
+        self._control_plane = control_plane
         self._spec = spec
         self._emit = emit
         self._dry_run = dry_run
@@ -208,10 +213,25 @@ class ArtifactSources:
             copy = machine.host.stat(path)
             if copy is not None and copy.size == source.path.stat().st_size:
                 return OnMachineBundle(source, path)
-        transfers = Transfers(machine.name, self._emit, time.monotonic)
-        if self._machines_download:
-            self._downloads.setdefault(machine.name, MachineDownloads(self._spec, transfers))
-        return Delivered(source, transfers, self._downloads.get(machine.name))
+        downloads = self._downloads_of(machine) if self._machines_download else None
+        return Delivered(source, self._transfers(machine), downloads)
+
+    def _transfers(self, machine: ConnectedMachine) -> Transfers:
+        return Transfers(machine.name, self._emit, time.monotonic)
+
+    def _downloads_of(self, machine: ConnectedMachine) -> MachineDownloads:
+        return self._downloads.setdefault(
+            machine.name, MachineDownloads(self._spec, self._transfers(machine))
+        )
+
+    def _inspect(self, name: str, places: Places) -> Mapping[str, Entry]:
+        machine = self._control_plane
+        if machine is None or not isinstance(machine.host, SshHost):
+            return {}
+        try:
+            return self._downloads_of(machine).inspect(name, places, machine.host.download)
+        except errors.Unreachable:  # the machine's own task reconnects, or reports it
+            return {}
 
     def _find_source(self, arch: str) -> Source:
         catalog = self._stored_catalogs.get(arch)
@@ -247,7 +267,10 @@ class ArtifactSources:
         return is_current and all(map(catalog.has_image, addons.images(self._spec)))
 
     def _open_source(self, arch: str, stored: Catalog | None = None) -> Source:
-        source = artifact_source.open_source(self._spec, arch, self._emit, dry=self._dry_run, stored=stored)
+        inspect = self._inspect if self._spec.artifacts.delivery == "auto" else None
+        source = artifact_source.open_source(
+            self._spec, arch, self._emit, dry=self._dry_run, stored=stored, inspect=inspect
+        )
         if self._dry_run or isinstance(source, Bundle):
             return source
         if self._machines_download:

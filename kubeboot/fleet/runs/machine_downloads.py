@@ -11,6 +11,7 @@ from collections.abc import Callable
 
 from kubeboot import errors, timeouts
 from kubeboot.artifacts import http
+from kubeboot.artifacts.lock import Entry
 from kubeboot.artifacts.source import Places, RemoteFile
 from kubeboot.config import derived
 from kubeboot.config.spec import ClusterSpec
@@ -18,7 +19,7 @@ from kubeboot.engine.events import Notice
 from kubeboot.fleet.runs.transfers import Transfers
 from kubeboot.host import downloads
 from kubeboot.host.api import CommandFailed
-from kubeboot.host.downloads import Download, Failure, Patience
+from kubeboot.host.downloads import Download, Failure, Members, Patience
 from kubeboot.host.transfer import DownloadedFile, Part
 
 PATIENCE = {"auto": Patience(5, 250_000), "fetch": Patience(60, 60_000)}
@@ -63,7 +64,7 @@ class MachineDownloads:
             if folder in self._failed_folders:
                 return ()
             if places.member not in self._unpacked.get(folder, ()):
-                if failure := self._download(name, folder, places, download):
+                if isinstance(failure := self._download(name, folder, places, download), Failure):
                     self._fall_back(name, failure)
                     self._failed_folders.add(folder)
                     return ()
@@ -76,7 +77,17 @@ class MachineDownloads:
             for part in places.parts
         )
 
-    def _download(self, name: str, folder: str, places: Places, download: Download) -> Failure | None:
+    def inspect(self, name: str, places: Places, download: Download) -> dict[str, Entry]:
+        """Return the members that the machine finds in verified archives, or none if it cannot get them."""
+        if self._has_stopped or not all(file.urls for file in places.files):
+            return {}
+        found = self._download(name, "", places, download)
+        if isinstance(found, Failure):
+            self._fall_back(name, found)
+            return {}
+        return {member: Entry(*found[member]) for member in places.members if member in found}
+
+    def _download(self, name: str, folder: str, places: Places, download: Download) -> Failure | Members:
         """Try the URLs of each file in order. Return the last failure of a file that has none left."""
         failed: dict[str, Failure] = {}
         while True:
@@ -88,13 +99,13 @@ class MachineDownloads:
             request = downloads.Request(folder, tuple(files), places.members, self._patience, self._proxy)
             try:
                 with self._transfers.track(name, "site") as on_progress:
-                    failure = download(request, on_progress)
+                    result = download(request, on_progress)
             except errors.TimedOut:
-                failure = Failure("silent", "the download took too long", files[0].url)
-            if failure is None or not failure.url:
-                return failure
-            failed[failure.url] = failure
-            self._count(failure)
+                result = Failure("silent", "the download took too long", files[0].url)
+            if not (isinstance(result, Failure) and result.url):
+                return result
+            failed[result.url] = result
+            self._count(result)
 
     def _choose_url(self, file: RemoteFile, failed: dict[str, Failure]) -> str | Failure:
         choices = [failed.get(url) or self._abandoned_sites.get(http.origin(url)) or url for url in file.urls]

@@ -115,7 +115,9 @@ def discover_cluster(
         options = dataclasses.replace(options, spec=_decide_verification(options.spec, found.cluster, runner))
     elif purpose.changes_settings:
         silent_cluster.require_no_paused_upgrade(found.lead, reached.machines, spec.kubernetes_version)
-    artifacts = ArtifactSources(options.spec, runner.emit, dry_run=dry_run, stored_catalogs=options.catalogs)
+    artifacts = ArtifactSources(
+        options.spec, runner.emit, dry_run=dry_run, stored_catalogs=options.catalogs, control_plane=found.lead
+    )
     factory = TaskFactory(options.spec, artifacts, request.hooks, options.ignore_preflight, options.skip)
     factory = dataclasses.replace(
         factory,

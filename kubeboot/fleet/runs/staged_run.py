@@ -141,6 +141,7 @@ def use_version(
         dry_run=dry_run,
         stored_catalogs=stored or run.options.catalogs,
         prefers_stored=bool(stored),
+        control_plane=run.lead,
     )
     run.factory = dataclasses.replace(run.factory, sources=sources, upgrading=run.purpose.changes_version)
     use_spec(run, spec)

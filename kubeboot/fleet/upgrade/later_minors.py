@@ -83,4 +83,4 @@ def read_etcd_version(run: FleetRun, sources: ArtifactSources) -> str:
 def open_sources(run: FleetRun, version: str, *, dry_run: bool) -> ArtifactSources:
     """Return the artifact sources for a later version."""
     spec = feature_gates.drop_obsolete(run.factory.spec, version)
-    return ArtifactSources(spec, run.runner.emit, dry_run=dry_run)
+    return ArtifactSources(spec, run.runner.emit, dry_run=dry_run, control_plane=run.lead)

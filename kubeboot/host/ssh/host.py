@@ -205,9 +205,9 @@ class SshHost(SshView, CommandTarget):
 
         retry_lost(run, lambda lost: repeatable or not lost.command_sent)
 
-    def _download(
+    def download(
         self, request: downloads.Request, on_progress: downloads.OnProgress
-    ) -> downloads.Failure | None:
+    ) -> downloads.Failure | downloads.Members:
         """Download files, on a session of its own, whose output can be read while the command runs."""
         connection, deadlines = self.connection, self.connection.login.deadlines
         command, output, err = downloads.command(request), downloads.Output(request, on_progress), bytearray()
@@ -219,7 +219,7 @@ class SshHost(SshView, CommandTarget):
             stdin = (packages.proxy_input(request.proxy),)
             status = process.run(stdin, command.argv, command.deadline * deadlines.scale, self.name)
         command.verify(Result(status, b"", bytes(err)), self.name)
-        return output.failure
+        return output.failure or output.members
 
     def _keep_locks(self) -> None:
         for held in tuple(self._locks.values()):
@@ -252,7 +252,7 @@ class SshHost(SshView, CommandTarget):
         The checksum is that of the bytes as they are sent; SSH and the file system protect them from there
         on.
         """
-        chunks = downloads.resolve(chunks, self._download)
+        chunks = downloads.resolve(chunks, self.download)
         if isinstance(chunks, AssembledOnMachine):
             return self._execute(scripts.replace(path, sha256, mode, "", transfer.CHECKSUMS_PATH), chunks)
         folder, _, name = path.rpartition("/")
@@ -286,7 +286,7 @@ class SshHost(SshView, CommandTarget):
 
     def import_images(self, chunks: Iterable[bytes], names: tuple[str, ...], pinned: bool = False) -> None:
         """Stream images into containerd; after a lost connection as a file, which can be resumed."""
-        chunks = downloads.resolve(chunks, self._download)
+        chunks = downloads.resolve(chunks, self.download)
         command = containerd.import_images(pinned)
         if not isinstance(chunks, AssembledOnMachine) and self._file_fallback.has(self, names):
             path, partial = upload_paths(names)

@@ -25,11 +25,13 @@ class Uplink:
         self.received += inspect.isgenerator(chunks) and chunks.__name__ == "sending"
         return [self._files.pop(part.path) for part in parts if isinstance(part, DownloadedFile)] or chunks
 
-    def _download(self, request: downloads.Request, _: downloads.OnProgress) -> downloads.Failure | None:
+    def _download(
+        self, request: downloads.Request, _: downloads.OnProgress
+    ) -> downloads.Failure | downloads.Members:
         (file,) = request.files
         self.asked.append(file.url)
         if self.trouble:
             url = "" if self.trouble in ("no-client", "machine") else file.url
             return downloads.Failure(self.trouble, "it is simulated", url)
         self._files[downloads.path(request.folder, file.sha256)] = file.url.split("/", 3)[3].encode()
-        return None
+        return {}

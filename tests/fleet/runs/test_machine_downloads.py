@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import hashlib
 import shutil
 import socket
@@ -15,8 +16,11 @@ from pathlib import Path
 import pytest
 
 from kubeboot.artifacts.mirrors import Mirrors
+from kubeboot.artifacts.source import ReleaseSource
+from kubeboot.artifacts.upstream import Upstream
 from kubeboot.config.existing_cluster import from_data
 from kubeboot.engine.events import Event, Notice
+from kubeboot.errors import KubebootError
 from kubeboot.fleet.runs.delivery import Delivered
 from kubeboot.fleet.runs.machine_downloads import MachineDownloads
 from kubeboot.fleet.runs.transfers import Transfers
@@ -60,6 +64,14 @@ class Scene:
         transfers = Transfers("w-1", self.events.append, time.monotonic)
         spec = from_data({"artifacts": {"delivery": delivery}, **settings})
         return Delivered(self.user.stock(mirrors=mirrors), transfers, MachineDownloads(spec, transfers))
+
+    def inspected(self) -> Delivered:
+        """Return a source that asks the machine for the members of archives."""
+        plain = self.source()
+        assert plain.downloads
+        inspect = functools.partial(plain.downloads.inspect, download=self.machine.download)
+        upstream = Upstream(dataclasses.replace(self.user.ways(), inspect=inspect))
+        return dataclasses.replace(plain, source=ReleaseSource(self.sites.release, upstream))
 
     def install(self, source: Delivered, *names: str) -> None:
         for each in (each for each in self.sites.release.executables if each.name in names):
@@ -201,8 +213,9 @@ def test_a_silent_or_stalled_site_is_abandoned(scene: Scene, sent: int) -> None:
         threading.Thread(target=stall, daemon=True).start()
         file = downloads.File(f"http://127.0.0.1:{server.getsockname()[1]}/kubelet", "0" * 64)
         request = downloads.Request("x", (file,), (), downloads.Patience(2, 250_000), {})
-        failure = scene.machine._download(request, lambda *counts: progress.append(counts))
-    assert failure and (failure.cause, failure.url) == ("silent", file.url)
+        failure = scene.machine.download(request, lambda *counts: progress.append(counts))
+    assert isinstance(failure, downloads.Failure)
+    assert (failure.cause, failure.url) == ("silent", file.url)
     assert progress[-1] == (pytest.approx(sent, abs=8192), 900_000 if sent else 0)
 
 
@@ -227,3 +240,32 @@ def test_a_damaged_cache_is_repaired_before_it_is_sent(scene: Scene) -> None:
         path.write_bytes(b"damaged")
     scene.sites.trouble = tls.Reply(403)
     scene.install(scene.source(), "kubelet", "cni-flannel")
+
+
+def test_the_workstation_needs_no_archive_and_relies_on_reports_only_with_auto(scene: Scene) -> None:
+    catalog = scene.inspected().catalog()
+    assert all(b'"schemaVersion"' in path.read_bytes() for path in scene.cached())
+    assert "members:" not in scene.user.lock.path.read_text()
+    scene.sites.asked.clear()
+    assert scene.user.stock(peek=True).catalog() == scene.inspected().catalog() == catalog
+    assert scene.sites.asked == []
+    assert scene.user.stock(locked=True).catalog() == catalog
+    assert "reported:" not in scene.user.lock.path.read_text()
+
+
+@LONG
+def test_a_false_report_installs_nothing_and_never_becomes_a_locked_checksum(scene: Scene) -> None:
+    true, lock = scene.inspected().catalog().binary("ctr").sha256, scene.user.lock.path
+    lock.write_text(lock.read_text().replace(true, "f" * 64))
+    for scene.sites.trouble in (None, tls.Reply(403)):
+        with pytest.raises(KubebootError, match="sha256"):
+            scene.install(scene.inspected(), "ctr")
+    assert not (scene.folder / "ctr").exists()
+    assert scene.user.stock().catalog().binary("ctr").sha256 == true
+
+
+@LONG
+def test_the_workstation_reads_the_archives_that_the_machine_cannot_get(scene: Scene) -> None:
+    scene.sites.trouble = tls.Reply(200, b"tampered")
+    scene.install(scene.inspected(), "ctr", "cni-flannel")
+    assert len(scene.lines()) == 1 and "reported:" not in scene.user.lock.path.read_text()
