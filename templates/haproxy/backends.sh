@@ -97,6 +97,14 @@ master_pid() {
   done
 }
 
+# Succeeds if the process started after the last change of the configuration. Field 22 is a start time in hundredths of a
+# second, and awk's own stands for the present.
+is_newer() { # PID
+  awk -v changed="$(stat -L -c %.3Z "$config")" -v now="$(date +%s.%N)" '{ started[NR] = $22 }
+    END { exit !(NR == 2 && changed > 0 && (started[2] - started[1] + 2) / 100 < now - changed) }' \
+    "$proc/$1/stat" "$proc/self/stat" 2>/dev/null
+}
+
 # Reloads each configuration once, and sets `sum`. If haproxy is not running, it reads the file when it starts.
 reload() {
   sum=$(cksum <"$config")
@@ -104,6 +112,8 @@ reload() {
   pids=$(master_pid)
   [ -n "$pids" ] || return 0
   for pid in $pids; do
+    # A needless first reload would leave a worker of 14 MiB behind for as long as the kubelet stays connected.
+    if [ ! -e "$state/loaded" ] && is_newer "$pid"; then continue; fi
     ${KUBEBOOT_BACKENDS_KILL:-kill} -USR2 "$pid"
   done
   echo "$sum" >"$state/loaded"

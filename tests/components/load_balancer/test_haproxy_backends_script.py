@@ -225,3 +225,16 @@ def test_kubectl_runs_only_if_the_servers_may_have_to_change(tmp_path: Path) -> 
     assert count(2, 2) == 2, "an edited list is repaired"
     assert (count(1, 3), count(1, 3, after=3600)) == (2, 1), "a missing server expires"
     assert (count(2, 0), count(3, 0)) == (2, 3)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_newer", [False, True])
+def test_a_haproxy_that_started_with_this_config_is_not_reloaded(machine: Machine, is_newer: bool) -> None:
+    time.sleep(1)
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as process:
+        (machine.place / "proc/70/stat").symlink_to(f"/proc/{process.pid}/stat")
+        (machine.place / "proc/self").symlink_to("/proc/self")
+        if not is_newer:
+            machine.config.touch()
+        machine.run()
+    assert machine.signals == ([] if is_newer else ["-USR2 70"])
