@@ -6,7 +6,6 @@ Each commit creates its own cluster on three empty machines, which reach the rel
 from __future__ import annotations
 
 import argparse
-import compileall
 import contextlib
 import dataclasses
 import json
@@ -15,12 +14,13 @@ import signal
 import statistics
 import subprocess
 import sys
+import sysconfig
 import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from lablib import lock
+from lablib import lock, machine_share
 
 from tests.bench import failover_cluster, link, machines
 from tests.bench.machines import BASELINE, CURRENT, Failed, say
@@ -130,11 +130,9 @@ def prepared(tree: Path) -> Iterator[Workstation]:
 
 
 def _install(tree: Path, into: Path, pins: Path) -> Path:
-    """Copy and compile a kubeboot as pip does. Every commit gets the pins that the stand-ins publish."""
-    for directory in ("kubeboot", "templates"):
-        shutil.copytree(tree / directory, into / directory, ignore=shutil.ignore_patterns("__pycache__"))
+    """Install this tree's wheel. Every commit gets the pins that the stand-ins publish."""
+    machine_share.unpack_wheel(into, tree, [machine_share.Python(sysconfig.get_python_version())])
     shutil.copy(pins, into / _LOCK)
-    compileall.compile_dir(into / "kubeboot", quiet=1)
     return into
 
 

@@ -82,7 +82,7 @@ def sample(way: str, rest: float, seconds: float) -> tuple[Cluster, float]:
     with machines.booted(1, f"idle-{way}", tree=tree) as lab:
         control_plane, worker = lab["cp-1"], lab["worker-1"]
         for machine in (control_plane, worker):
-            machines.prepare(machine, tree=tree)
+            machines.prepare(machine, way, tree=tree)
         WAYS.get(way, kubeboot)(control_plane, worker)
         failover_cluster.await_(lambda: unready(control_plane), WITHIN, f"{way}'s cluster")
         time.sleep(rest)

@@ -135,7 +135,7 @@ def made(name: str, lab: dict[str, Machine], bundle: Bundle, tree: Path) -> None
     catalog, cp = bundle.catalog(), lab["cp-1"]
     if name not in ("kubeboot-empty", "scripted"):
         for machine in lab.values():
-            machines.prepare(machine, tree=tree)
+            machines.prepare(machine, name, tree=tree)
     if name.startswith("kubeadm"):
         for machine in lab.values():
             tuned = name == "kubeadm-tuned"

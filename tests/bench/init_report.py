@@ -35,13 +35,13 @@ MILESTONES = {
     "network/pod-cidr": "the controllers work: the node has its range",
     "proxy/daemonset-kube-proxy": "kube-proxy is applied",
     "proxy/ready": "kube-proxy runs",
-    "network/first-pods": "pods may start",
     "dns/answers": "DNS answers the machine",
 }
 """The critical path of init, keyed by the step that completes each part."""
 JOIN_MILESTONES = {
     "kubelet/service": "the kubelet runs",
     "node/registered": "it has registered the Node",
+    "node/pod-cidr": "the Node has its range",
     "node/ready": "flannel runs: the Node is Ready",
 }
 

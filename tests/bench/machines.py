@@ -168,12 +168,13 @@ def network(machine: Machine) -> Path:
     return _process(machine.container) / "ns/net"
 
 
-def prepare(machine: Machine, *version: str, tree: Path = TOP) -> None:
+def prepare(machine: Machine, peer: str = CURRENT, *, version: str = "", tree: Path = TOP) -> None:
     """Set up artifacts, kernel, containerd and images with kubeboot's steps, the same for all contenders.
 
-    `version` is the Kubernetes version, if it is not the newest.
+    `version` is the Kubernetes version for kubeadm, if it is not the newest.
     """
-    machine.run("python3", "-I", "-", *version, stdin=(tree / "tests/bench/prepare.py").read_bytes())
+    arguments = (version or lock.load().kubernetes,) if peer.startswith("kubeadm") else ()
+    machine.run("python3", "-I", "-", *arguments, stdin=(tree / "tests/bench/prepare.py").read_bytes())
     machine.run("sync")
 
 

@@ -1,8 +1,8 @@
 """Prepare a machine for a control plane with kubeboot's own steps. This script runs on the machine.
 
 It installs the artifacts, configures the kernel, starts containerd and imports all images. kubeadm and
-kubeboot both start from exactly this state. An optional argument selects the Kubernetes version of a cluster
-that kubeadm will create.
+kubeboot both start from this state. An optional argument is the Kubernetes version of a cluster that kubeadm
+will create, whose containerd does not get kubeboot's settings for saving memory.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ def main() -> None:
     spec = loader.load(loader.Sources(default=loader.DEFAULT_FILE)).spec
     if sys.argv[1:]:
         spec = spec.model_copy(update={"kubernetes_version": sys.argv[1]})
-    elif facts.hostname.startswith("cp-"):  # otherwise `init` would reconfigure and restart containerd
+    else:  # otherwise `init` and `join` would reconfigure and restart containerd
         spec = new_cluster.with_defaults(spec)
     settings = node_settings.derive(spec, facts, "control_plane")
     source = artifact_source.select(spec, facts.arch, lambda event: None)

@@ -64,7 +64,7 @@ def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     def unpack(target: Path, checkout: Path, pythons: object) -> None:
         shutil.copytree(checkout / "kubeboot", target / "kubeboot")
 
-    monkeypatch.setattr(machine_share, "_unpack_wheel", unpack)
+    monkeypatch.setattr(machine_share, "unpack_wheel", unpack)
     return top
 
 

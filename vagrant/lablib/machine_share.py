@@ -51,7 +51,7 @@ def refresh(share: Path, checkout: Path, pythons: Sequence[Python], bundle: Path
         if not (share / directory.name).exists():
             _link_tree(directory, share / directory.name)
     if not code.exists():
-        _unpack_wheel(code, checkout, pythons)
+        unpack_wheel(code, checkout, pythons)
     names = {version: directory.name for version, directory in installed.items()}
     _write_script(share / "bin" / "kubeboot", code.name, names)
     _drop_old(share, {code.name, *names.values()})
@@ -84,7 +84,7 @@ def _install(argv: Sequence[str]) -> None:
         tools.run([sys.executable, "-m", "pip", "install", "-q", "--disable-pip-version-check", *argv])
 
 
-def _unpack_wheel(target: Path, checkout: Path, pythons: Sequence[Python]) -> None:
+def unpack_wheel(target: Path, checkout: Path, pythons: Sequence[Python]) -> None:
     """Build and unpack kubeboot's wheel.
 
     The wheel is not cached, because a developer builds many and a lab needs only the last two.

@@ -39,7 +39,7 @@ def run_nginx(machine: Machine, control_planes: list[str]) -> None:
 def kubeadm_join(lab: Lab, name: str, command: list[str]) -> None:
     """Install kubeadm and kubeboot's images on a machine, and join it with the token of this command."""
     machine = machines.of(lab.name)[name]
-    machines.prepare(machine)
+    machines.prepare(machine, "kubeadm")
     peers.place_kubeadm(machine, Bundle(build.bundle_path()).catalog(), tuned=False)
     flags = b"KUBELET_EXTRA_ARGS=--fail-cgroupv1=false --resolv-conf=/etc/bench-resolv.conf"
     flags += b" --config-dir=/var/lib/kubelet/config.yaml.d\n"  # It has the lab's eviction thresholds.

@@ -113,7 +113,7 @@ def make(
     first, *others = (name for name in found if name.startswith("cp-"))
     catalog, cp = read_catalog(version), found[first]
     with ThreadPoolExecutor(2) as pool:
-        list(pool.map(lambda machine: prepare(machine, catalog), found.values()))
+        list(pool.map(lambda machine: prepare(machine, "kubeadm", version=catalog), found.values()))
     before_init()
     own: dict[str, Any] = {"proxy": {"disabled": False}}
     own |= {"controlPlaneEndpoint": f"{cp.address}:6443"} if others else {}
