@@ -7,11 +7,15 @@ from __future__ import annotations
 
 import contextlib
 import threading
+import time
 from collections.abc import Callable, Hashable, Iterator
 from concurrent.futures import Future
 from typing import Any, TypeVar
 
 T = TypeVar("T")
+
+_GRACE = 1.0
+"""Seconds to wait for reads that were started ahead, and that nobody has needed."""
 
 
 class Scope:
@@ -22,6 +26,7 @@ class Scope:
     def __init__(self, *, is_thorough: bool = False) -> None:
         self.is_thorough = is_thorough
         self._reads: dict[Hashable, Future[Any]] = {}
+        self.started: list[threading.Event] = []
 
     def find(self, key: Hashable) -> Any:  # noqa: ANN401 - whatever was read
         """Return the result of a read that has succeeded, or else None."""
@@ -56,7 +61,10 @@ def scope(*, is_thorough: bool = False) -> Iterator[None]:
     try:
         yield
     finally:
-        Scope.current = outer
+        try:
+            finish_reads()
+        finally:
+            Scope.current = outer
 
 
 def is_active() -> bool:
@@ -83,11 +91,21 @@ def ahead(*reads: Callable[[], object]) -> None:
     That code also reports their errors, because it repeats a read that has failed.
     """
     current = Scope.current
+    if current is None:
+        return
 
-    def run(read: Callable[[], object]) -> None:
-        if Scope.current is current:
-            with contextlib.suppress(Exception):
-                read()
+    def run(read: Callable[[], object], finished: threading.Event) -> None:
+        with contextlib.suppress(Exception):
+            read()
+        finished.set()
 
-    for read in reads if current else ():
-        threading.Thread(target=run, args=(read,), name="ahead", daemon=True).start()
+    for read in reads:
+        current.started.append(finished := threading.Event())
+        threading.Thread(target=run, args=(read, finished), name="ahead", daemon=True).start()
+
+
+def finish_reads() -> None:
+    """Wait briefly for the reads of `ahead`, which would otherwise reopen a client that is closed next."""
+    end = time.monotonic() + _GRACE
+    for finished in Scope.current.started if Scope.current else ():
+        finished.wait(max(end - time.monotonic(), 0.0))

@@ -178,9 +178,9 @@ class Selection:
         return inventory, prompter
 
     def _through_control_plane(self, inventory: Inventory) -> Remote:
+        over_ssh = self._verified(inventory, "" if self._kind is Kind.FROM else self.spec.cluster_name)
         from kubeboot.fleet.access import admin_api
 
-        over_ssh = self._verified(inventory, "" if self._kind is Kind.FROM else self.spec.cluster_name)
         machine, api = self._ctx.with_resource(admin_api.connected(*over_ssh))
         self._runtime.say(f"using the control plane {machine.name} over SSH")
         return Remote(api, machine.view() if read_only.is_active() else machine.host, over_ssh)

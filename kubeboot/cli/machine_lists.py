@@ -32,6 +32,7 @@ class MachineLists:
 
     @functools.cached_property
     def prompter(self) -> LoginPrompter:
+        preloading.import_paramiko()
         return logins.create_prompter(self._ctx)
 
     def use_logins(self, inventory: Inventory, cluster: str) -> LoginPrompter:

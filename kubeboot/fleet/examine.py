@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from typing import TypeVar
 
-from kubeboot import errors, log
+from kubeboot import errors, log, read_only
 from kubeboot.actions.doctor import examination
 from kubeboot.actions.doctor.causes import NeverCause
 from kubeboot.actions.doctor.context import RERUN_COMMANDS, MachineAccess
@@ -93,6 +93,7 @@ def _read_cluster(
         _, api = admin_api.choose(connector.connect_all(control_planes).machines)
         with contextlib.closing(api):
             read_ahead.start(api)
+            read_only.finish_reads()
             return record.read_record(api).catalogs, api.list("v1", "Node", keep=cluster.without_images)
     except errors.Occupied:
         raise

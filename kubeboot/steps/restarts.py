@@ -13,6 +13,7 @@ from kubeboot import errors, render
 from kubeboot.engine.journal import STATE_DIR
 from kubeboot.engine.step import View
 from kubeboot.engine.values import Values
+from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiUnavailable, Object
 from kubeboot.steps import pod_logs
@@ -55,6 +56,7 @@ def start_time(host: HostView, unit: str) -> float | None:
 
 def process_start_time(host: HostView, pid: int) -> float | None:
     """Return when a process started, with the same conventions as `start_time`."""
+    batch_reads.prefetch(host, lambda: host.read("/proc/stat"), lambda: host.read(f"/proc/{pid}/stat"))
     boot = _BOOT_TIME.search(host.read("/proc/stat") or b"")
     if boot is None:
         return None

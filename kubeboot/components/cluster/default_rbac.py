@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import functools
 import signal
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from kubeboot.components.control_plane import static_pod
 from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, StepRef, Target, View
@@ -60,10 +60,11 @@ DEFAULTS: Mapping[str, tuple[str, ...]] = {
 
 def find_missing(api: ApiView) -> tuple[str, ...]:
     """Return the deleted defaults. A cluster that has none at all does not use the RBAC authorizer."""
-    lists = (
-        functools.partial(api.list, rbac.API_VERSION, kind, labels=LABEL, keep=_full_name)
-        for kind in DEFAULTS
-    )
+
+    def names_of(kind: str) -> Sequence[str]:
+        return api.list(rbac.API_VERSION, kind, labels=LABEL, keep=_full_name)
+
+    lists = (functools.partial(names_of, kind) for kind in DEFAULTS)
     labelled = dict(zip(DEFAULTS, batch_reads.read_together(lists), strict=True))
     if not any(labelled.values()):
         return ()

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import time
 from collections.abc import Callable, Iterable
 
-from kubeboot import errors
+from kubeboot import errors, read_only
 from kubeboot.components.etcd import local_member
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
 from kubeboot.engine.step import Blocked, Check, Drift, Later, Ok, Step, Target, View
@@ -286,7 +287,10 @@ class LearnerStarted:
     sentence: str = "etcd to run on this machine as a learner"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        member = _own_member_or_problem(view, self.node, self.address)
+        find_member = functools.partial(_own_member_or_problem, view, self.node, self.address)
+        if read_only.is_active():
+            batch_reads.prefetch(view.host, find_member, lambda: quorum_read_problem(view, self.address))
+        member = find_member()
         if isinstance(member, str):
             return member
         if not member.name:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import re
 from collections.abc import Mapping, Sequence
 
@@ -17,7 +18,7 @@ from kubeboot.config.node import AUTOMATIC_RESOLV_CONFS, NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.host import pod_logs
+from kubeboot.host import batch_reads, pod_logs
 from kubeboot.host.api import HostView
 from kubeboot.host.model import is_reachable_by_pods
 from kubeboot.kube.clients import client
@@ -54,13 +55,14 @@ def read_copies(host: HostView) -> Mapping[str, tuple[str, ...]]:
     """Return the name servers of each CoreDNS pod on the machine, by the pod's name."""
     pods = (pod for pod in pod_logs.list_pods(host) if pod.namespace == coredns.NAMESPACE)
     names = {pod.uid: pod.name for pod in pods if _POD_NAME.fullmatch(pod.name)}
-    return {
-        name: servers
+    reads = [
+        (name, functools.partial(read_servers, host, f"/proc/{process.pid}/root/etc/resolv.conf"))
         for process in (host.processes() if names else ())
         for uid, name in names.items()
         if process.name in _PROGRAMS and uid in process.cgroup.replace("_", "-")
-        if (servers := read_servers(host, f"/proc/{process.pid}/root/etc/resolv.conf"))
-    }
+    ]
+    batch_reads.prefetch(host, *(read for _, read in reads))
+    return {name: servers for name, read in reads if (servers := read())}
 
 
 def _as_kubelet(host: HostView) -> contextlib.closing[client.Client]:

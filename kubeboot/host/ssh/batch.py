@@ -14,6 +14,7 @@ from kubeboot import read_only
 from kubeboot.host import batch_reads
 from kubeboot.host.api import NotFetchedYet
 from kubeboot.host.command import Query, Result
+from kubeboot.host.model import Process
 from kubeboot.host.ssh import many
 from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.host import SshView
@@ -31,6 +32,7 @@ class BatchView(SshView):
     def __init__(self, connection: Connection) -> None:
         super().__init__(connection)
         self._known: dict[tuple[Key, bytes], Result] = {}
+        self._processes: tuple[Process, ...] = ()
         self.pending: dict[Key, Query[Any]] = {}
         """The commands that the next `fetch` runs."""
 
@@ -51,6 +53,11 @@ class BatchView(SshView):
         """Return what another view of a read-only command has read."""
         scope = read_only.Scope.current
         return (scope.find((self.connection, argv)) or self._copied(argv)) if scope else None
+
+    def processes(self) -> tuple[Process, ...]:
+        """Parsed once, because many checks ask for this long list in each of their passes."""
+        self._processes = self._processes or super().processes()
+        return self._processes
 
     def fetch(self) -> None:
         """Run the wanted commands, as many as fit on one command line."""

@@ -24,6 +24,8 @@ Answer = tuple[int, list[tuple[bytes, bytes]], bytes]
 
 PATIENCE = 2.0
 """Seconds that a request waits behind others, which a slow webhook or a hanging etcd may hold up."""
+_SECONDS_PER_REQUEST = 0.05
+"""Added for each request in the queue, because the server handles them in turn."""
 _CHUNK = 1 << 16
 
 
@@ -129,7 +131,7 @@ class Pipeline:
         self._connect, self._connect_timeout = connect, connect_timeout
         self._sending = threading.Lock()
         self._stream: Stream | None = None
-        self._last: threading.Event | None = None
+        self._queue: list[threading.Event] = []
         self._is_abandoned = False
 
     def exchange(self, request: bytes, limits: AnswerLimits) -> Answer:
@@ -138,9 +140,10 @@ class Pipeline:
         try:
             with self._sending:
                 stream = self._guarded(self._open)
-                before, self._last = self._last, finished
+                before = [each for each in self._queue if not each.is_set()]
+                self._queue = [*before, finished]
                 self._guarded(lambda: _or_hand_back(lambda: stream.send(request)))
-            if before is not None and not before.wait(PATIENCE):
+            if before and not before[-1].wait(PATIENCE + len(before) * _SECONDS_PER_REQUEST):
                 self._is_abandoned = True
             return self._guarded(lambda: _or_hand_back(lambda: self._receive(stream, limits)))
         finally:
