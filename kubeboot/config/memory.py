@@ -1,4 +1,4 @@
-"""The Go runtime settings of `saveMemory`, which reduce the memory that a machine needs."""
+"""The environment variables of `saveMemory`, which reduce the memory that a machine needs."""
 
 from __future__ import annotations
 
@@ -28,3 +28,8 @@ def node_variables(spec: ClusterSpec) -> Variables:
 def service_variables(spec: ClusterSpec, role: str) -> Variables:
     """Return the environment of a machine's kubelet and containerd."""
     return {"control_plane": variables(spec), "worker": node_variables(spec)}.get(role, ())
+
+
+def haproxy_variables(spec: ClusterSpec) -> Variables:
+    """Return the environment of a Node's haproxy. Builds with jemalloc, like Debian's, avoid huge pages."""
+    return (("MALLOC_CONF", "thp:never"),) if node_variables(spec) else ()

@@ -66,6 +66,7 @@ def test_all_heaps_are_smaller_only_with_both_settings(saves: bool | None, tunes
     programs |= {role: memory.service_variables(spec, role) for role in (*roles, "load_balancer")}
     expected = {*CONTROL_PLANE, *NETWORK, *roles} if tunes else {"kube-apiserver"}
     assert {name for name, each in programs.items() if "GOGC" in str(each)} == (expected if saves else set())
+    assert ("thp:never" in str(programs["haproxy"])) == bool(saves and tunes)
 
 
 @pytest.mark.sim

@@ -12,7 +12,7 @@ from kubeboot.artifacts.api import Catalog
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.control_plane.static_pod import PKI, EnsureStaticPod, Probe, StaticPod, Volume
 from kubeboot.components.load_balancer import haproxy_machine
-from kubeboot.config import endpoint
+from kubeboot.config import endpoint, memory
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
@@ -470,6 +470,7 @@ def pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticPod:
             Volume("run", "", RUN_DIR, read_only=False),
         ),
         requests=(("cpu", "25m"), ("memory", "32Mi")),
+        variables=memory.haproxy_variables(spec) if node.is_node else (),
         inputs=(CA,),
         annotations=_annotations(config(spec, node)),
         probe_host=loopback(node.address),
