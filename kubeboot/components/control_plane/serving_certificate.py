@@ -42,9 +42,10 @@ def as_in(manifest: bytes | None, pod: StaticPod) -> StaticPod:
 
 
 def is_unused(step_id: str, host: HostView) -> bool:
-    """Return whether the step issues a serving certificate that its component's manifest does not use."""
-    name = _STEPS.get(step_id)
-    return name is not None and _flag(name).encode() not in (host.read(f"{MANIFEST_DIR}/{name}.yaml") or b"")
+    """Return whether the step issues a serving certificate that an intact manifest does not use."""
+    name = _STEPS.get(step_id, "")
+    container = static_pod.read_container(host.read(f"{MANIFEST_DIR}/{name}.yaml")) if name else {}
+    return bool(container) and _flag(name) not in container["command"]
 
 
 def _flag(name: str) -> str:
