@@ -54,8 +54,13 @@ def shorten(plan: Plan, host: HostView) -> Plan:
     background = _background_waits(plan)
     plan = _enable_together(plan, host.listdir(units.UNIT_DIRECTORY))
     steps = _start_kubelet_first(plan) if plan.command == "init" else plan.steps
-    polled = (dataclasses.replace(s, is_urgent=False) if s.id in background else s for s in steps)
-    return dataclasses.replace(plan, steps=tuple(polled))
+    return dataclasses.replace(plan, steps=tuple(_give_way(step, background) for step in steps))
+
+
+def _give_way(step: Step, background: Collection[str]) -> Step:
+    if step.id == "crictl/binary":  # It is needed as soon as a pod can fail, but no sooner.
+        return dataclasses.replace(step, after=step.after | {KUBELET})
+    return dataclasses.replace(step, is_urgent=False) if step.id in background else step
 
 
 def _enable_together(plan: Plan, existing: Collection[str]) -> Plan:

@@ -109,9 +109,10 @@ def last_error(log: str) -> str:
 
 def stale_status_reason(host: HostView, node: Object) -> str | None:
     """Return why a Node's status is not from the kubelet that is running now; None if it is."""
-    if host.unit(KUBELET_UNIT).active != "active":
+    kubelet = host.unit(KUBELET_UNIT)
+    if kubelet.active != "active":
         return "its kubelet is not running"
-    if _reported_before(node, start_time(host, KUBELET_UNIT)):
+    if _reported_before(node, process_start_time(host, kubelet.pid)):
         return "it has not reported since its kubelet was started"
     return None
 
