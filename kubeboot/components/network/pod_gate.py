@@ -62,7 +62,7 @@ class NodeReadyWithTunnel(waits.NodeReady):
     """The Node is Ready, and not only because of the gate's files."""
 
     def check_node(self, node: Object, view: View) -> str | None:
-        if reason := super().check_node(node, view):
-            return reason
         stat = view.host.stat(cni_config.SUBNET_FILE)
-        return "flannel has not created its tunnel yet" if stat and stat.kind == "link" else None
+        if stat and stat.kind == "link" and waits.is_ready(node):
+            return "flannel has not created its tunnel yet"
+        return super().check_node(node, view)  # This comes last, because it runs systemctl.
