@@ -19,10 +19,10 @@ SMALL = "cp-1 w-1"
 MORE_WORKERS = "cp-1 w-1 w-2 w-3 w-4"
 COMMANDS = {
     "status": (14, "kube-apiserver-cp-1"),
-    "plan": (22, "nothing would change"),
-    "doctor": (36, "examined over SSH: cp-1"),
+    "plan": (19, "nothing would change"),
+    "doctor": (35, "examined over SSH: cp-1"),
     "verify": (46, "removing the namespace"),
-    "upgrade plan": (30, "nothing to do"),
+    "upgrade plan": (26, "nothing to do"),
     "token list": (12, "using the control plane"),
     "addon list": (12, "metrics"),
     "access list": (14, "no personal kubeconfigs"),

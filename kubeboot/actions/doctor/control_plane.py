@@ -178,8 +178,10 @@ def encryption(context: DoctorContext) -> Iterable[Finding]:
         with contextlib.suppress(errors.KubebootError), contextlib.closing(connect_member(context)) as local:
             yield from unencrypted_secrets(local, f"{external_etcd.prefix(context.spec)}secrets/")
     admin = context.host.read(ADMIN_CONF)
-    for address, port in haproxy.read_api_servers(context.host) if admin else ():
-        yield from _unreadable_secrets(context, admin or b"", addresses.join(address, port))
+    servers = [addresses.join(*server) for server in haproxy.read_api_servers(context.host)] if admin else []
+    with ThreadPoolExecutor(8, thread_name_prefix="api") as pool:
+        results = pool.map(lambda server: tuple(_unreadable_secrets(context, admin or b"", server)), servers)
+    yield from (finding for findings in results for finding in findings)
 
 
 def unencrypted_secrets(local: MemberClient, directory: str) -> Iterable[Finding]:
