@@ -19,7 +19,7 @@ SMALL = "cp-1 w-1"
 MORE_WORKERS = "cp-1 w-1 w-2 w-3 w-4"
 COMMANDS = {
     "status": (14, "kube-apiserver-cp-1"),
-    "plan": (19, "nothing would change"),
+    "plan": (19, "cp-1  unchanged"),
     "doctor": (35, "examined over SSH: cp-1"),
     "verify": (46, "removing the namespace"),
     "upgrade plan": (26, "nothing to do"),
