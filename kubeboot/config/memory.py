@@ -10,6 +10,7 @@ NO_HUGE_PAGES = ("GODEBUG", "disablethp=1")
 """Where transparent huge pages are always on, Linux backs each sparsely used 2 MiB of a heap completely."""
 _SMALLER_HEAP = ("GOGC", "50")
 """The heap grows by half between two garbage collections, instead of doubling."""
+ALL = (NO_HUGE_PAGES, _SMALLER_HEAP)
 
 
 def variables(spec: ClusterSpec, program: str = "") -> Variables:
@@ -17,7 +18,7 @@ def variables(spec: ClusterSpec, program: str = "") -> Variables:
     if not spec.save_memory:
         return ()
     is_smaller = spec.tune_for_idle or program == "kube-apiserver"
-    return (NO_HUGE_PAGES, _SMALLER_HEAP) if is_smaller else (NO_HUGE_PAGES,)
+    return ALL if is_smaller else (NO_HUGE_PAGES,)
 
 
 def node_variables(spec: ClusterSpec) -> Variables:

@@ -16,6 +16,7 @@ from typing import Any
 from kubeboot import render
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.etcd.learner import quorum_read_problem
+from kubeboot.config import memory
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
@@ -32,10 +33,11 @@ _IDLE = ("inactive", "failed")
 _LOG_LINES = 8
 _SUPPORTED_FIELDS = frozenset(
     {"name", "image", "imagePullPolicy", "command", "ports", "livenessProbe", "readinessProbe",
-     "startupProbe", "resources", "securityContext", "volumeMounts"}
+     "startupProbe", "resources", "securityContext", "volumeMounts", "env"}
 )  # fmt: skip
-"""The container fields that work without a kubelet or do not matter to etcd. `env` is excluded, because
-variables may be secret and other users can read a command line."""
+"""The container fields that work without a kubelet or do not matter to etcd."""
+_DISPENSABLE_VARIABLES = tuple({"name": name, "value": value} for name, value in memory.ALL)
+"""The copy runs without variables, because they may be secret and other users can read a command line."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -108,6 +110,7 @@ def _is_supported(spec: Mapping[str, Any]) -> bool:
         len(spec["containers"]) == 1
         and spec.keys().isdisjoint({"initContainers"})
         and spec["containers"][0].keys() <= _SUPPORTED_FIELDS
+        and all(each in _DISPENSABLE_VARIABLES for each in spec["containers"][0].get("env") or ())
         and all("hostPath" in volume for volume in spec.get("volumes") or ())
         and not any("runAsUser" in context for context in contexts)
     )

@@ -147,6 +147,12 @@ def test_the_copy_is_skipped_in_cases_that_are_left_to_the_kubelet(which: str) -
     assert look(host) is None
 
 
+def test_the_variables_that_save_memory_do_not_prevent_the_copy() -> None:
+    host = a_machine()
+    wants({"env": [{"name": "GODEBUG", "value": "disablethp=1"}, {"name": "GOGC", "value": "50"}]}, {})(host)
+    assert isinstance(COPY.check(on(host).view, Values()), Drift)
+
+
 def test_a_dry_run_reports_the_copy_before_the_manifest_exists() -> None:
     assert isinstance(COPY.check(on(FakeHost("cp-2")).view, Values()), Drift)
 
