@@ -62,6 +62,14 @@ def for_first_machine(plan: Plan, spec: ClusterSpec, node: NodeSettings) -> Plan
         requires=frozenset({"trees/", cluster_description.STEP_ID}),
         pod_range=pod_range,
     )
+    # The controller manager skips a range that it fails to store. This step then resets the pod network.
+    confirmed = dataclasses.replace(
+        next(step for step in plan.steps if step.id == "node/registered"),
+        id="node/first-range",
+        title=f"Check that {node.name} has the pod range {pod_range}",
+        requires=frozenset({"network/pod-cidr", "node/mark"}),
+    )
+    plan = _insert(plan, "node/ready", (confirmed,), {"node/ready": {confirmed.id}})
     order: Mapping[str, Collection[str]] = {
         opened.id: _FILE_CHECKS,
         step_order.KUBELET: {opened.id},

@@ -6,6 +6,7 @@ import functools
 
 import pytest
 
+from tests.fakes.datacentre import controllers
 from tests.fakes.datacentre.centre import KILLED, DataCentre, Result
 from tests.variants import long
 
@@ -69,6 +70,13 @@ def test_a_failed_init_removes_the_table_and_may_be_repeated_with_another_mask_s
     again = centre.run(f"init --config {config}", on="cp-1").require_success()
     assert position(again, "remove", SUBNET_FILE) < position(again, "write", "kube-controller-manager.yaml")
     assert b"=10.244.0.1/24" in centre["cp-1"].content(SUBNET_FILE)
+
+
+def test_the_network_is_reset_if_the_node_gets_another_range(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(controllers, "_free_range", lambda store, network: "10.244.1.0/24")
+    centre = DataCentre()
+    assert position(centre.run("init", on="cp-1").require_success(), "remove", SUBNET_FILE)
+    assert centre["cp-1"].link_table["cni0"].addresses == ("10.244.1.1/24",)
 
 
 def test_only_the_first_join_opens_the_gate() -> None:
