@@ -17,13 +17,13 @@ def variables(spec: ClusterSpec, program: str = "") -> Variables:
     """Return a control plane program's environment."""
     if not spec.save_memory:
         return ()
-    is_smaller = spec.tune_for_idle or program == "kube-apiserver"
+    is_smaller = spec.tune_resources or program == "kube-apiserver"
     return ALL if is_smaller else (NO_HUGE_PAGES,)
 
 
 def node_variables(spec: ClusterSpec) -> Variables:
     """Return the environment of the network's pods, and of a worker's kubelet and containerd."""
-    return variables(spec) if spec.tune_for_idle else ()
+    return variables(spec) if spec.tune_resources else ()
 
 
 def service_variables(spec: ClusterSpec, role: str) -> Variables:

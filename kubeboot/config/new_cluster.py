@@ -16,7 +16,7 @@ from kubeboot.config.spec import ClusterSpec
 DEFAULTS: Mapping[str, object] = {
     "ClusterSpec.profile": NEW_CLUSTER_PROFILE,
     "ClusterSpec.saveMemory": True,
-    "ClusterSpec.tuneForIdle": True,
+    "ClusterSpec.tuneResources": True,
     "Networking.restrictPorts": True,
     "Artifacts.delivery": "auto",
     "ApiServer.encryptSecrets": True,
@@ -52,7 +52,7 @@ def with_defaults(spec: ClusterSpec, skipped: Collection[str] = ()) -> ClusterSp
     }
     if "delivery" not in spec.artifacts.model_fields_set and not spec.artifacts.is_offline:
         updates["artifacts"] = spec.artifacts.model_copy(update={"delivery": "auto"})
-    for name in ("save_memory", "tune_for_idle"):
+    for name in ("save_memory", "tune_resources"):
         if getattr(spec, name) is None and profile != "kubeadm":
             spec = spec.model_copy(update={name: True})
     return spec.model_copy(update=updates)

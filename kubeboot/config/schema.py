@@ -112,8 +112,8 @@ DESCRIPTIONS: Mapping[str, str] = {
     "some workloads, and `kubeadm` uses kubeadm's settings; an existing cluster keeps its profile",
     "ClusterSpec.saveMemory": "run control planes with smaller heaps; disabled with `profile: kubeadm`",
     "ClusterSpec.openFirewall": "allow the cluster's traffic in the machines' firewalls",
-    "ClusterSpec.tuneForIdle": "probe static pods less often, and apply `saveMemory` to all Nodes; "
-    "disabled with `profile: kubeadm`",
+    "ClusterSpec.tuneResources": "fewer probes, a CPU request for kube-proxy, and `saveMemory` on all "
+    "Nodes; disabled with `profile: kubeadm`",
     "ClusterSpec.single": "create a single-machine cluster, whose control plane has no taint",
     "ClusterSpec.networking": "address ranges, the DNS domain, and the pod network",
     "ClusterSpec.apiServer": "kube-apiserver",

@@ -467,7 +467,7 @@ class ClusterSpec(Model):
     single: bool = False
     open_firewall: bool = False
     save_memory: bool | None = None
-    tune_for_idle: bool | None = None
+    tune_resources: bool | None = None
     networking: Networking = Networking()
     api_server: ApiServer = ApiServer()
     controller_manager: Component = Component()

@@ -93,7 +93,10 @@ def without_former_range(plan: Plan, node: NodeSettings) -> Plan:
 
 
 def for_new_worker(plan: Plan, spec: ClusterSpec, node: NodeSettings) -> Plan:
-    """Let the Node become Ready while flannel starts. Its pods wait at the gate of `pod_gate`."""
+    """Let the Node become Ready while flannel starts. Its pods wait at the gate of `pod_gate`.
+
+    As on any Node, they do not wait for kube-proxy.
+    """
     if not _is_standard(plan, spec, node) or node.has_selinux:
         return plan
     assigned = waits.Await(
@@ -106,7 +109,9 @@ def for_new_worker(plan: Plan, spec: ClusterSpec, node: NodeSettings) -> Plan:
     gate = dataclasses.replace(
         flannel.open_step(pod_gate.OpenBehindGate, spec, node),
         requires=frozenset({assigned.id}) | (_BEFORE_PODS & step_order.ids(plan.steps)),
-        tables=tuple(packet_rules.tables(spec).values()),
+        tables=tuple(
+            table for program, table in packet_rules.tables(spec).items() if program != "kube-proxy"
+        ),
     )
     return _insert(plan, "node/ready", (assigned, gate), {"node/ready": {gate.id}})
 

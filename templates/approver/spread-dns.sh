@@ -22,7 +22,7 @@ has_other_node() { # NODE
     awk -v own="$1" '$1 != own && $2 == "True" && NF == 2 { found = 1 } END { exit !found }'
 }
 
-sleep "${KUBEBOOT_APPROVER_DNS_DELAY:-5}" # The new kubelet has not started yet, so its Node cannot be Ready.
+sleep "${KUBEBOOT_APPROVER_DNS_DELAY:-10}" # The new Node's kubelet and pod network have yet to start.
 exec 9>"$work/spread-dns"
 flock -w 600 9 || exit 0
 crowded=$(crowded_pod) || exit 0

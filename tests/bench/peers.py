@@ -99,7 +99,13 @@ def kube_proxy(catalog: Catalog, server: str, mode: str = "nftables") -> str:
     template = "kube-proxy/objects.yaml.j2"
     uses_iptables = mode == "iptables"
     return render.template(
-        template, image=image, files=files, inputs="", node_kubeconfig="", uses_iptables=uses_iptables
+        template,
+        image=image,
+        files=files,
+        inputs="",
+        node_kubeconfig="",
+        uses_iptables=uses_iptables,
+        shares_request=False,
     )
 
 

@@ -65,7 +65,7 @@ VALUES: Mapping[str, Any] = {
     "single": True,
     "openFirewall": True,
     "saveMemory": False,
-    "tuneForIdle": False,
+    "tuneResources": False,
     "apiServer.certSANs": ["api.example.org"],
     "apiServer.verifyKubelets": False,
     "loadBalancer.virtualIP": {"address": "192.0.2.100"},

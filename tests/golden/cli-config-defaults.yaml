@@ -6,7 +6,7 @@ profile: default
 single: false
 openFirewall: false
 saveMemory: true
-tuneForIdle: true
+tuneResources: true
 networking:
   podNetwork: flannel
   kubeProxy: true

@@ -114,7 +114,7 @@ def test_a_worker_is_protected_before_it_opens_its_network() -> None:
     plan = early_network.for_new_worker(JOIN.steps, SPEC, WORKER)
     assert {"packet-rules/service", "node/cni-enabled"} <= earlier(plan, OPEN)
     gate: Any = next(step for step in plan.steps if step.id == OPEN)
-    assert set(gate.tables) == {"kube-proxy", "flannel-ipv4", "kube-network-policies"}
+    assert set(gate.tables) == {"flannel-ipv4", "kube-network-policies"}
 
 
 @pytest.mark.slow

@@ -101,7 +101,7 @@ def _spec_from_manifests(host: HostView) -> ClusterSpec | None:
         "clusterName": controller_manager.get("cluster-name"),
         "profile": _profile(api_server),
         "saveMemory": memory.NO_HUGE_PAGES[1].encode() in (manifests["kube-apiserver"] or b"") or None,
-        "tuneForIdle": static_pod.has_idle_probes(manifests["kube-scheduler"]) or None,
+        "tuneResources": static_pod.has_idle_probes(manifests["kube-scheduler"]) or None,
         "networking": {
             "podNetwork": None if has_ranges else "none",
             "encryption": "wireguard" if host.stat(wireguard.UNIT_FILE) else None,

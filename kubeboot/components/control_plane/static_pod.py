@@ -29,7 +29,7 @@ RUNS = ConfiguredUnit("kubelet.service")
 STARTUP = 240
 """Seconds that a process may need to start, before --timeout-scale."""
 IDLE_READINESS = 5
-"""Seconds between readiness probes with `tuneForIdle`. A new kubelet delays the first probe by up to one
+"""Seconds between readiness probes with `tuneResources`. A new kubelet delays the first probe by up to one
 period, so it must be shorter than the start of an API server."""
 _STAY_READY = ("kube-scheduler", "haproxy")
 """Once these are ready, a readiness probe tests nothing that their liveness probe does not."""
@@ -203,7 +203,7 @@ def build_probes(live: str, ready: str | None, start: str) -> tuple[Probe, ...]:
 
 
 def with_idle_probes(pod: StaticPod, spec: ClusterSpec) -> StaticPod:
-    """Return the pod with fewer probes if `tuneForIdle` is set.
+    """Return the pod with fewer probes if `tuneResources` is set.
 
     A start is still noticed within a second, because the kubelet tests readiness as soon as the startup probe
     passes. Failover does not depend on these probes: haproxy checks the API servers itself.
@@ -211,7 +211,7 @@ def with_idle_probes(pod: StaticPod, spec: ClusterSpec) -> StaticPod:
     """
     probes = {probe.kind: probe for probe in pod.probes}
     is_patched = any("Probe" in each.patch for each in user_patches.for_target(spec, pod.name))
-    if not spec.tune_for_idle or is_patched:
+    if not spec.tune_resources or is_patched:
         return pod
     if pod.name in _STAY_READY:
         probes["startup"] = dataclasses.replace(probes.pop("readiness"), kind="startup", failures=STARTUP)
@@ -221,7 +221,7 @@ def with_idle_probes(pod: StaticPod, spec: ClusterSpec) -> StaticPod:
 
 
 def has_idle_probes(manifest: bytes | None) -> bool:
-    """Return whether the scheduler's manifest was written with `tuneForIdle`."""
+    """Return whether the scheduler's manifest was written with `tuneResources`."""
     container = read_container(manifest)
     return "startupProbe" in container and "readinessProbe" not in container
 

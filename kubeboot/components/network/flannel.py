@@ -55,6 +55,7 @@ def values(spec: ClusterSpec) -> Mapping[str, object]:
         "node_kubeconfig": node_kubeconfig(spec),
         "mtu": spec.networking.mtu,
         "dual_stack": node_cidrs.is_dual_stack(spec),
+        "shares_request": spec.tune_resources,
         "uses_iptables": uses_iptables(spec),
         "wireguard": wireguard.is_used(spec),
         "key_directory": wireguard.KEY_DIR,

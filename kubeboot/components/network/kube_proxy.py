@@ -45,6 +45,7 @@ def values(spec: ClusterSpec) -> Mapping[str, object]:
         "files": files,
         "inputs": objects.config_map_digest(files),
         "node_kubeconfig": flannel.node_kubeconfig(spec),
+        "shares_request": spec.tune_resources,
         "uses_iptables": mode(spec) == "iptables",
     }
 

@@ -113,7 +113,7 @@ def make(
     first, *others = (name for name in found if name.startswith("cp-"))
     catalog, cp = read_catalog(version), found[first]
     with ThreadPoolExecutor(2) as pool:
-        list(pool.map(lambda machine: prepare(machine, "kubeadm", version=catalog), found.values()))
+        list(pool.map(lambda machine: prepare(machine, catalog), found.values()))
     before_init()
     own: dict[str, Any] = {"proxy": {"disabled": False}}
     own |= {"controlPlaneEndpoint": f"{cp.address}:6443"} if others else {}
@@ -163,7 +163,7 @@ def prepare(machine: Machine, catalog: Catalog) -> None:
     machine.run("tar", "-x", "-C", "/", stdin=packages.stdout)
     machine.write(CONTAINERD, (RUNTIME_CONFIG % catalog.image("pause").name).encode())
     machine.run("sh", "-c", START_RUNTIME, "sh", catalog.kubernetes_version)
-    machines.prepare(machine, catalog.kubernetes_version)
+    machines.prepare(machine, "kubeadm", version=catalog.kubernetes_version)
     peers.place_kubeadm(machine, catalog, tuned=False)
     machine.run("sh", "-c", AS_PACKAGES)
 

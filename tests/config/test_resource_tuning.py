@@ -1,4 +1,4 @@
-"""`tuneForIdle`: what it changes in a new cluster, and that no other cluster changes without it."""
+"""`tuneResources`: what it changes in a new cluster, and that no other cluster changes without it."""
 
 from __future__ import annotations
 
@@ -49,7 +49,16 @@ def test_existing_clusters_and_the_kubeadm_profile_keep_their_probes() -> None:
         new_cluster.with_defaults(ClusterSpec(profile="kubeadm")),
     ):
         assert list(readiness_periods(spec).values()) == [1] * 4
-        assert "tuneForIdle" not in configmaps.cluster_document(spec, "a:1")
+        assert "tuneResources" not in configmaps.cluster_document(spec, "a:1")
+
+
+@pytest.mark.parametrize(("tunes", "expected"), [(True, ["50m", "50m"]), (None, [None, "100m"])])
+def test_kube_proxy_gets_a_part_of_the_request_of_flannel(tunes: bool | None, expected: list[str]) -> None:
+    objects = (obj for name in NETWORK[:2] for obj in addon_objects(name, ClusterSpec(tune_resources=tunes)))
+    found = (
+        obj["spec"]["template"]["spec"]["containers"][0] for obj in objects if obj["kind"] == "DaemonSet"
+    )
+    assert [each.get("resources", {}).get("requests", {}).get("cpu") for each in found] == expected
 
 
 def test_a_patch_finds_the_probe_that_it_changes() -> None:
@@ -61,7 +70,7 @@ def test_a_patch_finds_the_probe_that_it_changes() -> None:
 
 @pytest.mark.parametrize(("saves", "tunes"), list(itertools.product((None, False, True), repeat=2)))
 def test_all_heaps_are_smaller_only_with_both_settings(saves: bool | None, tunes: bool | None) -> None:
-    spec, roles = ClusterSpec(save_memory=saves, tune_for_idle=tunes), ("control_plane", "worker")
+    spec, roles = ClusterSpec(save_memory=saves, tune_resources=tunes), ("control_plane", "worker")
     programs = containers(spec) | {name: addon_objects(name, spec) for name in NETWORK}
     programs |= {role: memory.service_variables(spec, role) for role in (*roles, "load_balancer")}
     expected = {*CONTROL_PLANE, *NETWORK, *roles} if tunes else {"kube-apiserver"}
@@ -74,7 +83,7 @@ def test_all_heaps_are_smaller_only_with_both_settings(saves: bool | None, tunes
 def test_the_setting_is_stored_and_can_be_turned_on_later() -> None:
     world = World("cp-1")
     for setting in ("false", "true"):
-        type_init(world, f"tuneForIdle: {setting}")
+        type_init(world, f"tuneResources: {setting}")
         assert type_init(world).changed == 0
         unit = world.host.files["/etc/systemd/system/containerd.service"].data
         assert (b"GOGC=50" in unit) == (setting == "true")
