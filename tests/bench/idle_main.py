@@ -81,8 +81,7 @@ def sample(way: str, rest: float, seconds: float) -> tuple[Cluster, float]:
     tree = machines.TOP if way in WAYS else earlier.source(way)
     with machines.booted(1, f"idle-{way}", tree=tree) as lab:
         control_plane, worker = lab["cp-1"], lab["worker-1"]
-        for machine in (control_plane, worker):
-            machines.prepare(machine, way, tree=tree)
+        machines.prepare_all(lab.values(), way, tree)
         WAYS.get(way, kubeboot)(control_plane, worker)
         failover_cluster.await_(lambda: unready(control_plane), WITHIN, f"{way}'s cluster")
         time.sleep(rest)

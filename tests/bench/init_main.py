@@ -134,8 +134,7 @@ def made(name: str, lab: dict[str, Machine], bundle: Bundle, tree: Path) -> None
     """Bring the machines into the initial state for the named contender."""
     catalog, cp = bundle.catalog(), lab["cp-1"]
     if name not in ("kubeboot-empty", "scripted"):
-        for machine in lab.values():
-            machines.prepare(machine, name, tree=tree)
+        machines.prepare_all(lab.values(), name, tree)
     if name.startswith("kubeadm"):
         for machine in lab.values():
             tuned = name == "kubeadm-tuned"

@@ -25,8 +25,7 @@ def sample(name: str) -> Sample:
     """On two fresh machines, create the first control plane and time the join of the second."""
     with machines.booted(0, f"join-{name}", control_planes=2) as lab:
         first, second = lab["cp-1"], lab["cp-2"]
-        for machine in (first, second):
-            machines.prepare(machine, name)
+        machines.prepare_all(lab.values(), name)
         command = PEERS[name](first, second)
         failover_cluster.await_(lambda: lacks(first, first), versus.WITHIN, "the first control plane")
         joined = versus.timed(lambda: second.run(*command), lambda: lacks(first, second), "the Node")

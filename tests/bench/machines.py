@@ -10,7 +10,8 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -176,6 +177,11 @@ def prepare(machine: Machine, peer: str = CURRENT, *, version: str = "", tree: P
     arguments = (version or lock.load().kubernetes,) if peer.startswith("kubeadm") else ()
     machine.run("python3", "-I", "-", *arguments, stdin=(tree / "tests/bench/prepare.py").read_bytes())
     machine.run("sync")
+
+
+def prepare_all(lab: Iterable[Machine], peer: str, tree: Path = TOP) -> None:
+    with ThreadPoolExecutor() as pool:
+        list(pool.map(lambda machine: prepare(machine, peer, tree=tree), lab))
 
 
 def executable(name: str, kubernetes: str = "") -> Path:
