@@ -8,13 +8,14 @@ groups:
   - record: kubeboot:control_plane
     expr: group by (instance, node, etcd) (up and count_over_time(up{job="control-plane"}[1m]) >= 2)
   # The kubelet's probes come first, because kube-state-metrics can lose its Node or watch a stalled API server.
-  # The controller manager has no readiness probe. Mirror pods cover kubelets with self-signed certificates.
+  # The controller manager has no readiness probe, nor has the scheduler with `tuneResources`.
+  # Mirror pods cover kubelets with self-signed certificates.
   - record: kubeboot:healthy_component
     expr: |-
       group by (node, container) (
         rate(prober_probe_total{namespace="kube-system",result="successful",probe_type="Readiness"}[1m]) > 0
         or
-        rate(prober_probe_total{namespace="kube-system",result="successful",container="kube-controller-manager"}[1m]) > 0
+        rate(prober_probe_total{namespace="kube-system",result="successful",container=~"kube-controller-manager|kube-scheduler"}[1m]) > 0
         or
         kube_pod_container_info{namespace="kube-system"}
           * on (uid) group_left (node) group by (uid, node) (kube_pod_info{created_by_kind="Node"})

@@ -54,6 +54,11 @@ cases:
       *etcd : 120x20
       prober_probe_total{namespace="kube-system",result="successful",probe_type="Liveness",node="cp-1",container="etcd"}: 0+1x20
     firing: [EtcdMemberDown cp-1]
+  the scheduler has no readiness probe:
+    series:
+      *scheduler : _
+      prober_probe_total{namespace="kube-system",result="successful",probe_type="Liveness",node="cp-1",container="kube-scheduler"}: 0+1x20
+    firing: []
   the scheduler has never started:
     series: {*scheduler : _}
     minutes: 70
