@@ -16,7 +16,7 @@ from tests.e2e.support.adoption import write_config
 from tests.e2e.support.balancers import server_of
 from tests.e2e.support.harness import Lab, Machine, await_health, eventually
 from tests.e2e.support.ip_families import DUAL_STACK, check_network
-from tests.e2e.support.kube import kubectl, nodes
+from tests.e2e.support.kube import await_spread_dns, kubectl, nodes
 from tests.e2e.support.moving import Site
 from tests.e2e.support.on_machine import join_command
 
@@ -65,8 +65,7 @@ def kept_copy(machine: Machine, output: str, subject: str) -> str:
 def test_coredns_is_spread_after_a_worker_joins(lab: Lab, cp: Machine) -> None:
     cp.run("kubeboot", "init", "--config", "-", stdin=(DUAL_STACK + SETTINGS).encode())
     lab["worker-1"].run(*join_command(cp))
-    places = ("get", "pods", "-A", "-l", "k8s-app=kube-dns", "-o", "jsonpath={.items[*].spec.nodeName}")
-    eventually("CoreDNS to spread", 120, lambda: sorted(kubectl(cp, *places).split()) == ["cp-1", "worker-1"])
+    await_spread_dns(cp)
 
 
 def test_the_cluster_has_both_ip_families(lab: Lab, cp: Machine) -> None:

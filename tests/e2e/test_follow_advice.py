@@ -15,7 +15,7 @@ import pytest
 from kubeboot.components.etcd import data
 from tests.e2e.support import credentials
 from tests.e2e.support.harness import Lab, Machine, await_health, eventually, ill
-from tests.e2e.support.kube import kubectl
+from tests.e2e.support.kube import await_spread_dns, kubectl
 from tests.e2e.support.on_machine import join_command
 from tests.e2e.support.workstation import kubeboot
 
@@ -47,6 +47,7 @@ def only_error(machine: Machine, name: str) -> Any:
 def test_a_new_cluster_is_healthy(cp: Machine, worker: Machine) -> None:
     cp.run("kubeboot", "init")
     worker.run(*join_command(cp))
+    await_spread_dns(cp)
     await_health(cp, worker)
 
 

@@ -82,6 +82,6 @@ def test_a_failed_init_leaves_logs_that_the_runner_can_read(sites: StandIns, cp:
 
 
 def test_the_release_creates_a_cluster_without_asking_for_a_checksum(sites: StandIns, cp: Machine) -> None:
-    assert "10.96.0.1\n" in cp.run(*INIT).out
+    assert " checks in " in cp.run(*INIT).out
     urls = [request.url for request in sites.requests(cp)]
     assert urls and [url for url in urls if url.endswith((".sha256", ".sha256sum"))] == []

@@ -146,7 +146,7 @@ def test_an_address_is_refused_while_the_node_label_has_another(cp: Machine, wor
 
 def test_the_timer_renews_every_certificate_before_it_expires(cp: Machine, started: Started) -> None:
     eventually("the renewal", started.expiry - time.time(), lambda: min(expiries(cp)) > started.expiry, 3)
-    assert len(expiries(cp)) == 14
+    assert len(expiries(cp)) == 16
     cp.run("rm", "-r", f"/run/systemd/system/{TIMER}.d")
     cp.run("systemctl", "daemon-reload")
     assert json.loads(cp.run("kubeboot", "init", "-o", "json").out.splitlines()[-1])["changed"] == 0

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from tests.e2e.support.harness import Lab, Machine
+from tests.e2e.support.harness import Lab, Machine, eventually
 
 ADMIN = "/etc/kubernetes/admin.conf"
 KUBECTL = ("kubectl", "--kubeconfig", ADMIN)
@@ -55,6 +55,12 @@ def ready(machine: Machine, *argv: str) -> dict[str, str]:
         n["metadata"]["name"]: next(c["status"] for c in n["status"]["conditions"] if c["type"] == "Ready")
         for n in found
     }
+
+
+def await_spread_dns(cp: Machine) -> None:
+    """Wait until one of the CoreDNS pods has moved to worker-1, some seconds after its join."""
+    places = ("get", "pods", "-A", "-l", "k8s-app=kube-dns", "-o", "jsonpath={.items[*].spec.nodeName}")
+    eventually("CoreDNS to spread", 120, lambda: sorted(kubectl(cp, *places).split()) == ["cp-1", "worker-1"])
 
 
 def configmaps(machine: Machine) -> set[str]:

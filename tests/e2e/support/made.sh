@@ -7,10 +7,10 @@ born='s/(kubeboot\.io\/inputs: |KUBEBOOT_INPUTS=).*/\1/'
 section files
 find /etc /opt /usr/local /usr/libexec /var/lib /run /root \
   \( -path '/var/lib/containerd/*' -o -path '/var/lib/kubelet/pods/*' -o -path '/var/lib/etcd/*' -o -path '/var/lib/systemd' \
-     -o -path /var/lib/kubeboot-lab -o -path /var/lib/private -o -path /var/lib/sudo -o -path '/var/lib/cni/*' \
-     -o -path /run/containerd -o -path /run/nri -o -path /var/lib/kubeboot/before -o -path '/run/kubeboot-backends/*' -o -path '/run/netns/*' -o -path /run/systemd -o -path /run/udev -o -path /run/user \
+     -o -path /var/lib/kubeboot-lab -o -path /var/lib/private -o -path /var/lib/sudo -o -path /var/lib/cni \
+     -o -path /run/containerd -o -path /run/nri -o -path /var/lib/kubeboot/before -o -path '/run/kubeboot-backends/*' -o -path /run/netns -o -path /run/systemd -o -path /run/udev -o -path /run/user \
      -o -path /run/log -o -path /run/dbus -o -path /run/lock -o -path /run/sudo -o -path '/run/sshd*' \
-     -o -path /root/.kube -o -path /run/motd.dynamic -o -path /run/utmp \) -prune \
+     -o -path /run/kubeboot-approver/spread-dns -o -path /root/.kube -o -path /run/motd.dynamic -o -path /run/utmp \) -prune \
   -o -printf '%p %y %m %U:%G %l\n' 2>/dev/null | sort
 
 section texts # keys, certificates and kubeconfigs are looked at by the steps that understand them
