@@ -70,7 +70,7 @@ def resolve_cluster(request: Request, cluster: ExistingCluster | NoCluster) -> C
     if request.changes_cluster:
         spec = _with_endpoint(spec, _choose_endpoint(request, stored, spec, cluster.nodes))
     else:
-        spec = existing_cluster.joining_spec(stored, request.spec)
+        spec = _with_stored_delivery(existing_cluster.joining_spec(stored, request.spec), stored)
     change = (with_current_endpoint(cluster.spec, cluster.moved), spec)
     existing_cluster.require_no_new_problems(
         *(map(with_local_etcd, change) if request.has_etcd_machines else change)
@@ -82,6 +82,14 @@ def resolve_cluster(request: Request, cluster: ExistingCluster | NoCluster) -> C
     planes = (node.addresses[0] for node in cluster.nodes if node.control_plane and node.addresses)
     spec = own_address.generalize(spec, (*planes, *cluster.moved))
     return spec if cluster.node_options is None else over_node_options(spec, cluster.node_options)
+
+
+def _with_stored_delivery(spec: ClusterSpec, stored: ClusterSpec) -> ClusterSpec:
+    """`join` does not use the setting, but a control plane records it in its copy of the configuration."""
+    if spec.artifacts.delivery == stored.artifacts.delivery:
+        return spec
+    artifacts = spec.artifacts.model_copy(update={"delivery": stored.artifacts.delivery})
+    return spec.model_copy(update={"artifacts": artifacts})
 
 
 def with_current_endpoint(existing: ClusterSpec, moved: Mapping[str, str | None]) -> ClusterSpec:
