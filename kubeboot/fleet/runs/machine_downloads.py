@@ -102,6 +102,10 @@ class MachineDownloads:
                     result = download(request, on_progress)
             except errors.TimedOut:
                 result = Failure("silent", "the download took too long", files[0].url)
+            except CommandFailed as error:  # an inspection precedes the preflight checks for tools
+                if not self._falls_back:
+                    raise
+                result = Failure("machine", (error.output or error.message).splitlines()[-1])
             if not (isinstance(result, Failure) and result.url):
                 return result
             failed[result.url] = result
@@ -116,6 +120,8 @@ class MachineDownloads:
         _log.debug("%s: %s: %s", self._transfers.host, site, failure.why)
         with self._lock:
             self._failure_counts[site] += _MAX_FAILURES if failure.cause == "silent" else 1
+            if failure.cause == "silent":
+                self._silent_sites.add(site)
             if self._falls_back and self._failure_counts[site] >= _MAX_FAILURES:
                 self._abandoned_sites[site] = failure
 
@@ -126,9 +132,8 @@ class MachineDownloads:
             hint = "set artifacts.delivery to `auto`, so that the workstation sends such files"
             raise CommandFailed(problem, hint=hint, host=self._transfers.host)
         with self._lock:
-            if failure.cause == "silent":
-                self._silent_sites.add(site)
-            self._has_stopped |= failure.cause == "no-client" or len(self._silent_sites) >= _MAX_SILENT_SITES
+            is_cut_off = failure.cause == "silent" and len(self._silent_sites) >= _MAX_SILENT_SITES
+            self._has_stopped |= failure.cause == "no-client" or is_cut_off
         self._explain(f"it {problem}", is_suspicious=failure.cause == "content")
 
     def _explain(self, why: str, *, is_suspicious: bool = False) -> None:
