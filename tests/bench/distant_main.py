@@ -29,7 +29,7 @@ from tests.e2e.support import earlier, workstation
 from tests.e2e.support.harness import Lab
 
 ROUND_TRIP, UPLINK = 0.050, 20e6
-COMMANDS = ("status", "plan", "doctor", "verify")
+COMMANDS = ("up", "status", "plan", "doctor", "verify")
 BARS = {"up": 0.25, "status": 0.4, "plan": 0.6}
 """The highest acceptable ratios to the times of BASELINE."""
 MOST_UPLOADED = 20.0
@@ -58,19 +58,24 @@ class Workstation:
     environment: Mapping[str, str]
     machines: tuple[str, ...]
 
-    def run(self, *words: str) -> subprocess.CompletedProcess[str]:
-        argv = self.link.argv(sys.executable, "-m", "kubeboot", *words)
-        return subprocess.run(
+    def run(self, *words: str, is_distant: bool = False) -> str:
+        """Run a command that must succeed, and return its standard output."""
+        argv = (*(self.link.argv() if is_distant else ()), sys.executable, "-m", "kubeboot", *words)
+        done = subprocess.run(
             argv, cwd=self.home, env=self.environment, input="", capture_output=True, text=True
         )
+        if done.returncode:
+            raise Failed(f"{words}: exit code {done.returncode}\n{done.stdout[-3000:]}{done.stderr[-5000:]}")
+        return done.stdout
+
+    def has(self, command: str) -> bool:
+        return f"\n  {command} " in self.run("--help")
 
     def timed(self, *words: str) -> Sample:
         up, down = self.link.up, self.link.down
         began, sent, received = time.monotonic(), up.carried, down.carried
-        done = self.run(*words)
+        self.run(*words, is_distant=True)
         sample = Sample(time.monotonic() - began, (up.carried - sent) / 1e6, (down.carried - received) / 1e6)
-        if done.returncode:
-            raise Failed(f"{words}: exit code {done.returncode}\n{done.stdout[-3000:]}{done.stderr[-5000:]}")
         say(f"  {words[0]}: {sample.seconds:.2f} s, {sample.uploaded:.2f} MB up, load {machines.load()}")
         return sample
 
@@ -82,6 +87,7 @@ def main(argv: Sequence[str]) -> int:
     parser.add_argument(
         "--against", nargs="*", default=[BASELINE], metavar="COMMIT", help="earlier kubeboots"
     )
+    parser.add_argument("--only", nargs="+", choices=COMMANDS, default=COMMANDS, help="which commands")
     given = parser.parse_args(argv)
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # the machines are removed on exit
     trees = {CURRENT: machines.TOP} | {commit: earlier.source(commit) for commit in given.against}
@@ -89,7 +95,7 @@ def main(argv: Sequence[str]) -> int:
     for name, tree in trees.items():
         say(f"{name}:")
         with prepared(tree) as laptop:
-            found[name] = measure(laptop, given.samples)
+            found[name] = measure(laptop, given.only, given.samples)
     print(f"{ROUND_TRIP * 1000:g} ms round trip, {UPLINK / 1e6:g} Mbit/s uplink, {machines.processor_name()}")
     failed = list(missed(found))
     print(*table(found), *failed, sep="\n")
@@ -98,12 +104,19 @@ def main(argv: Sequence[str]) -> int:
     return 1 if failed else 0
 
 
-def measure(laptop: Workstation, samples: int) -> dict[str, list[Sample]]:
-    """Measure the commands that this commit has."""
-    commands = [command for command in COMMANDS if laptop.run(command, "--help").returncode == 0]
-    found = {"up": [laptop.timed("up", *laptop.machines, *failover_cluster.SHARED_DISK)]}
+def measure(laptop: Workstation, commands: Sequence[str], samples: int) -> dict[str, list[Sample]]:
+    """Measure those commands that this commit has. An `up` that is not measured bypasses the link."""
+    found, saved = {}, ("--config", "cluster.yaml")
+    create = ("up", *laptop.machines, *failover_cluster.SHARED_DISK)
+    if "up" in commands:
+        found["up"] = [laptop.timed(*create)]
+    else:
+        laptop.run(*create)
+    # An earlier kubeboot stores the sizes of its downloads only in its second run.
+    laptop.run("up", *saved, *failover_cluster.SHARED_DISK)
     for command in commands:
-        found[command] = [laptop.timed(command, "--config", "cluster.yaml") for _ in range(samples)]
+        if command != "up" and laptop.has(command):
+            found[command] = [laptop.timed(command, *saved) for _ in range(samples)]
     return found
 
 
@@ -164,5 +177,5 @@ def missed(found: Results) -> Iterator[str]:
     for command, ratio in ratios(found, BASELINE).items():
         if command in BARS and ratio > BARS[command]:
             yield f"FAILED {command}: the ratio is {ratio}, and the bar is {BARS[command]}"
-    if (uploaded := median(found[CURRENT]["up"]).uploaded) > MOST_UPLOADED:
+    if "up" in found[CURRENT] and (uploaded := median(found[CURRENT]["up"]).uploaded) > MOST_UPLOADED:
         yield f"FAILED up: it uploaded {uploaded:.1f} MB, and the bar is {MOST_UPLOADED:g} MB"
