@@ -101,6 +101,7 @@ def test_an_invalid_join_reports_the_reason_and_leaves_nothing_behind(
 
 def test_workers_join_through_either_port_and_become_ready(cp: Machine, workers: tuple[Machine, ...]) -> None:
     command = join_command(cp)
+    run_pod(cp, "pending", "--command", "--", "sleep", "3600")
     for worker, port in zip(workers, ("8443", "6443"), strict=True):
         done = worker.run(*command[:2], f"{cp.address}:{port}", *command[3:])
         assert "and it is Ready" in done.err, done.err
@@ -114,12 +115,14 @@ def test_the_pod_network_opened_early_and_its_aids_are_gone(
         "test", "/etc/cni/net.d/10-flannel.conflist", "-ot", "/etc/kubernetes/manifests/kube-scheduler.yaml"
     )
     assert "kubeboot-first-start" not in cp.run("nft", "list", "tables").out
+    await_pods(cp, "pending")
     for worker in workers:
         assert "kubeboot-pod-gate" in worker.run("journalctl", "-q", "-u", "kubeboot-pod-gate").out
         worker.run("timeout", "30", "sh", "-c", "while [ -e /run/kubeboot-pod-gate ]; do sleep 0.1; done")
         assert worker.run("stat", "-c", "%F", "/run/flannel/subnet.env").out == "regular file\n"
         early = ("/var/lib/cni/networks", "-name", "10.*", "!", "-newer", "/run/flannel/subnet.env")
         assert worker.run("find", *early).out == "", "a pod got its address before the tunnel existed"
+    kubectl(cp, "delete", "pod", "pending", "--now")
 
 
 def test_crictl_lists_the_containers_of_every_node_without_options(lab: Lab) -> None:
