@@ -127,6 +127,7 @@ def test_push_and_fetch_keep_their_meaning(lab: Lab, workstation: Workstation, s
         workstation.run("up")
         worker.run("cmp", PLUGIN, "/root/plugin")
         assert (sites.requests(worker) == asked) == (delivery == "push")
+        workstation.run("plan")
     for name in ("cp-1", "worker-1"):  # the next cluster needs the processors
         power(lab, lab[name], "kill")
 

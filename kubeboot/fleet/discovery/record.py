@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import dataclasses
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -87,10 +88,7 @@ def secret(
     }
     data = {
         **{key: text for key, text in stored.items() if key.startswith(CATALOG_PREFIX)},
-        **{
-            f"{CATALOG_PREFIX}{arch}.json": to_field(dataclasses.asdict(each))
-            for arch, each in catalogs.items()
-        },
+        **dict(_changed_catalogs(stored, catalogs)),
         MACHINES_KEY: encode(machines),
         HOST_KEYS_KEY: to_field({name: lines for name, lines in keys.items() if lines}),
         # Each machine records its own runtime, and one that joins later may have another.
@@ -105,6 +103,23 @@ def secret(
         "type": "Opaque",
         "data": data,
     }
+
+
+def _changed_catalogs(
+    stored: Mapping[str, str], catalogs: Mapping[str, Catalog]
+) -> Iterable[tuple[str, str]]:
+    """A workstation knows a file's size only once it has downloaded the file, so sizes are not compared."""
+    for arch, catalog in catalogs.items():
+        key = f"{CATALOG_PREFIX}{arch}.json"
+        with contextlib.suppress(KeyError, TypeError, ValueError):
+            if _without_sizes(Catalog.from_data(from_field(stored[key]))) == _without_sizes(catalog):
+                continue
+        yield key, to_field(dataclasses.asdict(catalog))
+
+
+def _without_sizes(catalog: Catalog) -> Catalog:
+    binaries = tuple(dataclasses.replace(each, size=0) for each in catalog.binaries)
+    return dataclasses.replace(catalog, binaries=binaries)
 
 
 # Write access to the Secret must not control what a workstation executes. The Secret therefore specifies only
