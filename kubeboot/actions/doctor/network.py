@@ -312,8 +312,12 @@ def haproxy(host: HostView, address: str, port: int) -> Iterable[Finding]:
 
 
 def readiness_problem(host: HostView, server: str) -> str | None:
-    """Return why an API server fails haproxy's health check request, or None if it is ready."""
+    """Return why an API server fails haproxy's health check request, or None if it is ready.
+
+    As for haproxy, one failure is not enough: the request competes with all the other checks.
+    """
     authority = host.read(f"{profiles.PKI_DIRECTORY}/ca.crt") or b""
-    return client.readiness_problem(
-        Endpoint(server, authority, tls_server_name=profiles.SERVER_NAME), host.dial
-    )
+    endpoint = Endpoint(server, authority, tls_server_name=profiles.SERVER_NAME)
+    if client.readiness_problem(endpoint, host.dial) is None:
+        return None
+    return client.readiness_problem(endpoint, host.dial)

@@ -104,3 +104,10 @@ def test_an_unreachable_server_that_the_cluster_no_longer_lists_is_not_a_finding
     host.write(haproxy.CONFIG, b"    server 192.0.2.11:6443 192.0.2.11:6443\n")
     host.write(haproxy.UNNAMED_SERVERS, unnamed)
     assert len(tuple(network.haproxy(host, "127.0.0.1", 8444))) == count
+
+
+@pytest.mark.parametrize("second", [None, "refused"])
+def test_a_failed_health_check_is_repeated(second: str | None, monkeypatch: pytest.MonkeyPatch) -> None:
+    answers = iter(("timed out", second))
+    monkeypatch.setattr("kubeboot.kube.clients.client.readiness_problem", lambda *_: next(answers))
+    assert network.readiness_problem(FakeHost(), "https://192.0.2.11:6443") == second
