@@ -12,6 +12,7 @@ import posixpath
 import stat
 from collections.abc import Mapping
 
+from kubeboot.config import containerd
 from kubeboot.host.command import Result
 from kubeboot.host.commands import ABSENT_STATUS, sh
 from kubeboot.host.shell import read
@@ -27,7 +28,7 @@ IDENTITY = (
 SETTINGS = (
     *(f"/etc/kubernetes/{name}" for name in ("admission", "audit", "authentication")),
     "/etc/cni/net.d",
-    "/etc/containerd",
+    containerd.CONFIG_DIR,
     "/etc/systemd/system",
     *(f"/etc/systemd/system/{name}.service.d" for name in ("containerd", "kubelet")),
     "/usr/local/lib/kubeboot",
