@@ -135,7 +135,9 @@ def prepared(tree: Path) -> Iterator[Workstation]:
             sites.connect(machine)
             flags += (f"--{machine.role.replace('_', '-')}", f"vagrant@{machine.address}")
         direct = ",".join(machine.address for machine in nodes)
-        own = {"HOME": str(home), "XDG_CACHE_HOME": f"{home}/.cache", "NO_PROXY": direct, "no_proxy": direct}
+        own = {"HOME": str(home), "NO_PROXY": direct, "no_proxy": direct}
+        # Root's defaults for these are outside of its home directory.
+        own |= {"KUBEBOOT_LOCK": f"{home}/lock.yaml", "KUBEBOOT_CACHE_DIR": f"{home}/cache"}
         own["PYTHONPATH"] = str(_install(tree, home / "installed", sites.code / _LOCK))
         environment = machines.workstation(**sites.workstation(home) | own)
         connection = stack.enter_context(link.connected(name, ROUND_TRIP, UPLINK))
