@@ -33,6 +33,8 @@ COMMANDS = ("up", "status", "plan", "doctor", "verify")
 BARS = {"up": 0.25, "status": 0.4, "plan": 0.6}
 """The highest acceptable ratios to the times of BASELINE."""
 MOST_UPLOADED = 20.0
+_AS_USER = ("unshare", "--map-user=nobody")
+"""Root's lock file and cache are outside of its home directory, so all runs would share them."""
 _LOCK = "kubeboot/artifacts/lock.yaml"
 
 
@@ -60,7 +62,14 @@ class Workstation:
 
     def run(self, *words: str, is_distant: bool = False) -> str:
         """Run a command that must succeed, and return its standard output."""
-        argv = (*(self.link.argv() if is_distant else ()), sys.executable, "-m", "kubeboot", *words)
+        argv = (
+            *(self.link.argv() if is_distant else ()),
+            *_AS_USER,
+            sys.executable,
+            "-m",
+            "kubeboot",
+            *words,
+        )
         done = subprocess.run(
             argv, cwd=self.home, env=self.environment, input="", capture_output=True, text=True
         )
@@ -136,8 +145,7 @@ def prepared(tree: Path) -> Iterator[Workstation]:
             flags += (f"--{machine.role.replace('_', '-')}", f"vagrant@{machine.address}")
         direct = ",".join(machine.address for machine in nodes)
         own = {"HOME": str(home), "NO_PROXY": direct, "no_proxy": direct}
-        # Root's defaults for these are outside of its home directory.
-        own |= {"KUBEBOOT_LOCK": f"{home}/lock.yaml", "KUBEBOOT_CACHE_DIR": f"{home}/cache"}
+        own |= {f"XDG_{kind}_HOME": str(home / kind.lower()) for kind in ("CACHE", "CONFIG", "STATE")}
         own["PYTHONPATH"] = str(_install(tree, home / "installed", sites.code / _LOCK))
         environment = machines.workstation(**sites.workstation(home) | own)
         connection = stack.enter_context(link.connected(name, ROUND_TRIP, UPLINK))
