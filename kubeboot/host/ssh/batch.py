@@ -38,16 +38,19 @@ class BatchView(SshView):
 
     def _query(self, query: Query[T]) -> T:
         key = (query.argv, query.stdin)
-        if key not in self._known and not query.stdin and (shared := self._shared(query.argv)):
-            self._known[key] = shared
-        if key not in self._known and query.stdin:
-            self._known[key] = self._run_query(query)
-        if key not in self._known and not batch_reads.is_collecting():
-            self._known[key] = read_only.once((self.connection, query.argv), lambda: self._run_query(query))
         if key not in self._known:
+            self._known[key] = self._read_or_postpone(query)
+        return query.parse_result(self._known[key], self.name)
+
+    def _read_or_postpone(self, query: Query[T]) -> Result:
+        if query.stdin:
+            return self._run_query(query)
+        if shared := self._shared(query.argv):
+            return shared
+        if batch_reads.is_collecting():
             self.pending[query.argv] = query
             raise NotFetchedYet
-        return query.parse_result(self._known[key], self.name)
+        return read_only.once((self.connection, query.argv), lambda: self._run_query(query))
 
     def _shared(self, argv: Key) -> Result | None:
         """Return what another view of a read-only command has read."""
