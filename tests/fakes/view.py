@@ -117,8 +117,8 @@ class FakeView:
             "files": kept(self.files), "dirs": kept(self.dirs), "symlinks": kept(self.symlinks),
             "units": units,
             "sysctls": dict(self.sysctls), "images": dict(self.image_table), "mounts": list(self.mount_table),
-            "containers": dict(self.container_table), "links": dict(self.link_table), "nft": list(self.nft),
-            "processes": dict(self.process_table), "modules": sorted(self.modules),
+            "containers": dict(self.container_table), "links": dict(self.link_table),
+            "processes": dict(self.process_table), "modules": sorted(self.modules), "nft": sorted(self.nft),
         }  # fmt: skip
 
     def _reach(self) -> None:
