@@ -119,7 +119,6 @@ def _steps(
     spec = (
         etcd_machine.read_description(host) or existing_settings.read_cluster_spec(host, ()) or ClusterSpec()
     )
-    since = build.utc_now()
     return tuple(
         renewal.RenewCertificate(
             id=f"renew/{certificate.name}",
@@ -128,7 +127,6 @@ def _steps(
             certificate=certificate,
             signer=Secret(signers[certificate.signer]),
             days=spec.certificates.validity_days,
-            since=since,
         )
         for certificate in chosen
     )

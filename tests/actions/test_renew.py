@@ -62,6 +62,14 @@ def go(*names: str, ca_keys: Path | None = None, dry_run: bool = False) -> list[
     return [event.message for event in events if isinstance(event, Notice) and event.level == "warning"]
 
 
+def test_a_certificate_that_was_just_issued_is_renewed_too(host: FakeHost) -> None:
+    versions = set()
+    for _ in range(3):
+        go("apiserver")
+        versions.add(host.read(f"{PKI}/apiserver.crt"))
+    assert len(versions) == 3
+
+
 def test_all_certificates_are_renewed_with_the_same_keys_and_show_no_drift(host: FakeHost) -> None:
     keys = {path: file for path, file in host.files.items() if path.endswith(".key")}
     assert set(days(host).values()) == {65, 3350}
@@ -144,6 +152,6 @@ def test_the_repr_of_the_renewal_step_contains_no_key(host: FakeHost) -> None:
     (first, *_) = renewal.read_certificates(host)
     pair = renew_certificates.read_signers(host, None)["ca"]
     step = renewal.RenewCertificate(
-        id="x", title="x", on="cp-1", certificate=first, signer=Secret(pair), days=1, since=NOW
+        id="x", title="x", on="cp-1", certificate=first, signer=Secret(pair), days=1
     )
     assert "PRIVATE" not in repr(step)

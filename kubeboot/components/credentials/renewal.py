@@ -152,12 +152,11 @@ def _days(time: datetime.timedelta) -> float:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RenewCertificate(Step):
-    """A certificate signed after `since`, with the same key, subject and names as its predecessor."""
+    """A successor of `certificate`, with the same key, subject and names."""
 
     certificate: MachineCertificate
     signer: Secret[build.KeyPair]
     days: int
-    since: datetime.datetime
     clock: build.Clock = dataclasses.field(default=build.utc_now, repr=False)
 
     def check(self, view: View, values: Values) -> Check:
@@ -172,8 +171,7 @@ class RenewCertificate(Step):
                 hint="repeat the command that set up this machine to issue a new certificate",
                 reason="KB_PKI",
             )
-        is_new = leaf.not_valid_before_utc >= (self.since - build.CLOCK_TOLERANCE).replace(microsecond=0)
-        return Ok() if is_new else Drift(f"renew {path}", "change")
+        return Drift(f"renew {path}", "change") if pair.certificate == self.certificate.data else Ok()
 
     def undo(self, view: View) -> Sequence[Undo]:
         return files.undo_path(view, self.certificate.path)

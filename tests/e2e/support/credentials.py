@@ -48,7 +48,7 @@ def age_control_plane(cp: Machine, days: int) -> None:
     signers, now = renew_certificates.read_signers(cp.host, None), build.utc_now()
     for certificate in _timer_certificates(cp):
         renewal.RenewCertificate(
-            id="old", title="", on=cp.name, certificate=certificate, days=365, since=now,
+            id="old", title="", on=cp.name, certificate=certificate, days=365,
             signer=Secret(signers[certificate.signer]), clock=lambda: now - datetime.timedelta(days),
         ).apply(Target(cp.host, NoApi()), Values())  # fmt: skip
 
