@@ -14,7 +14,7 @@ from kubeboot.cli import prompt, secret_options
 from kubeboot.cli.runtime import Runtime
 
 if TYPE_CHECKING:
-    from kubeboot.actions.backup.backup_file import Credentials
+    from kubeboot.fleet.backup.backup_file import Credentials
 
 F = TypeVar("F", bound=Callable[..., Any])
 _VARIABLE = "KUBEBOOT_PASSPHRASE"
@@ -110,7 +110,7 @@ def read_recipients(params: Mapping[str, Any]) -> tuple[str, ...]:
 
 def read_credentials(runtime: Runtime, params: Mapping[str, Any]) -> Credentials:
     """Return the credentials for decryption. With --identity, the passphrase unlocks the SSH key."""
-    from kubeboot.actions.backup.backup_file import Credentials
+    from kubeboot.fleet.backup.backup_file import Credentials
     from kubeboot.pki import age
 
     given = read_passphrase(runtime, params)

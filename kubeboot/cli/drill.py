@@ -12,8 +12,8 @@ from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
 
 if TYPE_CHECKING:
-    from kubeboot.actions.backup.backup_file import Credentials
     from kubeboot.fleet.access.login import OpenHost
+    from kubeboot.fleet.backup.backup_file import Credentials
     from kubeboot.fleet.backup.drill import DrillResult
     from kubeboot.fleet.options import FleetOptions
 
@@ -24,8 +24,7 @@ option = click.option(
 
 def run(ctx: click.Context, fleet: FleetOptions, opener: OpenHost, credentials: Credentials) -> int:
     """Run the drill and print its report. The exit code is 1 if it failed."""
-    from kubeboot.actions.backup import backup_file
-    from kubeboot.fleet.backup import drill
+    from kubeboot.fleet.backup import backup_file, drill
 
     runtime, dry_run = current_runtime(ctx), ctx.params["dry_run"]
     machine = drill.spare_machine(fleet.inventory)

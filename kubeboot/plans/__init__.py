@@ -1,1 +1,1 @@
-"""Pure functions that build a Plan from a spec and facts, with one module per operation."""
+"""Pure functions that build a Plan from a spec and facts. Plans that one operation uses stand beside it."""

@@ -17,7 +17,6 @@ from typing import Any
 from unittest import mock
 
 from kubeboot.actions.machine import cluster_access
-from kubeboot.components.adoption.adopted_objects import RecordAdoption
 from kubeboot.components.load_balancer import haproxy_machine
 from kubeboot.components.rotation.rotation_steps import KeepPairs
 from kubeboot.config.etcd_access import EtcdInvitation
@@ -34,6 +33,7 @@ from kubeboot.fleet.adopt import apply as adopt
 from kubeboot.fleet.adopt import begin as adopt_begin
 from kubeboot.fleet.adopt import checks as adopt_checks
 from kubeboot.fleet.adopt import rollback
+from kubeboot.fleet.adopt.steps.adopted_objects import RecordAdoption
 from kubeboot.fleet.ipv6 import apply as add_ipv6
 from kubeboot.fleet.ipv6 import checks as ipv6_checks
 from kubeboot.fleet.options import FleetOptions, FleetResult, RotateOptions, UpgradeOptions

@@ -82,7 +82,8 @@ BUGS = {
         "was not reset", {"fleet.discovery.next_record.machines": _only_listed}
     ),
     "a restore keeps the former tunnel": Bug(
-        "networking.encryption|requested tunnel", {"plans.reconnection.plan_reconnection": _without_switch}
+        "networking.encryption|requested tunnel",
+        {"fleet.backup.plans.reconnection.plan_reconnection": _without_switch},
     ),
     "up does not update haproxy": Bug("haproxy", {"fleet.up.server_lists.update_all": _nothing}),
     "an equal CA proves membership": Bug(

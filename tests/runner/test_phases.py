@@ -92,7 +92,7 @@ def test_a_change_selects_the_journeys_that_cover_it() -> None:
     assert covering("LICENSE") == []
     assert covering("kubeboot/unlisted.py") == DEFAULT
     assert covering("kubeboot/components/control_plane/availability.py") == DEFAULT
-    assert covering("kubeboot/plans/reconnection.py") == ["tests/e2e/test_restore_backup.py"]
+    assert "tests/e2e/test_restore_backup.py" in covering("kubeboot/fleet/backup/plans/reconnection.py")
     assert covering(LIFECYCLE) == [LIFECYCLE]
     assert covering("tests/e2e/support/outside_client.py") == ["tests/e2e/test_encrypt_traffic.py", LIFECYCLE]
     assert {LIFECYCLE} < set(covering("kubeboot/fleet/upgrade/new.py")) < set(ALL)

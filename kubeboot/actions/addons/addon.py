@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from kubeboot import errors
-from kubeboot.actions.addons import conflicts
+from kubeboot.actions.addons import conflicts, plans
 from kubeboot.actions.machine import affiliation, artifact_source, membership, named_cluster
 from kubeboot.actions.machine.run_plan import dry_run, interruptible, run_plan
 from kubeboot.actions.options import ADMIN_CONF
@@ -35,7 +35,6 @@ from kubeboot.kube.objects import cluster
 from kubeboot.kube.objects.service_addresses import outside_addresses
 from kubeboot.kube.records import addon_records, kubeboot_version
 from kubeboot.kube.records.addon_records import Record
-from kubeboot.plans import addon as plans
 
 _OPTIONS_IN_ANNOTATIONS = ' " ~ (options | tojson)) | quoted'
 

@@ -14,7 +14,7 @@ from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
 
 if TYPE_CHECKING:
-    from kubeboot.actions.backup.contents import Backup
+    from kubeboot.fleet.backup.contents import Backup
 
 _force_option = click.option("--force", is_flag=True, help="overwrite the file if it exists")
 
@@ -140,8 +140,8 @@ def verify(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
 @click.pass_context
 def extract(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Verify the backup, then write its snapshot."""
-    from kubeboot.actions.backup import backup_file
     from kubeboot.actions.etcd.snapshot import require_writable
+    from kubeboot.fleet.backup import backup_file
 
     path = params["snapshot"]
     require_writable(path, params["force"])
@@ -158,7 +158,7 @@ def extract(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - clic
 
 
 def _open(ctx: click.Context, params: dict[str, Any]) -> AbstractContextManager[Backup]:
-    from kubeboot.actions.backup import backup_file
+    from kubeboot.fleet.backup import backup_file
 
     runtime = command_output.open_log(ctx, dry_run=True)
     return backup_file.open_backup(params["file"], backup_options.read_credentials(runtime, params))

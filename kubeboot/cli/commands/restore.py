@@ -82,7 +82,7 @@ def restore(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - clic
         )
     if params["drill"]:
         return drill.run(ctx, fleet, prompter, credentials)
-    from kubeboot.actions.backup import backup_file
+    from kubeboot.fleet.backup import backup_file
     from kubeboot.fleet.backup import restore as fleet_restore
     from kubeboot.fleet.options import UpgradeOptions
 

@@ -6,8 +6,6 @@ import dataclasses
 from collections.abc import Iterable, Mapping, Sequence
 
 from kubeboot import errors
-from kubeboot.components.adoption import adopted_pods
-from kubeboot.components.adoption.adopted_pods import PodSettings
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.credentials import certificates
 from kubeboot.components.kubelet import kubelet_service
@@ -19,6 +17,8 @@ from kubeboot.fleet.adopt import kept_settings, settings
 from kubeboot.fleet.adopt.comparison import kubelets, requested, static_pods
 from kubeboot.fleet.adopt.comparison.differences import Rule
 from kubeboot.fleet.adopt.comparison.kubelets import KubeletChange
+from kubeboot.fleet.adopt.steps import adopted_pods
+from kubeboot.fleet.adopt.steps.adopted_pods import PodSettings
 from kubeboot.fleet.runs import staged_run
 from kubeboot.fleet.runs.purpose import Purpose
 from kubeboot.fleet.runs.run import FleetRun

@@ -7,7 +7,6 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from kubeboot import errors
 from kubeboot.actions.setup import preflight
-from kubeboot.components.adoption import adopted_machine, adopted_pods
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.etcd import etcd_version
 from kubeboot.components.load_balancer import haproxy
@@ -25,6 +24,7 @@ from kubeboot.fleet.adopt.installers import (
     recognition,
 )
 from kubeboot.fleet.adopt.kept_settings import KeptAddons
+from kubeboot.fleet.adopt.steps import adopted_machine, adopted_pods
 from kubeboot.fleet.discovery import owners_parts
 from kubeboot.fleet.runs import health, staged_run
 from kubeboot.fleet.runs.run import FleetRun

@@ -8,14 +8,14 @@ import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from kubeboot import errors, timeouts
-from kubeboot.components.adoption import held_endpoints
 from kubeboot.fleet.access import connect
+from kubeboot.fleet.adopt import plans
+from kubeboot.fleet.adopt.steps import held_endpoints
 from kubeboot.fleet.runs.batches import worker_batches
 from kubeboot.fleet.runs.health import CHECK_INTERVAL, HEALTH_TIMEOUT
 from kubeboot.fleet.runs.staged_run import RunStopped, StagedRun, node_of
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.objects.names import shortened
-from kubeboot.plans import adoption as plans
 from kubeboot.steps.restarts import KUBELET_UNIT
 
 SHARE = 0.1

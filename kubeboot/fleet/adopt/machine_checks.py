@@ -8,7 +8,6 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from kubeboot.components.adoption.adopted_machine import KeptKubelet
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.effective import kubelet as effective_kubelet
 from kubeboot.components.effective import static_pods as effective_pods
@@ -18,6 +17,7 @@ from kubeboot.components.network import pod_network
 from kubeboot.config import containerd, cri, endpoint
 from kubeboot.fleet.adopt import settings
 from kubeboot.fleet.adopt.installers import recognition
+from kubeboot.fleet.adopt.steps.adopted_machine import KeptKubelet
 from kubeboot.kube.clients.api import Object
 from kubeboot.preflight import checks, static_pods
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member

@@ -6,15 +6,15 @@ import dataclasses
 from collections.abc import Iterator, Mapping
 
 from kubeboot import errors
-from kubeboot.components.adoption import adopted_objects
 from kubeboot.components.kubelet.config import LOCAL_LB
 from kubeboot.engine import journal
 from kubeboot.engine.events import Emit
 from kubeboot.engine.undo import Undo
 from kubeboot.fleet.access import connect, login
 from kubeboot.fleet.access.locks import Locks
-from kubeboot.fleet.adopt import begin
+from kubeboot.fleet.adopt import begin, plans
 from kubeboot.fleet.adopt.kubelet_restarts import KubeletRestarts
+from kubeboot.fleet.adopt.steps import adopted_objects
 from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.fleet.runs import staged_run
 from kubeboot.fleet.runs.run import FleetRun
@@ -24,7 +24,6 @@ from kubeboot.host import batch_reads
 from kubeboot.kube.clients.api import Object, describe_object
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records.adoption_record import Adoption
-from kubeboot.plans import adoption as plans
 
 
 def undo(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:

@@ -6,13 +6,13 @@ from collections.abc import Mapping
 from typing import Any
 
 from kubeboot import errors, render
-from kubeboot.components.adoption import adopted_machine, adopted_pods
 from kubeboot.components.kubelet import config as kubelet_config
 from kubeboot.config import derived
 from kubeboot.config.rules import all_rules, kubelet_and_proxy
 from kubeboot.config.spec import ClusterSpec, Dns
 from kubeboot.fleet.adopt import network_addons
 from kubeboot.fleet.adopt.installers import cluster_configuration, cluster_dns
+from kubeboot.fleet.adopt.steps import adopted_machine, adopted_pods
 from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiView

@@ -9,14 +9,16 @@ import dataclasses
 from collections.abc import Mapping, Sequence
 
 from kubeboot.actions.setup import kubelet_verification
-from kubeboot.components.adoption import adopted_machine
 from kubeboot.components.etcd import local_member, own_snapshots
 from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Notice
 from kubeboot.engine.step import Step
+from kubeboot.fleet.adopt import plans
 from kubeboot.fleet.adopt.begin import FoundCluster
 from kubeboot.fleet.adopt.kubelet_restarts import KubeletRestarts, in_batches
+from kubeboot.fleet.adopt.plans import AdoptedMachine
+from kubeboot.fleet.adopt.steps import adopted_machine
 from kubeboot.fleet.discovery import discover
 from kubeboot.fleet.discovery.machine_state import SUPER_ADMIN
 from kubeboot.fleet.runs import staged_run
@@ -26,8 +28,6 @@ from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host import batch_reads
 from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.pki.build import KeyPair
-from kubeboot.plans import adoption as plans
-from kubeboot.plans.adoption import AdoptedMachine
 from kubeboot.plans.upgrade import plan_snapshot
 
 

@@ -8,9 +8,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from decimal import Decimal
 from typing import Any
 
-from kubeboot.components.adoption import held_endpoints
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
 from kubeboot.config import syntax
+from kubeboot.fleet.adopt.steps import held_endpoints
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects.names import full_name, shortened
 from kubeboot.kube.objects.selectors import selects_labels, selects_node

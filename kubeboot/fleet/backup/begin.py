@@ -6,13 +6,13 @@ import dataclasses
 from collections.abc import Mapping
 
 from kubeboot import errors
-from kubeboot.actions.backup.contents import Backup
 from kubeboot.actions.machine import affiliation
 from kubeboot.components.cluster import identity
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access.connect import ConnectedMachine, Connector, ConnectResult
 from kubeboot.fleet.backup import current, original, settings, survey
+from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.backup.tasks import RestoreTasks
 from kubeboot.fleet.discovery import discover, machine_state, members, record
 from kubeboot.fleet.runs import etcd as fleet_etcd

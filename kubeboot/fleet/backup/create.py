@@ -7,8 +7,6 @@ import dataclasses
 from collections.abc import Callable, Iterator, Mapping
 
 from kubeboot import errors
-from kubeboot.actions.backup import backup_file, contents
-from kubeboot.actions.backup.contents import Backup
 from kubeboot.actions.etcd.snapshot import require_writable
 from kubeboot.actions.machine import cluster_access, membership
 from kubeboot.actions.setup import existing_settings
@@ -19,7 +17,8 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access import login
 from kubeboot.fleet.access.connect import ConnectedMachine, Connector
-from kubeboot.fleet.backup import gaps
+from kubeboot.fleet.backup import backup_file, contents, gaps
+from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.discovery import left_out, machine_state, members
 from kubeboot.inventory.model import Inventory
 from kubeboot.kube.etcd import etcd_client

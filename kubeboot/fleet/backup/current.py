@@ -10,7 +10,6 @@ import dataclasses
 from collections.abc import Callable, Collection, Mapping
 
 from kubeboot import errors
-from kubeboot.actions.backup.contents import Backup
 from kubeboot.components.backup import saved_files
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.etcd import local_member
@@ -18,7 +17,9 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.discovery.discover import Cluster
+from kubeboot.fleet.rotate.plans.rotation import COMMAND as ROTATE
 from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiView
@@ -29,7 +30,6 @@ from kubeboot.kube.records import unfinished_changes
 from kubeboot.kube.records.rotation_record import Rotation
 from kubeboot.pki import pem, sealed, stored_secret
 from kubeboot.plans import upgrade
-from kubeboot.plans.rotation import COMMAND as ROTATE
 from kubeboot.preflight import external_etcd
 
 ReadValues = Callable[[str], Mapping[str, bytes]]

@@ -7,9 +7,6 @@ import time
 from collections.abc import Mapping
 
 from kubeboot import errors
-from kubeboot.actions.backup import restored_objects
-from kubeboot.actions.backup.contents import Backup
-from kubeboot.actions.backup.restored_objects import Objects, Secrets
 from kubeboot.actions.machine import membership
 from kubeboot.actions.machine.run_plan import interruptible
 from kubeboot.artifacts import sources
@@ -19,9 +16,12 @@ from kubeboot.engine import journal
 from kubeboot.engine.events import Emit, HostFinished, HostStage, Notice, StepFinished
 from kubeboot.fleet.access import locks, login
 from kubeboot.fleet.access.connect import ConnectedMachine, Connector, ConnectResult
-from kubeboot.fleet.backup import gaps
+from kubeboot.fleet.backup import gaps, restored_objects
+from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.backup.create import require_root
 from kubeboot.fleet.backup.drill_tasks import DrillTasks
+from kubeboot.fleet.backup.plans.drill import drill_spec
+from kubeboot.fleet.backup.restored_objects import Objects, Secrets
 from kubeboot.fleet.discovery import record
 from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.fleet.runs import execute
@@ -34,7 +34,6 @@ from kubeboot.fleet.up.packages import RequireIp
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.clients.cached import ReadCache
 from kubeboot.kube.objects import names
-from kubeboot.plans.drill import drill_spec
 
 _COMMAND = "restore --drill"
 

@@ -6,16 +6,17 @@ import dataclasses
 import time
 from collections.abc import Iterator
 
-from kubeboot.actions.backup.contents import Backup
 from kubeboot.actions.machine import cluster_access
 from kubeboot.components.backup import drill_api_server, restore_steps
 from kubeboot.components.cluster import drill_machine
 from kubeboot.components.etcd import repair
 from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.backup.contents import Backup
+from kubeboot.fleet.backup.plans import drill, restore
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.runs.staged_run import node_of
 from kubeboot.fleet.runs.tasks import Task, TaskFactory
-from kubeboot.plans import drill, restore, up
+from kubeboot.plans import up
 from kubeboot.preflight import (
     addon_addresses,
     address_ranges,

@@ -5,8 +5,8 @@ from __future__ import annotations
 import posixpath
 from collections.abc import Iterator
 
-from kubeboot.actions.backup.contents import Backup
 from kubeboot.components.backup import archive, saved_files
+from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.discovery import record
 from kubeboot.kube.objects.names import shortened
 from kubeboot.steps.restarts import MANIFEST_DIR

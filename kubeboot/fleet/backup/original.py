@@ -9,7 +9,6 @@ from collections.abc import Collection, Iterable, Mapping
 from urllib.parse import urlsplit
 
 from kubeboot import errors, timeouts
-from kubeboot.actions.backup.contents import Backup
 from kubeboot.actions.machine import cluster_access
 from kubeboot.components.kubelet import kubeconfig as kubelet_conf
 from kubeboot.components.load_balancer import haproxy
@@ -18,6 +17,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Notice
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.backup.current import ReadValues
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.host.api import HostView

@@ -5,7 +5,6 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Iterable
 
-from kubeboot.actions.backup.contents import Backup
 from kubeboot.actions.protections import report as undone
 from kubeboot.components.cluster import identity
 from kubeboot.engine.events import HostFinished, Notice, StepFinished, UndoneProtection
@@ -14,6 +13,8 @@ from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connect import DISCOVERY_ROLES, ConnectedMachine
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.backup import protections, report, settings
+from kubeboot.fleet.backup.contents import Backup
+from kubeboot.fleet.backup.plans import restore
 from kubeboot.fleet.backup.tasks import RestoreTasks
 from kubeboot.fleet.discovery import discover, machine_state, record
 from kubeboot.fleet.discovery import members as cluster_members
@@ -27,7 +28,6 @@ from kubeboot.fleet.upgrade import workers
 from kubeboot.kube.clients.cached import ReadCache
 from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.kube.objects.names import shortened
-from kubeboot.plans import restore
 from kubeboot.plans.settings import over_node_options
 
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection, Set
 
-from kubeboot.actions.backup.contents import Backup
 from kubeboot.actions.protections.state import Comparison, State
 from kubeboot.components.rotation.rotation_steps import CA, ENCRYPTION, ETCD, SUBJECTS
+from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.backup.survey import MachineState
 from kubeboot.fleet.backup.tasks import RestoreTasks
 from kubeboot.kube.etcd.stored_objects import StoredCluster

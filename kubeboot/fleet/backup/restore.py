@@ -9,14 +9,15 @@ import dataclasses
 import time
 from collections.abc import Mapping
 
-from kubeboot.actions.backup.contents import Backup
 from kubeboot.actions.machine.run_plan import interruptible
 from kubeboot.engine.events import Emit, HostFinished, Notice
 from kubeboot.fleet.access import connect, login
 from kubeboot.fleet.access.connect import DISCOVERY_ROLES, Connector, ConnectResult
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.backup import begin, gaps, settings, survey
+from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.backup.phases import RestoredCluster
+from kubeboot.fleet.backup.plans.restore import COMMAND
 from kubeboot.fleet.backup.survey import MachineState
 from kubeboot.fleet.discovery import departed
 from kubeboot.fleet.options import FleetOptions, FleetResult, UpgradeOptions
@@ -26,7 +27,6 @@ from kubeboot.fleet.runs.results import run_finished, run_started
 from kubeboot.fleet.runs.run import Request, check_request, without_user_managed_etcd
 from kubeboot.fleet.up import server_lists
 from kubeboot.fleet.up.packages import RequireIp
-from kubeboot.plans.restore import COMMAND
 
 
 @dataclasses.dataclass(frozen=True)

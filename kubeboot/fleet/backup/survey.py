@@ -8,7 +8,6 @@ from collections.abc import Iterable, Mapping
 from urllib.parse import urlsplit
 
 from kubeboot import errors
-from kubeboot.actions.backup.contents import Backup
 from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.machine import membership
 from kubeboot.components.backup import restore_steps
@@ -19,8 +18,10 @@ from kubeboot.config.spec import ClusterSpec, ExternalEtcd
 from kubeboot.engine import journal
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connect import ConnectedMachine, Connector
+from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.backup.create import require_root
 from kubeboot.fleet.discovery import record
+from kubeboot.fleet.rotate.plans import rotation
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.host.model import machine_addresses
@@ -29,7 +30,6 @@ from kubeboot.kube.etcd import etcd_client
 from kubeboot.kube.etcd.etcd_api import Member
 from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.pki import pem, sealed
-from kubeboot.plans import rotation
 from kubeboot.preflight import external_etcd
 
 _KUBELET = "/usr/local/bin/kubelet"

@@ -7,7 +7,6 @@ import time
 from collections.abc import Iterator, Mapping
 
 from kubeboot import errors
-from kubeboot.actions.backup.contents import Backup
 from kubeboot.actions.machine import affiliation, cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.components.backup import restore_steps, saved_files
@@ -21,9 +20,12 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access.connect import DISCOVERY_ROLES, ConnectedMachine
 from kubeboot.fleet.backup import settings, survey
+from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.backup.original import Original
+from kubeboot.fleet.backup.plans import reconnection, restore
 from kubeboot.fleet.discovery import owners_etcd
 from kubeboot.fleet.discovery.discover import Cluster
+from kubeboot.fleet.rotate.plans import rotation, rotation_ca
 from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.staged_run import node_of
 from kubeboot.fleet.runs.tasks import NO_FILES, Task, TaskFactory
@@ -35,7 +37,7 @@ from kubeboot.kube.records.network_switch_record import NetworkSwitch
 from kubeboot.kube.records.rotation_record import Rotation
 from kubeboot.kube.records.upgrade_record import Upgrade
 from kubeboot.pki import addresses, authority_chain
-from kubeboot.plans import reconnection, restore, rotation, rotation_ca, up
+from kubeboot.plans import up
 from kubeboot.plans.node_settings import CONTROL_PLANE_TAINT
 from kubeboot.preflight import checks
 from kubeboot.preflight.model import Finding, PreflightContext

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from kubeboot.components.kubelet import version_change
-from kubeboot.components.network import node_ranges
 from kubeboot.fleet.access import connect
+from kubeboot.fleet.ipv6 import node_ranges
 from kubeboot.fleet.runs import network_change, staged_run
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import node_of

@@ -8,11 +8,11 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 
-from kubeboot.components.network import node_ranges, wireguard
+from kubeboot.components.network import wireguard
 from kubeboot.config.node import NODE_ROLES
 from kubeboot.engine.events import Notice
 from kubeboot.engine.plan import Plan
-from kubeboot.fleet.ipv6 import checks
+from kubeboot.fleet.ipv6 import checks, node_ranges, plans
 from kubeboot.fleet.runs.batches import worker_batches
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import RunStopped, Stage, StagedRun, node_of
@@ -20,7 +20,6 @@ from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.objects.cluster import node_addresses, without_images
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records.ipv6_record import Ipv6Addition
-from kubeboot.plans import ipv6 as plans
 
 
 class ClusterIpv6(StagedRun):

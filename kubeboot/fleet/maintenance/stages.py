@@ -10,14 +10,13 @@ from kubeboot import errors, timeouts
 from kubeboot.config.node import Role
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access import connect
-from kubeboot.fleet.maintenance import reboots, survey, unmanaged_etcd
+from kubeboot.fleet.maintenance import plans, reboots, survey, unmanaged_etcd
 from kubeboot.fleet.maintenance.options import MaintenanceOptions
 from kubeboot.fleet.maintenance.survey import Needs
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import RunStopped, Stage, StagedRun, node_of
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.records.maintenance_record import Maintenance
-from kubeboot.plans import maintenance as plans
 
 
 class ClusterMaintenance(StagedRun):

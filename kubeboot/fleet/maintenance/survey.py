@@ -9,14 +9,14 @@ from collections.abc import Iterator, Mapping
 from kubeboot import errors
 from kubeboot.actions.machine import affiliation, cluster_access, membership
 from kubeboot.components.etcd import local_member
-from kubeboot.components.node import os_update_steps, placement
+from kubeboot.components.node import placement
 from kubeboot.config import derived
 from kubeboot.config.node import NODE_ROLES, NodeSettings
 from kubeboot.engine.events import HostStage
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.discovery import machine_state
-from kubeboot.fleet.maintenance import unmanaged_etcd
+from kubeboot.fleet.maintenance import os_update_steps, plans, unmanaged_etcd
 from kubeboot.fleet.maintenance.options import MaintenanceOptions
 from kubeboot.fleet.runs import health, outages
 from kubeboot.fleet.runs.run import FleetRun
@@ -30,7 +30,6 @@ from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records.change_record import started_now
 from kubeboot.kube.records.maintenance_record import Maintenance
 from kubeboot.pki import addresses
-from kubeboot.plans import maintenance as plans
 from kubeboot.preflight import upgrade as checks
 from kubeboot.preflight.checks import with_level
 from kubeboot.preflight.model import Finding

@@ -7,14 +7,13 @@ from collections.abc import Mapping
 
 from kubeboot.engine.events import Notice
 from kubeboot.fleet.access.locks import Locks
-from kubeboot.fleet.network_switch import checks
+from kubeboot.fleet.network_switch import checks, plans
 from kubeboot.fleet.network_switch.stages import ClusterSwitch
 from kubeboot.fleet.runs import network_change
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.records.change_record import started_now
 from kubeboot.kube.records.network_switch_record import NetworkSwitch
-from kubeboot.plans import network_switch as plans
 
 _OLD_CONNECTIONS = (
     "connections from outside the pod network that a Service forwards to another Node are reset if they are "

@@ -19,13 +19,13 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.engine.events import HostStage
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access import connect
+from kubeboot.fleet.network_switch import plans
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import RunStopped, Stage, StagedRun, node_of
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records.network_switch_record import NetworkSwitch
-from kubeboot.plans import network_switch as plans
 
 PROBE_SECONDS = 20.0
 """WireGuard repeats a lost handshake after five seconds."""

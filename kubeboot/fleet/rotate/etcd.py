@@ -8,11 +8,11 @@ from functools import partial
 from kubeboot.components.rotation import rotation_steps
 from kubeboot.components.rotation.rotation_steps import Use
 from kubeboot.fleet.rotate import checks
+from kubeboot.fleet.rotate.plans import rotation
+from kubeboot.fleet.rotate.plans import rotation_etcd as plans
 from kubeboot.fleet.rotate.stages import ClusterRotation
 from kubeboot.fleet.runs.staged_run import node_of, plan_tasks
 from kubeboot.pki import build
-from kubeboot.plans import rotation
-from kubeboot.plans import rotation_etcd as plans
 
 
 class EtcdRotation(ClusterRotation):

@@ -15,6 +15,7 @@ from kubeboot.components.rotation.rotation_steps import Pairs, Use
 from kubeboot.engine.events import Notice
 from kubeboot.fleet.rotate import checks
 from kubeboot.fleet.rotate.checks import Problem
+from kubeboot.fleet.rotate.plans import rotation as plans
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import RunStopped, Stage, StagedRun, node_of
 from kubeboot.fleet.runs.tasks import Task
@@ -22,7 +23,6 @@ from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.objects.names import full_name
 from kubeboot.kube.records.rotation_record import STAGES, Rotation, StageName
 from kubeboot.pki import build
-from kubeboot.plans import rotation as plans
 
 REREAD = 75.0
 """Seconds until every client has reread a file. client-go and the API server check once a minute."""

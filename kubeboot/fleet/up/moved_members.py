@@ -26,10 +26,10 @@ from kubeboot.fleet.runs import health
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.results import GOOD
 from kubeboot.fleet.runs.tasks import Task
+from kubeboot.fleet.up import moved_member_plans as plans
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, PEER_PORT, Etcd, Member, NoEtcd
 from kubeboot.pki import addresses
-from kubeboot.plans import moved_members as plans
 
 T = TypeVar("T")
 

@@ -11,13 +11,13 @@ import pytest
 from kubeboot import errors
 from kubeboot.actions.addons import addon
 from kubeboot.actions.addons.addon import AddonOptions
+from kubeboot.actions.addons.plans import plan_enable
 from kubeboot.cli.commands.addon import _parse_value
 from kubeboot.config import addons
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Event, Notice
 from kubeboot.engine.step import CLUSTER
 from kubeboot.kube.objects import configmaps
-from kubeboot.plans.addon import plan_enable
 from tests.fakes import optional_addons
 from tests.fakes.api import FakeApi
 from tests.fakes.host import FakeHost

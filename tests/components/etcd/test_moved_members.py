@@ -19,11 +19,11 @@ from kubeboot.engine.failpoints import NO_FAILPOINTS, FailpointCallback, Failpoi
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.scheduler import HostContext, run
 from kubeboot.engine.step import Target
+from kubeboot.fleet.up import moved_member_plans as plans
 from kubeboot.host.model import Process
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.etcd.etcd_api import Member
 from kubeboot.pki import inspect, pem, profiles
-from kubeboot.plans import moved_members as plans
 from kubeboot.steps.restarts import KUBELET_UNIT
 from tests.fakes import pki_steps
 from tests.fakes.deaths import Killed, Killer, Recorder

@@ -24,9 +24,9 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Ok, Target
 from kubeboot.engine.values import Values
+from kubeboot.fleet.network_switch import plans
 from kubeboot.host.local import LocalHost
 from kubeboot.kube.clients.api import NoApi
-from kubeboot.plans import network_switch as plans
 
 pytestmark = [pytest.mark.needs("linux", "root", "namespaces", "nft"), pytest.mark.slow]
 CLONE_NEWNET = 0x40000000

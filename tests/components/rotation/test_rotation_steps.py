@@ -22,13 +22,13 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Drift, Ok, Target
 from kubeboot.engine.undo import RestoreFile
 from kubeboot.engine.values import Secret, Values
+from kubeboot.fleet.rotate.plans import rotation as plans
+from kubeboot.fleet.rotate.plans import rotation_ca
 from kubeboot.kube.bootstrap import uploaded_certs
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.records import addon_records
 from kubeboot.kube.records.rotation_record import Rotation
 from kubeboot.pki import inspect, pem, profiles
-from kubeboot.plans import rotation as plans
-from kubeboot.plans import rotation_ca
 from tests.fakes.api import FakeApi
 from tests.fakes.host import FakeHost
 from tests.fakes.step_contract import converges

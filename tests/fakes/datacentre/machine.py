@@ -15,10 +15,11 @@ from typing import TYPE_CHECKING, Any
 
 from kubeboot.components.kubelet import certificate, kubeconfig
 from kubeboot.components.load_balancer import haproxy, haproxy_machine
-from kubeboot.components.network import api_shortcut, docker_forwarding, handover, node_ranges
+from kubeboot.components.network import api_shortcut, docker_forwarding, handover
 from kubeboot.components.network.flannel_backends import Backend
 from kubeboot.config import containerd
 from kubeboot.engine.journal import STATE_DIR
+from kubeboot.fleet.ipv6 import node_ranges
 from kubeboot.host.model import (
     Container,
     EtcdRestore,

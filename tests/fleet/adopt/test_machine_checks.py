@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from kubeboot.components.adoption.adopted_machine import KeptKubelet
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config.spec import ClusterSpec, LoadBalancer, Networking
 from kubeboot.fleet.adopt import machine_checks
+from kubeboot.fleet.adopt.steps.adopted_machine import KeptKubelet
 from kubeboot.host.model import Process, Unit
 from kubeboot.plans import node_settings
 from kubeboot.preflight.model import Finding, PreflightContext

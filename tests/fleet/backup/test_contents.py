@@ -10,13 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot.actions.backup import backup_file, contents
 from kubeboot.components.backup import archive, saved_files
 from kubeboot.components.backup.archive import SavedFile
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.runtime.containerd import KUBELET_CREDENTIALS
-from kubeboot.fleet.backup import gaps
+from kubeboot.fleet.backup import backup_file, contents, gaps
 from kubeboot.fleet.discovery import record
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.pki.profiles import PKI_DIRECTORY

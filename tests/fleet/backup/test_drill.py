@@ -14,13 +14,12 @@ from unittest import mock
 import pytest
 
 from kubeboot import errors
-from kubeboot.actions.backup import contents, restored_objects
 from kubeboot.actions.removal import leave_cluster
 from kubeboot.components.cluster import drill_machine
 from kubeboot.config.derived import ENCRYPTION_CONFIG
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import failpoints
-from kubeboot.fleet.backup import drill, restore
+from kubeboot.fleet.backup import contents, drill, restore, restored_objects
 from kubeboot.fleet.options import FleetOptions
 from kubeboot.fleet.up import apply, plan
 from kubeboot.inventory.model import Inventory, Machine

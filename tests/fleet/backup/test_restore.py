@@ -14,7 +14,6 @@ from unittest import mock
 import pytest
 
 from kubeboot import errors
-from kubeboot.actions.backup import contents
 from kubeboot.components.backup import restore_steps
 from kubeboot.components.backup.archive import SavedFile
 from kubeboot.components.control_plane import signing_certificate
@@ -25,7 +24,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import failpoints
 from kubeboot.engine.step import View
 from kubeboot.engine.values import Values
-from kubeboot.fleet.backup import original, restore, settings, survey
+from kubeboot.fleet.backup import contents, original, restore, settings, survey
 from kubeboot.fleet.options import FleetOptions
 from kubeboot.fleet.up import plan
 from kubeboot.inventory.model import Inventory, Machine

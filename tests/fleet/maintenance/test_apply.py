@@ -13,12 +13,11 @@ from kubeboot import errors
 from kubeboot.actions.health import status
 from kubeboot.cli.commands import status as status_command
 from kubeboot.components.control_plane import api_server_pause
-from kubeboot.components.node import container_check, os_update_steps
 from kubeboot.config.spec import Etcd, ExternalEtcd
 from kubeboot.engine.events import HostFinished
 from kubeboot.engine.step import Drift, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.fleet.maintenance import apply, reboots
+from kubeboot.fleet.maintenance import apply, container_check, os_update_steps, reboots
 from kubeboot.fleet.maintenance.options import MaintenanceOptions
 from kubeboot.fleet.runs import health
 from kubeboot.fleet.runs.results import failure

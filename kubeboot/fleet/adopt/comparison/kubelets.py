@@ -7,8 +7,6 @@ import posixpath
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from kubeboot.components.adoption import adopted_machine
-from kubeboot.components.adoption.adopted_machine import KeptKubelet
 from kubeboot.components.effective.kubelet import Kubelet, find_files, read_planned, read_running
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config import containerd
@@ -16,6 +14,8 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step
 from kubeboot.fleet.adopt.comparison import intended, kubelet_config, kubelet_unit
 from kubeboot.fleet.adopt.comparison.differences import Difference, Rule
+from kubeboot.fleet.adopt.steps import adopted_machine
+from kubeboot.fleet.adopt.steps.adopted_machine import KeptKubelet
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView

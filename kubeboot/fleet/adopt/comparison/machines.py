@@ -6,7 +6,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from kubeboot.actions.setup.existing_settings import read_fields
-from kubeboot.components.adoption import adopted_pods
 from kubeboot.components.etcd.external_etcd import EnsureClientFile
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.network import cni_config
@@ -18,6 +17,7 @@ from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Step, View
 from kubeboot.fleet.adopt.comparison import intended
 from kubeboot.fleet.adopt.comparison.differences import Difference, Subject, between
+from kubeboot.fleet.adopt.steps import adopted_pods
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView

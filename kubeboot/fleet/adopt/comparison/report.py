@@ -5,13 +5,13 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from kubeboot.components.adoption import adopted_machine, adopted_pods
 from kubeboot.config import derived
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.adopt.begin import FoundCluster
 from kubeboot.fleet.adopt.comparison import file_owners, intended, machines, objects, requested, static_pods
 from kubeboot.fleet.adopt.comparison.differences import Difference, Rule, Subject, find_rule
+from kubeboot.fleet.adopt.steps import adopted_machine, adopted_pods
 from kubeboot.fleet.runs import staged_run
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task

@@ -9,8 +9,6 @@ from pathlib import PurePosixPath
 from typing import Any
 
 from kubeboot import render
-from kubeboot.components.adoption import adopted_pods
-from kubeboot.components.adoption.adopted_pods import PodSettings
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod, StaticPod
 from kubeboot.config import etcd_flags
@@ -19,6 +17,8 @@ from kubeboot.engine.plan import Plan
 from kubeboot.fleet.adopt.comparison import documents, images
 from kubeboot.fleet.adopt.comparison.differences import Difference, Rule, Subject, between, matches
 from kubeboot.fleet.adopt.installers import certificate_directory
+from kubeboot.fleet.adopt.steps import adopted_pods
+from kubeboot.fleet.adopt.steps.adopted_pods import PodSettings
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.preflight.model import read_each

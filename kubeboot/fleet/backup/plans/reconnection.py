@@ -14,10 +14,10 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Step
+from kubeboot.fleet.backup.plans.restore import COMMAND, with_last_step, with_steps
 from kubeboot.pki import addresses
 from kubeboot.plans import up
 from kubeboot.plans.pause import Pause
-from kubeboot.plans.restore import COMMAND, with_last_step, with_steps
 from kubeboot.steps import waits
 
 _CREDENTIALS = ("pki/", "kubeconfig/", "kubelet/certificate-request", "kubelet/client-certificate")

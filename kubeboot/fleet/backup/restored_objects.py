@@ -6,8 +6,8 @@ import dataclasses
 import posixpath
 from collections.abc import Iterator, Mapping
 
-from kubeboot.actions.backup.contents import Backup
 from kubeboot.components.backup import archive, drill_api_server
+from kubeboot.fleet.backup.contents import Backup
 from kubeboot.kube.clients.api import ApiError, ApiView, Object
 from kubeboot.kube.etcd import etcd_snapshot
 from kubeboot.kube.objects import names

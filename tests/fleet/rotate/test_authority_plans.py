@@ -7,8 +7,8 @@ import pytest
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.config.node import Role
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.plans import rotation, rotation_ca, rotation_etcd
-from tests.plans.test_rotation import PAIRS, order
+from kubeboot.fleet.rotate.plans import rotation, rotation_ca, rotation_etcd
+from tests.fleet.rotate.test_plans import PAIRS, order
 from tests.plans.test_upgrade import node, whole
 
 SPEC = ClusterSpec()

@@ -15,9 +15,9 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Part
+from kubeboot.fleet.rotate.plans.rotation import COMMAND, install_steps, node_ready
 from kubeboot.plans.parts import part_of
 from kubeboot.plans.pause import Pause, static_pod, with_order
-from kubeboot.plans.rotation import COMMAND, install_steps, node_ready
 
 
 def plan_accept(plan: Plan, node: NodeSettings, spec: ClusterSpec, use: Use) -> Plan:

@@ -7,7 +7,7 @@ import pytest
 from kubeboot.components.rotation import rotation_steps
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan, predecessors, topological_order
-from kubeboot.plans import rotation as plans
+from kubeboot.fleet.rotate.plans import rotation as plans
 from tests.plans.test_upgrade import node, whole
 
 PAIRS = {

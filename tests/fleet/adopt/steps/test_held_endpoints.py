@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from kubeboot.components.adoption import held_endpoints
 from kubeboot.fleet.adopt import workloads
+from kubeboot.fleet.adopt.steps import held_endpoints
 from tests.fakes import cluster
 from tests.fakes.api import FakeApi
 

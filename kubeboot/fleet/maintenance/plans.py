@@ -8,11 +8,12 @@ from collections.abc import Mapping
 from kubeboot.components.control_plane import availability, control_plane_pods
 from kubeboot.components.etcd import etcd_version
 from kubeboot.components.load_balancer import haproxy
-from kubeboot.components.node import container_check, drain, os_update_steps
+from kubeboot.components.node import drain
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Condition, Step
+from kubeboot.fleet.maintenance import container_check, os_update_steps
 from kubeboot.host.distributions import PackageManager
 from kubeboot.kube.records.maintenance_record import CORDONED, Maintenance
 from kubeboot.pki import addresses

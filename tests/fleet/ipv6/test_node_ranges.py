@@ -11,10 +11,10 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.components.network.flannel_routes import MANAGED
-from kubeboot.components.network.node_ranges import DIRECTORY, UNIT, UNIT_FILE, AddRange, PodRanges
 from kubeboot.config.spec import ClusterSpec, Networking
 from kubeboot.engine.step import Drift, Later, Ok, Target
 from kubeboot.engine.values import Values
+from kubeboot.fleet.ipv6.node_ranges import DIRECTORY, UNIT, UNIT_FILE, AddRange, PodRanges
 from kubeboot.host.api import CommandFailed
 from tests.fakes.api import FakeApi
 from tests.fakes.host import FakeHost

@@ -29,10 +29,11 @@ from kubeboot.config.spec import (
 )
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Step
+from kubeboot.fleet.backup.plans import restore
 from kubeboot.host.model import Facts
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
 from kubeboot.pki import addresses, profiles
-from kubeboot.plans import every_machine, node_settings, restore, step_order
+from kubeboot.plans import every_machine, node_settings, step_order
 from kubeboot.steps import artifacts
 
 _PKI = ("ca", "sa", "apiserver", "etcd-ca", "etcd-server", "etcd-peer", "apiserver-etcd-client")

@@ -9,16 +9,6 @@ import dataclasses
 from collections.abc import Iterable
 
 from kubeboot.artifacts.api import Source
-from kubeboot.components.adoption import held_endpoints
-from kubeboot.components.adoption.adopted_objects import (
-    SECRET,
-    DeleteNewObject,
-    FormerObjects,
-    KeepObjects,
-    OwnFields,
-    RecordAdoption,
-    RemoveOwnLabels,
-)
 from kubeboot.components.control_plane import control_plane_pods, static_pod
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes, haproxy_stand_in
@@ -33,6 +23,16 @@ from kubeboot.engine import journal
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Part, Step
 from kubeboot.engine.undo import Undo
+from kubeboot.fleet.adopt.steps import held_endpoints
+from kubeboot.fleet.adopt.steps.adopted_objects import (
+    SECRET,
+    DeleteNewObject,
+    FormerObjects,
+    KeepObjects,
+    OwnFields,
+    RecordAdoption,
+    RemoveOwnLabels,
+)
 from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
 from kubeboot.kube.clients.api import describe_object

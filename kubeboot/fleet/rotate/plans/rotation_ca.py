@@ -26,9 +26,9 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Step
 from kubeboot.engine.values import Secret
+from kubeboot.fleet.rotate.plans.rotation import COMMAND, CONTROLLER_MANAGER, INSTALL, node_ready
 from kubeboot.pki import build, profiles
 from kubeboot.plans.pause import Pause
-from kubeboot.plans.rotation import COMMAND, CONTROLLER_MANAGER, INSTALL, node_ready
 from kubeboot.steps import files, waits
 
 _MANIFESTS = {

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Any
 
-from kubeboot.components.adoption import adopted_objects
-from kubeboot.components.adoption.adopted_objects import KeepObjects, OwnFields
 from kubeboot.engine.step import CLUSTER, Drift, Ok, Target
 from kubeboot.engine.values import Values
+from kubeboot.fleet.adopt.steps import adopted_objects
+from kubeboot.fleet.adopt.steps.adopted_objects import KeepObjects, OwnFields
 from tests.fakes.api import FakeApi
 from tests.fakes.host import FakeHost
 

@@ -9,12 +9,12 @@ from typing import Any
 import pytest
 
 from kubeboot import render
-from kubeboot.components.adoption import adopted_machine
 from kubeboot.components.kubelet.certificate import SERVER_LINK
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Ok, Target
 from kubeboot.engine.values import Values
+from kubeboot.fleet.adopt.steps import adopted_machine
 from kubeboot.pki import build, inspect
 from kubeboot.pki.profiles import SERVER, Profile
 from tests.fakes import tls

@@ -13,10 +13,10 @@ from pathlib import Path
 from typing import IO
 
 from kubeboot import errors, user_files
-from kubeboot.actions.backup import contents
-from kubeboot.actions.backup.contents import Backup
 from kubeboot.components.backup import archive
 from kubeboot.components.credentials import shared_certs
+from kubeboot.fleet.backup import contents
+from kubeboot.fleet.backup.contents import Backup
 from kubeboot.pki import age
 from kubeboot.pki.profiles import PKI_DIRECTORY
 

@@ -8,14 +8,14 @@ from typing import Any
 import pytest
 import yaml
 
-from kubeboot.components.adoption import adopted_pods
-from kubeboot.components.adoption.adopted_pods import PodSettings
 from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.control_plane.static_pod import StaticPod
 from kubeboot.components.etcd import stacked_etcd
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, HostPathMount
 from kubeboot.fleet.adopt.comparison import static_pods
+from kubeboot.fleet.adopt.steps import adopted_pods
+from kubeboot.fleet.adopt.steps.adopted_pods import PodSettings
 
 IMAGE = "registry.k8s.io/kube-scheduler:v1.36.8"
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import dataclasses
 
 from kubeboot.components.network.flannel_routes import AnnouncesIpv6, KeepWireGuardPeers, LearnIpv6Ranges
-from kubeboot.components.network.node_ranges import AddRange, PodRanges
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER
+from kubeboot.fleet.ipv6.node_ranges import AddRange, PodRanges
 from kubeboot.kube.records.ipv6_record import Ipv6Addition
 from kubeboot.plans import parts, upgrade
 from kubeboot.steps import waits

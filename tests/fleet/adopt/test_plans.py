@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from kubeboot.components.adoption import adopted_objects
 from kubeboot.config.node import Role
 from kubeboot.engine.plan import predecessors, topological_order
 from kubeboot.engine.undo import RemovePath
+from kubeboot.fleet.adopt import plans
+from kubeboot.fleet.adopt.steps import adopted_objects
 from kubeboot.kube.records.adoption_record import Adoption
-from kubeboot.plans import adoption as plans
 from kubeboot.steps import restarts
 from tests.fakes import cluster
 from tests.fakes.api import FakeApi

@@ -1,0 +1,1 @@
+"""The plans of a restore and of its drill."""
