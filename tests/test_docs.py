@@ -78,7 +78,8 @@ def test_the_reference_names_every_field() -> None:
 @pytest.mark.parametrize("page", ALL, ids=lambda page: page.name)
 def test_examples_of_configuration_are_valid(page: pathlib.Path, tmp_path: pathlib.Path) -> None:
     """Every YAML example is a valid Cluster file, once it has a header."""
-    for text in re.findall(r"```yaml\n(.*?)```", page.read_text(), re.DOTALL):
+    without_other_files = re.sub(r"<!-- save as .* -->\s*```yaml", "```", page.read_text())
+    for text in re.findall(r"```yaml\n(.*?)```", without_other_files, re.DOTALL):
         path = tmp_path / "cluster.yaml"
         text = textwrap.dedent(text)
         path.write_text(text if text.startswith("apiVersion") else f"{CLUSTER}{text}")

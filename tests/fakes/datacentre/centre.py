@@ -222,17 +222,20 @@ class DataCentre:
         kill_after: KillPoint | None = None,
         env: Mapping[str, str] | None = None,
         answers: str | None = None,
+        streams: tuple[io.StringIO, io.StringIO, io.StringIO] | None = None,
     ) -> Result:
         """Run `kubeboot LINE`. With `kill_after`, it is killed after that many changes. A bug is raised.
 
         With `answers`, standard input is a terminal at which the operator types these lines.
+        `streams` are the caller's own standard input, output and error.
         """
-        out, err, code = io.StringIO(), io.StringIO(), KILLED
+        keyboard, code = io.StringIO() if answers is None else _Terminal(answers), KILLED
+        keyboard, out, err = streams or (keyboard, io.StringIO(), io.StringIO())
         self._begin(kill_after)
         with (
             boundary.connected(self, self[on]),
             boundary.replacing(
-                (sys, "stdin", io.StringIO() if answers is None else _Terminal(answers)),
+                (sys, "stdin", keyboard),
                 (sys, "stdout", out),
                 (sys, "stderr", err),
                 (app, "unexpected_error", _raise),

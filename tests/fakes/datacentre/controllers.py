@@ -9,7 +9,7 @@ from typing import Any
 from cryptography import x509
 
 from kubeboot.pki import build, inspect, pem, profiles, tokens
-from tests.fakes.datacentre import pod_probe
+from tests.fakes.datacentre import addon_programs, pod_probe
 from tests.fakes.datacentre.api_server import ApiServer
 from tests.fakes.datacentre.kubelet import Kubelet, status_of_pod
 from tests.fakes.datacentre.programs import Crash, Program, read_kubeconfig
@@ -106,6 +106,7 @@ class ControllerManager(Program):
         self._sign_requests(store)
         _sign_tokens(store)
         _run_workloads(store)
+        addon_programs.reconcile(store)
 
     def _watch_nodes(self, store: Store) -> None:
         now = self.machine.centre.now

@@ -80,6 +80,8 @@ class Kubelet(Program):
                 "machineID": machine.known_facts.machine_id,
                 "kubeletVersion": self.version,
                 "containerRuntimeVersion": "containerd://2.3.8",
+                "osImage": "Debian GNU/Linux 12 (bookworm)",
+                "kernelVersion": machine.known_facts.kernel,
                 "architecture": "amd64",
                 "operatingSystem": "linux",
             },

@@ -136,7 +136,7 @@ class Store:
 
 @functools.cache
 def plural(kind: str) -> str:
-    return re.sub("ss$", "sse", re.sub("y$", "ie", kind.lower())).removesuffix("s") + "s"
+    return re.sub("ss$", "sse", re.sub("(?<!a)y$", "ie", kind.lower())).removesuffix("s") + "s"
 
 
 def name_of(obj: dict[str, Any]) -> str:

@@ -1,0 +1,43 @@
+"""Compares a command's output with the page's, apart from times, secrets and omitted lines."""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Sequence
+
+OMITTED = "…"
+_VARYING = {
+    "id": r"\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b",
+    "date": r"\b\d{4}-\d\d-\d\d([ T]\d\d:\d\d(:\d\d)?)?",
+    "secret": r"\b[a-z0-9]{6}\.[a-z0-9]{16}\b|\b[0-9a-f]{64}\b|\b[0-9a-f]{8}\b",
+    "time": r"(?<![\w.-])(\d+(\.\d+)?[dhms])+\b",
+}
+
+
+def masked(line: str) -> str:
+    """Remove what differs between two runs. This includes the widths of columns, which depend on it."""
+    for name, pattern in _VARYING.items():
+        line = re.sub(pattern, f"<{name}>", line)
+    return re.sub(r"(?<=\S) {2,}", "  ", line.rstrip())
+
+
+def matches(shown: Sequence[str], printed: Sequence[str]) -> bool:
+    pattern = "".join(r"(?:.*\n)*?" if line == OMITTED else re.escape(masked(line) + "\n") for line in shown)
+    return re.fullmatch(pattern, "".join(masked(line) + "\n" for line in printed)) is not None
+
+
+def refreshed(shown: Sequence[str], printed: Sequence[str]) -> list[str]:
+    """Return what the page should show. Its omissions stay, and so do its lines that are still right."""
+    if matches(shown, printed):
+        return list(shown)
+    lines: list[str] = []
+    matcher = difflib.SequenceMatcher(None, [*map(masked, shown)], [*map(masked, printed)], autojunk=False)
+    for kind, old_start, old_end, new_start, new_end in matcher.get_opcodes():
+        old, new = shown[old_start:old_end], printed[new_start:new_end]
+        if OMITTED in old:
+            before, after = old.index(OMITTED), old[::-1].index(OMITTED)
+            lines += (*new[:before], OMITTED, *new[max(before, len(new) - after) :])
+        else:
+            lines += old if kind == "equal" else new
+    return lines
