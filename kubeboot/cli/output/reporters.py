@@ -7,22 +7,15 @@ import dataclasses
 import logging
 import threading
 from collections.abc import Callable, Iterator
-from typing import Protocol
 
 from kubeboot.cli.output import text
+from kubeboot.cli.output.api import Reporter
 from kubeboot.cli.output.shared_warnings import WarningGrouper
 from kubeboot.cli.runtime import Runtime
 from kubeboot.engine.events import Event, HostFinished, Notice, StepFinished
 from kubeboot.log import escape_control_characters
 
 _log = logging.getLogger("kubeboot.events")
-
-
-class Reporter(Protocol):
-    """Prints events. Called by one thread at a time."""
-
-    def show(self, event: Event) -> None: ...
-    def close(self) -> None: ...
 
 
 class SilentReporter:

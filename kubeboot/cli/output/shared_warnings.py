@@ -7,13 +7,10 @@ import textwrap
 import threading
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from kubeboot.cli.output import text
+from kubeboot.cli.output.api import Reporter
 from kubeboot.engine.events import STOPPING, Event, HostFinished, HostStage, Notice, RunFinished, RunStarted
-
-if TYPE_CHECKING:
-    from kubeboot.cli.output.reporters import Reporter
 
 DELAY = 2.0
 """Seconds for which a warning is held, so that machines that work in parallel can report it too."""
