@@ -1,9 +1,12 @@
-"""The value of --timeout-scale. It applies to the whole process, so no caller has to pass it on."""
+"""The timeouts that several packages share, and --timeout-scale, which applies to the whole process."""
 
 from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
+
+DRAIN_SECONDS = 300.0
+"""How long PodDisruptionBudgets may block a drain, unless --drain-timeout says otherwise."""
 
 _factors = [1.0]
 

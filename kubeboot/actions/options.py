@@ -7,6 +7,7 @@ import datetime
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from kubeboot import timeouts
 from kubeboot.engine.values import Secret
 
 if TYPE_CHECKING:
@@ -164,7 +165,7 @@ class NodeRemoveOptions:
     node: str
     kubeconfig: str = ADMIN_CONF
     force: bool = False
-    drain_timeout: datetime.timedelta = datetime.timedelta(minutes=5)
+    drain_timeout: datetime.timedelta = datetime.timedelta(seconds=timeouts.DRAIN_SECONDS)
     dry_run: bool = False
 
 

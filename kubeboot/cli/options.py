@@ -217,7 +217,7 @@ open_firewall_option = spec_option(
 drain_timeout_option = click.option(
     "--drain-timeout",
     type=Duration(),
-    default="5m",
+    default=f"{timeouts.DRAIN_SECONDS / 60:g}m",
     show_default=True,
     metavar="DURATION",
     help="how long PodDisruptionBudgets may block a drain; each pod then gets its own grace period",

@@ -6,6 +6,7 @@ import dataclasses
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
+from kubeboot import timeouts
 from kubeboot.actions.options import ADMIN_CONF, PackageOffer
 
 if TYPE_CHECKING:
@@ -49,7 +50,7 @@ class UpgradeOptions:
     """Options of `upgrade`."""
 
     fleet: FleetOptions
-    drain_seconds: float = 300.0
+    drain_seconds: float = timeouts.DRAIN_SECONDS
     """How long to wait for the pods of one Node to be evicted."""
     drains: bool = True
     """Whether to drain a Node before a kubelet of another minor version starts."""

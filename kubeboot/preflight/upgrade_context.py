@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Any
 
+from kubeboot import timeouts
 from kubeboot.components.node import drain, placement
 from kubeboot.components.node.placement import NodeState
 from kubeboot.config import versions
@@ -79,7 +80,7 @@ class UpgradeContext:
     """The etcd version that belongs to the target."""
     machines: frozenset[str] = frozenset()
     """The Nodes that may be drained."""
-    drain_seconds: float = 300.0
+    drain_seconds: float = timeouts.DRAIN_SECONDS
     """How long PodDisruptionBudgets may block the drain of one Node."""
     enforces_selinux: bool = False
     """Whether SELinux is enforcing on at least one machine."""

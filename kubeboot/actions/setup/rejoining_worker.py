@@ -16,8 +16,6 @@ from kubeboot.kube.clients import client
 from kubeboot.kube.clients.api import Api
 from kubeboot.plans import upgrade as plans
 
-_DRAIN_SECONDS = 300.0
-
 
 @contextlib.contextmanager
 def drained(plan: Plan, host: HostTarget, api: Api, version: str, emit: Emit) -> Iterator[Plan]:
@@ -35,7 +33,7 @@ def drained(plan: Plan, host: HostTarget, api: Api, version: str, emit: Emit) ->
 
     if running:
         run_plan(plans.plan_reconnection(plan, name, running), host, api, emit)
-        run_as_kubelet(plans.plan_drain(name, name, timeouts.scaled(_DRAIN_SECONDS)))
+        run_as_kubelet(plans.plan_drain(name, name, timeouts.scaled(timeouts.DRAIN_SECONDS)))
     yield version_change.permit(plan) if running else plan
     if running or (node and upgrade_steps.may_uncordon(node, version)):
         run_as_kubelet(plans.plan_uncordon(name, name, version))

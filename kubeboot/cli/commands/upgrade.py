@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.cli import fleet_options, options
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output
@@ -216,7 +216,9 @@ def _build_options(ctx: click.Context, params: dict[str, Any]) -> tuple[UpgradeO
     fleet = fleet_selection.select(ctx)
     made = UpgradeOptions(
         fleet.options,
-        drain_seconds=_seconds(params.get("drain_timeout", datetime.timedelta(minutes=5))),
+        drain_seconds=_seconds(
+            params.get("drain_timeout", datetime.timedelta(seconds=timeouts.DRAIN_SECONDS))
+        ),
         drains=not params["no_drain"],
         max_unavailable=params.get("max_unavailable", "10%"),
         is_local=fleet.is_local,

@@ -6,7 +6,7 @@ import contextlib
 import dataclasses
 from collections.abc import Callable
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.components.etcd import local_member, snapshots
 from kubeboot.components.node.server_clients import CheckedClients
 from kubeboot.components.other_software import scope as reset_scope
@@ -36,8 +36,6 @@ from kubeboot.plans import etcd_plans, leave
 
 HOOK = "before_reset"
 """The only hook of a machine that is reset."""
-DRAIN_TIMEOUT = 300.0
-"""Seconds for a machine's pods to move, as their disruption budgets allow."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -176,7 +174,7 @@ def _leave_cluster(cluster: Cluster, departure: Departure, clients: CheckedClien
     authority, has_stacked_etcd = cluster.shared_files["ca.crt"], cluster.facts.spec.etcd.external is None
     identity = MachineIdentity(node.name, addresses=node.addresses)
     going = leave.LeavingMachine(node.name, identity, staying, authority, has_stacked_etcd, clients)
-    plan = leave.plan_removal(lead.name, going, None if departure.abandoned_node else DRAIN_TIMEOUT)
+    plan = leave.plan_removal(lead.name, going, None if departure.abandoned_node else timeouts.DRAIN_SECONDS)
     plan = dataclasses.replace(plan, title="leaving the cluster")
     return Task(lead, lead.name, plan, cluster.api, cluster.access(lead.name))
 
