@@ -55,6 +55,8 @@ def print_result(runtime: Runtime, kind: str, result: FleetResult, **fields: str
         hosts = [dataclasses.asdict(host) for host in result.hosts]
         data = {"seconds": round(result.seconds, 3), "hosts": hosts, **fields}
         data |= results.endpoint_data(result.endpoint_problem)
+        if result.next_commands:
+            data["next"] = [dataclasses.asdict(each) for each in result.next_commands]
         command_output.print_output(
             runtime, kind, {**data, "kept": result.kept} if result.kept else data, str
         )
@@ -66,6 +68,11 @@ def print_result(runtime: Runtime, kind: str, result: FleetResult, **fields: str
         runtime.say(f"not finished: {names}; fix the cause, then run the same command again")
     elif result.endpoint_problem:
         runtime.say(f"the machines are set up, but {results.DEAD_ENDPOINT}")
+    elif result.next_commands:
+        runtime.say("next, run these commands in order, on one machine at a time:")
+        for each in result.next_commands:
+            where = "on a workstation, for" if each.workstation else "on"
+            runtime.say(f"  {where} {', '.join(each.machines)}: {each.command}")
     return 1 if result.failed else 0
 
 

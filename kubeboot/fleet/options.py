@@ -79,6 +79,15 @@ class RotateOptions:
 
 
 @dataclasses.dataclass(frozen=True)
+class NextCommand:
+    """A command that the user has to run on each of these machines, or for all of them on a `workstation`."""
+
+    command: str
+    machines: tuple[str, ...]
+    workstation: bool = False
+
+
+@dataclasses.dataclass(frozen=True)
 class FleetResult:
     """The outcome of each machine, in the inventory's order."""
 
@@ -88,6 +97,8 @@ class FleetResult:
     """The items that `down` left on each machine because other software owns or uses them."""
     endpoint_problem: str = ""
     """Why the control plane endpoint does not work, if it was tested."""
+    next_commands: tuple[NextCommand, ...] = ()
+    """What a successful run without an inventory has left to do, in order."""
 
     @property
     def failed(self) -> tuple[HostFinished, ...]:

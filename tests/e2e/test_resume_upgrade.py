@@ -81,6 +81,7 @@ def test_runs_are_killed_while_the_kubelet_is_stopped(lab: Lab, hosts: Path) -> 
 def test_the_next_run_finishes_with_the_data_intact(cp: Machine) -> None:
     upgraded = cp.run("kubeboot", "upgrade", "apply", "1.37")
     assert f"do not run {NEW} yet: worker-1 ({OLD}, cordoned)" in upgraded.err
+    assert "on worker-1: sudo " in upgraded.err
     assert get(cp, "configmap", "kept")["data"] == {"a": "b"}
 
 

@@ -91,7 +91,7 @@ def test_a_newer_worker_of_a_restored_cluster_is_drained_wherever_a_run_is_kille
 @pytest.mark.slow
 def test_a_rollback_keeps_the_api_server_until_no_worker_is_newer() -> None:
     centre = upgraded().fork()
-    assert "w-1, w-2 would be newer" in centre.run("upgrade abort", on="cp-1").text
+    assert "w-1, w-2 would be newer" in centre.run("upgrade abort", on="cp-1").require_success().text
     for name in WORKERS:
         centre.run("upgrade node", on=name).require_success()
     centre.run("upgrade abort", on="cp-1").require_success()

@@ -191,7 +191,8 @@ class ClusterRotation(StagedRun):
         if seconds and _now() < over:
             raise RunStopped(
                 f"pods on {', '.join(others)}, which this run does not reach, will have new tokens after"
-                f" {over:%Y-%m-%d %H:%M} UTC; run the same command again then"
+                f" {over:%Y-%m-%d %H:%M} UTC",
+                hint="run the same command again after that time; until then, the old key stays trusted",
             )
 
     def _unreached_nodes(self) -> list[str]:

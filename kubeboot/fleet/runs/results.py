@@ -66,13 +66,13 @@ class MachineResults:
             self._finished -= errors_by_name.keys()
         self.fail(errors_by_name)
 
-    def skip(self, names: Iterable[str], why: str) -> None:
+    def skip(self, names: Iterable[str], why: str, hint: str = TRY_AGAIN) -> None:
         """Report machines that are not finished as skipped."""
         for name in names:
             with self._lock:
                 is_finished = name in self._finished
             if not is_finished:
-                self.add(HostFinished(name, "skipped", message=why, hint=TRY_AGAIN))
+                self.add(HostFinished(name, "skipped", message=why, hint=hint))
 
     def is_good(self, name: str) -> bool:
         """Return whether nothing has failed on the machine so far."""

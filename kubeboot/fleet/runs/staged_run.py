@@ -33,7 +33,7 @@ from kubeboot.fleet.runs import edited_manifests, health
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.purpose import Purpose
-from kubeboot.fleet.runs.results import run_started
+from kubeboot.fleet.runs.results import TRY_AGAIN, run_started
 from kubeboot.fleet.runs.run import FleetRun, Request, check_request, discover_cluster
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.etcd.etcd_api import Etcd
@@ -168,6 +168,10 @@ class Stage:
 class RunStopped(Exception):
     """A machine failed, or the cluster is unhealthy, so no more machines are changed."""
 
+    def __init__(self, message: str, hint: str = TRY_AGAIN) -> None:
+        super().__init__(message)
+        self.hint = hint
+
 
 class StagedRun:
     """The base class that runs stages, with the operations that they share.
@@ -192,7 +196,7 @@ class StagedRun:
                     self._announce(stage.notice)
                 stage.run()
         except RunStopped as stopped:
-            self._run.results.skip(self._tasks, str(stopped))
+            self._run.results.skip(self._tasks, str(stopped), stopped.hint)
             return False
         return True
 

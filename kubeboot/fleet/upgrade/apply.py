@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Callable
 
 from kubeboot import errors
 from kubeboot.engine.events import Emit
 from kubeboot.fleet.access import login
 from kubeboot.fleet.access.locks import Locks
-from kubeboot.fleet.options import FleetResult, UpgradeOptions
+from kubeboot.fleet.options import FleetResult, NextCommand, UpgradeOptions
 from kubeboot.fleet.runs import pod_traffic, staged_run
 from kubeboot.fleet.runs.purpose import UPGRADE, UPGRADE_ROLLBACK, Purpose
 from kubeboot.fleet.runs.run import FleetRun
-from kubeboot.fleet.upgrade import begin
+from kubeboot.fleet.upgrade import begin, next_commands
 from kubeboot.fleet.upgrade.begin import NextUpgrade
 from kubeboot.fleet.upgrade.stages import ClusterUpgrade
 
@@ -44,16 +45,26 @@ def _run_stages(
 ) -> tuple[FleetResult, bool]:
     """Run one upgrade, and return its result and whether the next one can begin."""
     has_next = False
+    remaining: tuple[NextCommand, ...] = ()
 
     def change(run: FleetRun, locks: Locks) -> None:
-        nonlocal has_next
+        nonlocal has_next, remaining
         run.connect_pending()
         next_upgrade = start(run)
         upgrade = ClusterUpgrade(run, staged_run.plan_tasks(run, "KB_UPGRADE"), next_upgrade, options)
         upgrade.check()
-        has_next = (
-            upgrade.run(upgrade.stages(), locks) and pod_traffic.check(run) and bool(next_upgrade.later)
-        )
+        awaited: tuple[str, ...] = ()
+        try:
+            if not upgrade.run(upgrade.stages(), locks):
+                return
+        except next_commands.OthersFirst as others:
+            awaited = others.nodes
+            upgrade.report_finished()
+        if not pod_traffic.check(run):
+            return
+        has_next = bool(next_upgrade.later) and not awaited
+        if options.is_local and not has_next:
+            remaining = next_commands.find(run, next_upgrade, awaited)
         if has_next and run.runner.stop.is_set():
             raise errors.Interrupted(
                 f"the upgrade to {next_upgrade.later[-1]} was interrupted; the control plane "
@@ -61,4 +72,5 @@ def _run_stages(
                 hint="run the same command again to resume",
             )
 
-    return staged_run.change_cluster(purpose, options.fleet, emit, opener, change), has_next
+    result = staged_run.change_cluster(purpose, options.fleet, emit, opener, change)
+    return dataclasses.replace(result, next_commands=remaining), has_next

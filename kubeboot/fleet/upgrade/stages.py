@@ -10,6 +10,7 @@ import dataclasses
 import functools
 import time
 from collections.abc import Collection, Mapping, Sequence
+from typing import NoReturn
 
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.etcd import etcd_version, raft_snapshot, stacked_etcd, v2_store
@@ -31,6 +32,7 @@ from kubeboot.fleet.runs.staged_run import RunStopped, Stage, StagedRun, node_of
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.upgrade import begin, checks, kept_containerd
 from kubeboot.fleet.upgrade.begin import NextUpgrade
+from kubeboot.fleet.upgrade.next_commands import OthersFirst, other_api_servers
 from kubeboot.fleet.upgrade.snapshot_place import SnapshotPlace
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.clients.cached import ReadCache
@@ -392,20 +394,22 @@ class ClusterUpgrade(StagedRun):
     def _catalog(self, machine: ConnectedMachine) -> Catalog:
         return self._run.factory.sources.source_for(machine).catalog()
 
+    def _stop_for(self, nodes: Collection[str], why: str) -> NoReturn:
+        """Stop until these Nodes have followed. This is a failure only if the run had an inventory."""
+        if self._options.is_local:
+            self._announce(f"the remaining stages have to wait, because {why}")
+            raise OthersFirst(tuple(sorted(nodes)))
+        raise RunStopped(
+            f"{why}; run `sudo kubeboot upgrade node` on those machines, then run this command again"
+        )
+
     def _require_api_servers(self) -> None:
         """Stop unless all API servers are upgraded, because no kubelet or addon may be newer than them."""
-        target, behind = self._run.factory.spec.kubernetes_version, []
-        planes = {task.name for task in self._control_planes()}
-        for pod in self._cluster.api.list("v1", "Pod", "kube-system", "component=kube-apiserver"):
-            image = str(pod["spec"]["containers"][0]["image"])
-            node = str(pod["spec"].get("nodeName", ""))
-            if not image.endswith(f":{target}") and node not in planes:
-                behind.append(node)
+        target = self._run.factory.spec.kubernetes_version
+        planes = {node_of(task).name for task in self._control_planes()}
+        behind = other_api_servers(self._cluster.api, target) - planes
         if behind and not self._record.aborted:
-            raise RunStopped(
-                f"the API servers on {', '.join(sorted(behind))} are older than {target}; run"
-                " `sudo kubeboot upgrade node` on those machines, then run this command again"
-            )
+            self._stop_for(behind, f"the API servers on {', '.join(sorted(behind))} are older than {target}")
 
     def _require_no_newer_workers(self) -> None:
         """Stop a rollback before an API server becomes older than a running worker outside this run."""
@@ -418,10 +422,7 @@ class ClusterUpgrade(StagedRun):
             if (version := versions.parse(node.version)) and version.minor > minor
         ]
         if newer:
-            raise RunStopped(
-                f"the kubelets on {shortened(newer)} would be newer than the API servers; run"
-                " `sudo kubeboot upgrade node` on those machines, then run this command again"
-            )
+            self._stop_for(newer, f"the kubelets on {shortened(newer)} would be newer than the API servers")
 
     def _require_images(self) -> None:
         """Require the new addon images on machines outside this run if they cannot pull them.
@@ -434,10 +435,7 @@ class ClusterUpgrade(StagedRun):
         wanted = {self._image(name) for name in self._network_addons}
         lacking = [node for node in self._other_nodes() if not wanted <= _images(node)]
         if ready := [str(node["metadata"]["name"]) for node in lacking if waits.is_ready(node)]:
-            raise RunStopped(
-                f"the new {self._network_addons[0]} image is missing on {', '.join(ready)}; run"
-                " `sudo kubeboot upgrade node` on those machines, then run this command again"
-            )
+            self._stop_for(ready, f"the new {self._network_addons[0]} image is missing on {', '.join(ready)}")
         if off := [str(node["metadata"]["name"]) for node in lacking]:
             plan = plans.plan_hold(self._lead, off, self._record.destination)
             self._run_on_lead(plan, "cordoning machines that are down")
@@ -460,10 +458,9 @@ class ClusterUpgrade(StagedRun):
             if running != version:
                 others.append(f"{name} ({running}{', cordoned' if held_until(node) else ''})")
         if others:
-            message = (
-                f"these Nodes do not run {version} yet: {shortened(others)}; run "
-                "`sudo kubeboot upgrade node` on each of them"
-            )
+            message = f"these Nodes do not run {version} yet: {shortened(others)}"
+            if not self._options.is_local:  # a local run ends with a list of the next commands
+                message += "; run `sudo kubeboot upgrade node` on each of them"
             self._run.runner.emit(Notice("warning", message))
 
 

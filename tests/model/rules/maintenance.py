@@ -40,10 +40,10 @@ def abort_upgrade(op: Operator, cluster: Cluster) -> None:
 def upgrade_without_ssh(op: Operator, cluster: Cluster) -> None:
     """Begin on the machines. What is left, such as dedicated etcd machines, is done over SSH."""
     whole = upgrade_command(op, cluster)
-    others = Obstacle("other control planes must follow", "upgrade node", Force.MAY_STOP)
+    others = Obstacle("a worker must wait for all control planes", "upgrade node", Force.MAY_STOP)
     waits = (others,) if len(cluster.having(CONTROL_PLANE)) > 1 else ()
-    for line, among in ((UPGRADE, cluster.having(CONTROL_PLANE)), ("upgrade node", cluster.nodes)):
-        op.local(line, cluster, among, begins=whole, obstacles=waits)
+    op.local(UPGRADE, cluster, cluster.having(CONTROL_PLANE), begins=whole)
+    op.local("upgrade node", cluster, cluster.nodes, begins=whole, obstacles=waits)
 
 
 def rotation(op: Operator, cluster: Cluster, subject: str = "", machines: Inventory | None = None) -> Command:
