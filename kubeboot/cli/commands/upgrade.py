@@ -88,9 +88,9 @@ def _run_options(command: F) -> F:
     cls=Group,
     help="upgrade a cluster to another Kubernetes version, or roll it back",
     examples=(
-        "kubeboot upgrade plan -i hosts.ini              # show what would change or block the upgrade",
-        "kubeboot upgrade apply 1.37 -i hosts.ini",
-        "sudo kubeboot upgrade apply 1.37                # for a single-machine cluster",
+        "kubeboot upgrade plan --config cluster.yaml         # show what would change or block it",
+        "kubeboot upgrade apply 1.37 --config cluster.yaml   # all machines",
+        "sudo kubeboot upgrade apply 1.37                    # only this control plane",
     ),
 )
 def upgrade() -> None:
@@ -101,8 +101,8 @@ def upgrade() -> None:
     help="show the current and target versions, the stages and any problems, without changing anything",
     outputs=("text", "json"),
     examples=(
-        "kubeboot upgrade plan -i hosts.ini               # exit code 0: up to date, 10: changes pending",
-        "kubeboot upgrade plan 1.37 --from ops@10.0.0.11  # with the inventory that the cluster stores",
+        "kubeboot upgrade plan --config cluster.yaml       # exit code 0: up to date, 10: changes pending",
+        "kubeboot upgrade plan 1.37 --from ops@10.0.0.11   # use the machines stored in the cluster",
     ),
 )
 @click.argument("version", required=False)
@@ -124,9 +124,9 @@ def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
     help="upgrade the cluster to this version; run the same command again to resume after an interruption",
     outputs=("text", "json"),
     examples=(
-        "kubeboot upgrade apply 1.37 -i hosts.ini",
-        "kubeboot upgrade apply v1.37.3 -i hosts.ini --bundle site.bundle --max-unavailable 3",
-        "sudo kubeboot upgrade apply 1.37                # for a single-machine cluster",
+        "kubeboot upgrade apply 1.37 --config cluster.yaml   # all machines",
+        "kubeboot upgrade apply v1.37.3 --config cluster.yaml --bundle site.bundle --max-unavailable 3",
+        "sudo kubeboot upgrade apply 1.37                    # only this control plane",
     ),
 )
 @click.argument("version")
@@ -155,7 +155,10 @@ def _apply(ctx: click.Context, params: dict[str, Any]) -> int:
 @upgrade.command(
     help="roll back to the version that the cluster ran before the last upgrade",
     outputs=("text", "json"),
-    examples=("kubeboot upgrade abort -i hosts.ini --dry-run", "kubeboot upgrade abort -i hosts.ini"),
+    examples=(
+        "kubeboot upgrade abort --config cluster.yaml --dry-run",
+        "kubeboot upgrade abort --config cluster.yaml",
+    ),
 )
 @_machine_options
 @_run_options
