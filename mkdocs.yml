@@ -1,4 +1,4 @@
-# Build the site with .ci/docs, which copies docs/ to build/docs, and adds the README and the command reference.
+# Build the site with .ci/docs, which copies docs/ to build/docs, and adds the README.
 site_name: kubeboot
 docs_dir: build/docs
 site_dir: build/site
@@ -32,36 +32,39 @@ validation:
 
 nav:
   - Overview: index.md
-  - Create a cluster:
+  - A year with a cluster:
       - install.md
       - quick-start.md
-      - rented-servers.md
       - verify.md
-      - fleet.md
+      - add-machines.md
+      - ha.md
+      - publish.md
+      - access.md
+      - backup.md
+      - upgrade.md
+      - os.md
+      - repair.md
+      - remove.md
+  - Other ways to start:
+      - rented-servers.md
+      - inventories.md
+      - on-machines.md
       - cloud-init.md
       - adopt.md
-      - delivery.md
       - offline.md
-  - Plan:
-      - ha.md
+  - Configure:
+      - changing.md
       - addresses.md
       - pod-network.md
       - runtimes.md
       - security.md
-  - Operate:
-      - choosing.md
-      - changing.md
-      - upgrade.md
-      - os.md
-      - access.md
       - certificates.md
-      - backup.md
-      - drill.md
-  - Repair:
+  - Diagnose and recover:
       - troubleshooting.md
       - doctor.md
       - alerts.md
-      - errors.md
+      - restore.md
+      - drill.md
   - Extend:
       - addons.md
       - addon-catalogue.md
@@ -71,6 +74,11 @@ nav:
       - commands.md
       - flags.md
       - configuration.md
+      - errors.md
+      - findings.md
+      - fleet.md
+      - choosing.md
+      - delivery.md
       - kubeadm-commands.md
       - kubeadm-files.md
       - preflight.md

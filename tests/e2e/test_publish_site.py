@@ -1,4 +1,4 @@
-"""An operator goes from an empty machine to an HTTPS page in a browser, with the commands in docs/addons.md.
+"""An operator goes from an empty machine to an HTTPS page in a browser, by following docs/on-machines.md.
 
 The cluster is then hardened and gets workers. The site gets a LoadBalancer address, an ACME certificate and
 monitoring. The gateway serves every kind of route, also while Contour is paused and after a machine has died.
@@ -32,8 +32,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(worker
 HOST = "web.example.com"
 NAT_ADDRESS = "10.0.2.15"
 """Every lab machine has this address on its first interface, where the test host cannot reach it."""
-PAGE = TOP / "docs/addons.md"
-SECTION = "### From an empty machine to a page with HTTPS\n"
+PAGE = TOP / "docs/on-machines.md"
+SECTION = "## From an empty machine to a page with HTTPS\n"
 WORKS = "It works!"
 ROW = "[...document.querySelectorAll('header')].find(each => each.innerText.includes('HTTP from outside'))"
 """The heading on the dashboard that opens the gateway's graphs."""

@@ -162,7 +162,7 @@ def test_the_manuals_commands_restore_the_cluster_after_all_machines_are_lost(la
     for path in (FILE, "/root/pki.tar"):
         new.put(path, download(cp, path))
     destroy(lab, *lost)
-    commands = re.findall(r"^ *new\$ (.+)", (TOP / "docs/backup.md").read_text(), re.MULTILINE)
+    commands = re.findall(r"^ *new\$ (.+)", (TOP / "docs/restore.md").read_text(), re.MULTILINE)
     printed = new.run("sh", "-ec", "\n".join(("cd /root", *commands))).err
     assert all(f"kubeboot node remove {name}" in printed for name in lost)
     for name in lost[1:]:  # the manual removes only cp-1
