@@ -13,9 +13,8 @@ from pathlib import Path
 import pytest
 from lablib import lock
 
-from kubeboot.components.cluster import identity
 from tests.e2e.support import earlier, open_ports, restoring
-from tests.e2e.support.earlier import NEWEST
+from tests.e2e.support.earlier import NEWEST, cluster_id, processes
 from tests.e2e.support.harness import Lab, Machine, await_health, difference, eventually, snapshot
 from tests.e2e.support.kube import get, items, ready
 from tests.e2e.support.on_machine import join_command, journal
@@ -38,15 +37,6 @@ def before(lab: Lab, cp: Machine, place: Path) -> dict[str, dict[str, str]]:
 
 def hosts(lab: Lab, place: Path, *names: str) -> Path:
     return write_inventory(lab, place / "hosts.json", *names)
-
-
-def cluster_id(machine: Machine) -> str:
-    return machine.run("cat", identity.PATH, check=False).out.strip()
-
-
-def processes(lab: Lab) -> list[str]:
-    names = "etcd|kube-.*|kubelet|containerd|haproxy|flanneld|coredns"
-    return [lab[name].run("pgrep", "-lx", names).out for name in ("cp-1", "worker-1")]
 
 
 @pytest.mark.usefixtures("before")

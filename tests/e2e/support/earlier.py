@@ -14,8 +14,9 @@ from lablib import build, cache, lock, machine_state
 from kubeboot.artifacts import bundle_writer
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.bundle_writer import Blob
-from tests.e2e.support.harness import TOP, Lab, Machine
-from tests.e2e.support.kube import configmaps, kubectl
+from kubeboot.components.cluster import identity
+from tests.e2e.support.harness import TOP, Lab, Machine, eventually
+from tests.e2e.support.kube import configmaps, items, kubectl
 
 OLDEST = "c72e09ad"
 WITH_ADDONS = "60451dfb"
@@ -25,6 +26,8 @@ BEFORE_NEW_PINS = "ce20b4fd"
 OLD_PATCH = "v1.37.1"
 BEFORE_IDENTITY = "874e1e2c"
 """This commit has backups, but its clusters have no cluster ID."""
+BEFORE_MEMBERS = "a4b2c445"
+"""This commit saves a Cluster file without `clusterID`, and its clusters do not record all members."""
 SNAPSHOT = "/root/earlier.db"
 KUBEBOOT = ("python3", "/root/kubeboot.pyz")
 CONFIG = "/root/cluster.yaml"
@@ -63,6 +66,25 @@ def make_cluster(cp: Machine, *workers: Machine) -> None:
     for worker in workers:
         command = cp.run(*KUBEBOOT, "token", "create", "--print-join-command").out.split()
         worker.run(*KUBEBOOT, *command[command.index("join") :], *options)
+
+
+def cluster_id(machine: Machine) -> str:
+    return machine.run("cat", identity.PATH, check=False).out.strip()
+
+
+def processes(lab: Lab) -> list[str]:
+    names = "etcd|kube-.*|kubelet|containerd|haproxy|flanneld|coredns"
+    return [lab[name].run("pgrep", "-lx", names).out for name in ("cp-1", "worker-1")]
+
+
+def await_dns_on(cp: Machine, node: str) -> None:
+    """Wait until a CoreDNS pod has moved to the first worker, which could be mistaken for a restart."""
+
+    def nodes() -> list[str]:
+        pods = items(cp, "pods", "-n", "kube-system", "-l", "k8s-app=kube-dns")
+        return sorted(pod["spec"].get("nodeName", "") for pod in pods)
+
+    eventually(f"a CoreDNS pod on {node}", 120, lambda: nodes() == sorted((cp.name, node)), every=2)
 
 
 def save_snapshot(cp: Machine) -> None:
