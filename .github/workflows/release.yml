@@ -32,8 +32,9 @@ jobs:
     steps:
       - uses: actions/download-artifact@v8
         with: {name: dist, path: dist}
-      - run: gh release create "$GITHUB_REF_NAME" dist/* --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes
+      - run: gh release create "$GITHUB_REF_NAME" dist/* --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes --notes "$NOTES"
         env:
+          NOTES: Before you update, read ${{ github.server_url }}/${{ github.repository }}/blob/${{ github.ref_name }}/docs/versions.md
           GH_TOKEN: ${{ github.token }}
 
   site:
