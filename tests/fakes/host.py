@@ -194,7 +194,7 @@ class FakeHost(FakeView):
 
     def upgrade_packages(self, manager: PackageManager, proxy: Mapping[str, str]) -> None:
         with self._change("upgrade_packages", manager.program):
-            if "kernel" in self.outdated:
+            if {"kernel", "linux-image-amd64"} & set(self.outdated):
                 self.files[self._parents(REBOOT_REQUEST)] = File(b"the kernel was updated\n", 0o644)
             self.outdated = ()
 

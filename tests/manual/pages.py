@@ -19,7 +19,8 @@ STORY = tuple(TOP / f"docs/{name}.md" for name in _TASKS.split())
 """Each of these pages continues with the cluster, the files and the variables of the one before it."""
 NETWORK = "10.0.0."
 MACHINES = {f"node-{number}": f"{NETWORK}{10 + number}" for number in range(1, 7)}
-DIRECTORY = "/home/ops/cluster"
+HOME, DIRECTORY = "/home/ops", "cluster"
+UPDATES = ("linux-image-amd64", "vim")
 
 _BLOCK = re.compile(
     r"^(?P<notes>(?: *<!-- .* -->\n\s*?)*)^(?P<indent> *)```(?P<language>\w*).*\n(?P<text>(?:.*\n)*?) *```$",

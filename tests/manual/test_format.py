@@ -1,0 +1,64 @@
+"""How examples are read, compared and refreshed."""
+
+from __future__ import annotations
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from tests.manual import outputs, pages
+
+PAGE = """\
+1. Look.
+
+    <!-- meanwhile: 10.0.0.13 is lost -->
+    <!-- exit 1 -->
+
+    ```console
+    $ kubeboot plan \\
+      --config cluster.yaml
+    old
+    $ kubeboot status
+    ```
+"""
+
+
+def test_a_block_in_a_list_is_read_and_rewritten() -> None:
+    event, plan, status = pages.parse(PAGE)
+    assert event == pages.Event("10.0.0.13 is lost")
+    assert (plan.line, plan.output) == ("kubeboot plan --config cluster.yaml", ("old",))
+    assert (plan.status, status.status) == (0, 1)
+    expected = PAGE.replace("old\n", "a\n\n    b\n").replace("status\n", "status\n    c\n")
+    assert pages.with_outputs(PAGE, {plan: ["a", "", "b"], status: ["c"]}) == expected
+
+
+@pytest.mark.parametrize(
+    ("old", "new"), [("console", "sh"), ("$ ", ""), ("exit", "exits"), ("\n\n    `", "\ntext\n    `")]
+)
+def test_mistakes_in_the_markup_are_refused(old: str, new: str) -> None:
+    with pytest.raises(ValueError, match=r"block|note"):
+        pages.parse(PAGE.replace(old, new))
+
+
+@pytest.mark.parametrize(
+    ("shown", "printed", "expected"),
+    [
+        ("done in 2m5s|until 2027-01-02", "done in 0.1s|until 2030-12-31", "done in 2m5s|until 2027-01-02"),
+        ("v1.37.3|3 changed|took 5s", "v1.37.4|4 changed|took 1s", "v1.37.4|4 changed|took 5s"),
+        ("a|…|d", "a|b|c|d", "a|…|d"),
+        ("a|…|d", "x|b|c|y", "x|…|y"),
+        ("a|b", "a|b|c", "a|b|c"),
+    ],
+)
+def test_only_wrong_lines_are_replaced(shown: str, printed: str, expected: str) -> None:
+    assert outputs.refreshed(shown.split("|"), printed.split("|")) == expected.split("|")
+
+
+@given(st.text("abc…", max_size=6), st.text("abcd", max_size=8))
+def test_refreshed_output_matches(shown: str, printed: str) -> None:
+    assert outputs.matches(outputs.refreshed(list(shown), list(printed)), list(printed))
+
+
+def test_the_story_begins_with_the_command_of_the_readme() -> None:
+    readme, *story = (pages.parse(path.read_text()) for path in (pages.README, *pages.STORY))
+    assert all(story) and readme[0].line == story[0][0].line
