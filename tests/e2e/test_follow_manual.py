@@ -75,9 +75,10 @@ def test_verify(reader: Reader) -> None:
     assert "kubeboot-verify" not in reader.type("kubectl get namespaces")[1]
 
 
-def test_add_a_machine(reader: Reader) -> None:
+def test_add_a_machine_and_take_it_out(reader: Reader) -> None:
     reader.follow("add-machines.md")
-    assert "node-4" in nodes(reader)
+    assert "node-4" not in nodes(reader)
+    machine(reader.lab, "node-4").run("test", "!", "-e", "/etc/kubernetes/kubelet.conf")
 
 
 def test_become_highly_available(reader: Reader) -> None:

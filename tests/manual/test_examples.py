@@ -8,15 +8,17 @@ from pathlib import Path
 
 import pytest
 
+from tests.fakes.datacentre import kubeadm
 from tests.manual import outputs, pages
 from tests.manual.simulation import Simulation
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
+ADOPT = pages.TOP / "docs/adopt.md"
 OTHERS = [
     path
     for path in sorted((pages.TOP / "docs").glob("*.md"))
-    if path not in pages.STORY and pages.parse(path.read_text())
+    if path not in (*pages.STORY, ADOPT) and pages.parse(path.read_text())
 ]
 
 
@@ -59,6 +61,12 @@ def created() -> Simulation:
 
 def test_the_readme() -> None:
     check(Simulation(), pages.README)
+
+
+def test_the_adoption() -> None:
+    reader = Simulation()
+    kubeadm.create(reader, {"node-1": "control-plane", "node-2": "worker"}, "v1.37.1")
+    check(reader, ADOPT)
 
 
 def test_the_story(created: Simulation) -> None:
