@@ -104,7 +104,7 @@ def _read_cluster(host: LocalView) -> tuple[Client, ClusterFacts]:
     if member is None or member.role != "worker" or kubeconfig is None:
         raise errors.PreflightFailed(
             "this machine is not a Node of a cluster, or the command is not running as root",
-            hint="run it with sudo on a control plane or a worker; `kubeboot upgrade apply -i INVENTORY`"
+            hint="run it with sudo on a control plane or a worker; `kubeboot upgrade apply --config FILE`"
             " upgrades load balancers and etcd machines",
             reason="KB_MEMBER",
         )

@@ -20,12 +20,12 @@ from kubeboot.cli.runtime import Runtime
 
 _COMMANDS = "kubeboot.cli.commands"
 COMMANDS = {
-    "init": (f"{_COMMANDS}.init:init", "make this machine the first control plane of a new cluster"),
-    "join": (f"{_COMMANDS}.join:join", "make this machine a node of an existing cluster"),
-    "reset": (f"{_COMMANDS}.reset:reset", "undo everything that kubeboot did to this machine"),
     "up": (f"{_COMMANDS}.up:up", "create or update a whole cluster over SSH"),
     "plan": (f"{_COMMANDS}.up:plan", "show what `up` would do on each machine, without changing anything"),
     "down": (f"{_COMMANDS}.up:down", "remove a whole cluster from its machines"),
+    "init": (f"{_COMMANDS}.init:init", "make this machine the first control plane of a new cluster"),
+    "join": (f"{_COMMANDS}.join:join", "make this machine a node of an existing cluster"),
+    "reset": (f"{_COMMANDS}.reset:reset", "undo everything that kubeboot did to this machine"),
     "cloud-init": (
         f"{_COMMANDS}.cloud_init:cloud_init",
         "write the credentials and user data for machines that boot unattended",
@@ -44,9 +44,9 @@ COMMANDS = {
         f"{_COMMANDS}.restore:restore",
         "restore a cluster from a backup onto empty control plane machines",
     ),
-    "exec": (f"{_COMMANDS}.exec:exec_", "run a command on the machines of an inventory"),
-    "ssh": (f"{_COMMANDS}.ssh:ssh", "open a shell on a machine of an inventory, or run a command there"),
-    "cp": (f"{_COMMANDS}.ssh:cp", "copy files to or from a machine of an inventory"),
+    "exec": (f"{_COMMANDS}.exec:exec_", "run a command on the machines of a cluster"),
+    "ssh": (f"{_COMMANDS}.ssh:ssh", "open a shell on a machine of a cluster, or run a command there"),
+    "cp": (f"{_COMMANDS}.ssh:cp", "copy files to or from a machine of a cluster"),
     "status": (f"{_COMMANDS}.status:status", "show nodes, components, versions and certificates"),
     "doctor": (f"{_COMMANDS}.doctor:doctor", "diagnose problems with a cluster and its machines"),
     "verify": (
@@ -91,11 +91,12 @@ def _version(ctx: click.Context, _param: click.Parameter, value: bool) -> None:
     cls=Group,
     name="kubeboot",
     lazy=COMMANDS,
-    help="a Kubernetes cluster in two commands: `kubeboot init` and `kubeboot join`",
+    help="turn Linux machines into a Kubernetes cluster with one command: `kubeboot up`",
     examples=(
-        "sudo kubeboot init                      # on the first machine",
-        "sudo kubeboot join 10.0.0.11:8443 ...   # on every other machine; init prints the full command",
-        "kubeboot init --dry-run                 # show what would be done",
+        "kubeboot up --control-plane ops@10.0.0.11 --worker ops@10.0.0.12 --worker ops@10.0.0.13",
+        "kubeboot verify --config cluster.yaml   # test the cluster; `up` has saved this file",
+        "kubeboot up --config cluster.yaml       # apply your edits of the file",
+        "sudo kubeboot init                      # without SSH: run this on the first machine",
     ),
     epilog="options can also be set in the environment, such as KUBEBOOT_SERVICE_CIDR for --service-cidr",
 )

@@ -117,8 +117,8 @@ class Selection:
         if self._kind in BY_KUBECONFIG and not self._is_about_this_machine():
             return self._machines_of(self._resolver.kubeconfig)
         if self._kind and self._ctx.get_parameter_source("limit") is ParameterSource.COMMANDLINE:
-            hint = "to examine other machines from this one, add -i INVENTORY or --from HOST"
-            raise errors.UsageProblem("--limit needs an inventory", hint=hint)
+            hint = "to examine other machines from this one, add --config FILE, -i INVENTORY or --from HOST"
+            raise errors.UsageProblem("--limit needs a list of machines", hint=hint)
         self._verify_local()
         return None
 

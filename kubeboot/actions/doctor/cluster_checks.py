@@ -46,7 +46,7 @@ UNITS = (containerd.UNIT, "kubelet.service")
 PRESSURES = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable")
 RESTARTS = 10
 _NEEDED_FOR_DNS = ("coredns", "kube-dns", "kube-proxy", "kube-flannel-ds")
-_ROTATE = "kubeboot certs rotate-ca {}, with -i INVENTORY if there are more machines"
+_ROTATE = "kubeboot certs rotate-ca {}, with --config FILE if there are more machines"
 _ROTATE_BY_HAND = (
     "kubeboot cannot rotate this CA; follow "
     "https://kubernetes.io/docs/tasks/tls/manual-rotation-of-ca-certificates/"

@@ -24,7 +24,10 @@ if TYPE_CHECKING:
 @click.group(
     cls=Group,
     help="issue, list and revoke personal kubeconfigs",
-    examples=("kubeboot access issue alice --role view > alice.conf", "kubeboot access revoke alice"),
+    examples=(
+        "kubeboot access issue alice --role view --config cluster.yaml > alice.conf",
+        "kubeboot access revoke alice --config cluster.yaml",
+    ),
 )
 def access() -> None:
     """Do nothing; the subcommands do the work."""
@@ -34,8 +37,8 @@ def access() -> None:
     help="print a new kubeconfig for one person, which expires and can be revoked",
     outputs=("text", "json"),
     examples=(
-        "kubeboot access issue alice --role edit --namespace shop > alice.conf",
-        "kubeboot access issue bob@example.org --role cluster-admin --ttl 8h > bob.conf",
+        "kubeboot access issue alice --role edit --namespace shop --config cluster.yaml > alice.conf",
+        "kubeboot access issue bob --role cluster-admin --ttl 8h --config cluster.yaml > bob.conf",
     ),
 )
 @click.argument("name")
@@ -112,7 +115,10 @@ def _connect(ctx: click.Context, server: str | None, warn: Callable[[str], None]
     "list",
     help="list the personal kubeconfigs that have not been revoked, with their roles",
     outputs=("text", "json"),
-    examples=("kubeboot access list", "kubeboot access list -o json | jq -r .access[].user"),
+    examples=(
+        "kubeboot access list --config cluster.yaml",
+        "kubeboot access list --config cluster.yaml -o json | jq -r .access[].user",
+    ),
 )
 @cluster_options
 @click.pass_context
@@ -146,7 +152,10 @@ def list_(ctx: click.Context, /, **_: object) -> int:
 @access.command(
     help="revoke all kubeconfigs of a person, or one by its ID",
     outputs=("text", "json"),
-    examples=("kubeboot access revoke alice", "kubeboot access revoke alice:3f9c2a1b"),
+    examples=(
+        "kubeboot access revoke alice --config cluster.yaml",
+        "kubeboot access revoke alice:3f9c2a1b --config cluster.yaml",
+    ),
 )
 @click.argument("names", metavar="NAME|ID...", nargs=-1, required=True)
 @cluster_options

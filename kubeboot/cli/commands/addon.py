@@ -35,10 +35,10 @@ _templates_option = options.spec_option(
     cls=Group,
     help="manage addons such as metrics, storage and logging",
     examples=(
-        "kubeboot addon list",
-        "kubeboot addon show metrics-server",
-        "sudo kubeboot addon enable metrics-server",
-        "sudo kubeboot addon disable metrics-server",
+        "kubeboot addon list --config cluster.yaml",
+        "kubeboot addon show metrics-server --config cluster.yaml",
+        "kubeboot addon enable metrics-server --config cluster.yaml",
+        "kubeboot addon disable metrics-server --config cluster.yaml",
     ),
 )
 def addon() -> None:
@@ -49,7 +49,7 @@ def addon() -> None:
     name="list",
     help="list all addons and show which ones are enabled",
     outputs=("text", "json"),
-    examples=("kubeboot addon list", "kubeboot addon list --templates ./addons"),
+    examples=("kubeboot addon list --config cluster.yaml", "kubeboot addon list --templates ./addons"),
 )
 @_templates_option
 @cluster_options
@@ -74,7 +74,7 @@ def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 @addon.command(
     help="show an addon's options, images and state",
     outputs=("text", "json"),
-    examples=("kubeboot addon show metrics-server",),
+    examples=("kubeboot addon show metrics-server --config cluster.yaml",),
 )
 @click.argument("name", metavar="NAME")
 @_templates_option
@@ -161,10 +161,10 @@ def _change_options(command: F) -> F:
     help="install an addon in the cluster, or change its options",
     outputs=("text", "json"),
     examples=(
-        "sudo kubeboot addon enable metrics-server",
-        "sudo kubeboot addon enable metrics-server --set replicas=2",
-        "sudo kubeboot addon enable local-path --dry-run -v",
-        "sudo kubeboot addon enable mine --templates ./addons",
+        "kubeboot addon enable metrics-server --config cluster.yaml",
+        "kubeboot addon enable metrics-server --config cluster.yaml --set replicas=2",
+        "kubeboot addon enable local-path --config cluster.yaml --dry-run -v",
+        "kubeboot addon enable mine --config cluster.yaml --templates ./addons",
     ),
 )
 @click.argument("name", metavar="NAME")
@@ -348,9 +348,9 @@ def import_(
     help="remove an addon and all of its objects from the cluster",
     outputs=("text", "json"),
     examples=(
-        "sudo kubeboot addon disable metrics-server",
-        "sudo kubeboot addon disable local-path                    # keeps the volumes",
-        "sudo kubeboot addon disable local-path --delete-volumes",
+        "kubeboot addon disable metrics-server --config cluster.yaml",
+        "kubeboot addon disable local-path --config cluster.yaml   # keeps the volumes",
+        "kubeboot addon disable local-path --config cluster.yaml --delete-volumes",
     ),
 )
 @click.argument("name", metavar="NAME")

@@ -25,10 +25,11 @@ if TYPE_CHECKING:
     help="take over a kubeadm cluster while its pods keep running",
     outputs=("text", "json"),
     examples=(
-        "kubeboot adopt -i hosts.ini --dry-run           # show the configuration, stages and findings",
-        "kubeboot adopt -i hosts.ini",
-        "kubeboot adopt -i hosts.ini --undo              # return the cluster to kubeadm",
-        "sudo kubeboot adopt                             # for a single-machine cluster",
+        "kubeboot adopt --config cluster.yaml --dry-run   # show the configuration, stages and findings",
+        "kubeboot adopt --config cluster.yaml             # the file lists the machines under `hosts`",
+        "kubeboot adopt --config cluster.yaml --undo      # return the cluster to kubeadm",
+        "kubeboot adopt -i hosts.ini                      # with kubespray's Ansible inventory",
+        "sudo kubeboot adopt                              # for a single-machine cluster",
     ),
 )
 @fleet_options.inventory_option

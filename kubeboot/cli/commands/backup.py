@@ -22,7 +22,10 @@ _force_option = click.option("--force", is_flag=True, help="overwrite the file i
 @click.group(
     cls=Group,
     help="save everything that a restore needs in one encrypted file",
-    examples=("sudo kubeboot backup create prod.backup", "kubeboot backup verify prod.backup"),
+    examples=(
+        "kubeboot backup create prod.backup --config cluster.yaml",
+        "kubeboot backup verify prod.backup",
+    ),
 )
 def backup() -> None:
     """Do nothing; the subcommands do the work."""
@@ -32,9 +35,10 @@ def backup() -> None:
     help="write an etcd snapshot, the keys and the configuration to one encrypted file",
     outputs=("text", "json"),
     examples=(
-        "sudo kubeboot backup create prod.backup         # on a control plane",
-        "kubeboot backup create prod.backup -i hosts.ini --passphrase-file passphrase.txt",
-        "kubeboot backup create prod.backup -i hosts.ini --recipients-file ~/.ssh/id_ed25519.pub",
+        "kubeboot backup create prod.backup --config cluster.yaml   # asks for a passphrase",
+        "kubeboot backup create prod.backup --config cluster.yaml --passphrase-file passphrase.txt",
+        "kubeboot backup create prod.backup --config cluster.yaml --recipients-file ~/.ssh/id_ed25519.pub",
+        "sudo kubeboot backup create prod.backup                    # on a control plane",
     ),
 )
 @click.argument("file", metavar="FILE")

@@ -17,7 +17,7 @@ from kubeboot.config import layers
 @click.group(
     cls=Group,
     help="print, validate and describe the configuration",
-    examples=("kubeboot config print --defaults > cluster.yaml", "kubeboot config validate cluster.yaml"),
+    examples=("kubeboot config print --defaults > defaults.yaml", "kubeboot config validate cluster.yaml"),
 )
 def config() -> None:
     """Do nothing; the subcommands do the work."""
@@ -28,7 +28,7 @@ def config() -> None:
     help="print the effective configuration, with all defaults",
     outputs=("yaml", "json"),
     examples=(
-        "kubeboot config print --defaults > cluster.yaml",
+        "kubeboot config print --defaults > defaults.yaml",
         "kubeboot config print cluster.yaml                 # fill in the defaults for omitted fields",
         "kubeboot config print --effective                  # also include the files that it refers to",
     ),

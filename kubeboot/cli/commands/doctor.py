@@ -18,10 +18,10 @@ from kubeboot.cli.output import command_output
     help="diagnose problems with a cluster and its machines",
     outputs=("text", "json"),
     examples=(
-        "kubeboot doctor                  # on a workstation: all machines, over SSH",
-        "kubeboot doctor --config cluster.yaml --limit worker-1",
-        "sudo kubeboot doctor             # on a machine of the cluster",
-        "sudo kubeboot doctor -o json | jq '.findings[].name'",
+        "kubeboot doctor --config cluster.yaml   # all machines, over SSH",
+        "kubeboot doctor --config cluster.yaml --limit node-2",
+        "kubeboot doctor --config cluster.yaml -o json | jq '.findings[].name'",
+        "sudo kubeboot doctor                    # on a machine of the cluster",
     ),
 )
 @cluster_options

@@ -16,10 +16,10 @@ from kubeboot.cli.output import command_output
 @click.command(
     cls=Command,
     name="exec",
-    help="run a command on the machines of an inventory",
+    help="run a command on the machines of a cluster",
     examples=(
-        "kubeboot exec -i hosts.ini -- uptime",
-        "kubeboot exec -i hosts.ini --limit kube_node --sudo -- journalctl -u kubelet -n 5",
+        "kubeboot exec --config cluster.yaml -- uptime",
+        "kubeboot exec --config cluster.yaml --limit worker --sudo -- journalctl -u kubelet -n 5",
     ),
 )
 @fleet_options.inventory_option

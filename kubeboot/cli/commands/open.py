@@ -18,8 +18,8 @@ from kubeboot.cli.runtime import current_runtime
     name="open",
     help="open an addon's web page in the browser, until you press Ctrl-C",
     examples=(
-        "kubeboot open monitoring",
-        "kubeboot open logs --no-browser   # only print the address",
+        "kubeboot open monitoring --config cluster.yaml",
+        "kubeboot open logs --config cluster.yaml --no-browser   # only print the address",
     ),
 )
 @click.argument("name", metavar="ADDON")

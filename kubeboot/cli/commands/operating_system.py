@@ -67,7 +67,10 @@ def _shared_options(command: F) -> F:
     cls=Group,
     name="os",
     help="update and reboot the machines' operating systems, a few at a time",
-    examples=("kubeboot os upgrade -i hosts.ini", "kubeboot os reboot -i hosts.ini --limit worker-1"),
+    examples=(
+        "kubeboot os upgrade --config cluster.yaml",
+        "kubeboot os reboot --config cluster.yaml --limit node-2",
+    ),
 )
 def operating_system() -> None:
     """Do nothing; the subcommands do the work."""
@@ -77,8 +80,9 @@ def operating_system() -> None:
     help="update packages and reboot where needed; after an interruption, run it again to resume",
     outputs=("text", "json"),
     examples=(
-        "kubeboot os upgrade -i hosts.ini --dry-run    # only show updates, reboots and problems",
-        "kubeboot os upgrade -i hosts.ini --max-unavailable 3",
+        "kubeboot os upgrade --config cluster.yaml --dry-run   # only show updates, reboots and problems",
+        "kubeboot os upgrade --config cluster.yaml",
+        "kubeboot os upgrade --config cluster.yaml --max-unavailable 3",
     ),
 )
 @click.option(
@@ -99,8 +103,8 @@ def upgrade(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - clic
     help="reboot machines; run the same command again to resume after an interruption",
     outputs=("text", "json"),
     examples=(
-        "kubeboot os reboot -i hosts.ini --limit kube_node",
-        "kubeboot os reboot -i hosts.ini --if-needed --dry-run    # show which machines need it, and why",
+        "kubeboot os reboot --config cluster.yaml --limit worker",
+        "kubeboot os reboot --config cluster.yaml --if-needed --dry-run   # show which machines need it",
     ),
 )
 @click.option("--if-needed", is_flag=True, help="reboot only the machines that need it")

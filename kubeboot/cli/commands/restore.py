@@ -24,10 +24,10 @@ if TYPE_CHECKING:
     help="restore a cluster from a backup onto empty control plane machines",
     outputs=("text", "json"),
     examples=(
-        "sudo kubeboot restore prod.backup               # this machine becomes the control plane",
-        "kubeboot restore prod.backup -i hosts.ini       # all control planes; workers are reconnected",
-        "kubeboot restore prod.backup -i hosts.ini --identity key.txt --dry-run",
-        "sudo kubeboot restore prod.backup --drill       # tests the backup on a spare machine",
+        "kubeboot restore prod.backup --config cluster.yaml   # all control planes; workers reconnect",
+        "kubeboot restore prod.backup --config cluster.yaml --identity key.txt --dry-run",
+        "sudo kubeboot restore prod.backup                    # this machine becomes the control plane",
+        "sudo kubeboot restore prod.backup --drill            # test the backup on a spare machine",
     ),
 )
 @click.argument("file", metavar="FILE")

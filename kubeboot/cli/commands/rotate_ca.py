@@ -25,12 +25,12 @@ SUBJECTS = ("sa", "encryption", "front-proxy-ca", "ca", "etcd-ca")
     help="rotate a CA or a cluster key in stages; run the same command again to resume",
     outputs=("text", "json"),
     examples=(
-        "kubeboot certs rotate-ca sa -i hosts.ini --dry-run    # show the stages, restarts and duration",
-        "kubeboot certs rotate-ca sa -i hosts.ini              # the key that signs ServiceAccount tokens",
-        "kubeboot certs rotate-ca encryption -i hosts.ini      # the key that encrypts Secrets",
-        "kubeboot certs rotate-ca front-proxy-ca -i hosts.ini --until sign",
-        "kubeboot certs rotate-ca front-proxy-ca -i hosts.ini --undo",
-        "sudo kubeboot certs rotate-ca sa                      # if this is the only control plane",
+        "kubeboot certs rotate-ca sa --config cluster.yaml --dry-run   # show the stages and restarts",
+        "kubeboot certs rotate-ca sa --config cluster.yaml             # the key that signs tokens",
+        "kubeboot certs rotate-ca encryption --config cluster.yaml     # the key that encrypts Secrets",
+        "kubeboot certs rotate-ca front-proxy-ca --config cluster.yaml --until sign",
+        "kubeboot certs rotate-ca front-proxy-ca --config cluster.yaml --undo",
+        "sudo kubeboot certs rotate-ca sa                              # on the only control plane",
     ),
 )
 @click.argument("name", type=click.Choice(SUBJECTS))

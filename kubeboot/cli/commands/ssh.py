@@ -28,10 +28,10 @@ _REMOTE_PATH = re.compile(r"(\[[^/\]]+\]|[^/:]+):(?:~(?:/+|\Z))?(.*)", re.DOTALL
 
 @click.command(
     cls=Command,
-    help="open a shell on a machine of an inventory, or run a command there",
+    help="open a shell on a machine of a cluster, or run a command there",
     examples=(
-        "kubeboot ssh -i hosts.ini cp-1",
-        "kubeboot ssh -i hosts.ini --sudo worker-1 -- journalctl -fu kubelet",
+        "kubeboot ssh --config cluster.yaml node-1",
+        "kubeboot ssh --config cluster.yaml --sudo node-2 -- journalctl -fu kubelet",
     ),
 )
 @fleet_options.inventory_option
@@ -72,10 +72,10 @@ def ssh(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's 
 
 @click.command(
     cls=Command,
-    help="copy files to or from a machine of an inventory",
+    help="copy files to or from a machine of a cluster",
     examples=(
-        "kubeboot cp -i hosts.ini site.bundle worker-1:/var/tmp/",
-        "kubeboot cp -i hosts.ini --sudo -r cp-1:/etc/kubernetes/manifests .",
+        "kubeboot cp --config cluster.yaml site.bundle node-2:/var/tmp/",
+        "kubeboot cp --config cluster.yaml --sudo -r node-1:/etc/kubernetes/manifests .",
     ),
 )
 @fleet_options.inventory_option

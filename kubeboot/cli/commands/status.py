@@ -24,9 +24,9 @@ if TYPE_CHECKING:
     help="show nodes, components, versions and certificates",
     outputs=("text", "json"),
     examples=(
-        "kubeboot status",
         "kubeboot status --config cluster.yaml",
-        "sudo kubeboot status -o json | jq .nodes",
+        "kubeboot status --config cluster.yaml -o json | jq .nodes",
+        "sudo kubeboot status   # on a machine of the cluster",
     ),
 )
 @cluster_options
@@ -145,7 +145,7 @@ def _not_ready(cluster: Status) -> str:
 def _reboots(cluster: Status, machine: str) -> str:
     machines = ((machine, cluster.reboot), *((node.name, node.reboot) for node in cluster.nodes))
     lines = [f"{name} needs a reboot: {'; '.join(reasons)}" for name, reasons in machines if reasons]
-    return "\n".join((*lines, "hint: run `kubeboot os reboot --if-needed -i HOSTS`")) if lines else ""
+    return "\n".join((*lines, "hint: run `kubeboot os reboot --if-needed --config FILE`")) if lines else ""
 
 
 def _missing_parts(cluster: Status) -> str:

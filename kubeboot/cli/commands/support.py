@@ -17,9 +17,9 @@ from kubeboot.cli.output import command_output
     cls=Command,
     help="collect logs, versions and state in a support archive, without secrets",
     examples=(
-        "sudo kubeboot support                        # kubeboot-support-<machine>-<time>.tar.gz",
-        "sudo kubeboot support -o /tmp/cp-1.tar.gz",
-        "kubeboot support --config cluster.yaml       # all machines, over SSH",
+        "kubeboot support --config cluster.yaml   # all machines, over SSH",
+        "sudo kubeboot support                    # kubeboot-support-<machine>-<time>.tar.gz",
+        "sudo kubeboot support -o /tmp/node-1.tar.gz",
     ),
 )
 @click.option("-o", "--output", "file", metavar="FILE", help="write this file, which must not exist yet")

@@ -23,7 +23,10 @@ if TYPE_CHECKING:
 @click.group(
     cls=Group,
     help="create, list and delete the bootstrap tokens that machines join with",
-    examples=("sudo kubeboot token create --print-join-command", "sudo kubeboot token list"),
+    examples=(
+        "kubeboot token create --config cluster.yaml --print-join-command",
+        "kubeboot token list --config cluster.yaml",
+    ),
 )
 def token() -> None:
     """Do nothing; the subcommands do the work."""
@@ -33,9 +36,9 @@ def token() -> None:
     help="create a token, and wait until machines can join with it",
     outputs=("text", "json"),
     examples=(
-        "sudo kubeboot token create --print-join-command",
-        "sudo kubeboot token create --ttl 2h --description 'for rack 7'",
-        "kubeboot token generate | sudo kubeboot token create --token-file -",
+        "kubeboot token create --config cluster.yaml --print-join-command",
+        "kubeboot token create --config cluster.yaml --ttl 2h --description 'for rack 7'",
+        "kubeboot token generate | sudo kubeboot token create --token-file -   # on a control plane",
     ),
 )
 @click.argument("token", metavar="[TOKEN]", required=False)
@@ -147,7 +150,10 @@ def _check(params: dict[str, Any]) -> None:
     "list",
     help="list all tokens, without their secrets",
     outputs=("text", "json"),
-    examples=("sudo kubeboot token list", "sudo kubeboot token list -o json | jq -r .tokens[].id"),
+    examples=(
+        "kubeboot token list --config cluster.yaml",
+        "kubeboot token list --config cluster.yaml -o json | jq -r .tokens[].id",
+    ),
 )
 @cluster_options
 @click.pass_context
@@ -191,7 +197,7 @@ def _time_left(token: StoredToken, now: datetime.datetime) -> str:
 
 @token.command(
     help="delete tokens, given in full or by id",
-    examples=("sudo kubeboot token delete abcdef",),
+    examples=("kubeboot token delete abcdef --config cluster.yaml",),
     outputs=("text", "json"),
 )
 @click.argument("ids", metavar="ID...", nargs=-1, required=True)

@@ -23,9 +23,10 @@ if TYPE_CHECKING:
     outputs=("text", "json"),
     examples=(
         "kubeboot up --control-plane ops@10.0.0.11 --worker ops@10.0.0.12 --worker ops@10.0.0.13",
-        "kubeboot up --config cluster.yaml               # machines listed under `hosts`",
-        "kubeboot up -i hosts.ini --limit worker-7 --bundle kubeboot.bundle",
-        "kubeboot plan -i hosts.ini                      # show what `up` would do",
+        "kubeboot up --config cluster.yaml             # apply the file that the first run has saved",
+        "kubeboot up --config cluster.yaml --dry-run   # show what would be done",
+        "kubeboot up --config cluster.yaml --limit node-4 --bundle site.bundle",
+        "kubeboot up -i hosts.ini                      # the machines of an Ansible inventory",
     ),
 )
 @address_options
@@ -70,11 +71,10 @@ def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's p
     help="show what `up` would do on each machine, without changing anything",
     outputs=("text", "json"),
     examples=(
+        "kubeboot plan --config cluster.yaml      # exit code 0: no changes, 10: changes pending",
+        "kubeboot plan --config cluster.yaml -v   # also show diffs and unchanged steps",
+        "kubeboot plan --from ops@10.0.0.11       # use the machines and settings stored in the cluster",
         "kubeboot plan --control-plane ops@10.0.0.11 --worker ops@10.0.0.12",
-        "kubeboot plan --config cluster.yaml             # exit code 0: no changes, 10: changes pending",
-        "kubeboot plan -i hosts.ini -v                   # also show diffs and unchanged steps",
-        "kubeboot plan --from ops@10.0.0.11              # use the inventory stored in the cluster",
-        "kubeboot plan -i hosts.ini -o json",
     ),
 )
 @address_options
@@ -119,8 +119,8 @@ def _print_plan(ctx: click.Context, fleet: Fleet, *, if_changes: int) -> int:
     help="remove a whole cluster from its machines",
     outputs=("text", "json"),
     examples=(
-        "kubeboot down --config cluster.yaml            # asks for confirmation",
-        "kubeboot down -i hosts.ini --yes",
+        "kubeboot down --config cluster.yaml   # asks for confirmation",
+        "kubeboot down --config cluster.yaml --yes",
     ),
 )
 @fleet_options.fleet_options

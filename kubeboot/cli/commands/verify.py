@@ -30,9 +30,9 @@ _MAX_EXAMINED = 8
     help="test the network, DNS, policies and storage from pods on every Node",
     outputs=("text", "json"),
     examples=(
-        "kubeboot verify --config cluster.yaml    # on a workstation",
-        "sudo kubeboot verify                     # on a control plane",
-        "kubeboot verify -o json | jq .failures",
+        "kubeboot verify --config cluster.yaml",
+        "kubeboot verify --config cluster.yaml -o json | jq .failures",
+        "sudo kubeboot verify   # on a control plane",
     ),
 )
 @cluster_options

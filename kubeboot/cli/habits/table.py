@@ -199,7 +199,7 @@ KUBEADM_FLAGS = (
     ),
     Flags(
         "--allow-experimental-upgrades --allow-release-candidate-upgrades",
-        Refuse("kubeboot installs only released versions; `kubeboot version` lists them", _OFF),
+        Refuse("omit the flag, and name the version; a supported release candidate needs no flag", _OFF),
         ("upgrade",),
     ),
     Flags(
@@ -256,7 +256,7 @@ OTHER_COMMANDS: Mapping[str, Refuse] = {
     "etcd restore": Refuse("preview it with `kubeboot etcd snapshot restore FILE --dry-run`"),
     "certs rotate": Refuse("`kubeboot certs renew` replaces this machine's certificates, and keeps the CA"),
     "alpha": Refuse("omit `alpha`, as in current versions of kubeadm"),
-    "ping": Refuse("use `kubeboot exec -i INVENTORY -- true`"),
+    "ping": Refuse("use `kubeboot exec --config FILE -- true`"),
 }
 
 _FLEET = ("--inventory",)
@@ -335,8 +335,8 @@ OTHER_FLAGS = (
     ),
     Flags("--forks= --concurrency=", Refuse("use --max-unavailable"), ("--max-unavailable",)),
     Flags("--forks= --concurrency=", Refuse("omit it; kubeboot works on the machines in parallel"), _FLEET),
-    Flags("--list-hosts --list-tasks --syntax-check", Refuse("use `kubeboot plan -i INVENTORY`"), _FLEET),
-    Flags("-m= -a=", Refuse("use `kubeboot exec -i INVENTORY -- COMMAND`"), ("exec",)),
+    Flags("--list-hosts --list-tasks --syntax-check", Refuse("use `kubeboot plan --config FILE`"), _FLEET),
+    Flags("-m= -a=", Refuse("use `kubeboot exec --config FILE -- COMMAND`"), ("exec",)),
 )
 
 ARGUMENTS = {

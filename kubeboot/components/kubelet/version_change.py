@@ -50,7 +50,7 @@ class ReplaceKubelet:
             return dataclasses.replace(drift, impact=Impact.DRAIN, outage=outage)
         return Blocked(
             f"the kubelet of {self.node} runs {running}, and needs a drain to change to {self.version}",
-            f"run `kubeboot upgrade apply {self.version}` with the inventory, or `sudo kubeboot upgrade node`"
+            f"run `kubeboot upgrade apply {self.version} --config FILE`, or `sudo kubeboot upgrade node`"
             " on that machine; then run the same command again",
             "KB_KUBELET_VERSION",
         )

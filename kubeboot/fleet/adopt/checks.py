@@ -147,13 +147,12 @@ def _find_missing(nodes: Iterable[Object], known: set[str]) -> Iterator[Finding]
         yield Finding(
             "ControlPlaneMissing",
             f"the control planes {shortened(planes)} are not in the inventory, or are unreachable",
-            "add them to the inventory group kube_control_plane; if one no longer exists, run "
-            "`kubectl delete node NAME`",
+            "list them as control planes; if one no longer exists, run `kubectl delete node NAME`",
         )
     if workers := [meta["name"] for meta in missing if meta["name"] not in planes]:
         yield Finding(
             "NodesMissing",
-            f"these Nodes are not in any inventory group and remain managed by kubeadm: {shortened(workers)}",
+            f"these Nodes are not in the inventory and remain managed by kubeadm: {shortened(workers)}",
             "add them to the inventory to adopt them too, now or later",
             "warning",
         )
@@ -208,7 +207,7 @@ def _find_in_nodes(
             yield Finding(
                 "NodeAddressChanges",
                 f"the address of Node {name} will change from {now[0]} to {planned}",
-                f"if this is not intended, set `ip={now[0]}` for the machine in the inventory",
+                f"if this is not intended, set the machine's `address` (with Ansible, `ip`) to {now[0]}",
                 "warning",
             )
 

@@ -181,7 +181,7 @@ def address(context: PreflightContext) -> Iterator[Finding]:
         yield Finding(
             "AdvertiseAddress",
             f"the API server advertises {announced}, but the Node would get {context.node.address}",
-            f"set `ip={announced}` for the machine in the inventory",
+            f"set the machine's `address` (with Ansible, `ip`) to {announced}",
         )
 
 

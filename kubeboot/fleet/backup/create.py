@@ -132,7 +132,7 @@ def _sources(machine: ConnectedMachine) -> Iterator[_Source]:
     if spec is None:
         raise errors.PreflightFailed(
             f"{machine.name} is not a control plane: it has no {cluster_description.PATH}",
-            hint="run this on a control plane, or specify the cluster's machines with --inventory",
+            hint="run this on a control plane, or specify the cluster's machines with --config FILE",
             reason="KB_NO_CONTROL_PLANE",
         )
     state = machine_state.read_control_plane(machine)
@@ -180,5 +180,5 @@ def require_root(machine: ConnectedMachine) -> None:
     if machine.entry.access.local and machine.facts.uid != 0:
         raise errors.PreflightFailed(
             "only root can read and write the keys of a control plane",
-            hint="run the same command with sudo, or specify the cluster's machines with --inventory",
+            hint="run the same command with sudo, or specify the cluster's machines with --config FILE",
         )

@@ -109,7 +109,7 @@ def require_listed(stored: StoredFleet, opener: login.OpenHost = login.open_host
     raise errors.ConfigInvalid(
         f"{where} was not found in the inventory that its cluster stores{unchecked}; that inventory may "
         "describe the cluster from whose backup this one was restored; nothing was changed",
-        hint="use --inventory instead; `kubeboot up` stores that inventory for later use with --from",
+        hint="use --config FILE or -i INVENTORY instead; `kubeboot up` stores those machines for --from",
         reason="KB_FLEET_RECORD",
     )
 
@@ -132,7 +132,7 @@ def _without_local_files(spec: ClusterSpec) -> ClusterSpec:
         raise errors.ConfigInvalid(
             f"the cluster's configuration refers to files on this workstation, which were not read: {names}",
             hint="find out who wrote them into ConfigMap kube-system/kubeboot-config, and remove them; "
-            "to use your own files, specify them in --config, together with your own --inventory",
+            "to use your own files, specify them in --config, together with `hosts` or --inventory",
             reason="KB_CLUSTER_FILES",
         )
     return spec

@@ -112,9 +112,9 @@ def require_no_other_control_plane(others: Mapping[Machine, str]) -> None:
     planes = ", ".join(machine.name for machine, role in others.items() if role == "control_plane")
     if planes:
         raise errors.Occupied(
-            f"an existing cluster has its control plane on {planes}, but not on any machine in the group "
-            "kube_control_plane; no second cluster is created, and nothing was changed",
-            hint=f"put {planes} back into the group kube_control_plane, next to the new machines, and run "
+            f"an existing cluster has its control plane on {planes}, but not on any machine that is "
+            "listed as one; no second cluster is created, and nothing was changed",
+            hint=f"list {planes} among the control planes again, next to the new machines, and run "
             "the same command; you can take it out again once the new control planes have joined",
             reason="KB_MEMBER",
         )
@@ -123,9 +123,9 @@ def require_no_other_control_plane(others: Mapping[Machine, str]) -> None:
 def no_control_plane(nodes: Sequence[str]) -> errors.Unreachable:
     """Return the error for a cluster's workers and load balancers in an inventory of empty control planes."""
     return errors.Unreachable(
-        f"a cluster already exists ({shortened(nodes)}), but none of its control planes is in the group "
-        "kube_control_plane; no second cluster is created, and nothing was changed",
-        hint="put that cluster's control planes into the group kube_control_plane; if they are lost or were "
+        f"a cluster already exists ({shortened(nodes)}), but none of its control planes is listed with "
+        "that role; no second cluster is created, and nothing was changed",
+        hint="list that cluster's control planes with their role; if they are lost or were "
         f"reinstalled, {_RESTORE}; a new cluster can use only machines that are in no cluster",
         reason="KB_NO_CONTROL_PLANE",
     )

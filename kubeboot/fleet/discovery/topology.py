@@ -11,7 +11,7 @@ from kubeboot.config.spec import ClusterSpec, ExternalEtcd
 from kubeboot.inventory.model import Inventory
 from kubeboot.pki import addresses
 
-_FIX_GROUPS = "fix the inventory's groups, or the configuration"
+_FIX_GROUPS = "fix the machines' roles, or the configuration"
 
 
 def with_inventory_roles(spec: ClusterSpec, inventory: Inventory) -> ClusterSpec:

@@ -137,7 +137,7 @@ def _require_all_control_planes(run: FleetRun, cluster: Cluster) -> None:
         raise errors.Unreachable(
             f"the control planes at {', '.join(sorted(missing - reached))} are not part of this run, or "
             "are unreachable; nothing was changed",
-            hint="specify all machines with -i or --from, and bring back or remove the unreachable ones",
+            hint="specify all machines with --config, -i or --from, and start or remove the unreachable ones",
             reason="KB_ROTATION",
         )
 

@@ -319,8 +319,8 @@ def _confirm_demotion(run: FleetRun, cluster: Cluster) -> tuple[Machine, ...]:
 def _demotion_refused(machine: Machine) -> errors.KubebootError:
     return errors.Occupied(
         f"{machine.name} is a control plane of this cluster, but its inventory role is {machine.role}",
-        hint="pass --yes to remove it from etcd and the control plane, reset it and join it again; or put "
-        "it back into the group kube_control_plane",
+        hint="pass --yes to remove it from etcd and the control plane, reset it and join it again; or list "
+        "it as a control plane again",
         reason="KB_MEMBER",
     )
 

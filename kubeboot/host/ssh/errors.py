@@ -191,7 +191,8 @@ def unknown_host_key(name: str, known_as: str, fingerprint: str, line: str) -> U
     error = UnknownHostKey(
         f"{name}: {known_as} presents an unknown host key {fingerprint}",
         hint="verify the fingerprint on the machine (`ssh-keygen -lf /etc/ssh/ssh_host_*.pub`), then "
-        "run the same command with --accept-new-host-keys, or pin the key in the inventory",
+        "run the same command with --accept-new-host-keys, or pin the key as ssh.hostKey "
+        "(with Ansible, kubeboot_host_key)",
         host=name,
     )
     error.known_hosts_name, error.fingerprint, error.line = known_as, fingerprint, line

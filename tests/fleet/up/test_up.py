@@ -109,8 +109,8 @@ def test_another_runs_lock_on_the_primary_control_plane_blocks_the_whole_run(wor
 @pytest.mark.parametrize(
     ("serving", "reason", "hint"),
     [
-        ({"w-1"}, "KB_MEMBER", "put w-1 back into the group kube_control_plane"),
-        (set(), "KB_NO_CONTROL_PLANE", "put that cluster's control planes into the group kube_control_plane"),
+        ({"w-1"}, "KB_MEMBER", "list w-1 among the control planes again"),
+        (set(), "KB_NO_CONTROL_PLANE", "list that cluster's control planes with their role"),
     ],
 )
 def test_no_second_cluster_is_created_if_the_control_plane_is_misgrouped_or_missing(
