@@ -1,10 +1,10 @@
 // The search reads a leading dash as "without this word", so it would find no flag. The theme has no hook for
-// queries, so they are rewritten on their way to its worker: `--dry-run` becomes `+dry +run* flag^9`,
-// whose last term ranks the flag's own section first.
+// queries, so they are rewritten on their way to its worker: `--dry-run` becomes `+dry +run* flags^9`,
+// whose last term ranks the reference first.
 {
   const QUERY = 2;
   const FLAG = /(^|\s)-+(\w[\w-]*)(=\S*)?/g;
-  const requireWords = (_, space, name) => `${space}+${name.match(/\w+/g).join(" +")}* flag^9`;
+  const requireWords = (_, space, name) => `${space}+${name.match(/\w+/g).join(" +")}* flags^9`;
   const post = Worker.prototype.postMessage;
   Worker.prototype.postMessage = function (message, ...rest) {
     if (message?.type === QUERY) {

@@ -133,9 +133,8 @@ def _sources(room: str = "") -> str:
 
 def _findings() -> Iterator[str]:
     yield from (f"Unchecked-{check.name}" for check in checks.CHECKS)
-    table = (TOP / "docs/preflight.md").read_text().partition("## Findings")[2]
-    for row in re.findall(r"^\|.*", table, re.MULTILINE):
-        yield from re.findall(r"`([A-Z][\w-]+)", row)
+    for page in TOP.glob("docs/findings.md"):  # An earlier version has no such page.
+        yield from re.findall(r"^\| `([A-Z][\w-]+)", page.read_text(), re.MULTILINE)
 
 
 class _Lines:

@@ -1,4 +1,4 @@
-"""The commands and their options as click describes them, for the man page and the site."""
+"""The commands and their options as click describes them, for the man page and the manual."""
 
 from __future__ import annotations
 

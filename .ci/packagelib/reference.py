@@ -1,56 +1,84 @@
-"""Appends the generated reference to the site's copies of commands.md and flags.md."""
+"""Generates the reference in docs/commands.md and docs/flags.md."""
 
 from __future__ import annotations
 
 import collections
 import html
 import re
-import sys
+import textwrap
 from collections.abc import Iterator
-from pathlib import Path
 
 import click
 
 from packagelib import command_tree
 
+_MIN_SHARED = 4
+"""A flag that has the same help in this many commands is described only once."""
+
 
 def commands() -> Iterator[str]:
-    """Yield the lines of a section for each command."""
-    root = command_tree.root()
-    yield from ("", "## Shared options", *_table(root, shared=True))
-    for ctx in command_tree.walk(root):
+    """Yield the lines of an overview, and of a section for each command."""
+    contexts, shared = list(command_tree.walk(command_tree.root())), _shared_entries()
+    yield from ("| command | purpose |", "|---|---|")
+    yield from (f"| {_link(ctx)} | {_summary(ctx)} |" for ctx in contexts)
+    for ctx in contexts:
         usage = " ".join((ctx.command_path, *ctx.command.collect_usage_pieces(ctx)))
-        summary = _escape(ctx.command.help or "").removesuffix(".")
-        yield from ("", f"## {ctx.command_path}", "", f"{summary[:1].upper()}{summary[1:]}.")
-        yield from ("", f"Usage: `{usage}`")
-        if examples := getattr(ctx.command, "examples", ()):
-            yield from ("", "```", *examples, "```")
-        yield from _table(ctx, shared=False)
-
-
-def _table(ctx: click.Context, *, shared: bool) -> list[str]:
-    rows = [
-        f"| [`{syntax}`](flags.md#{_flag(option)[2:]}) | {_escape(meaning)} |"
-        for option, syntax, meaning in command_tree.options(ctx, shared=shared)
-    ]
-    return ["", "| option | meaning |", "|---|---|", *rows] if rows else []
+        yield from ("", f"## {ctx.command_path}", "", _summary(ctx))
+        yield from ("", "```sh", *getattr(ctx.command, "examples", ()), "```", "", f"Usage: `{usage}`")
+        entries = _entries(ctx)
+        if own := [entry for flag, entry in entries.items() if shared.get(flag) != entry]:
+            yield from ("", *own)
+        if names := ", ".join(f"`{flag}`" for flag in sorted(entries) if shared.get(flag) == entries[flag]):
+            line = f"[Shared flags](flags.md#shared-flags): {names}"
+            yield from ("", *textwrap.wrap(line, 120, break_on_hyphens=False))
 
 
 def flags() -> Iterator[str]:
-    """Yield the lines of a section for each flag. docs/site.js relies on the word "Flag" in its heading."""
+    """Yield the lines that describe the shared flags, and an index of all flags."""
     root = command_tree.root()
-    uses: dict[str, dict[str, list[str]]] = collections.defaultdict(dict)
+    general = (entry for flag, entry in _entries(root, general=True).items() if flag != "--version")
+    yield from ("## Flags of every command", "", *general)
+    yield from ("", "## Shared flags", "", "[Each command](commands.md) lists those that it accepts.", "")
+    yield from (entry for _, entry in sorted(_shared_entries().items()))
+    uses = collections.defaultdict(list)
     for ctx in (root, *command_tree.walk(root)):
-        anchor = "shared-options" if ctx is root else ctx.command_path.replace(" ", "-")
-        link = f"[{ctx.command_path.removeprefix('kubeboot ')}](commands.md#{anchor})"
-        for option, syntax, meaning in command_tree.options(ctx, shared=ctx is root):
-            names = " or ".join(f"`{name}`" for name in variables(ctx, option))
-            text = f"`{syntax}`: {_escape(meaning)}" + (f"<br> Variable: {names}" if names else "")
-            uses[_flag(option)].setdefault(text, []).append(link)
-    for flag, meanings in sorted(uses.items()):
-        yield from ("", f"## Flag {flag} {{#{flag[2:]} data-toc-label='{flag}'}}")
-        for text, links in meanings.items():
-            yield from ("", f"{text}<br> Commands: {', '.join(links)}")
+        for option, _, _ in command_tree.options(ctx, shared=ctx is root):
+            uses[_flag(option), " or ".join(f"`{name}`" for name in variables(ctx, option))].append(ctx)
+    yield from ("", "## Index of flags", "", "| flag | variable | commands |", "|---|---|---|")
+    for (flag, names), users in sorted(uses.items()):
+        yield f"| `{flag}` | {names or 'none'} | {_describe_users(flag, users)} |"
+
+
+def _describe_users(flag: str, users: list[click.Context]) -> str:
+    if users[0].parent is None:
+        return "`kubeboot` alone" if flag == "--version" else "[all](#flags-of-every-command)"
+    if len(users) > 2 * _MIN_SHARED:
+        return f"[{len(users)} commands](#shared-flags)"
+    return ", ".join(_link(ctx, "commands.md") for ctx in users)
+
+
+def _entries(ctx: click.Context, *, general: bool = False) -> dict[str, str]:
+    """Return each flag's list item. In a table, GitHub and MkDocs would need different escapes for `|`."""
+    return {
+        _flag(option): f"* `{syntax}`: {_escape(meaning)}"
+        for option, syntax, meaning in command_tree.options(ctx, shared=general)
+    }
+
+
+def _shared_entries() -> dict[str, str]:
+    """Return the most common entry of each flag that is common enough."""
+    contexts = command_tree.walk(command_tree.root())
+    counts = collections.Counter(item for ctx in contexts for item in _entries(ctx).items())
+    return dict(item for item, count in reversed(counts.most_common()) if count >= _MIN_SHARED)
+
+
+def _link(ctx: click.Context, page: str = "") -> str:
+    return f"[{ctx.command_path.removeprefix('kubeboot ')}]({page}#{ctx.command_path.replace(' ', '-')})"
+
+
+def _summary(ctx: click.Context) -> str:
+    text = _escape(ctx.command.help or "").removesuffix(".")
+    return f"{text[:1].upper()}{text[1:]}."
 
 
 def variables(ctx: click.Context, option: click.Option) -> list[str]:
@@ -69,14 +97,3 @@ def _escape(text: str) -> str:
     parts = re.split(r"(`[^`]*`)", " ".join(text.split()))
     parts[::2] = [re.sub(r"([\\*_|\[\]])", r"\\\1", html.escape(part, quote=False)) for part in parts[::2]]
     return "".join(parts)
-
-
-def main(directory: Path) -> None:
-    """Complete the pages in the directory from which the site is built."""
-    for name, lines in (("commands.md", commands()), ("flags.md", flags())):
-        with (directory / name).open("a", encoding="utf-8") as page:
-            page.writelines(f"{line}\n" for line in lines)
-
-
-if __name__ == "__main__":
-    main(Path(sys.argv[1]))

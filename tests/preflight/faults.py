@@ -1,6 +1,6 @@
 """The host faults that preflight must detect: catalog number, finding, and setup on a fake machine.
 
-docs/preflight.md lists each finding with its level and fix, and a test compares it with this table.
+docs/findings.md lists each finding with its level, and a test compares it with this table.
 """
 
 from __future__ import annotations

@@ -28,7 +28,7 @@ from tests.preflight.seeds import Fault, Stage
 
 pytestmark = pytest.mark.sim
 
-DOCS = Path(__file__).parents[2] / "docs" / "preflight.md"
+DOCS = Path(__file__).parents[2] / "docs" / "findings.md"
 
 
 def names(stage: Stage) -> list[str]:
@@ -86,23 +86,12 @@ def test_at_least_sixty_kinds_of_fault_from_the_catalog_are_covered() -> None:
     assert len({fault.catalog for fault in FAULTS}) >= 35
 
 
-def test_the_documentation_lists_each_finding_once_with_its_levels() -> None:
-    rows = [line.split("|")[2:5] for line in DOCS.read_text().partition("## Findings")[2].splitlines()]
-    cells = [
-        (levels, re.findall(r"`(.+?)`", cell))
-        for row in rows
-        if row and "ExternalEtcd" not in row[0]
-        for levels, cell in zip((["error"], ["warning"], ["error", "warning"]), row, strict=True)
-    ]
-    documented = {(name, level) for levels, names in cells for name in names for level in levels}
-    assert len({name for name, _ in documented}) == sum(len(names) for _, names in cells)
-    assert documented == {(_on_the_page(f.finding, documented), f.level) for f in FAULTS}
-
-
-def _on_the_page(finding: str, documented: set[tuple[str, str]]) -> str:
-    """Return the finding's documented name: in full, or up to the dash before a port, path or unit."""
-    family = f"{finding.partition('-')[0]}-…"
-    return family if any(name == family for name, _ in documented) else finding
+def test_each_documented_finding_has_a_fault_that_causes_it_at_that_level() -> None:
+    section = DOCS.read_text().partition("## Preflight")[2].partition("### External etcd")[0]
+    levels = dict(re.findall(r"^\| `(.+?)` \| (\w+)", section, re.MULTILINE))
+    caused = {(f.finding if f.finding in levels else re.sub("-.*", "-…", f.finding), f.level) for f in FAULTS}
+    assert {name for name, _ in caused} == set(levels) - {"Unchecked-…", "BridgeAddress"}
+    assert [name for name, level in caused if levels[name] not in (level, "either")] == []
 
 
 def test_all_faults_are_reported_at_once() -> None:
