@@ -93,7 +93,7 @@ def cloud_provider(context: PreflightContext) -> Iterable[Finding]:
             f"provides one: until one runs, the Node has the taint {addons.UNINITIALIZED}, and pods stay "
             "Pending, including CoreDNS",
             "install your provider's cloud controller manager after init, or add it as an addon; see "
-            "docs/addons.md",
+            "docs/writing-addons.md",
             "warning",
         )
 

@@ -66,7 +66,8 @@ def load(
     except ValueError as error:
         raise errors.ConfigInvalid(
             f"{OBJECTS} of the addon {addon.name} cannot be used: {str(error).splitlines()[0]}",
-            hint=f"`kubeboot addon show {addon.name}` lists the options; docs/addons.md describes templates",
+            hint=f"`kubeboot addon show {addon.name}` lists the options; "
+            "docs/writing-addons.md describes templates",
             reason="KB_ADDON",
         ) from None
     return tuple(_with_labels(obj, addon.name) for obj in objects)
