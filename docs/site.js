@@ -13,3 +13,12 @@
     post.call(this, message, ...rest);
   };
 }
+
+// The theme's copy button prefers a block's `data-copy`. In a console block, that is the commands without
+// their prompts and output.
+for (const code of document.querySelectorAll("pre > code")) {
+  const commands = [...code.textContent.matchAll(/^\$ ((?:.*\\\n)*.*)/gm)];
+  if (commands[0]?.index === 0) {
+    code.dataset.copy = commands.map((match) => match[1]).join("\n");
+  }
+}
