@@ -95,5 +95,7 @@ def _flag(option: click.Option) -> str:
 def _escape(text: str) -> str:
     """Return help text as one line of Markdown, in which only backquotes keep their meaning."""
     parts = re.split(r"(`[^`]*`)", " ".join(text.split()))
-    parts[::2] = [re.sub(r"([\\*_|\[\]])", r"\\\1", html.escape(part, quote=False)) for part in parts[::2]]
+    parts[::2] = [
+        re.sub(r"([\\*|]|\b_|_\b|(?<=\])\()", r"\\\1", html.escape(part, quote=False)) for part in parts[::2]
+    ]
     return "".join(parts)

@@ -7,7 +7,6 @@ import shlex
 import tomllib
 
 import click
-import pytest
 
 from tests.every import every
 from tests.hints import source
@@ -22,7 +21,7 @@ def invocations(example: str) -> list[tuple[str, list[str]]]:
     found = []
     for line in re.findall(r"(?:^| )kubeboot (.*?)(?= [|<>&] |$)", example.partition(" #")[0]):
         name = max((name for name in COMMANDS if f"{line} ".startswith(f"{name} ")), key=len)
-        found.append((name, shlex.split(line.removeprefix(name))))
+        found.append((name, shlex.split(re.sub(r"\$\(.*?\)", "", line.removeprefix(name)))))
     return found
 
 
@@ -56,18 +55,3 @@ def test_the_help_and_the_package_advertise_the_first_command_of_the_readme() ->
     assert FIRST_RUN in readme
     assert EXAMPLES[""][0] == EXAMPLES["up"][0] == FIRST_RUN
     assert "kubeboot up" in project["description"] and "kubeboot up" in (COMMANDS[""].help or "")
-
-
-@pytest.mark.slow
-def test_a_hint_that_offers_an_inventory_also_offers_the_cluster_file() -> None:
-    offer = re.compile(r"hosts\.ini|-i (INVENTORY|HOSTS|PATH)|(with|use|add) (-i|--inventory)\b|group kube_")
-    about_ansible = ("kubeboot.inventory.ansible", "kubeboot.cli.habits.table.OTHER_FLAGS")
-    wrong = [
-        f"{name}: {text}"
-        for name, definition in source.definitions().items()
-        for text in definition.texts
-        if offer.search(text)
-        and not re.search("--config|Ansible", text)
-        and not name.startswith(about_ansible)
-    ]
-    assert wrong == []

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import collections
 import functools
+import re
 from collections.abc import Iterator
 
 import pytest
@@ -110,3 +111,17 @@ def test_commands_are_known_to_reach_the_preflight_checks(command: str) -> None:
 def test_a_wrong_hint_is_found(expression: str, found: str) -> None:
     [text] = source.read_module("m", f'RESET = "kubeboot reset"\nHINT = {expression}')["m.HINT"].texts
     assert [*mistakes(text), *bare_flags(text)] == [found]
+
+
+def test_a_hint_that_offers_an_inventory_also_offers_the_cluster_file() -> None:
+    offer = re.compile(r"hosts\.ini|-i (INVENTORY|HOSTS|PATH)|(with|use|add) (-i|--inventory)\b|group kube_")
+    about_ansible = ("kubeboot.inventory.ansible", "kubeboot.cli.habits.table.OTHER_FLAGS")
+    wrong = [
+        f"{name}: {text}"
+        for name, definition in source.definitions().items()
+        for text in definition.texts
+        if offer.search(text)
+        and not re.search("--config|`role: |Ansible", text)
+        and not name.startswith(about_ansible)
+    ]
+    assert wrong == []
