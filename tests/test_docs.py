@@ -109,7 +109,7 @@ def exists(line: str) -> None:
     """Assert that the command and its options exist."""
     found = _command(line.split())
     known = {name for p in found.params for name in (*p.opts, *p.secondary_opts)}
-    assert set(re.findall(r" (--[a-z][a-z-]+)", line.partition(" -- ")[0])) <= {*known, "--help"}, line
+    assert set(re.findall(r" (--[a-z][a-z0-9-]+)", line.partition(" -- ")[0])) <= {*known, "--help"}, line
 
 
 def _command(words: list[str]) -> click.Command:

@@ -71,6 +71,8 @@ class Simulation(DataCentre):
         match event.text.split():
             case ["the", "kubelet", "stops", "on", address]:
                 self.owner(address).stop("kubelet.service")
+            case ["a", "swap", "file", "is", "configured", "on", address]:
+                self.owner(address).write("/etc/fstab", b"/swapfile none swap sw 0 0\n", 0o644)
             case [address, "is", "lost"]:
                 self.owner(address).power_off()
             case ["updates", "are", "published"]:
