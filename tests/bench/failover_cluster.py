@@ -182,7 +182,7 @@ def unrest(cluster: Cluster) -> str | None:
     _, nodes = api.ask("GET", "/api/v1/nodes")
     _, pods = api.ask("GET", "/api/v1/namespaces/kube-system/pods")
     unready = [obj["metadata"]["name"] for obj in (*nodes["items"], *pods["items"]) if not is_ready(obj)]
-    down = [f"{name}: {server}" for name in cluster.members for server in servers_down(cluster.machine(name))]
+    down = [f"{name}: {server}" for name in cluster.members for server in servers_down(cluster, name)]
     return ", ".join((*unready, *down)) or None
 
 
@@ -191,9 +191,11 @@ def is_ready(obj: Mapping[str, Any]) -> bool:
     return any(c["type"] == "Ready" and c["status"] == "True" for c in obj["status"].get("conditions", ()))
 
 
-def servers_down(machine: Machine) -> list[str]:
-    """Return the API servers that a machine's haproxy does not report as UP."""
-    return [server for server, state in servers(machine.run("sh", "-c", STATS)).items() if state != "UP"]
+def servers_down(cluster: Cluster, name: str) -> list[str]:
+    """Return the API servers that a machine's haproxy does not report as UP, or has not discovered yet."""
+    states = servers(cluster.machine(name).run("sh", "-c", STATS))
+    unknown = ["an API server that is not listed"] * (len(cluster.control_planes) - len(states))
+    return [*(server for server, state in states.items() if state != "UP"), *unknown]
 
 
 def servers(told: str) -> dict[str, str]:
