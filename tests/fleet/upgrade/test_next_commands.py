@@ -7,6 +7,7 @@ import re
 
 import pytest
 
+from kubeboot.fleet.upgrade import stages
 from tests.fakes.datacentre.centre import DataCentre, Result
 from tests.variants import long
 
@@ -76,6 +77,23 @@ def test_the_listed_commands_finish_a_rollback(machines: str, is_finished: bool)
             centre.run("upgrade node", on="cp-2").require_success()
     assert "next, run" not in follow(centre, machines, "upgrade abort").text
     assert read_versions(centre) == read_versions(created(machines, "1.36"))
+
+
+@pytest.mark.long
+def test_offline_workers_get_their_images_before_the_control_plane_continues(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    centre = created("cp-1 w-1", "1.36").fork()
+    # The simulated kubelets do not list their images in the Node's status.
+    monkeypatch.setattr(stages, "_images", lambda node: set(centre[node["metadata"]["name"]].image_table))
+    bundle = centre.write("site.bundle", "")
+    result = centre.run(f"upgrade apply 1.37 --bundle {bundle} -o json", on="cp-1").require_success()
+    listed = result.events[-1]["next"]
+    assert [each["machines"] for each in listed] == [["w-1"], ["cp-1"]]
+    for each in listed:
+        assert each["command"].endswith(bundle)
+        centre.run(each["command"].partition("kubeboot ")[2], on=each["machines"][0]).require_success()
+    assert read_versions(centre) == read_versions(created("cp-1 w-1", "1.37"))
 
 
 def test_json_lists_the_commands_until_they_have_run() -> None:
