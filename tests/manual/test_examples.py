@@ -65,7 +65,7 @@ def test_the_readme() -> None:
 
 def test_the_adoption() -> None:
     reader = Simulation()
-    kubeadm.create(reader, {"node-1": "control-plane", "node-2": "worker"}, "v1.37.1")
+    kubeadm.create(reader, {"node-1": "control-plane", "node-2": "worker"}, "v1.37.3")
     check(reader, ADOPT)
 
 
