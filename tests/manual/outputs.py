@@ -10,7 +10,8 @@ OMITTED = "…"
 _VARYING = {
     "id": r"\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b",
     "date": r"\b\d{4}-\d\d-\d\d([ T]\d\d:\d\d(:\d\d)?)?",
-    "secret": r"\b[a-z0-9]{6}\.[a-z0-9]{16}\b|\b[0-9a-f]{64}\b|\b[0-9a-f]{8}\b",
+    "secret": r"\b[a-z0-9]{6}\.[a-z0-9]{16}\b|\b[0-9a-f]{64}\b|\b[0-9a-f]{8}\b|(?<=-verify-)\w{6}",
+    "revision": r"(?<=revision )\d+",
     "time": r"(?<![\w.-])(\d+(\.\d+)?[dhms])+\b",
 }
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import getpass
 import io
+import ipaddress
 import os
 import re
 import shlex
@@ -15,11 +16,16 @@ from unittest import mock
 from kubeboot.kube.clients import kubeconfig
 from tests.fakes.datacentre import controllers
 from tests.fakes.datacentre.centre import DataCentre
+from tests.fakes.datacentre.machine import Machine
 from tests.fakes.datacentre.threads import Threads
 from tests.manual import pages
 
 _SECONDS_PER_CHANGE = 0.05
 _ROLE = "node-role.kubernetes.io/"
+_ROWS = {
+    "/proc/net/route": "{device} {target} {target} 0003 0 0 0 {mask}\n",
+    "/proc/net/arp": "{ip} 0x1 0x6 02:00:00:00:00:01 * {device}\n",
+}
 
 
 class _Screen(io.StringIO):
@@ -45,6 +51,17 @@ class _Keyboard(io.StringIO):
         return pages.answer(question).strip()
 
 
+class _Machine(Machine):
+    def read(self, path: str) -> bytes | None:
+        """Also list flannel's routes and neighbours where `doctor` looks for them."""
+        data = b"IP address\n" if path == "/proc/net/arp" else super().read(path)
+        for route in self.route_table if path in _ROWS else ():
+            network = ipaddress.ip_network(route.destination)
+            target, mask = (each.packed[::-1].hex() for each in (network[0], network.netmask))
+            data += _ROWS[path].format(device=route.device, ip=network[0], target=target, mask=mask).encode()
+        return data
+
+
 class Simulation(DataCentre):
     """The machines of the manual, and a shell for the few kinds of command lines that it uses."""
 
@@ -53,7 +70,7 @@ class Simulation(DataCentre):
         self.exports: dict[str, str] = {}
         self.registered: dict[str, float] = {}
         for name, address in pages.MACHINES.items():
-            self.move(name, address)
+            self.machines[name] = _Machine(self, name, address)
 
     def _make_directory(self) -> None:
         super()._make_directory()
