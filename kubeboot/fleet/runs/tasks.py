@@ -207,6 +207,8 @@ class TaskFactory:
         findings = preflight.run_checks(self.preflight_context(task, task.node, cluster), self.ignored)
         if task.is_member and (machine.facts.joined or machine.role in ("etcd", "load_balancer")):
             findings = tuple(map(self._tolerate_peer, findings))
+        if len(self.hooks.inventory.with_role("control_plane")) % 2:  # the check counts only existing Nodes
+            findings = tuple(f for f in findings if f.name != "EvenControlPlanes")
         return tuple(f for f in findings if not (task.etcd_is_later and f.name.startswith("ExternalEtcd")))
 
     def _tolerate_peer(self, finding: Finding) -> Finding:
