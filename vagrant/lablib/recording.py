@@ -6,10 +6,12 @@ import argparse
 import io
 import json
 import os
+import re
 import shlex
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 from rich.console import Console
@@ -23,6 +25,7 @@ TOP = Path(__file__).parents[2]
 COLUMNS, ROWS = 100, 60
 _AS_USER = ("unshare", "--map-user=nobody")
 """Root's lock file, cache and logs would be outside of the temporary home directory."""
+_LAB_WARNING = re.compile(r"warning: .*: (CgroupV1|Resolver): ")
 _SVG = """\
 <svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" width="{width}" height="{height}">
 <style>
@@ -42,7 +45,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="vagrant/record-up", description=__doc__)
     parser.add_argument("recording", type=Path, help="the file with all screens")
     parser.add_argument("--name", help="record in this lab; without it, draw from an existing recording")
-    parser.add_argument("--showing", default="2 running", metavar="TEXT", help="draw a screen with this text")
+    parser.add_argument("--showing", default="signing key", metavar="TEXT", help="what the screen must show")
     given = parser.parse_args()
     try:
         if given.name:
@@ -94,5 +97,15 @@ def watch(script: str, directory: Path) -> list[str]:
 def draw(screen: str) -> str:
     """Return a picture of a terminal window with this content."""
     console = Console(file=io.StringIO(), width=COLUMNS, record=True)
-    console.print(Text.from_ansi(screen))
+    console.print(*without_lab_warnings(Text.from_ansi(screen)), sep="\n")
     return console.export_svg(title="", theme=MONOKAI, code_format=_SVG, unique_id="up")
+
+
+def without_lab_warnings(screen: Text) -> Iterator[Text]:
+    """Yield the rows, except those of the wrapped warnings that the lab's containers cause."""
+    continues = False
+    for row in screen.split():
+        if continues or _LAB_WARNING.match(row.plain):
+            continues = len(row) >= COLUMNS - 1  # tmux drops a space at the end of a row.
+        else:
+            yield row

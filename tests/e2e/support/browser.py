@@ -62,6 +62,8 @@ def _command(home: str, size: str, hosts: Mapping[str, str]) -> tuple[str, ...]:
     rules = [f"MAP {name} {place}" for name, place in {**hosts, "*": "~NOTFOUND"}.items()]
     return (
         _chromium(), "--headless=new", "--no-sandbox", "--disable-gpu", "--no-proxy-server",
+        "--disable-quic", "--no-first-run", "--disable-background-networking",
+        "--disable-component-update", "--disable-sync",
         f"--user-data-dir={home}/profile", f"--window-size={size}",
         f"--host-resolver-rules={','.join(rules)},EXCLUDE 127.0.0.1,EXCLUDE localhost",
     )  # fmt: skip
