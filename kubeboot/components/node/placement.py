@@ -11,6 +11,9 @@ from kubeboot.kube.records.upgrade_record import CORDONED
 from kubeboot.steps import waits
 
 _SOFT = "PreferNoSchedule"
+_WHILE_AWAY = frozenset(
+    f"node.kubernetes.io/{name}" for name in ("not-ready", "unreachable", "unschedulable")
+)
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -29,6 +32,10 @@ class NodeState:
     """Whether the kubelet reports its status. Otherwise it cannot terminate evicted pods."""
     is_upgrading: bool = False
     """Whether an upgrade has cordoned the Node."""
+
+    def back_in_service(self) -> NodeState:
+        """Return the state of the Node once it is Ready and uncordoned."""
+        return dataclasses.replace(self, problem=None, is_schedulable=True, taints=self.taints - _WHILE_AWAY)
 
     def can_take_pods_of(self, other: NodeState) -> bool:
         """Return whether the other Node's pods can run here, which requires no additional taints here."""

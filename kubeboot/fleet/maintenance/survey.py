@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from kubeboot import errors
 from kubeboot.actions.machine import affiliation, cluster_access, membership
@@ -28,7 +28,7 @@ from kubeboot.host.distributions import PackageManager
 from kubeboot.host.model import PackageUpdates
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records.change_record import started_now
-from kubeboot.kube.records.maintenance_record import Maintenance
+from kubeboot.kube.records.maintenance_record import CORDONED, Maintenance
 from kubeboot.pki import addresses
 from kubeboot.preflight import upgrade as checks
 from kubeboot.preflight.checks import with_level
@@ -78,8 +78,10 @@ def proxy_of(run: FleetRun) -> dict[str, str]:
 
 def read_needs(run: FleetRun, options: MaintenanceOptions, record: Maintenance) -> dict[str, Needs]:
     """Return the needs of the selected machines in inventory order. Unreadable machines fail."""
+    run.connect_pending()
+    run.drop_failed()
     nodes = placement.read_nodes(require_cluster(run).api)
-    movable = {node.name for node in nodes if placement.can_move_pods(node, nodes)}
+    movable = _find_movable(run, record, nodes)
     drained = movable if options.reboot == "never" or len(nodes) == 1 else {node.name for node in nodes}
 
     def read(machine: ConnectedMachine) -> Needs:
@@ -103,11 +105,28 @@ def read_needs(run: FleetRun, options: MaintenanceOptions, record: Maintenance) 
             sshd_problem=machine.host.sshd_problem(),
         )
 
-    run.connect_pending()
-    run.drop_failed()
     found, failed = connect.map_parallel(run.selected, read)
     run.results.fail(failed)
     return {machine.name: found[machine.name] for machine in run.machines if machine.name in found}
+
+
+def _find_movable(run: FleetRun, record: Maintenance, nodes: Iterable[placement.NodeState]) -> set[str]:
+    """Return the Nodes whose pods can move in their turn. Interrupted machines return to service first."""
+    cluster, states = require_cluster(run), {node.name: node for node in nodes}
+    resumed, decided = run.selected.keys() & record.current, dict[str, bool]()
+    for found in (
+        cluster.node_of(run.selected[each.name].facts) for each in run.machines if each.name in resumed
+    ):
+        if found and (node := states.get(found.name)):
+            decided[node.name] = placement.can_move_pods(node, states.values())
+            meta = (cluster.api.get("v1", "Node", node.name) or {}).get("metadata", {})
+            if CORDONED in (meta.get("annotations") or {}):
+                states[node.name] = node.back_in_service()
+    return {
+        name
+        for name, node in states.items()
+        if decided.get(name, placement.can_move_pods(node, states.values()))
+    }
 
 
 def resume_or_repeat(
