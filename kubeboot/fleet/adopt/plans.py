@@ -314,13 +314,7 @@ def plan_return(host: str, node: NodeSettings, port: int, undo_list: tuple[tuple
     )
     opened: tuple[Step, ...] = (_open_ports(host),) if restricted_ports.SERVICE_STEP in changed else ()
     opened += (_remove_labels(host),) if packet_rules.SERVICE_STEP in changed else ()
-    remove_journal = cleanup.EnsureAbsent(
-        id=f"{PHASE}/journal",
-        title="Remove the journal",
-        on=host,
-        requires=frozenset(step.id for step in (ready, *opened)),
-        path=journal.STATE_DIR,
-    )
+    remove_journal = _remove_journal(host, ready, *opened)
     steps = (*ended, *changes, *opened, *restarted, *resumed, ready, remove_journal)
     return Plan("reset", title, steps, {host: node.role})
 
@@ -328,6 +322,16 @@ def plan_return(host: str, node: NodeSettings, port: int, undo_list: tuple[tuple
 def has_own_kubelet(undo_list: Iterable[tuple[str, Undo]]) -> bool:
     """Return whether the adoption has changed the kubelet of the machine with this journal."""
     return any(step.startswith("kubelet/") for step, _ in undo_list)
+
+
+def _remove_journal(host: str, *before: Step) -> Step:
+    return cleanup.EnsureAbsent(
+        id=f"{PHASE}/journal",
+        title="Remove the journal",
+        on=host,
+        requires=frozenset(step.id for step in before),
+        path=journal.STATE_DIR,
+    )
 
 
 def _open_ports(host: str) -> Step:
@@ -392,4 +396,5 @@ def plan_end_of_return(host: str, nodes: Iterable[str]) -> Plan:
     )
     before = (*labels, fleet, kept)
     last = dataclasses.replace(record, requires=frozenset(step.id for step in before))
-    return Plan(PHASE, "remove kubeboot's records from the cluster", (*before, last), {host: "control_plane"})
+    steps = (*before, last, _remove_journal(host, last))  # running this plan has started a new journal
+    return Plan("reset", "remove kubeboot's records from the cluster", steps, {host: "control_plane"})
