@@ -99,7 +99,7 @@ class EndApiServer(Step):
     """Ensures that the stopped API server has exited.
 
     Without `shutdown-watch-termination-grace-period`, an API server waits for open watches until the kubelet
-    kills it after 30 seconds. A second SIGTERM terminates it immediately.
+    kills it after 30 seconds. A second SIGTERM terminates it immediately. A stopped kubelet sends no signal.
     """
 
     port: int
@@ -119,7 +119,8 @@ class EndApiServer(Step):
         while pids := static_pod_pids(target.host, {NAME}):
             now = self.clock()
             silent_since = (silent_since or now) if self._is_silent(target.host) else 0.0
-            if silent_since and now - silent_since >= _REQUESTS:
+            has_answered = silent_since and now - silent_since >= _REQUESTS
+            if has_answered or (now - started > _SHUTDOWN and not _kubelet_runs(target.host)):
                 for pid in pids:
                     target.host.kill(pid, signal.SIGTERM)
             if now - started > _LONGEST:
@@ -190,7 +191,7 @@ class StartKubelet(Step):
     """Ensures that the kubelet is running, regardless of its version."""
 
     def check(self, view: View, values: Values) -> Check:
-        is_active = view.host.unit(restarts.KUBELET_UNIT).active == "active"
+        is_active = _kubelet_runs(view.host)
         return (
             Ok() if is_active and not view.host.stat(KUBELET_PAUSED) else Drift("start the kubelet", "create")
         )
@@ -220,6 +221,10 @@ def wait_for_exit(host: HostView, programs: Set[str], seconds: float, pause: Cal
         if not static_pod_pids(host, programs):
             return
         pause(_INTERVAL)
+
+
+def _kubelet_runs(host: HostView) -> bool:
+    return host.unit(restarts.KUBELET_UNIT).active == "active"
 
 
 def _has_directory(host: HostView) -> bool:
