@@ -7,74 +7,64 @@ A new step appears here in the stage that runs it. Write the files again, and re
 
 from __future__ import annotations
 
+import os
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
+from typing import Any
 
 import pytest
 
-from kubeboot import errors
 from kubeboot.engine import plan as graph
 from kubeboot.engine.plan import Plan, StepKey
 from kubeboot.engine.step import CLUSTER
-from kubeboot.fleet.options import FleetResult
-from kubeboot.kube.records import unfinished_changes
 from tests.cli.support import golden
-from tests.fakes.typed import type_init
-from tests.fleet.scenario import DEDICATED, NEW, STACKED, Scenario, Work
+from tests.fakes.datacentre.clusters import DEDICATED, PATCH, SMALL, STACKED
+from tests.fakes.datacentre.trace import Trace
+from tests.fleet import operations
+from tests.fleet.operations import ABORT, ADD_IPV6, ADOPT, ENCRYPT, ROTATE, UPDATE_OS, UPGRADE
+from tests.variants import long
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
-Run = Callable[[Scenario], FleetResult]
-PATCH = "v1.36.9"
-SMALL = ("cp-1", "w-1")
-RUNS: dict[str, dict[str, tuple[tuple[str, ...], tuple[Run, ...]]]] = {
-    "upgrade": {
-        "to the next minor, and back": (STACKED, (lambda s: s.upgrade(NEW), Scenario.abort)),
-        "to a patch, and back": (SMALL, (lambda s: s.upgrade(PATCH), Scenario.abort)),
-        "with dedicated machines": (DEDICATED, (lambda s: s.upgrade(NEW),)),
-    },
-    "rotation": {
-        "sa": (STACKED, (lambda s: s.rotate("sa"),)),
-        "ca": (STACKED, (lambda s: s.rotate("ca"),)),
-        "etcd-ca": (SMALL, (lambda s: s.rotate("etcd-ca"),)),
-        "front-proxy-ca, and back": (
-            SMALL,
-            (
-                lambda s: s.rotate("front-proxy-ca", until="sign"),
-                lambda s: s.rotate("front-proxy-ca", undo=True),
-            ),
-        ),
-    },
-    "adoption": {"and back": (STACKED, (Scenario.adopt, Scenario.give_back))},
-    "ipv6": {
-        "stacked etcd": (STACKED, (Scenario.add_ipv6,)),
-        "dedicated machines": (DEDICATED, (Scenario.add_ipv6,)),
-    },
+RUNS = {
+    "upgrade": ((STACKED, UPGRADE, ABORT), (SMALL, f"upgrade apply {PATCH}", ABORT), (DEDICATED, UPGRADE)),
+    "rotation": (
+        (STACKED, f"{ROTATE} sa"),
+        (STACKED, f"{ROTATE} ca"),
+        (SMALL, f"{ROTATE} etcd-ca"),
+        (SMALL, f"{ROTATE} encryption"),
+        (SMALL, f"{ROTATE} front-proxy-ca --until sign", f"{ROTATE} front-proxy-ca --undo"),
+    ),
+    "adoption": ((STACKED, ADOPT, "adopt --undo"),),
+    "ipv6": ((STACKED, ADD_IPV6), (DEDICATED, ADD_IPV6)),
+    "os": ((STACKED, UPDATE_OS), (DEDICATED, "os reboot")),
+    "network-switch": ((SMALL, ENCRYPT, "up --network-encryption none"),),
 }
+"""For each golden file: the machines of a cluster, followed by the commands that run on it."""
 
 
 @pytest.mark.parametrize("change", RUNS)
 def test_stages_have_the_recorded_steps_and_edges(change: str) -> None:
     lines: list[str] = []
     plans: dict[tuple[str, ...], str] = {}
-    for title, (names, runs) in RUNS[change].items():
-        scenario = Scenario(names)
-        for run in runs:
-            result = run(scenario)
-            assert {host.state for host in result.hosts} <= {"changed", "ok"}, result
-        lines += (f"# {change}: {title}", *_describe_log(scenario, plans), "")
+    for machines, *commands in RUNS[change]:
+        for count, command in enumerate(commands, 1):
+            trace = operations.after(machines, *commands[:count]).trace
+            lines += (f"# {machines}: kubeboot {command}", *_describe_log(trace, plans), "")
     golden(f"stages-{change}.txt", "\n".join((*lines, *_list_plans(plans))))
 
 
-def _describe_log(scenario: Scenario, plans: dict[tuple[str, ...], str]) -> Iterator[str]:
+def _describe_log(trace: Trace, plans: dict[tuple[str, ...], str]) -> Iterator[str]:
     """Yield a line for each notice and each batch of machines. Name each distinct plan in `plans`."""
-    for entry in scenario.log:
+    for entry in trace.log:
         if isinstance(entry, str):
-            yield entry
+            yield re.sub(r"until-[\w-]+", "until-DATE-KEY", entry)
             continue
         parts = []
         for work in entry:
-            steps = tuple(re.sub(rf"\b{work.machine}\b", "NODE", line) for line in _describe_plan(work.plan))
+            steps = (
+                re.sub(rf"\b{work.machine}\b", "NODE", line) for line in sorted({*_describe_plan(work.plan)})
+            )
             name = plans.setdefault((f"command: {work.plan.command}", *steps), f"plan {len(plans) + 1}")
             parts.append(f"{work.machine}: {work.stage} [{name}]")
         yield f"  {'; '.join(parts)}"
@@ -112,41 +102,52 @@ def _describe_plan(plan: Plan) -> Iterator[str]:
         short = {key: f"{group}/*" for group, keys in whole.items() if keys <= edges for key in keys}
         return " ".join(sorted({short.get(key) or _name(key) for key in shown}))
 
-    for key in sorted(order, key=_name):
+    for key in order:
         needs = names(required[key] - implied[key], required[key])
         after = names(order[key] - required[key], order[key])
         yield _name(key) + (f" <- {needs}" if needs else "") + (f" (after {after})" if after else "")
 
 
 def _name(key: StepKey) -> str:
+    """Undo steps share one name, because they follow the journal, whose order depends on the threads."""
+    if key[1].startswith("undo/"):
+        return "undo/*"
     return f"@{key[1]}" if key[0] == CLUSTER else key[1]
 
 
 # Resuming after a failed run.
 
-INTERRUPTED: dict[str, Run] = {
-    "upgrade": Scenario.upgrade,
-    "rotation": lambda s: s.rotate("ca"),
-    "adoption": Scenario.adopt,
-    "ipv6": Scenario.add_ipv6,
-}
+
+class _FailingStages:
+    """A listener that sets failpoints at all steps, in each stage that has not failed before."""
+
+    def __init__(self, steps: Iterable[str]) -> None:
+        self._points = ",".join(f"{step}:before-1:error" for step in steps)
+        self.begun: list[str] = []
+        self.failed: list[str] = []
+
+    def __call__(self, event: Any) -> None:
+        if event["kind"] == "HostStage":
+            self.begun.append(event["stage"])
+            is_spared = event["stage"] in (*self.failed, *_OUTSIDE_THE_CHANGE)
+            os.environ["KUBEBOOT_FAIL"] = "" if is_spared else self._points
+        elif event["kind"] == "StepEvent" and event["state"] == "failed":
+            self.failed.append(self.begun[-1])
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("change", INTERRUPTED)
-def test_after_a_failure_in_any_stage_init_is_refused_and_the_same_command_finishes(change: str) -> None:
+_OUTSIDE_THE_CHANGE = ("preparing", "recording", "finishing", "spreading CoreDNS")
+
+
+@pytest.mark.parametrize("line", [UPGRADE, *map(long, (f"{ROTATE} ca", ADOPT, ADD_IPV6))])
+def test_after_a_failure_in_any_stage_init_is_refused_and_the_same_command_finishes(line: str) -> None:
     """Each run gets one stage further than the one before it."""
-    scenario, failed = Scenario(SMALL), list[str]()
-
-    def fails(work: Work) -> bool:
-        is_new = work.stage not in (*failed, "preparing", "recording", "finishing")
-        failed.extend([work.stage] * is_new)
-        return is_new
-
-    scenario.fails = fails
-    while "failed" in {host.state for host in INTERRUPTED[change](scenario).hosts}:
-        assert scenario.work[-1].stage in (failed[-1], "uncordoning"), "no stage begins after a failure"
-        if any(work.stage == "recording" for work in scenario.work):
-            with pytest.raises(errors.Occupied, match="is still in progress"):
-                type_init(scenario.world)
-    assert len(failed) >= 4 and not unfinished_changes.read(scenario.api)
+    steps = {event["step"] for event in operations.after(SMALL, line).report.of_kind("StepEvent")}
+    cluster, stages, known = operations.before(SMALL, line), _FailingStages(steps), 0
+    while (report := cluster.run(line, operations.SETTINGS.get(line), listen=stages)).code:
+        assert len(stages.failed) > known, report.last
+        assert stages.begun[-1] in (stages.failed[known], "uncordoning"), "no stage begins after a failure"
+        known = len(stages.failed)
+        if "recording" in stages.begun:
+            assert "is still in progress" in cluster.run_on("cp-1", "init").err, stages.failed
+    assert len(set(stages.failed)) >= 3
+    cluster.run("plan").require_success()

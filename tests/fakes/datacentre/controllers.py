@@ -170,7 +170,16 @@ def is_ready(obj: Any) -> bool:
     return any(each["status"] == "True" for each in obj.get("status", {}).get("conditions", ()))
 
 
+def _avoided_labels(pod: Any) -> set[str]:
+    affinity = pod.get("affinity", {}).get("nodeAffinity", {})
+    terms = affinity.get("requiredDuringSchedulingIgnoredDuringExecution", {}).get("nodeSelectorTerms", ())
+    rules = (rule for term in terms for rule in term.get("matchExpressions", ()))
+    return {rule["key"] for rule in rules if rule["operator"] == "DoesNotExist"}
+
+
 def _fits(pod: Any, node: Any) -> bool:
+    if _avoided_labels(pod) & node["metadata"]["labels"].keys():
+        return False
     tolerated = {each.get("key") for each in pod.get("tolerations", ())}
     taints = {each["key"] for each in node["spec"].get("taints") or ()}
     return (None in tolerated or taints <= tolerated) and pod.get("nodeSelector", {}).items() <= node[

@@ -86,6 +86,8 @@ class Kubelet(Program):
                 "operatingSystem": "linux",
             },
         }
+        if machine.reports_images:
+            status["images"] = [{"names": [name]} for name in machine.image_table]
         store.put("nodes", {**node, "status": status})
         lease = {"name": self.node, "namespace": "kube-node-lease"}
         holder = {
@@ -139,6 +141,11 @@ class Kubelet(Program):
                     store.delete("pods", name_of(pod))
                 continue
             running = status_of_pod(True) | pod_probe.dns_addresses(pod, node) | verify_pods.status(pod, node)
+            if any(
+                each.get("image") in self.machine.broken_images for each in pod["spec"].get("containers", ())
+            ):
+                running = status_of_pod(False)
+                running["containerStatuses"][0]["state"] = {"waiting": {"message": "exec format error"}}
             if pod.get("status") != running:
                 store.put("pods", {**pod, "status": running})
             if pod["metadata"]["namespace"] == flannel.NAMESPACE and "podCIDR" in node["spec"]:

@@ -106,6 +106,10 @@ class Machine(FakeHost):
         """The Node address behind each tunnel address that a backend's device knows."""
         self.blocked_ports: set[int] = set()
         """The UDP ports that the provider's firewall drops."""
+        self.broken_images: set[str] = set()
+        """The images whose pods do not start here."""
+        self.reports_images = False
+        """Whether the Node's status lists the images, which only few tests need."""
         self._backoff: dict[str, float] = {}
         self._start_times: dict[int, float] = {}
         self.on_start |= {

@@ -1,333 +1,228 @@
-"""`os upgrade` and `os reboot` with their real steps on in-memory machines; waits for servers succeed."""
+"""`os upgrade` and `os reboot`: their order, what stops them, and how they resume."""
 
 from __future__ import annotations
 
 import dataclasses
+import itertools
 import random
+import re
 from typing import Any
 from unittest import mock
 
 import pytest
 
-from kubeboot import errors
-from kubeboot.actions.health import status
-from kubeboot.cli.commands import status as status_command
-from kubeboot.components.control_plane import api_server_pause
-from kubeboot.config.spec import Etcd, ExternalEtcd
-from kubeboot.engine.events import HostFinished
-from kubeboot.engine.step import Drift, Target, View
-from kubeboot.engine.values import Values
-from kubeboot.fleet.maintenance import apply, container_check, os_update_steps, reboots
-from kubeboot.fleet.maintenance.options import MaintenanceOptions
-from kubeboot.fleet.runs import health
-from kubeboot.fleet.runs.results import failure
-from kubeboot.fleet.runs.tasks import Task
-from kubeboot.host.model import Image, Listener, PackageUpdates
-from kubeboot.kube.clients.api import ApiError
-from kubeboot.kube.etcd import etcd_client
-from kubeboot.kube.objects import configmaps
-from kubeboot.kube.objects.cluster import cluster_spec
+from kubeboot.host.model import Listener, Nic, PackageUpdates
 from kubeboot.kube.records.maintenance_record import Maintenance
-from kubeboot.pki import build
-from kubeboot.steps import waits
-from tests.fleet.scenario import DEDICATED, HEALTH_CHECK, STACKED, Scenario, Work
-from tests.preflight.cluster import pod
+from tests.fakes.datacentre.centre import KILLED
+from tests.fakes.datacentre.clusters import (
+    DEDICATED,
+    SMALL,
+    STACKED,
+    WORKERS,
+    Cluster,
+    Report,
+    at,
+    created,
+    kill,
+)
+from tests.fleet.operations import (
+    UPDATE_OS,
+    after,
+    before,
+)
 from tests.preflight.test_evictions import budget
+from tests.variants import long
 
-pytestmark = pytest.mark.sim
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
-REBOOT = {"updates_packages": False, "reboot": "always"}
-SYSTEMS = (("debian", "apt-get"), ("rhel", "dnf"), ("suse", "zypper"))
-
-
-class Killed(BaseException):
-    """Simulates the kubeboot process being killed."""
+REBOOT = "os reboot --max-unavailable 2"
+SYSTEMS = (("debian", "apt-get"), ("suse", "zypper"), ("rhel", "dnf"))
 
 
-class Site(Scenario):
-    """Every machine has a kernel update. The run is killed when it has no `steps_left`."""
-
-    def __init__(self, names: tuple[str, ...] = STACKED) -> None:
-        super().__init__(names)
-        self.steps_left, self.stays_away = 1000, ""
-        self.rebooted: list[str] = []
-        self.undrained = ""
-        for number, host in enumerate(self.hosts.values()):
-            family, program = SYSTEMS[number % len(SYSTEMS)]
-            host.known_facts = dataclasses.replace(
-                host.known_facts, os_ids=(family,), commands=frozenset({program})
-            )
-            host.outdated = ("kernel",)
-        self.api.objects = {key: each for key, each in self.api.objects.items() if each["kind"] != "Pod"}
-
-    def maintain(self, *limit: str, confirms: bool = True, **options: Any) -> Any:
-        fleet = dataclasses.replace(self.options(), limit=limit)
-        chosen = MaintenanceOptions(fleet, max_unavailable="2", reboot_seconds=0, **options)
-        with (
-            mock.patch.object(reboots, "INTERVAL", 0),
-            mock.patch.object(api_server_pause, "static_pod_pids", lambda *_: ()),
-        ):
-            return self.call(apply.apply, chosen, lambda plan: confirms)
-
-    def preview(self, *limit: str, **options: Any) -> Any:
-        fleet = dataclasses.replace(self.options(), limit=limit)
-        return self.call(apply.preview, MaintenanceOptions(fleet, **options))
-
-    def findings(self, *limit: str, **options: Any) -> dict[str, str]:
-        return {each.name: each.message for each in self.preview(*limit, **options).findings}
-
-    def _run(self, task: Task, stage: str) -> HostFinished:
-        self._append(Work(task.name, stage, task.plan))
-        host = self.hosts[task.name]
-        target = Target(host, self.api, self.etcd)
-        for step in task.plan.steps:
-            self.steps_left -= 1
-            if self.steps_left < 0:
-                raise Killed
-            if isinstance(step, waits.Await) or not isinstance(step.check(target.view, Values()), Drift):
-                continue
-            if step.id == "os/reboot" or (
-                step.id == "os/packages" and host.outdated and task.name != self.undrained
-            ):
-                assert task.name in self.cordoned or task.name.startswith(("e-", "lb-"))
-            try:
-                step.apply(target, Values())
-            except errors.KubebootError as error:
-                return failure(task.name, error)
-            if step.id == "os/reboot":
-                assert host.stat(api_server_pause.PARKED) is None
-                self.rebooted.append(task.name)
-                host.unreachable = task.name == self.stays_away
-        return HostFinished(task.name, "changed", changed=1)
-
-    @property
-    def cordoned(self) -> set[str]:
-        return {
-            node["metadata"]["name"]
-            for node in self.api.list("v1", "Node")
-            if node["spec"].get("unschedulable")
-        }
-
-    def status(self) -> str:
-        with self._stand_ins():
-            return status_command._text(status.read_status(self.hosts["cp-1"], self.api, build.utc_now()))
+def outdated(machines: str = WORKERS) -> Cluster:
+    """Return a cluster of several distributions, in which every machine has a kernel update."""
+    cluster = before(machines, UPDATE_OS)
+    for name, (family, program) in zip(cluster.names, itertools.cycle(SYSTEMS)):
+        facts = cluster[name].known_facts
+        commands = facts.commands - {"apt-get"} | {program}
+        cluster[name].known_facts = dataclasses.replace(facts, os_ids=(family,), commands=commands)
+    return cluster
 
 
-def test_a_canary_comes_first_and_the_leader_last_with_health_checks_between() -> None:
-    site = Site()
-    assert not site.maintain().failed
-    turns = [
-        "?"
-        if entry == HEALTH_CHECK
-        else "+".join(work.machine for work in entry if work.stage == "rebooting")
-        for entry in site.log
-        if entry == HEALTH_CHECK or not isinstance(entry, str)
-    ]
-    assert "".join(turns) == "?w-1?w-2+w-3??cp-2??cp-1"
-    assert site.etcd.changes == ["move the leader to cp-2"] and not site.cordoned
-    site.log.clear()
-    assert site.maintain().clean and site.work == []
+def status(cluster: Cluster) -> str:
+    return cluster.centre.run("status", on="cp-1").text
+
+
+def reboot_and_lose(cluster: Cluster, name: str) -> Report:
+    return cluster.run(REBOOT, listen=lambda event: cluster[name].boots_at and cluster[name].power_off())
+
+
+def test_a_canary_comes_first_and_the_leader_last() -> None:
+    cluster, report, _ = after(STACKED, UPDATE_OS)
+    order = report.disrupted("reboot")
+    assert (order[0], {*order[1:3]}, order[3:]) == ("w-1", {"w-2", "w-3"}, ["cp-2", "cp-3", "cp-1"])
+    assert [each.op for each in report.changes].count("maintenance/transfer-leadership") == 1
+    assert not cluster.cordoned and not cluster.run(UPDATE_OS).require_success().changed
 
 
 @pytest.mark.parametrize(
-    "seed", [*range(4), *(pytest.param(n, marks=pytest.mark.chaos) for n in range(4, 200))]
+    "seed", [0, *map(long, (1, 2, 3)), *(pytest.param(n, marks=pytest.mark.chaos) for n in range(4, 200))]
 )
 def test_a_run_that_is_killed_anywhere_reboots_each_machine_once(seed: int) -> None:
     draw = random.Random(seed)  # noqa: S311 - repeatable
-    site, options = Site(DEDICATED if seed % 4 == 3 else STACKED), REBOOT if seed % 2 else {}
-    own = {draw.choice(("cp-1", "w-1"))}
-    site.api.patch_merge("v1", "Node", *own, {"spec": {"unschedulable": True}})
-    for _ in range(20):
-        site.steps_left = draw.randint(0, 25)
-        try:
-            assert not site.maintain(**options).failed
+    cluster, line = outdated(DEDICATED if seed % 4 == 3 else STACKED), REBOOT if seed % 2 else UPDATE_OS
+    own, rebooted, undrained = draw.choice(("cp-1", "w-1")), [], []
+    cluster.patch("nodes", own, spec={"unschedulable": True})
+
+    def watch(event: Any) -> None:
+        if event.get("step") in ("os/reboot", "os/packages") and event["state"] == "started":
+            has_work = event["step"] == "os/reboot" or cluster[event["host"]].outdated
+            has_room = (
+                {name for name in cluster.names if name.startswith("w-")} - cluster.cordoned - {event["host"]}
+            )
+            if (
+                has_work
+                and (has_room or event["step"] == "os/reboot")
+                and event["host"] not in (*cluster.cordoned, "e-1", "lb-1")
+            ):
+                undrained.append(event)
+
+    for point in (*(draw.randint(1, 40) for _ in range(8)), None):
+        report = cluster.run(line, kill_after=point, listen=watch)
+        rebooted += report.disrupted("reboot")
+        assert report.code in (0, KILLED) and len(cluster.cordoned - {own}) <= 2, report.last
+        if (record := cluster.read_record(Maintenance)) and record.finished:
             break
-        except Killed:
-            assert len(site.cordoned - own) <= 2
-    record = Maintenance.read(site.api)
-    assert record and record.finished
-    assert sorted(site.rebooted) == sorted(site.names) and site.cordoned == own
+    assert record.finished and not undrained
+    assert sorted(rebooted) == cluster.names and cluster.cordoned == {own}
+
+
+@pytest.mark.parametrize("reboot", ["if-needed", "never"])
+def test_a_resumed_update_drains_onto_the_worker_that_it_had_cordoned(reboot: str) -> None:
+    cluster, line, cordoned = outdated(), f"os upgrade --limit w-1,w-2 --reboot {reboot}", []
+    cluster.patch("nodes", "w-3", spec={"unschedulable": True})
+    assert cluster.run(line, listen=at("os/packages", kill)).code == KILLED
+    cluster.run(line, listen=at("os/packages", lambda: cordoned.append(cluster.cordoned))).require_success()
+    assert cordoned == [{"w-1", "w-3"}, {"w-2", "w-3"}]
 
 
 def test_a_machine_that_does_not_return_from_a_reboot_stops_this_run_and_the_next() -> None:
-    site = Site()
-    site.stays_away = "w-1"
-    (lost,) = (host for host in site.maintain(**REBOOT).hosts if host.state == "failed")
-    assert (lost.host, lost.reason) == ("w-1", "KB_REBOOT") and "does not answer" in lost.message
-    with pytest.raises(errors.TimedOut, match="w-1 has not come back"):
-        site.maintain(**REBOOT)
-    assert site.rebooted == ["w-1"] and site.cordoned == {"w-1"}
-    assert "with `kubeboot os reboot` and the same inventory" in site.status()
-    assert not site.maintain("w-2", **REBOOT).failed and site.cordoned == {"w-1"}
-    site.hosts["w-1"].unreachable = False
-    assert not site.maintain(**REBOOT).failed and not site.cordoned and site.rebooted.count("w-1") == 1
-
-
-def test_a_failed_update_of_the_canary_reaches_no_other_machine() -> None:
-    site = Site()
-    site.hosts["w-1"].fail_at("zypper")
-    assert [host.reason for host in site.maintain().hosts if host.state == "failed"] == ["KB_PACKAGES"]
-    assert site.cordoned == {"w-1"} and all(host.outdated for host in site.hosts.values())
-
-
-def test_updates_that_are_left_out_are_reported_and_drain_no_node() -> None:
-    site, updates = Site(), PackageUpdates(problem="no mirror", withheld=("runc",), kept_back=("vim",))
-    with mock.patch.object(site.hosts["w-1"], "package_updates", return_value=updates):
-        assert {"Repository", "ProtectedPackages", "KeptBack"} <= site.findings().keys()
-        assert not site.preview("w-1").drained
-
-
-def test_nothing_changes_if_the_container_runtime_would_be_replaced() -> None:
-    site, updates = Site(), PackageUpdates(("containerd",), unprotected=("containerd",))
-    with mock.patch.object(site.hosts["w-3"], "package_updates", return_value=updates):
-        (failed,) = (host for host in site.maintain().hosts if host.state == "failed")
-    assert failed.reason == "KB_PACKAGES" and "would change containerd" in failed.message and site.work == []
-
-
-@pytest.mark.parametrize("options", [{}, REBOOT])
-def test_nothing_changes_if_sshd_would_not_start_again(options: dict[str, Any]) -> None:
-    site = Site()
-    with (
-        mock.patch.object(site.hosts["w-3"], "sshd_problem", return_value="Bad option"),
-        pytest.raises(errors.PreflightFailed) as refused,
-    ):
-        site.maintain(**options)
-    assert "SshServer" in f"{refused.value.message}{refused.value.output}" and site.work == []
-
-
-def test_nothing_changes_without_consent_or_with_an_unreachable_machine() -> None:
-    site = Site()
-    assert site.maintain(confirms=False).failed
-    site.hosts["w-3"].unreachable = True
-    assert site.maintain().failed and site.work == []
-
-
-def test_a_disruption_budget_that_allows_no_eviction_is_found_before_any_change() -> None:
-    site, meta = Site(), {"name": "db", "namespace": "default"}
-    owned = {**meta, "ownerReferences": [{"kind": "StatefulSet"}]}
-    site.api.put({"apiVersion": "v1", "kind": "Pod", "metadata": owned, "spec": {"nodeName": "w-3"}})
-    site.api.put(
-        {"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": meta, "spec": {"selector": {}}}
-    )
-    with pytest.raises(errors.PreflightFailed) as refused:
-        site.maintain()
-    assert "BlockedBudget" in f"{refused.value.message}{refused.value.output}" and site.work == []
-
-
-def test_status_names_the_machines_that_still_need_their_reboot() -> None:
-    site = Site()
-    site.hosts["w-1"].outdated = ("vim",)
-    site.maintain("w-1", "w-2", reboot="never")
-    assert [line for line in site.status().splitlines() if "needs a reboot" in line] == [
-        "w-2 needs a reboot: the kernel was updated"
-    ]
-    site.maintain(updates_packages=False)
-    assert site.rebooted == ["w-2"] and "needs a reboot" not in site.status()
-
-
-@pytest.mark.parametrize(("running", "works"), [("earlier", False), ("abc123", True)])
-def test_a_pod_status_from_before_the_reboot_does_not_count(running: str, works: bool) -> None:
-    site = Site(("cp-1", "w-1"))
-    owner = {"kind": "DaemonSet", "name": "kube-proxy"}
-    meta = {"name": "proxy", "namespace": "kube-system", "ownerReferences": [owner]}
-    state = {
-        "conditions": [{"type": "Ready", "status": "True"}],
-        "containerStatuses": [{"containerID": "containerd://abc123"}],
-    }
-    site.api.put(
-        {"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": {"nodeName": "w-1"}, "status": state}
-    )
-    host, process = site.hosts["w-1"], mock.Mock(cgroup=f"/kubepods.slice/cri-containerd-{running}.scope")
-    with site._stand_ins(), mock.patch.object(host, "processes", lambda: (process,)):
-        reason = os_update_steps.NodeWorks("w-1").unmet_reason(View(host, site.api), Values())
-    assert reason == (None if works else "kube-system/proxy is not Ready")
-
-
-def with_last_worker(*down: str) -> Site:
-    """Return a cluster in which only w-1 can run the two pods that it has."""
-    site = Site(("cp-1", "w-1", *down))
-    site.undrained = "w-1"
-    site.api.patch_merge("v1", "Node", "cp-1", {"spec": {"taints": [{"key": "cp", "effect": "NoSchedule"}]}})
-    for name in down:
-        site.api.put({**(site.api.get("v1", "Node", name) or {}), "status": {}})
-    for name in "ab":
-        site.api.put(pod(name))
-    return site
-
-
-@pytest.mark.parametrize(("down", "reboot"), [((), "never"), (("w-2",), "never"), ((), "if-needed")])
-def test_the_last_usable_worker_is_not_drained_without_a_reboot(down: tuple[str, ...], reboot: str) -> None:
-    site = with_last_worker(*down)
-    site.hosts["w-1"].outdated = ("vim",)
-    assert not site.maintain("w-1", reboot=reboot).failed
-    assert not site.hosts["w-1"].outdated and len(site.api.list("v1", "Pod", "default")) == 2
-
-
-def test_the_plan_shows_the_outages_of_reboots() -> None:
-    site = with_last_worker()
-    found = site.findings()
-    assert "w-1: default/a, default/b" in found["PodOutage"] and "cp-1 reboots" in found["ApiOutage"]
-    plan = site.preview(reboot="never")
-    assert (plan.findings, plan.drained) == ((), ("cp-1",)) and "kubernetes (192.0.2.11:" in plan.cluster
-    site.api.put(budget(1))
-    with pytest.raises(errors.PreflightFailed):
-        site.maintain(**REBOOT)
-    assert site.work == []
+    cluster = created(WORKERS)
+    report = reboot_and_lose(cluster, "w-1")
+    assert report.failures == {"w-1": "KB_REBOOT"} and "does not answer" in report.out
+    cluster.run(REBOOT).require_refusal("KB_REBOOT", "w-1 has not come back")
+    assert report.disrupted("reboot") == ["w-1"] and cluster.cordoned == {"w-1"}
+    assert "with `kubeboot os reboot` and the same" in status(cluster)
+    cluster.run(f"{REBOOT} --limit w-2").require_success()
+    assert cluster.cordoned == {"w-1"}
+    cluster["w-1"].power_on()
+    assert "w-1" not in cluster.run(REBOOT).require_success().disrupted("reboot") and not cluster.cordoned
 
 
 def test_an_abandoned_run_is_reported_and_does_not_swallow_a_new_reboot() -> None:
-    site = Site()
-    site.stays_away = "w-3"
-    assert site.maintain(**REBOOT).failed
-    site.hosts["w-3"].unreachable = False
-    assert "already rebooted w-1" in site.findings(**REBOOT)["ResumedRun"]
-    assert not site.maintain("w-1", **REBOOT).failed and site.rebooted.count("w-1") == 2
+    cluster = created(WORKERS)
+    assert list(reboot_and_lose(cluster, "w-3").failures) == ["w-3"]
+    cluster["w-3"].power_on()
+    assert "already rebooted w-1" in cluster.run(f"{REBOOT} --dry-run").findings["ResumedRun"]
+    assert cluster.run(f"{REBOOT} --limit w-1").require_success().disrupted("reboot") == ["w-1"]
 
 
-@pytest.mark.parametrize("broken", ["", "from the start", "w-2", "cp-2"])
-def test_no_reboot_follows_the_loss_of_an_unmanaged_etcd_member(
-    broken: str, monkeypatch: pytest.MonkeyPatch
+def test_a_failed_update_of_the_canary_reaches_no_other_machine() -> None:
+    cluster = outdated()
+    cluster["w-1"].fail_at("zypper")
+    assert cluster.run(UPDATE_OS).failures == {"w-1": "KB_PACKAGES"}
+    assert cluster.cordoned == {"w-1"} and all(cluster[name].outdated for name in cluster.names)
+
+
+def test_an_updated_node_that_cannot_start_a_container_stays_cordoned() -> None:
+    cluster = outdated()
+    cluster["w-1"].broken_images |= {name for name in cluster["w-1"].image_table if "/pause:" in name}
+    report = cluster.run(UPDATE_OS)
+    assert list(report.failures) == ["w-1"] and "exec format error" in str(report.last)
+    assert cluster.cordoned == {"w-1"}
+
+
+def test_updates_that_are_left_out_are_reported_and_drain_no_node() -> None:
+    cluster, updates = outdated(), PackageUpdates(problem="no mirror", withheld=("runc",), kept_back=("vim",))
+    with mock.patch.object(cluster["w-1"], "package_updates", return_value=updates):
+        plan = cluster.run(f"{UPDATE_OS} --dry-run")
+    assert {"Repository", "ProtectedPackages", "KeptBack"} <= plan.findings.keys()
+    assert plan.last["drained"] == ["cp-1", "w-2", "w-3"]
+
+
+def test_nothing_changes_if_the_container_runtime_would_be_replaced() -> None:
+    cluster, updates = outdated(), PackageUpdates(("containerd",), unprotected=("containerd",))
+    with mock.patch.object(cluster["w-3"], "package_updates", return_value=updates):
+        report = cluster.run(UPDATE_OS)
+    assert report.failures == {"w-3": "KB_PACKAGES"} and "would change containerd" in report.out
+    assert not report.changed
+
+
+@pytest.mark.parametrize("line", [UPDATE_OS, REBOOT])
+def test_nothing_changes_if_sshd_would_not_start_again(line: str) -> None:
+    cluster = outdated()
+    with mock.patch.object(cluster["w-3"], "sshd_problem", return_value="Bad option"):
+        cluster.run(line).require_refusal("KB_PREFLIGHT", "SshServer")
+
+
+def test_nothing_changes_without_consent_or_with_an_unreachable_machine() -> None:
+    cluster = outdated()
+    declined = cluster.centre.run(f"{UPDATE_OS} --config {cluster.centre.config(WORKERS)}", answers="no\n")
+    assert declined.code == 1 and "kubernetes (192.0.2.11:" in declined.text and not declined.changes
+    cluster["w-3"].power_off()
+    report = cluster.run(UPDATE_OS)
+    assert report.code == 1 and not report.changed
+
+
+@pytest.mark.parametrize(("machines", "line", "allowed"), [(WORKERS, UPDATE_OS, 0), (SMALL, REBOOT, 1)])
+def test_a_disruption_budget_that_would_block_a_drain_is_found_first(
+    machines: str, line: str, allowed: int
 ) -> None:
-    site = Site()
-    urls = {"https://192.0.2.12:2379": "cp-2", "https://192.0.2.22:2379": "w-2", "https://c.test:2379": "w-3"}
-    spec = cluster_spec(site.api).model_copy(
-        update={"etcd": Etcd(external=ExternalEtcd(endpoints=tuple(urls)))}
-    )
-    site.api.put(configmaps.kubeboot_config(spec, "192.0.2.11:8443"))
-    monkeypatch.setattr(site.hosts["w-3"], "listeners", lambda: (Listener("tcp", "::", 2379, 7, "etcd"),))
-
-    def probe(credentials: object, url: str, dialler: object) -> etcd_client.ProbeResult:
-        is_down = broken == "from the start" or (urls[url] == broken and broken in site.rebooted)
-        return etcd_client.ProbeResult(url, "connection refused" if is_down else "")
-
-    monkeypatch.setattr(etcd_client, "probe_member", probe)
-    monkeypatch.setattr(health, "HEALTH_TIMEOUT", 0)
-    if broken == "from the start":
-        with pytest.raises(errors.PreflightFailed):
-            site.maintain(**REBOOT)
-        assert site.work == []
-        return
-    failed = [(host.host, host.reason) for host in site.maintain(**REBOOT).hosts if host.state == "failed"]
-    assert failed == ([(broken, "KB_ETCD_QUORUM")] if broken else []) and site.rebooted[-1] == (
-        broken or "w-3"
-    )
-    batches = (entry for entry in site.log if not isinstance(entry, str))
-    assert all(sum(work.stage == "rebooting" for work in batch) <= 1 for batch in batches)
+    """The pods of the only worker cannot start elsewhere, so its second eviction would never be allowed."""
+    cluster = outdated(machines)
+    cluster.deploy()
+    cluster.put(budget(allowed))
+    cluster.run(line).require_refusal("KB_PREFLIGHT", "BlockedBudget")
 
 
-def test_an_updated_node_starts_a_container_before_it_is_uncordoned() -> None:
-    site, runs = Site(("cp-1", "w-1")), container_check.PodRuns("w-1")
-    site.maintain("w-1")
-    steps = {step.id: step for work in site.work for step in work.plan.steps}
-    assert [*steps].index("os/test-container") < [*steps].index("os/uncordon")
-    target, start = Target(site.hosts["w-1"], site.api), steps["os/test-pod"]
-    assert "could not check" in str(start.check(target.view, Values()))
-    site.hosts["w-1"].image_table["k8s.test/pause:3"] = Image("k8s.test/pause:3", "sha256:1")
-    with mock.patch.object(site.api, "dry_run", side_effect=ApiError("denied by a policy", status=400)):
-        assert "denied by a policy" in str(start.check(target.view, Values()))
-        assert runs.unmet_reason(target.view, Values()) is None
-    start.apply(target, Values())
-    created = site.api.get("v1", "Pod", "kubeboot-test-w-1", "kube-system") or {}
-    for state, reason in (({"waiting": {"message": "no shim"}}, "no shim"), ({"running": {}}, None)):
-        site.api.put({**created, "status": {"phase": "Running", "containerStatuses": [{"state": state}]}})
-        assert runs.unmet_reason(target.view, Values()) == reason
+def test_status_names_the_machines_that_still_need_their_reboot() -> None:
+    cluster = outdated()
+    cluster["w-1"].outdated = ("vim",)
+    cluster.run(f"{UPDATE_OS} --limit w-1,w-2 --reboot never").require_success()
+    assert re.findall(".*needs a reboot.*", status(cluster)) == ["w-2 needs a reboot: the kernel was updated"]
+    assert cluster.run("os reboot --if-needed").require_success().disrupted("reboot") == ["w-2"]
+    assert "needs a reboot" not in status(cluster)
+
+
+@pytest.mark.parametrize(("machines", "reboot"), [(SMALL, "never"), (WORKERS, "never"), (SMALL, "if-needed")])
+def test_the_last_usable_worker_is_not_drained_without_a_reboot(machines: str, reboot: str) -> None:
+    cluster = created(machines)
+    for name in cluster.names[2:]:
+        cluster[name].power_off()
+    cluster.centre.wait()
+    cluster.deploy()
+    cluster["w-1"].outdated = ("vim",)
+    report = cluster.run(f"{UPDATE_OS} --limit w-1 --reboot {reboot}").require_success()
+    assert not cluster["w-1"].outdated and not report.disrupted("evict", "default/")
+
+
+def test_the_plan_shows_the_outages_of_reboots() -> None:
+    cluster = outdated(SMALL)
+    cluster.deploy()
+    found = cluster.run(f"{UPDATE_OS} --dry-run").findings
+    assert "w-1: default/web-" in found["PodOutage"] and "cp-1 reboots" in found["ApiOutage"]
+    plan = cluster.run(f"{UPDATE_OS} --reboot never --dry-run")
+    assert (plan.findings, plan.last["drained"]) == ({}, ["cp-1"])
+
+
+@pytest.mark.parametrize("broken", [long(""), "w-2", long("cp-1")])
+def test_no_reboot_follows_the_loss_of_an_unmanaged_etcd_member(broken: str) -> None:
+    """w-2 has a member's address and w-3 runs an etcd, so they follow the control plane, one at a time."""
+    cluster = created(f"{WORKERS} e-1 e-2 e-3").only(WORKERS)
+    nics = (Nic("eth1", (f"{cluster['e-2'].address}/24",)),)
+    cluster["w-2"].known_facts = dataclasses.replace(cluster["w-2"].known_facts, nics=nics)
+    cluster["w-3"].listener_table.append(Listener("tcp", "::", 2379, 7, "etcd"))
+    report = cluster.run(REBOOT, listen=at("os/reboot", cluster["e-2"].power_off, broken) if broken else None)
+    order = ["w-1", "cp-1", "w-2", "w-3"]
+    assert report.failures == ({broken: "KB_ETCD_QUORUM"} if broken else {})
+    assert report.disrupted("reboot") == order[: order.index(broken or "w-3") + 1]

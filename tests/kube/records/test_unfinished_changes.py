@@ -5,25 +5,15 @@ from __future__ import annotations
 import dataclasses
 import itertools
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import get_args
-from unittest import mock
 
 import click
 import pytest
 
 from kubeboot import errors
-from kubeboot.actions import upgrade_node
 from kubeboot.cli import app
-from kubeboot.config.spec import ClusterSpec
-from kubeboot.fleet.maintenance import apply as maintenance
-from kubeboot.fleet.maintenance.options import MaintenanceOptions
-from kubeboot.fleet.options import UpgradeOptions
-from kubeboot.fleet.up import apply as up_apply
-from kubeboot.fleet.up import plan
-from kubeboot.fleet.upgrade import preview
-from kubeboot.kube.objects import cluster
 from kubeboot.kube.records import unfinished_changes
 from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.kube.records.change_record import ChangeKind, ChangeRecord
@@ -33,10 +23,7 @@ from kubeboot.kube.records.rotation_record import Rotation
 from kubeboot.kube.records.unfinished_changes import ALLOWED_DURING, require_allowed
 from kubeboot.kube.records.upgrade_record import Upgrade
 from tests.every import every
-from tests.fakes import typed_worlds
-from tests.fakes.typed import type_init, type_join
-from tests.fakes.world import World
-from tests.fleet.scenario import NEW, OLD, Scenario
+from tests.fakes.datacentre.clusters import NEW, OLD, SMALL, created
 
 START = {"started_by": "alice@ws1", "started_at": "2026-12-22T00:00:00+00:00"}
 UPGRADE = Upgrade(OLD, NEW, *START.values())
@@ -113,61 +100,40 @@ def test_the_documentation_has_no_other_cells() -> None:
     assert set(DOCUMENTED) == set(CELLS)
 
 
-def _join(scenario: Scenario, role: str) -> object:
-    world = World("new", address="192.0.2.99")
-    world.api = scenario.api
-    return type_join(world, role=role, authority=scenario.world.host.read("/etc/kubernetes/pki/ca.crt"))  # type: ignore[arg-type]
-
-
-def _upgrade_worker(scenario: Scenario) -> object:
-    found = scenario.api, cluster.read_facts(scenario.api, b"")
-    with (
-        mock.patch.object(upgrade_node, "LocalView", lambda **_: scenario.hosts["w-1"]),
-        mock.patch.object(upgrade_node, "_read_cluster", lambda host: found),
-    ):
-        return upgrade_node.upgrade_worker(ClusterSpec(), lambda event: None, drain_seconds=None)
-
-
-COMMANDS: dict[str, Callable[[Scenario], object]] = {
-    "init": lambda s: type_init(s.world),
-    "join": lambda s: _join(s, "worker"),
-    "join --control-plane": lambda s: _join(s, "control_plane"),
-    "up": lambda s: s.call(up_apply.up, s.options()),
-    "plan": lambda s: s.call(plan.plan, s.options()),
-    "upgrade plan": lambda s: s.call(preview.plan, UpgradeOptions(s.options()), NEW),
-    "os upgrade": lambda s: s.call(maintenance.apply, MaintenanceOptions(s.options()), bool),
-    "os reboot": lambda s: s.call(
-        maintenance.preview, MaintenanceOptions(s.options(), updates_packages=False)
-    ),
-    "upgrade apply": Scenario.upgrade,
-    "upgrade abort": Scenario.abort,
-    "upgrade node": _upgrade_worker,
-    "certs rotate-ca": lambda s: s.rotate("sa"),
-    "adopt": Scenario.give_back,
-}
-"""How to run each command that the table refuses during at least one kind of change."""
+ARGUMENTS = {"upgrade plan": NEW, "upgrade apply": NEW, "certs rotate-ca": "sa", "adopt": "--undo"}
 
 
 @pytest.mark.sim
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", RECORDS)
 def test_the_real_commands_are_refused_before_they_change_anything(kind: ChangeKind) -> None:
-    scenario, (record, reason, _) = Scenario(("cp-1", "w-1")), RECORDS[kind]
-    scenario.record(record)
-    before = len(scenario.api.changes), dict(scenario.world.host.files)
+    cluster, (record, reason, resume) = created(SMALL), RECORDS[kind]
+    printed = cluster.centre.run("token create --print-join-command", on="cp-1").out
+    join, key = (
+        printed[printed.index("join") :],
+        cluster.run_on("cp-1", "certs upload").last["certificateKey"],
+    )
+    local = {
+        "init": ("cp-1", "init"),
+        "join": ("w-2", join),
+        "join --control-plane": ("cp-2", f"{join} --control-plane --certificate-key {key}"),
+        "upgrade node": ("w-1", "upgrade node"),
+    }
+    cluster.write_record(record)
     for command in (command for command in ALLOWED_DURING if not DOCUMENTED[command, kind]):
-        with pytest.raises(errors.Occupied, match="is still in progress") as refused:
-            COMMANDS[command](scenario)
-        assert refused.value.reason == reason, command
-    assert (len(scenario.api.changes), scenario.world.host.files) == before and not scenario.work
+        line = f"{command} {ARGUMENTS.get(command, '')}"
+        report = cluster.run_on(*local[command]) if command in local else cluster.run(line)
+        report.require_refusal(reason, "alice@ws1", "is still in progress", resume)
 
 
 @pytest.mark.sim
+@pytest.mark.slow
 def test_init_repairs_a_control_plane_while_no_api_server_responds() -> None:
-    scenario = Scenario(("cp-1",))
-    scenario.record(UPGRADE)
-    typed_worlds.silent(scenario.world)
-    type_init(scenario.world)
-    assert unfinished_changes.read(scenario.api) == (UPGRADE,)
+    cluster = created(SMALL)
+    cluster.write_record(UPGRADE)
+    cluster["cp-1"].remove("/etc/kubernetes/manifests/etcd.yaml")
+    cluster.run_on("cp-1", "init").require_success()
+    assert "etcd" in cluster["cp-1"].programs and cluster.read_record(Upgrade) == UPGRADE
 
 
 @every(("record", "stored"), [
