@@ -22,13 +22,13 @@ RESULTS = "[...document.querySelectorAll('.md-search-result__link')].map(link =>
 SCROLLING = """[...document.querySelectorAll('html, pre > code')]
     .filter(block => block.scrollWidth > block.clientWidth).map(block => block.innerText.slice(0, 80))"""
 SEARCHES = {
-    "--dry-run": "/flags.html#dry-run",
-    "--bundle": "/flags.html#bundle",
-    "--control-plane-endpoint": "/flags.html#control-plane-endpoint",
-    "--token-ttl=2h": "/flags.html#token-ttl",
-    "--from": "/flags.html#from",
-    "KUBEBOOT_TOKEN_TTL": "/flags.html#token-ttl",
-    "KUBEBOOT_NO_PROGRESS": "/flags.html#other-environment-variables",
+    "--dry-run": "/flags.html#index-of-flags",
+    "--bundle": "/flags.html#index-of-flags",
+    "--control-plane-endpoint": "/flags.html#index-of-flags",
+    "--token-ttl=2h": "/flags.html#index-of-flags",
+    "--from": "/flags.html#index-of-flags",
+    "KUBEBOOT_TOKEN_TTL": "/flags.html#index-of-flags",
+    "KUBEBOOT_NO_PROGRESS": "/flags.html#variables-without-a-flag",
     "token create": "/commands.html#kubeboot-token-create",
     "uninstall": "/install.html#uninstall-kubeboot",
     "air-gapped": "/offline.html",
@@ -88,7 +88,7 @@ def test_no_code_block_scrolls_sideways(tab: browser.Tab, address: str, tmp_path
 
 def test_the_copy_button_of_an_example_copies_only_its_commands(tab: browser.Tab, address: str) -> None:
     load(tab, f"{address}/index.html")
-    button = "document.querySelector('.gp').closest('pre').querySelector('[data-clipboard-target]')"
+    button = "document.querySelector('code > b').closest('pre').querySelector('[data-clipboard-target]')"
     eventually("the copy button", 60, lambda: tab.evaluate(f"{button} != null"), every=0.1)
     tab.evaluate("document.addEventListener('copy', event => { window.copied = event.target.value })")
     tab.call("Runtime.evaluate", expression=f"{button}.click()", userGesture=True)
