@@ -71,3 +71,4 @@ def _lines(result: DrillResult, machine: str) -> Iterator[str]:
     yield f"the drill {outcome} {text.format_seconds(result.fleet.seconds)}"
     yield f"  to inspect it, run on {machine}: sudo kubectl --kubeconfig {KUBECONFIG} get namespaces"
     yield f"  to remove it, run on {machine}: sudo kubeboot reset"
+    yield "  or, from a workstation: kubeboot down --config FILE, with a file that lists only that machine"

@@ -134,7 +134,8 @@ def _removal_prompt(runtime: Runtime, *, yes: bool) -> Callable[[tuple[str, ...]
     def ask(names: tuple[str, ...], cluster: str) -> bool:
         if yes:
             return True
-        question = f"drain and reset {', '.join(names)}, and remove them from {cluster}?"
+        pronoun = "it" if len(names) == 1 else "them"
+        question = f"drain and reset {', '.join(names)}, and remove {pronoun} from {cluster}?"
         return prompt.is_interactive(runtime) and prompt.confirm(runtime, question)
 
     return ask

@@ -73,7 +73,7 @@ def inactive_units(host: HostView, names: Iterable[str]) -> Iterable[Finding]:
             kind = NeverConsequence if unit.active == "inactive" else Finding
             yield kind(
                 f"Unit-{name.split('.')[0]}",
-                f"{name} is {unit.active} ({unit.result})",
+                f"{name} is {unit.active}" + ("" if unit.result == "success" else f" ({unit.result})"),
                 f"journalctl -u {name}; systemctl restart {name}",
             )
 
