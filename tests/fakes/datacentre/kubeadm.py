@@ -13,6 +13,7 @@ from typing import Any
 
 from kubeboot import render
 from kubeboot.artifacts import releases
+from kubeboot.config import etcd_flags
 from kubeboot.kube.objects import configmaps
 from kubeboot.steps.objects import comparable
 from kubeboot.steps.restarts import MANIFEST_DIR
@@ -22,7 +23,7 @@ from tests.fakes.datacentre.etcd import LOG
 from tests.fakes.datacentre.machine import Machine
 from tests.fakes.datacentre.programs import Balancer
 from tests.fakes.datacentre.store import Store, plural
-from tests.fakes.etcd import log_of
+from tests.fakes.etcd import V2_REQUEST, log_of
 from tests.fakes.site import ADDRESSES
 
 _PKI = "/etc/kubernetes/pki"
@@ -119,6 +120,7 @@ def _manifest(name: str, machine: Machine, version: str) -> str:
 
 def _create_etcd(centre: DataCentre, machines: list[Machine], version: str) -> Store:
     store = Store(centre.next_number())
+    first_request = V2_REQUEST if etcd_flags.etcd_minor(version) == "3.5" else b""
     for machine in machines:
         id = str(centre.next_number())
         store.members[id], centre.stores[id] = (
@@ -126,7 +128,7 @@ def _create_etcd(centre: DataCentre, machines: list[Machine], version: str) -> S
             store,
         )
         machine.mkdir("/var/lib/etcd", 0o700)
-        machine.leave(f"/var/lib/etcd/{LOG}", log_of(int(id)))
+        machine.leave(f"/var/lib/etcd/{LOG}", log_of(int(id)) + first_request)
         machine.write(f"{MANIFEST_DIR}/etcd.yaml", _manifest("etcd", machine, version).encode(), 0o600)
     return store
 
