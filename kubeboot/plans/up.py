@@ -12,6 +12,7 @@ from kubeboot.components.credentials import kubeconfigs
 from kubeboot.components.kubelet import config
 from kubeboot.components.network import coredns
 from kubeboot.components.node import node_registration
+from kubeboot.components.optional_addons import enabled_addons
 from kubeboot.config import endpoint, existing_cluster
 from kubeboot.config.etcd_access import EtcdInvitation, with_local_etcd
 from kubeboot.config.node import NodeSettings
@@ -84,6 +85,11 @@ def plan_preparation(spec: ClusterSpec, node: NodeSettings, source: Source) -> P
 def plan_images(plan: Plan) -> Plan:
     """Select the steps that import a machine's images. They do not disturb anything that is running."""
     return plan.only(lambda step: part_of(step) is Part.PREPARATION)
+
+
+def plan_optional_addons(plan: Plan) -> Plan:
+    """Select the steps that install or remove the addons of the configuration."""
+    return plan.only(lambda step: step.id.startswith(f"{enabled_addons.GROUP}/"))
 
 
 def plan_worker(spec: ClusterSpec, node: NodeSettings, source: Source, cluster: ClusterFacts) -> Plan:

@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot import errors
 from kubeboot.actions.setup import moved_machine
+from kubeboot.components.node import placement
 from kubeboot.components.node.leave import endpoint_outage
 from kubeboot.config.node import Role
 from kubeboot.engine.events import HostFinished, Notice
@@ -132,6 +133,8 @@ class ClusterUpdate:
         new_members = {name: task for name, task in self._new.items() if _is_etcd(task)}
         replaced = worker_versions.find_changing(run, run.results.without_failed(self._changes))
         others = {name: task for name, task in self._changes.items() if name not in replaced}
+        postponed = self._postponed_addons()
+        others |= {name: _without(others[name], addons) for name, addons in postponed.items()}
         reinstalled = [name for name in new_members if any(name == each.name for each in run.members.all)]
         waves = _waves(
             self._cluster,
@@ -150,7 +153,8 @@ class ClusterUpdate:
             if problem is not None:
                 run.results.skip([task.name for task in wave], problem)
                 continue
-            run.run_tasks({task.name: task for task in wave}, _stage)
+            tasks = {task.name: task for task in wave}
+            run.run_tasks(tasks, _stage, last=tasks.keys() - postponed.keys())
             problem = _failure_of(run, wave)
             if wave[0].name in reinstalled and any(map(_is_etcd, others.values())):
                 # The plan could not allow the other members to restart while this one was missing.
@@ -159,6 +163,24 @@ class ClusterUpdate:
             worker_versions.replace(run, replaced, self._locks)
         else:
             run.results.skip(replaced, problem)
+        # A worker's failure does not stop these, because an addon may be what it lacks.
+        run.run_tasks(run.results.without_failed(postponed), lambda task: "applying addons")
+
+    def _postponed_addons(self) -> dict[str, Task]:
+        """Return the primary control plane's task for the addons, if it must follow the repair of a Node.
+
+        An addon's objects cannot be applied while its webhook is on a Node that is not Ready.
+        """
+        primary = self._changes.get(self._cluster.lead.name)
+        if primary is None or not (plan := plans.plan_optional_addons(primary.plan)).steps:
+            return {}
+        try:
+            unready = {node.name for node in placement.read_nodes(self._cluster.api) if node.problem}
+        except errors.KubebootError:  # the API server itself needs a repair
+            return {}
+        if not any(task.on in unready for task in self._changes.values()):
+            return {}
+        return {primary.name: dataclasses.replace(primary, plan=plan)}
 
     def _refused_member(self) -> str | None:
         """Return the reason to skip the rollout if a control plane or an etcd member has failed preflight.
@@ -350,6 +372,10 @@ def _waves(
         *worker_batches(workers),
     )
     return (wave for wave in waves if wave)
+
+
+def _without(task: Task, part: Task) -> Task:
+    return dataclasses.replace(task, plan=task.plan.without(step.id for step in part.plan.steps))
 
 
 def _failure_of(run: FleetRun, tasks: Iterable[Task | Machine]) -> str | None:

@@ -18,6 +18,12 @@ def reconcile(store: Store) -> None:
         _report(store, "certificates", "cert-manager/cluster", notAfter="2099-01-01T00:00:00Z")
 
 
+def webhook_is_down(store: Store, group: str) -> bool:
+    """Return whether cert-manager's webhook must admit this API group, but is not ready."""
+    webhook = group.startswith("cert-manager.io/") and store.get("deployments", "cert-manager/webhook")
+    return bool(webhook) and not webhook.get("status", {}).get("readyReplicas")
+
+
 def _nodes_with_pods(store: Store, namespace: str) -> list[str]:
     pods = (each for each in store.list("pods") if each["metadata"]["namespace"] == namespace)
     return sorted({each["spec"]["nodeName"] for each in pods if each["status"]["phase"] == "Running"})

@@ -18,7 +18,7 @@ from kubeboot.kube.clients.http import Endpoint, Response
 from kubeboot.pki import pem, tokens
 from tests.fakes import managed_fields
 from tests.fakes.api import copied, has_field, matches, merge
-from tests.fakes.datacentre import trust, verify_pods
+from tests.fakes.datacentre import addon_programs, trust, verify_pods
 from tests.fakes.datacentre.programs import Program, Request, answer, parsed
 from tests.fakes.datacentre.store import Entry, Key, Store, name_of, plural
 
@@ -140,6 +140,8 @@ class ApiServer(Program):
         elif request.method != "GET":
             if namespace and not self.store.get("namespaces", namespace):
                 raise _Status(404, f'namespaces "{namespace}" not found')
+            if addon_programs.webhook_is_down(self.store, group):
+                raise _Status(500, 'failed calling webhook "webhook.cert-manager.io": connection refused')
             entry = self._modified(request, resource, entry)
             if "dryRun" not in query:
                 entry = self.write(resource, entry.obj)

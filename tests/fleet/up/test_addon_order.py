@@ -1,0 +1,36 @@
+"""An addon's webhook on a broken worker does not keep `up` from repairing that worker."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.fakes.datacentre import controllers
+from tests.fakes.datacentre.centre import DataCentre
+
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
+
+
+@pytest.fixture(scope="module")
+def created() -> DataCentre:
+    centre = DataCentre()
+    config = centre.config("cp-1 w-1")
+    centre.run(f"up --config {config}").require_success()
+    (store,) = set(centre.stores.values())
+    node = store.get("nodes", "cp-1")
+    store.put("nodes", {**node, "spec": {**node["spec"], "unschedulable": True}})
+    centre.run(f"addon enable cert-manager --config {config}").require_success()
+    return centre
+
+
+@pytest.mark.parametrize("lost", [None, "/usr/local/bin/kubelet", "/var/lib/kubelet/config.yaml"])
+def test_the_worker_is_repaired_and_then_the_addon_is_changed(created: DataCentre, lost: str | None) -> None:
+    centre = created.fork()
+    centre["w-1"].stop("kubelet.service")
+    if lost:
+        centre["w-1"].remove(lost)
+    centre.wait()
+    config = centre.config("cp-1 w-1", addons={"cert-manager": {"email": "ops@example.com"}})
+    centre.run(f"up --config {config}").require_success()
+    (store,) = set(centre.stores.values())
+    assert controllers.is_ready(store.get("nodes", "w-1"))
+    assert store.get("clusterissuers", "acme")
