@@ -8,7 +8,7 @@ adopt_ha: {minutes: 25, core: true, paths: [kubeboot/fleet/adopt/stages.py, kube
 adopt_kubespray: {minutes: 7, paths: [kubeboot/fleet/adopt/installers/]}
 adopt_own_parts: {minutes: 8, paths: [kubeboot/fleet/adopt/machine_checks.py, kubeboot/fleet/adopt/rollback.py, kubeboot/fleet/adopt/steps/]}
 boot_unattended: {minutes: 6, paths: [kubeboot/actions/cloud_init/, kubeboot/actions/setup/second_cluster.py, kubeboot/host/callers.py, kubeboot/actions/setup/cluster_wait.py, kubeboot/components/node/first_boot.py, templates/first-boot/]}
-bring_own_network: {minutes: 8, paths: [kubeboot/plans/node_settings.py, kubeboot/components/network/other_pod_network.py, kubeboot/preflight/load_balancer.py]}
+bring_own_network: {minutes: 9, paths: [kubeboot/plans/node_settings.py, kubeboot/components/network/other_pod_network.py, kubeboot/preflight/load_balancer.py]}
 change_and_repair: {minutes: 8, paths: [kubeboot/engine/edits/, kubeboot/config/removals.py, kubeboot/actions/setup/joined_control_plane.py, kubeboot/components/node/removed_settings.py]}
 change_pod_network: {minutes: 5, core: true, paths: [kubeboot/components/network/, kubeboot/fleet/ipv6/, templates/flannel/, templates/firewall/restrict-ports.sh.j2, templates/kube-proxy/restore-packet-rules.sh]}
 check_conformance: {minutes: 16, paths: [templates/network-policies/, templates/kube-proxy/, kubeboot/host/scripts.py, kubeboot/cli/sudo_paths.py, pyproject.toml]}
@@ -18,10 +18,10 @@ continue_from_a4b2c445: {minutes: 5, core: true, paths: [kubeboot/fleet/up/saved
 continue_from_c72e09a: {minutes: 13, paths: [kubeboot/engine/journal.py, kubeboot/actions/setup/existing_settings.py]}
 continue_from_ce20b4fd: {minutes: 12, paths: [kubeboot/artifacts/lock.yaml, kubeboot/engine/edits/]}
 dedicate_machines: {minutes: 13, paths: [kubeboot/fleet/up/, kubeboot/fleet/discovery/, kubeboot/fleet/runs/etcd.py]}
-download_artifacts: {minutes: 4, core: true, paths: [kubeboot/artifacts/, kubeboot/host/downloads.py, kubeboot/fleet/runs/machine_downloads.py, kubeboot/fleet/runs/delivery.py, kubeboot/fleet/runs/transfers.py, kubeboot/cli/output/transfers.py]}
+download_artifacts: {minutes: 14, core: true, paths: [kubeboot/artifacts/, kubeboot/host/downloads.py, kubeboot/fleet/runs/machine_downloads.py, kubeboot/fleet/runs/delivery.py, kubeboot/fleet/runs/transfers.py, kubeboot/cli/output/transfers.py]}
 encrypt_traffic: {minutes: 12, core: true, paths: [kubeboot/actions/doctor/tunnel.py, kubeboot/components/network/handover.py, kubeboot/components/network/wireguard.py, kubeboot/fleet/network_switch/, templates/flannel/]}
 follow_advice: {minutes: 8, paths: [kubeboot/actions/doctor/, kubeboot/fleet/examine.py]}
-follow_manual: {minutes: 25, paths: [docs/quick-start.md, docs/add-machines.md, docs/publish.md, docs/repair.md, docs/remove.md]}
+follow_manual: {minutes: 38, paths: [docs/quick-start.md, docs/add-machines.md, docs/publish.md, docs/repair.md, docs/remove.md]}
 init_and_join: {minutes: 3, core: true, default: true, paths: [kubeboot/actions/setup/, kubeboot/actions/removal/, kubeboot/actions/support/, kubeboot/steps/, .ci/package, kubeboot/plans/early_network.py, kubeboot/plans/new_machine.py, kubeboot/components/network/api_shortcut.py, kubeboot/components/network/pod_gate.py, templates/flannel/pod-gate.sh, kubeboot/components/control_plane/serving_certificate.py, kubeboot/cli/preloading.py, .ci/build_hook.py]}
 lifecycle: {minutes: 11, core: true, default: true, paths: [kubeboot/fleet/, kubeboot/components/control_plane/serving_certificate.py]}
 make_release: {minutes: 2, core: true, paths: [.ci/release, .ci/packagelib/release.py, .ci/init-single, .ci/as-root]}
@@ -34,14 +34,14 @@ programs: {minutes: 5, paths: [kubeboot/actions/charts/, kubeboot/components/etc
 publish_site: {minutes: 15, paths: [docs/addons.md, templates/addons/cert-manager/, templates/addons/gateway/, templates/addons/metallb/]}
 receive_alerts: {minutes: 18, paths: [templates/addons/victoria-metrics/, templates/certificates/expiry.sh]}
 recover_etcd: {minutes: 11, core: true, paths: [kubeboot/actions/etcd/, kubeboot/actions/protections/, kubeboot/components/etcd/, kubeboot/kube/etcd/, kubeboot/plans/etcd_plans.py, templates/etcd/data.sh]}
-renew_credentials: {minutes: 8, core: true, paths: [kubeboot/components/credentials/, kubeboot/kube/bootstrap/, kubeboot/pki/, templates/certificates/, kubeboot/components/control_plane/serving_certificate.py]}
+renew_credentials: {minutes: 12, core: true, paths: [kubeboot/components/credentials/, kubeboot/kube/bootstrap/, kubeboot/pki/, templates/certificates/, kubeboot/components/control_plane/serving_certificate.py]}
 rent_servers: {minutes: 7, core: true, paths: [docs/rented-servers.md, templates/addons/gateway/]}
 restore_backup: {minutes: 10, core: true, paths: [kubeboot/actions/protections/, kubeboot/components/backup/, kubeboot/fleet/backup/, kubeboot/actions/etcd/scheduled.py, kubeboot/components/etcd/snapshots.py, templates/etcd/]}
 resume_runs: {minutes: 11, paths: [kubeboot/engine/, kubeboot/steps/, kubeboot/host/locks.py, kubeboot/plans/early_network.py, kubeboot/plans/new_machine.py, kubeboot/components/network/api_shortcut.py, kubeboot/components/network/pod_gate.py, templates/flannel/pod-gate.sh]}
 resume_upgrade: {minutes: 7, core: true, paths: [kubeboot/plans/upgrade.py, kubeboot/components/upgrade/, kubeboot/actions/upgrade_node.py]}
 rotate_keys: {minutes: 11, core: true, paths: [kubeboot/components/rotation/, kubeboot/fleet/rotate/]}
 run_dedicated_etcd: {minutes: 5, core: true, paths: [kubeboot/actions/etcd/member.py, kubeboot/actions/removal/leave_cluster.py, kubeboot/components/etcd/etcd_machine.py, kubeboot/components/etcd/external_etcd.py, kubeboot/preflight/external_etcd.py]}
-secure_cluster: {minutes: 3, core: true, paths: [kubeboot/actions/access/, kubeboot/components/network/network_policies.py, kubeboot/components/network/policy_labels.py, kubeboot/pki/, kubeboot/config/oidc.py, kubeboot/kube/clients/exec_plugin.py, templates/network-policies/, templates/security/]}
+secure_cluster: {minutes: 7, core: true, paths: [kubeboot/actions/access/, kubeboot/components/network/network_policies.py, kubeboot/components/network/policy_labels.py, kubeboot/pki/, kubeboot/config/oidc.py, kubeboot/kube/clients/exec_plugin.py, templates/network-policies/, templates/security/]}
 start_behind_nat: {minutes: 5, core: true, paths: [kubeboot/cli/address_run.py, kubeboot/cli/cluster_, kubeboot/fleet/access/cluster_probe.py, kubeboot/fleet/up/saved_, kubeboot/fleet/access/api_address.py, kubeboot/fleet/discovery/from_addresses.py, kubeboot/read_only.py, kubeboot/kube/clients/pipeline.py, kubeboot/host/ssh/directories.py, kubeboot/host/ssh/many.py, .ci/build_hook.py]}
 survive_failures: {minutes: 9, core: true, paths: [kubeboot/actions/removal/, kubeboot/components/load_balancer/, kubeboot/components/node/leave.py, kubeboot/components/etcd/learner.py, templates/haproxy/, templates/static-pods/]}
 update_os: {minutes: 8, paths: [kubeboot/fleet/maintenance/, kubeboot/host/os_updates.py, kubeboot/host/sshd.py, templates/os/]}
@@ -50,7 +50,7 @@ upgrade_dedicated_machines: {minutes: 4, core: true, paths: [kubeboot/fleet/upgr
 upgrade_from_oldest: {minutes: 35, paths: [kubeboot/fleet/upgrade/kubelet_stops.py, kubeboot/config/etcd_flags.py, kubeboot/fleet/adopt/steps/held_endpoints.py]}
 upgrade_to_next: {minutes: 6, paths: [kubeboot/config/versions.py, kubeboot/artifacts/components-1.38.json]}
 use_addons: {minutes: 10, paths: [templates/addons/, kubeboot/components/optional_addons/, kubeboot/actions/charts/]}
-use_ipv6: {minutes: 4, core: true, paths: [kubeboot/pki/addresses.py, kubeboot/components/node/kernel.py]}
+use_ipv6: {minutes: 6, core: true, paths: [kubeboot/pki/addresses.py, kubeboot/components/node/kernel.py]}
 use_own_runtime: {minutes: 6, core: true, paths: [kubeboot/components/runtime/external_runtime/, kubeboot/host/cri/, kubeboot/preflight/external_runtime.py]}
 use_virtual_ip: {minutes: 5, core: true, paths: [kubeboot/components/load_balancer/, templates/haproxy/, templates/keepalived/]}
 verify_cluster: {minutes: 20, paths: [kubeboot/actions/verify/, kubeboot/kube/clients/pod_exec.py, templates/verify/]}
