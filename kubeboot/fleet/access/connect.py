@@ -14,7 +14,7 @@ from contextlib import AbstractContextManager
 from types import TracebackType
 from typing import TypeVar
 
-from kubeboot import errors
+from kubeboot import clocks, errors
 from kubeboot.config.node import Role
 from kubeboot.engine.events import Emit, HostStage
 from kubeboot.fleet.access.login import InteractiveOpener, LoginPrompter, OpenHost, open_host
@@ -210,10 +210,9 @@ def _with_current_roles(machine: Machine, connected: ConnectedMachine) -> Connec
 
 
 def _read_facts(machine: Machine, host: HostTarget) -> ConnectedMachine:
-    """Read the machine's facts. Its clock is read at some time between `start` and `end`."""
     start, facts, end = time.time(), host.facts(), time.time()
-    ahead = max(facts.clock - end, 0.0) or min(facts.clock - start, 0.0)
-    return ConnectedMachine(machine, host, facts, ahead if facts.clock else 0.0)
+    ahead = clocks.least_offset(facts.clock, start, end) if facts.clock else 0.0
+    return ConnectedMachine(machine, host, facts, ahead)
 
 
 def _close(host: HostTarget) -> None:

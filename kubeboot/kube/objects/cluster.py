@@ -11,7 +11,7 @@ from typing import Any, Protocol, TypeVar
 import pydantic
 import yaml
 
-from kubeboot import errors, read_only, render
+from kubeboot import clocks, errors, read_only, render
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiUnavailable, ApiView, Object
@@ -321,4 +321,4 @@ def _measure_skew(api: ApiWithClock) -> float | None:
     server_time = api.clock()
     if server_time is None:
         return None
-    return (started + time.time()) / 2 - (server_time + 0.5)
+    return -clocks.least_offset(server_time + 0.5, started, time.time())
