@@ -52,6 +52,10 @@ def diagnose(
         done, failed = _read_all(
             connector, machines, lambda machine: _diagnose(machine, spec, catalogs, nodes)
         )
+        completed, lost = _read_all(
+            connector, _choose_for_addons(machines, done), lambda each: done[each.entry.name].completed()
+        )
+        done, failed = done | completed, failed | lost
         unlisted = () if limit else _find_unlisted(connector, inventory, done, spec)
     findings = [
         dataclasses.replace(finding, hint=_LOCAL_RERUN.sub(_UP, finding.hint))
@@ -68,6 +72,12 @@ def diagnose(
     checks = sum(diagnosis.checks for diagnosis in done.values())
     reaches_api = any(diagnosis.reaches_api for diagnosis in done.values())
     return Diagnosis(tuple(findings), checks, examined, _names(machines, done.values()), reaches_api)
+
+
+def _choose_for_addons(machines: Iterable[Machine], done: Mapping[str, Diagnosis]) -> Sequence[Machine]:
+    """Return at most one control plane that can compare the addons' objects, preferably a healthy one."""
+    able = (each for each in machines if each.name in done and done[each.name].addon_drift)
+    return sorted(able, key=lambda each: not done[each.name].healthy)[:1]
 
 
 def _names(machines: Iterable[Machine], diagnoses: Iterable[Diagnosis]) -> dict[str, str]:
@@ -115,7 +125,7 @@ def _diagnose(
         return sources.source(machine.facts.arch)
 
     access = MachineAccess(machine.host, machine.view, source, machine.clock_offset, nodes)
-    return examination.examine(requested, ADMIN_CONF, access)
+    return examination.probe(requested, ADMIN_CONF, access)
 
 
 def _find_unlisted(

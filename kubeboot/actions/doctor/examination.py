@@ -27,11 +27,14 @@ from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import existing_settings, joined_control_plane, preflight
 from kubeboot.components.cluster import drill_machine
+from kubeboot.components.optional_addons import enabled_addons
 from kubeboot.config import existing_cluster
+from kubeboot.config.addons import IMAGE_PREFIX
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec, LoadBalancer
 from kubeboot.engine import journal
 from kubeboot.engine.plan import Plan
+from kubeboot.engine.step import CLUSTER, Step
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.local import LocalView
 from kubeboot.host.model import Facts
@@ -58,6 +61,7 @@ _NEED_CONFIGURATION = (
     "ResolverOverlap",
 )
 """Findings that would be guesses without the cluster's configuration. A worker has no copy of it."""
+_Postponed = Callable[[], Iterable[Finding]]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -70,6 +74,17 @@ class Diagnosis:
     names: Mapping[str, str] = dataclasses.field(default_factory=dict)
     """The name of the machine at each known address."""
     reaches_api: bool = False
+    addon_drift: _Postponed | None = None
+    """The dry run of the addons' objects, if it is still to be done. It keeps an API server so busy that
+    probes would time out, so it follows all of them, and runs once for the whole cluster."""
+
+    def completed(self) -> Diagnosis:
+        """Return the diagnosis of one machine, with the findings of `addon_drift`."""
+        if self.addon_drift is None:
+            return self
+        known = {finding.name for finding in self.findings}
+        new = _on_host((each for each in self.addon_drift() if each.name not in known), self.machines[0])
+        return dataclasses.replace(self, findings=(*self.findings, *new), addon_drift=None)
 
     @property
     def causes(self) -> tuple[Finding, ...]:
@@ -114,7 +129,11 @@ class _Machine:
 
 def examine(spec: ClusterSpec, kubeconfig: str, access: MachineAccess | None = None) -> Diagnosis:
     """Run all checks on a machine, by default this one, and its cluster. `spec` has the artifact sources."""
-    access = access or MachineAccess(LocalView())
+    return probe(spec, kubeconfig, access or MachineAccess(LocalView())).completed()
+
+
+def probe(spec: ClusterSpec, kubeconfig: str, access: MachineAccess) -> Diagnosis:
+    """Like `examine`, but leave the diagnosis to be completed by the caller."""
     repair = None
     with contextlib.suppress(CommandFailed):  # Only root can read the records.
         repair = unfinished_repair.find(access.host)
@@ -140,7 +159,8 @@ def _examine(spec: ClusterSpec, kubeconfig: str, access: MachineAccess) -> Diagn
     if etcd_machine.is_etcd_machine(host):
         return _diagnosis(etcd_machine.examine(spec, access), host.name, etcd_machine.CHECK_COUNT)
     machine = _read_machine(spec, host, kubeconfig, access)
-    groups = (_preflight, _check_cluster, _drift)
+    postponed: list[_Postponed] = []
+    groups = (_preflight, _check_cluster, functools.partial(_drift, postpone=postponed.append))
     with ThreadPoolExecutor(len(groups), thread_name_prefix="doctor") as pool:
         results = [
             finding for found in pool.map(lambda check: tuple(check(machine)), groups) for finding in found
@@ -153,6 +173,7 @@ def _examine(spec: ClusterSpec, kubeconfig: str, access: MachineAccess) -> Diagn
         _diagnosis(known, machine.node.name, count),
         names=names | dict.fromkeys(_own_addresses(machine), machine.node.name),
         reaches_api=machine.cluster is not None,
+        addon_drift=next(iter(postponed), None),
     )
 
 
@@ -164,8 +185,11 @@ def _own_addresses(machine: _Machine) -> Iterable[str]:
 
 
 def _diagnosis(results: Iterable[Finding], host: str, count: int) -> Diagnosis:
-    findings = tuple(dataclasses.replace(finding, host=finding.host or host) for finding in results)
-    return Diagnosis(findings, count, (host,))
+    return Diagnosis(_on_host(results, host), count, (host,))
+
+
+def _on_host(findings: Iterable[Finding], host: str) -> tuple[Finding, ...]:
+    return tuple(dataclasses.replace(finding, host=finding.host or host) for finding in findings)
 
 
 def _read_machine(
@@ -289,7 +313,7 @@ def _run_check(
         return (Finding(f"Check-{name}", f"{name} cannot be checked: {error.message}", hint),)
 
 
-def _drift(machine: _Machine) -> Iterable[Finding]:
+def _drift(machine: _Machine, postpone: Callable[[_Postponed], object]) -> Iterable[Finding]:
     """Report what the repair command for this machine would change. On a control plane, that is `init`."""
     host, is_control_plane = machine.access.view(), machine.node.role == "control_plane"
     if not machine.command:
@@ -302,7 +326,23 @@ def _drift(machine: _Machine) -> Iterable[Finding]:
         return drift.by_journal(host, f"finish the cluster's unfinished change; then {repair}")
     if machine.cluster is None and not (is_control_plane and machine.api.readiness_problem() is None):
         return drift.by_journal(host, repair)
-    return drift.by_plan(lambda: _plan(machine), machine.node.name, host, machine.api, repair)
+    by_plan = functools.partial(
+        drift.by_plan, name=machine.node.name, host=host, api=machine.api, rerun=repair
+    )
+
+    def plan_without_addons() -> tuple[Plan, ClusterAccess]:
+        plan, access = _plan(machine)
+        if not machine.spec.artifacts.is_offline:  # `addon enable` leaves the images to the runtime.
+            plan = plan.only(lambda step: not step.id.startswith(f"images/{IMAGE_PREFIX}"))
+        if (addons := plan.only(_is_addon_object)).steps:
+            postpone(lambda: by_plan(lambda: (addons, access)))
+        return plan.only(lambda step: not _is_addon_object(step)), access
+
+    return by_plan(plan_without_addons)
+
+
+def _is_addon_object(step: Step) -> bool:
+    return step.on == CLUSTER and step.id.startswith(f"{enabled_addons.GROUP}/")
 
 
 def _has_shared_files(machine: _Machine) -> bool:

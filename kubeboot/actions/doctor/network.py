@@ -202,7 +202,7 @@ def network_policies(context: DoctorContext) -> Iterable[Finding]:
             f"kubectl -n kube-system describe pods -l {policies.LABELS}; "
             f"to allow all traffic until it runs again: nft delete table {' '.join(policies.TABLE)}",
         )
-    elif policies.runs(host) and not has_rules and not _are_flushed(packet_rules.lost(host, context.spec)):
+    elif not has_rules and policies.runs(host) and not _are_flushed(packet_rules.lost(host, context.spec)):
         yield Finding(
             "NetworkPolicies",
             f"{name} has no rules in nftables, so this machine enforces no NetworkPolicy",

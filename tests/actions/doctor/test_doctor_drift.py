@@ -56,7 +56,8 @@ def on(world: World) -> Iterator[None]:
 
 
 def findings(world: World) -> list[Finding]:
-    return list(examination._drift(examination._read_machine(ClusterSpec(), world.host, ADMIN_CONF)))
+    machine = examination._read_machine(ClusterSpec(), world.host, ADMIN_CONF)
+    return list(examination._drift(machine, postpone=lambda _: None))
 
 
 def damages(command: Command, world: World, *, empties: bool) -> dict[tuple[str, ...], Callable[[], object]]:

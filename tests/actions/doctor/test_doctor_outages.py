@@ -12,8 +12,9 @@ from typing import Any
 
 import pytest
 
-from kubeboot.actions.doctor import drift
+from kubeboot.actions.doctor import drift, examination
 from kubeboot.components.etcd import data
+from kubeboot.components.optional_addons.apply import EnsureStorageClass
 from kubeboot.engine import journal
 from tests.fakes.datacentre.centre import KILLED, DataCentre, Disruptions
 from tests.fakes.datacentre.machine import Machine
@@ -143,6 +144,34 @@ def test_an_unresolvable_endpoint_is_a_fault_of_its_own(monkeypatch: pytest.Monk
     assert f"getent hosts {name}" in centre.run("token create", on="cp-1").err
     crash("etcd", centre["cp-1"])
     assert sorted(errors(centre, "cp-1")) == ["cp-1:APIEndpointName", "cp-1:Etcd"]
+
+
+@pytest.mark.parametrize(
+    ("on", "lost", "finder"),
+    [("workstation", "", "cp-1"), ("workstation", "cp-1", "cp-2"), ("cp-3", "", "cp-3")],
+)
+def test_the_objects_of_addons_are_compared_once_after_all_probes(
+    monkeypatch: pytest.MonkeyPatch, on: str, lost: str, finder: str
+) -> None:
+    centre, calls = _with_edited_addon().fork(), []
+    if lost:
+        centre[lost].power_off()
+        centre.wait(120)
+    probe, compare = examination._check_cluster, EnsureStorageClass.check
+    monkeypatch.setattr(examination, "_check_cluster", lambda *a: (probe(*a), calls.append("probed"))[0])
+    monkeypatch.setattr(EnsureStorageClass, "check", lambda *a: calls.append("compared") or compare(*a))
+    found = [name for name in errors(centre, on) if ":Drift" in name]
+    assert found == [f"{finder}:Drift-addons/local-path/storageclass-local-path"]
+    assert calls[calls.index("compared") :] == ["compared"]
+
+
+@functools.cache
+def _with_edited_addon() -> DataCentre:
+    centre = broken(LARGE)
+    centre.run("addon enable local-path --config cluster.yaml").require_success()
+    store = centre.cluster_of("cp-1")
+    store.put("storageclasses", store.get("storageclasses", "local-path") | {"provisioner": "another"})
+    return centre
 
 
 def test_a_marker_that_the_script_has_renamed_is_not_damage() -> None:
