@@ -123,7 +123,8 @@ def test_packet_loss_is_detected_and_the_mtu_is_set_and_unset(lab: Lab, cp: Mach
 def test_leaked_addresses_are_counted_and_freed(lab: Lab, cp: Machine) -> None:
     worker, directory = lab["worker-1"], pod_addresses.DIRECTORY
     before = worker.run("ls", directory).out
-    leak = "for n in $(seq 2 254); do [ -e 10.244.1.$n ] || printf 'gone\\r\\neth0' >10.244.1.$n; done"
+    net = kubectl(cp, "get", "node", worker.name, "-o", "jsonpath={.spec.podCIDR}").rpartition(".")[0]
+    leak = f"for n in $(seq 2 254); do [ -e {net}.$n ] || printf 'gone\\r\\neth0' >{net}.$n; done"
     worker.run("sh", "-c", f"cd {directory} && {leak}")
     finding = findings(worker)["PodAddresses"]
     assert finding["level"] == "error" and f" {253 - before.count('10.244.')} " in finding["message"]
