@@ -116,7 +116,8 @@ def test_init_and_join_set_up_the_tunnel(lab: Lab, cp: Machine) -> None:
     for name in ("worker-1", "worker-2"):
         lab[name].run(*join_command(cp))
     await_health(*lab.machines)
-    assert WIREGUARD.ipv4.name in cp.run("ip", "route", "get", "10.244.1.1").out
+    pod_range = kubectl(cp, "get", "node", "worker-1", "-o", "jsonpath={.spec.podCIDR}")
+    assert WIREGUARD.ipv4.name in cp.run("ip", "route", "get", pod_range.partition("/")[0]).out
 
 
 def test_after_adding_ipv6_both_families_are_encrypted(lab: Lab, cp: Machine, place: Path) -> None:
