@@ -207,7 +207,7 @@ def _join_cluster(
     # The check of the Node's flannel backend reads the stored settings.
     node_steps = (
         dataclasses.replace(step, after=step.after | {f"{each.on}:{each.id}" for each in stored})
-        for step in node_registration.steps(spec, control_plane.node, requires)
+        for step in node_registration.restored_steps(spec, control_plane.node, requires)
     )
     return (
         *stored,
@@ -216,12 +216,7 @@ def _join_cluster(
             requires=requires,
             configures=None,
         ),
-        *(
-            dataclasses.replace(step, patience=0.0)
-            if isinstance(step, node_registration.EnsureRegistered)
-            else step
-            for step in node_steps
-        ),
+        *node_steps,
         *haproxy_kubeadm_nodes.server_steps(spec, control_plane.node, requires),
     )
 

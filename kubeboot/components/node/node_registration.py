@@ -173,6 +173,19 @@ class EnsureRegistered(waits.Await):
         )
 
 
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class AwaitRestoredNode(waits.Await):
+    """Waits for a Node whose status is from a snapshot. A kubelet that is newer than that status restarts.
+
+    The restore has discarded its first report, and it repeats an unchanged one only after five minutes.
+    """
+
+    def apply(self, target: Target, values: Values) -> None:
+        node = target.api.get("v1", "Node", self.on)
+        if node is not None and restarts.stale_status_reason(target.host, node):
+            target.host.restart(restarts.KUBELET_UNIT)
+
+
 def steps(
     spec: ClusterSpec,
     node: NodeSettings,
@@ -199,6 +212,16 @@ def steps(
         *_pod_network_steps(spec, node),
         *coredns_resolver.steps(spec, node),
     )
+
+
+def restored_steps(spec: ClusterSpec, node: NodeSettings, requires: Iterable[StepRef]) -> Iterable[Step]:
+    """Yield a control plane's steps after a restore of etcd, during which its kubelet has kept running."""
+    ready = _wait_until_ready(spec, node, AwaitRestoredNode)
+    for step in steps(spec, node, requires):
+        if isinstance(step, EnsureRegistered):
+            yield dataclasses.replace(step, patience=0.0)
+        else:
+            yield ready if step.id == ready.id else step
 
 
 def worker_steps(
@@ -250,11 +273,11 @@ def _wait_for_registration(spec: ClusterSpec, node: NodeSettings, requires: Iter
     )
 
 
-def _wait_until_ready(spec: ClusterSpec, node: NodeSettings) -> Step:
+def _wait_until_ready(spec: ClusterSpec, node: NodeSettings, step: type[waits.Await] = waits.Await) -> Step:
     condition = (
         pod_gate.NodeReadyWithTunnel if spec.networking.has_flannel else waits.NodeReadyOrWithoutNetwork
     )
-    return waits.Await(
+    return step(
         id="node/ready",
         title=f"Wait for {node.name} to be Ready",
         on=node.name,

@@ -71,6 +71,18 @@ def test_a_kubelet_whose_node_was_deleted_is_restarted() -> None:
     assert {subject.split()[0] for subject in killed} == {"20", "22", "23"}, "web's sandbox and flannel's pod"
 
 
+@pytest.mark.parametrize(("reported", "restarts"), [("00:16:45", 1), ("00:16:55", 0)])
+def test_a_kubelet_is_restarted_if_a_restore_has_discarded_its_report(reported: str, restarts: int) -> None:
+    host, api, starts = machine(), FakeApi(), []
+    host.on_start[KUBELET_UNIT] = starts.append
+    ready = {"type": "Ready", "status": "True", "lastHeartbeatTime": f"1970-01-01T{reported}Z"}
+    api.put(a_node("10.244.1.0/24") | {"status": {"conditions": [ready]}})
+    node = dataclasses.replace(WORKER, role="control_plane")
+    steps = {step.id: step for step in node_registration.restored_steps(ClusterSpec(), node, ())}
+    steps["node/ready"].apply(Target(host, api), Values())
+    assert len(starts) == restarts and "cni0" in host.link_table
+
+
 def test_sandboxes_without_a_process_are_stopped_while_the_cni_configuration_exists() -> None:
     host = machine()
     host.files[cri.RECORD] = File(b"unix:///run/crio/crio.sock")
