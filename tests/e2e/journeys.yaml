@@ -1,5 +1,6 @@
 # The journeys, by the name of their file without `test_`, in alphabetical order.
-#   minutes  the estimated duration on two cores, by which `tests/run --shard` balances the shards
+#   minutes  the duration on two cores, by which `tests/run --shard` balances the shards; for a core journey, half of
+#            the time measured while two test runs shared two 2 GHz cores, and for the others an estimate
 #   paths    prefixes of the source paths whose change makes `tests/run --changed` run the journey
 #   core     whether `tests/run --core` runs it; together, these take at most four hours
 #   default  whether plain `tests/run` runs it; `--changed` runs these for a source path that is not listed
@@ -10,47 +11,47 @@ adopt_own_parts: {minutes: 8, paths: [kubeboot/fleet/adopt/machine_checks.py, ku
 boot_unattended: {minutes: 6, paths: [kubeboot/actions/cloud_init/, kubeboot/actions/setup/second_cluster.py, kubeboot/host/callers.py, kubeboot/actions/setup/cluster_wait.py, kubeboot/components/node/first_boot.py, templates/first-boot/]}
 bring_own_network: {minutes: 9, paths: [kubeboot/plans/node_settings.py, kubeboot/components/network/other_pod_network.py, kubeboot/preflight/load_balancer.py]}
 change_and_repair: {minutes: 8, paths: [kubeboot/engine/edits/, kubeboot/config/removals.py, kubeboot/actions/setup/joined_control_plane.py, kubeboot/components/node/removed_settings.py]}
-change_pod_network: {minutes: 5, core: true, paths: [kubeboot/components/network/, kubeboot/fleet/ipv6/, templates/flannel/, templates/firewall/restrict-ports.sh.j2, templates/kube-proxy/restore-packet-rules.sh]}
+change_pod_network: {minutes: 6, core: true, paths: [kubeboot/components/network/, kubeboot/fleet/ipv6/, templates/flannel/, templates/firewall/restrict-ports.sh.j2, templates/kube-proxy/restore-packet-rules.sh]}
 check_conformance: {minutes: 16, paths: [templates/network-policies/, templates/kube-proxy/, kubeboot/host/scripts.py, kubeboot/cli/sudo_paths.py, pyproject.toml]}
 continue_from_60451dfb: {minutes: 6, paths: [kubeboot/kube/records/, templates/keepalived/, docs/writing-addons.md, kubeboot/actions/addons/]}
 continue_from_874e1e2c: {minutes: 5, core: true, paths: [kubeboot/actions/machine/affiliation.py, kubeboot/components/backup/]}
-continue_from_a4b2c445: {minutes: 5, core: true, paths: [kubeboot/fleet/up/saved_identity.py, kubeboot/cli/cluster_files.py]}
+continue_from_a4b2c445: {minutes: 3, core: true, paths: [kubeboot/fleet/up/saved_identity.py, kubeboot/cli/cluster_files.py]}
 continue_from_c72e09a: {minutes: 13, paths: [kubeboot/engine/journal.py, kubeboot/actions/setup/existing_settings.py]}
 continue_from_ce20b4fd: {minutes: 12, paths: [kubeboot/artifacts/lock.yaml, kubeboot/engine/edits/]}
 dedicate_machines: {minutes: 13, paths: [kubeboot/fleet/up/, kubeboot/fleet/discovery/, kubeboot/fleet/runs/etcd.py]}
-download_artifacts: {minutes: 14, core: true, paths: [kubeboot/artifacts/, kubeboot/host/downloads.py, kubeboot/fleet/runs/machine_downloads.py, kubeboot/fleet/runs/delivery.py, kubeboot/fleet/runs/transfers.py, kubeboot/cli/output/transfers.py]}
-encrypt_traffic: {minutes: 12, core: true, paths: [kubeboot/actions/doctor/tunnel.py, kubeboot/components/network/handover.py, kubeboot/components/network/wireguard.py, kubeboot/fleet/network_switch/, templates/flannel/]}
+download_artifacts: {minutes: 7, core: true, paths: [kubeboot/artifacts/, kubeboot/host/downloads.py, kubeboot/fleet/runs/machine_downloads.py, kubeboot/fleet/runs/delivery.py, kubeboot/fleet/runs/transfers.py, kubeboot/cli/output/transfers.py]}
+encrypt_traffic: {minutes: 9, core: true, paths: [kubeboot/actions/doctor/tunnel.py, kubeboot/components/network/handover.py, kubeboot/components/network/wireguard.py, kubeboot/fleet/network_switch/, templates/flannel/]}
 follow_advice: {minutes: 8, paths: [kubeboot/actions/doctor/, kubeboot/fleet/examine.py]}
 follow_manual: {minutes: 38, paths: [docs/quick-start.md, docs/add-machines.md, docs/publish.md, docs/repair.md, docs/remove.md]}
-init_and_join: {minutes: 6, core: true, default: true, paths: [kubeboot/actions/setup/, kubeboot/actions/removal/, kubeboot/actions/support/, kubeboot/steps/, .ci/package, kubeboot/plans/early_network.py, kubeboot/plans/new_machine.py, kubeboot/components/network/api_shortcut.py, kubeboot/components/network/pod_gate.py, templates/flannel/pod-gate.sh, kubeboot/components/control_plane/serving_certificate.py, kubeboot/cli/preloading.py, .ci/build_hook.py]}
-lifecycle: {minutes: 18, core: true, default: true, paths: [kubeboot/fleet/, kubeboot/components/control_plane/serving_certificate.py]}
+init_and_join: {minutes: 3, core: true, default: true, paths: [kubeboot/actions/setup/, kubeboot/actions/removal/, kubeboot/actions/support/, kubeboot/steps/, .ci/package, kubeboot/plans/early_network.py, kubeboot/plans/new_machine.py, kubeboot/components/network/api_shortcut.py, kubeboot/components/network/pod_gate.py, templates/flannel/pod-gate.sh, kubeboot/components/control_plane/serving_certificate.py, kubeboot/cli/preloading.py, .ci/build_hook.py]}
+lifecycle: {minutes: 9, core: true, default: true, paths: [kubeboot/fleet/, kubeboot/components/control_plane/serving_certificate.py]}
 make_release: {minutes: 2, core: true, paths: [.ci/release, .ci/packagelib/release.py, .ci/init-single, .ci/as-root]}
-manage_fleet: {minutes: 10, core: true, default: true, paths: [kubeboot/cli/cluster_, kubeboot/fleet/up/, kubeboot/fleet/runs/, kubeboot/fleet/discovery/, kubeboot/inventory/, kubeboot/host/, kubeboot/components/etcd/, kubeboot/read_only.py, kubeboot/kube/clients/pipeline.py, kubeboot/plans/new_machine.py]}
+manage_fleet: {minutes: 5, core: true, default: true, paths: [kubeboot/cli/cluster_, kubeboot/fleet/up/, kubeboot/fleet/runs/, kubeboot/fleet/discovery/, kubeboot/inventory/, kubeboot/host/, kubeboot/components/etcd/, kubeboot/read_only.py, kubeboot/kube/clients/pipeline.py, kubeboot/plans/new_machine.py]}
 manage_packages: {minutes: 5, paths: [kubeboot/host/package_managers/, kubeboot/host/os_updates.py, kubeboot/host/packages.py, kubeboot/host/distributions.py, kubeboot/steps/packages.py]}
 move_machines: {minutes: 19, paths: [kubeboot/fleet/discovery/moved_together.py, kubeboot/fleet/runs/moves.py, kubeboot/fleet/up/moved_members.py, kubeboot/actions/setup/moved_machine.py, kubeboot/components/etcd/moved_members.py, kubeboot/fleet/up/moved_member_plans.py]}
-open_firewalls: {minutes: 4, core: true, paths: [kubeboot/components/network/firewall.py, kubeboot/components/load_balancer/haproxy_machine.py, kubeboot/preflight/firewalls.py, templates/firewall/]}
+open_firewalls: {minutes: 5, core: true, paths: [kubeboot/components/network/firewall.py, kubeboot/components/load_balancer/haproxy_machine.py, kubeboot/preflight/firewalls.py, templates/firewall/]}
 prepare_machines: {minutes: 9, paths: [kubeboot/actions/setup/endpoint_network.py, kubeboot/cli/package_offer.py, kubeboot/components/network/docker_forwarding.py, templates/firewall/docker-forwarding.sh.j2, kubeboot/preflight/, kubeboot/actions/setup/packages.py, kubeboot/fleet/up/packages.py, kubeboot/host/packages.py, kubeboot/steps/packages.py, kubeboot/components/other_software/]}
 programs: {minutes: 5, paths: [kubeboot/actions/charts/, kubeboot/components/etcd/raft_snapshot.py, kubeboot/kube/bootstrap/, kubeboot/config/kubeadm/, templates/etcd/defragment.sh.j2, .ci/package]}
 publish_site: {minutes: 15, paths: [docs/addons.md, templates/addons/cert-manager/, templates/addons/gateway/, templates/addons/metallb/]}
 receive_alerts: {minutes: 18, paths: [templates/addons/victoria-metrics/, templates/certificates/expiry.sh]}
-recover_etcd: {minutes: 11, core: true, paths: [kubeboot/actions/etcd/, kubeboot/actions/protections/, kubeboot/components/etcd/, kubeboot/kube/etcd/, kubeboot/plans/etcd_plans.py, templates/etcd/data.sh]}
-renew_credentials: {minutes: 12, core: true, paths: [kubeboot/components/credentials/, kubeboot/kube/bootstrap/, kubeboot/pki/, templates/certificates/, kubeboot/components/control_plane/serving_certificate.py]}
-rent_servers: {minutes: 7, core: true, paths: [docs/rented-servers.md, templates/addons/gateway/]}
-restore_backup: {minutes: 10, core: true, paths: [kubeboot/actions/protections/, kubeboot/components/backup/, kubeboot/fleet/backup/, kubeboot/actions/etcd/scheduled.py, kubeboot/components/etcd/snapshots.py, templates/etcd/]}
+recover_etcd: {minutes: 12, core: true, paths: [kubeboot/actions/etcd/, kubeboot/actions/protections/, kubeboot/components/etcd/, kubeboot/kube/etcd/, kubeboot/plans/etcd_plans.py, templates/etcd/data.sh]}
+renew_credentials: {minutes: 6, core: true, paths: [kubeboot/components/credentials/, kubeboot/kube/bootstrap/, kubeboot/pki/, templates/certificates/, kubeboot/components/control_plane/serving_certificate.py]}
+rent_servers: {minutes: 8, core: true, paths: [docs/rented-servers.md, templates/addons/gateway/]}
+restore_backup: {minutes: 9, core: true, paths: [kubeboot/actions/protections/, kubeboot/components/backup/, kubeboot/fleet/backup/, kubeboot/actions/etcd/scheduled.py, kubeboot/components/etcd/snapshots.py, templates/etcd/]}
 resume_runs: {minutes: 11, paths: [kubeboot/engine/, kubeboot/steps/, kubeboot/host/locks.py, kubeboot/plans/early_network.py, kubeboot/plans/new_machine.py, kubeboot/components/network/api_shortcut.py, kubeboot/components/network/pod_gate.py, templates/flannel/pod-gate.sh]}
 resume_upgrade: {minutes: 7, core: true, paths: [kubeboot/plans/upgrade.py, kubeboot/components/upgrade/, kubeboot/actions/upgrade_node.py]}
 rotate_keys: {minutes: 11, core: true, paths: [kubeboot/components/rotation/, kubeboot/fleet/rotate/]}
 run_dedicated_etcd: {minutes: 5, core: true, paths: [kubeboot/actions/etcd/member.py, kubeboot/actions/removal/leave_cluster.py, kubeboot/components/etcd/etcd_machine.py, kubeboot/components/etcd/external_etcd.py, kubeboot/preflight/external_etcd.py]}
-secure_cluster: {minutes: 7, core: true, paths: [kubeboot/actions/access/, kubeboot/components/network/network_policies.py, kubeboot/components/network/policy_labels.py, kubeboot/pki/, kubeboot/config/oidc.py, kubeboot/kube/clients/exec_plugin.py, templates/network-policies/, templates/security/]}
-start_behind_nat: {minutes: 5, core: true, paths: [kubeboot/cli/address_run.py, kubeboot/cli/cluster_, kubeboot/fleet/access/cluster_probe.py, kubeboot/fleet/up/saved_, kubeboot/fleet/access/api_address.py, kubeboot/fleet/discovery/from_addresses.py, kubeboot/read_only.py, kubeboot/kube/clients/pipeline.py, kubeboot/host/ssh/directories.py, kubeboot/host/ssh/many.py, .ci/build_hook.py]}
-survive_failures: {minutes: 9, core: true, paths: [kubeboot/actions/removal/, kubeboot/components/load_balancer/, kubeboot/components/node/leave.py, kubeboot/components/etcd/learner.py, templates/haproxy/, templates/static-pods/]}
+secure_cluster: {minutes: 4, core: true, paths: [kubeboot/actions/access/, kubeboot/components/network/network_policies.py, kubeboot/components/network/policy_labels.py, kubeboot/pki/, kubeboot/config/oidc.py, kubeboot/kube/clients/exec_plugin.py, templates/network-policies/, templates/security/]}
+start_behind_nat: {minutes: 6, core: true, paths: [kubeboot/cli/address_run.py, kubeboot/cli/cluster_, kubeboot/fleet/access/cluster_probe.py, kubeboot/fleet/up/saved_, kubeboot/fleet/access/api_address.py, kubeboot/fleet/discovery/from_addresses.py, kubeboot/read_only.py, kubeboot/kube/clients/pipeline.py, kubeboot/host/ssh/directories.py, kubeboot/host/ssh/many.py, .ci/build_hook.py]}
+survive_failures: {minutes: 6, core: true, paths: [kubeboot/actions/removal/, kubeboot/components/load_balancer/, kubeboot/components/node/leave.py, kubeboot/components/etcd/learner.py, templates/haproxy/, templates/static-pods/]}
 update_os: {minutes: 8, paths: [kubeboot/fleet/maintenance/, kubeboot/host/os_updates.py, kubeboot/host/sshd.py, templates/os/]}
 upgrade_and_restore: {minutes: 5, paths: [kubeboot/fleet/upgrade/, kubeboot/components/node/drain.py, kubeboot/preflight/evictions.py]}
-upgrade_dedicated_machines: {minutes: 4, core: true, paths: [kubeboot/fleet/upgrade/stages.py, kubeboot/components/etcd/etcd_version.py]}
+upgrade_dedicated_machines: {minutes: 3, core: true, paths: [kubeboot/fleet/upgrade/stages.py, kubeboot/components/etcd/etcd_version.py]}
 upgrade_from_oldest: {minutes: 35, paths: [kubeboot/fleet/upgrade/kubelet_stops.py, kubeboot/config/etcd_flags.py, kubeboot/fleet/adopt/steps/held_endpoints.py]}
 upgrade_to_next: {minutes: 6, paths: [kubeboot/config/versions.py, kubeboot/artifacts/components-1.38.json]}
 use_addons: {minutes: 10, paths: [templates/addons/, kubeboot/components/optional_addons/, kubeboot/actions/charts/]}
-use_ipv6: {minutes: 6, core: true, paths: [kubeboot/pki/addresses.py, kubeboot/components/node/kernel.py]}
+use_ipv6: {minutes: 3, core: true, paths: [kubeboot/pki/addresses.py, kubeboot/components/node/kernel.py]}
 use_own_runtime: {minutes: 6, core: true, paths: [kubeboot/components/runtime/external_runtime/, kubeboot/host/cri/, kubeboot/preflight/external_runtime.py]}
-use_virtual_ip: {minutes: 5, core: true, paths: [kubeboot/components/load_balancer/, templates/haproxy/, templates/keepalived/]}
+use_virtual_ip: {minutes: 4, core: true, paths: [kubeboot/components/load_balancer/, templates/haproxy/, templates/keepalived/]}
 verify_cluster: {minutes: 20, paths: [kubeboot/actions/verify/, kubeboot/kube/clients/pod_exec.py, templates/verify/]}
