@@ -14,7 +14,7 @@ change_and_repair: {minutes: 8, paths: [kubeboot/engine/edits/, kubeboot/config/
 change_pod_network: {minutes: 6, core: true, paths: [kubeboot/components/network/, kubeboot/fleet/ipv6/, templates/flannel/, templates/firewall/restrict-ports.sh.j2, templates/kube-proxy/restore-packet-rules.sh]}
 check_conformance: {minutes: 16, paths: [templates/network-policies/, templates/kube-proxy/, kubeboot/host/scripts.py, kubeboot/cli/sudo_paths.py, pyproject.toml]}
 continue_from_60451dfb: {minutes: 6, paths: [kubeboot/kube/records/, templates/keepalived/, docs/writing-addons.md, kubeboot/actions/addons/]}
-continue_from_874e1e2c: {minutes: 5, core: true, paths: [kubeboot/actions/machine/affiliation.py, kubeboot/components/backup/]}
+continue_from_874e1e2c: {minutes: 6, core: true, paths: [kubeboot/actions/machine/affiliation.py, kubeboot/components/backup/]}
 continue_from_a4b2c445: {minutes: 3, core: true, paths: [kubeboot/fleet/up/saved_identity.py, kubeboot/cli/cluster_files.py]}
 continue_from_c72e09a: {minutes: 13, paths: [kubeboot/engine/journal.py, kubeboot/actions/setup/existing_settings.py]}
 continue_from_ce20b4fd: {minutes: 12, paths: [kubeboot/artifacts/lock.yaml, kubeboot/engine/edits/]}
