@@ -214,7 +214,10 @@ def test_status_and_doctor_work_on_a_machine_of_an_earlier_version() -> None:
         mock.patch.object(artifact_source, "select", lambda *given, **more: FakeSource()),
     ):
         home = examination._read_machine(read("").spec, world.host, "/etc/kubernetes/admin.conf")
-        found = {finding.name for finding in examination._drift(home, postpone=lambda _: None)}
+        found = {
+            finding.name
+            for finding in examination._drift(home, lambda _: pytest.fail("a check was postponed"))
+        }
     assert home.spec.networking.pod_subnet == "10.50.0.0/16"
     unused = {"pki/controller-manager-server", "pki/scheduler-server"}
     assert found == {f"Drift-{step}" for step in CHANGED.keys() - unused - VERIFIES}

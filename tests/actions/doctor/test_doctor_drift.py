@@ -57,7 +57,7 @@ def on(world: World) -> Iterator[None]:
 
 def findings(world: World) -> list[Finding]:
     machine = examination._read_machine(ClusterSpec(), world.host, ADMIN_CONF)
-    return list(examination._drift(machine, postpone=lambda _: None))
+    return list(examination._drift(machine, lambda _: pytest.fail("a check was postponed")))
 
 
 def damages(command: Command, world: World, *, empties: bool) -> dict[tuple[str, ...], Callable[[], object]]:

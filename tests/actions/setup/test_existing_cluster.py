@@ -305,7 +305,7 @@ def test_doctor_uses_the_recorded_node_settings() -> None:
         mock.patch.object(artifact_source, "select", lambda *given, **more: FakeSource()),
     ):
         home = examination._read_machine(read("").spec, world.host, ADMIN_CONF)
-        assert list(examination._drift(home, postpone=lambda _: None)) == []
+        assert list(examination._drift(home, lambda _: pytest.fail("a check was postponed"))) == []
     assert home.node.name == "first"
 
 
