@@ -43,6 +43,8 @@ FORWARD_TIMEOUT = 60.0
 """Seconds until a response must begin. Queries of VictoriaMetrics and VictoriaLogs may take 30 s."""
 ADMISSION = 40.0
 """Seconds for a dry run: a server waits up to 30 for a webhook, and then reports which one timed out."""
+DEFINITION = 40.0
+"""Seconds to apply a CustomResourceDefinition: the server first compiles all of its validation rules."""
 MAX_REUSED = 1 << 20
 """Bytes."""
 PAGE = 500
@@ -203,7 +205,8 @@ class Client:
         return answer.body.decode(errors="replace").splitlines()
 
     def apply(self, obj: Object) -> Object:
-        return self._apply(obj, {})
+        is_definition = obj["kind"] == "CustomResourceDefinition"
+        return self._apply(obj, {}, DEFINITION if is_definition else http.ANSWER)
 
     def create(self, obj: Object) -> Object:
         path = self._creation_path(obj["apiVersion"], obj["kind"], obj["metadata"])
@@ -301,7 +304,7 @@ class Client:
         parent = self._resource(*subresource.parent).path(meta.get("namespace"), meta["name"])
         return f"{parent}/{subresource.name}"
 
-    def _apply(self, obj: Object, query: Mapping[str, str], timeout: float = http.ANSWER) -> Object:
+    def _apply(self, obj: Object, query: Mapping[str, str], timeout: float) -> Object:
         meta = obj["metadata"]
         path = self._resource(obj["apiVersion"], obj["kind"]).path(meta.get("namespace"), meta["name"])
         parameters = {"fieldManager": FIELD_MANAGER, "force": "true", **query}

@@ -13,8 +13,8 @@ from kubeboot.kube.clients import client, http
 from kubeboot.kube.clients.api import (
     AnswerTooLarge,
     ApiAccessDenied,
-    ApiConnectionError,
     ApiError,
+    ApiTimeout,
     ApiUnavailable,
     Object,
 )
@@ -145,16 +145,28 @@ class SlowWebhook(http.Session):
     """A fake server that responds to a write only after its webhook's 30-second timeout."""
 
     def request(self, method: str, path: str, *given: object, **more: object) -> http.Response:
+        if method == "GET":
+            served = {"name": "customresourcedefinitions", "kind": "CustomResourceDefinition"}
+            return http.Response(200, json.dumps({"resources": [{**served, "namespaced": False}]}).encode())
         _, _, timeout = given
         assert isinstance(timeout, float)
         if timeout < 31:
-            raise ApiConnectionError("the server does not answer: timed out")
+            raise ApiTimeout("the server does not answer: timed out")
         return http.Response(500, b'{"message": "failed calling webhook \\"images\\": deadline exceeded"}')
 
 
 def test_a_dry_run_waits_until_the_server_reports_which_webhook_timed_out() -> None:
     with pytest.raises(ApiError, match='failed calling webhook "images"'):
         client.Client(SlowWebhook(Endpoint("https://127.0.0.1:1"))).dry_run(MAP)
+
+
+def test_only_a_custom_resource_definition_may_take_long_to_apply() -> None:
+    api = client.Client(SlowWebhook(Endpoint("https://127.0.0.1:1")))
+    kind = {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition"}
+    with pytest.raises(ApiError, match="failed calling webhook"):
+        api.apply({**kind, "metadata": {"name": "routes.example.com"}})
+    with pytest.raises(ApiTimeout):
+        api.apply(MAP)
 
 
 def test_create_posts_to_the_collection() -> None:
