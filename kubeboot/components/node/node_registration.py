@@ -180,6 +180,13 @@ class AwaitRestoredNode(waits.Await):
     The restore has discarded its first report, and it repeats an unchanged one only after five minutes.
     """
 
+    def check(self, view: View, values: Values) -> Check:
+        check = super().check(view, values)
+        if isinstance(check, Drift):
+            summary = f"restart the kubelet if it has started after the snapshot, and {check.summary}"
+            return dataclasses.replace(check, summary=summary)
+        return check
+
     def apply(self, target: Target, values: Values) -> None:
         node = target.api.get("v1", "Node", self.on)
         if node is not None and restarts.stale_status_reason(target.host, node):

@@ -79,6 +79,8 @@ def test_a_kubelet_is_restarted_if_a_restore_has_discarded_its_report(reported: 
     api.put(a_node("10.244.1.0/24") | {"status": {"conditions": [ready]}})
     node = dataclasses.replace(WORKER, role="control_plane")
     steps = {step.id: step for step in node_registration.restored_steps(ClusterSpec(), node, ())}
+    check = steps["node/ready"].check(Target(host, api), Values())
+    assert not restarts or "restart the kubelet" in check.summary
     steps["node/ready"].apply(Target(host, api), Values())
     assert len(starts) == restarts and "cni0" in host.link_table
 
