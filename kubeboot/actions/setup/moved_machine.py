@@ -6,7 +6,7 @@ import contextlib
 import dataclasses
 from collections.abc import Iterable
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.components.effective import kubelet as effective_kubelet
 from kubeboot.components.kubelet import serving
 from kubeboot.components.kubelet.config import address_labels
@@ -47,7 +47,7 @@ def _runs_at(host: HostView, url: str, node: str, authority: bytes) -> bool:
     address, port = addresses.split(url.split("://")[-1], serving.PORT)
     try:
         with contextlib.closing(host.dial(address, port, _TIMEOUT)) as connection:
-            connection.settimeout(_TIMEOUT)
+            connection.settimeout(timeouts.extended(_TIMEOUT))
             with context.wrap_socket(connection, server_hostname=node):
                 return True
     except (OSError, errors.Unreachable):

@@ -12,7 +12,7 @@ import ssl
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.components.kubelet.certificate import SERVER_LINK
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
@@ -32,7 +32,7 @@ def problem(host: HostView, address: str, authority: bytes) -> str | None:
     context = tls_context(Endpoint(addresses.url(address, PORT), authority))
     try:
         with contextlib.closing(host.dial(address, PORT, _TIMEOUT)) as connection:
-            connection.settimeout(_TIMEOUT)
+            connection.settimeout(timeouts.extended(_TIMEOUT))
             with context.wrap_socket(connection, server_hostname=address):
                 return None
     except ssl.SSLCertVerificationError as error:

@@ -6,7 +6,7 @@ import dataclasses
 import ipaddress
 from collections.abc import Iterator, Mapping, Sequence
 
-from kubeboot import errors, render
+from kubeboot import errors, render, timeouts
 from kubeboot.config import addons
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -45,7 +45,7 @@ class DnsAnswers:
     def _query(self, view: View) -> str | None:
         try:
             with view.host.dial(self.server, _PORT, _TIMEOUT) as connection:
-                connection.settimeout(max(_TIMEOUT, connection.gettimeout() or 0.0))
+                connection.settimeout(timeouts.extended(_TIMEOUT))
                 addresses = dns.query_dns(connection, self.name, ipv6=":" in self.expected)
         except (OSError, dns.BadAnswer, errors.KubebootError) as error:
             return f"{self.server}: {error}"

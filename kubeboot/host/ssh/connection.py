@@ -11,6 +11,7 @@ from typing import BinaryIO
 
 import paramiko
 
+from kubeboot import timeouts
 from kubeboot.host.api import ConnectionLost
 from kubeboot.host.command import Result
 from kubeboot.host.ssh import exec
@@ -221,7 +222,7 @@ class Connection:
     def dial(self, address: str, port: int, timeout: float) -> socket.socket:
         """A TCP connection made from the machine; OSError if that fails."""
         self._channels.keep_open()
-        return self._forwarder.dial(address, port, timeout * self._login.deadlines.scale)
+        return self._forwarder.dial(address, port, timeouts.scaled(timeout))
 
 
 def _writer(file: BinaryIO) -> Callable[[bytes], None]:
