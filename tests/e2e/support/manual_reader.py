@@ -23,7 +23,8 @@ from tests.manual import outputs, pages
 _NODES = "kubectl get nodes"
 _OBSERVING = (_NODES, "kubeboot status", "kubeboot doctor")
 """These show a state that takes time to settle, so the reader may repeat them."""
-_SETTLING_SECONDS, _SILENT_SECONDS = 150, 900
+_SETTLING_SECONDS, _SILENT_SECONDS = 450, 900
+"""With five machines on two cores, one `doctor` can take 150 seconds, and make readiness probes fail."""
 _INSTALL = """
 git init -q
 git add .
