@@ -5,12 +5,14 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import datetime
+import functools
+import math
 import re
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from typing import TypeVar
 
 from kubeboot import errors, log, read_only
-from kubeboot.actions.doctor import examination
+from kubeboot.actions.doctor import examination, second_opinion
 from kubeboot.actions.doctor.causes import NeverCause
 from kubeboot.actions.doctor.context import RERUN_COMMANDS, MachineAccess
 from kubeboot.actions.doctor.examination import Diagnosis
@@ -34,6 +36,8 @@ T = TypeVar("T")
 
 _PARALLEL = 16
 """The number of machines that are read at once. Each examination has about twenty threads."""
+_ROUNDS = 5
+"""Second examinations are spread over this many rounds, so that few of them load the cluster at once."""
 _UP = "kubeboot up --config FILE (or -i INVENTORY)"
 _LOCAL_RERUN = re.compile(f"(?:{'|'.join(map(re.escape, RERUN_COMMANDS.values()))})(?! -)")
 """The commands that repair a machine on which kubeboot is installed. From a workstation, `up` does that."""
@@ -49,14 +53,26 @@ def diagnose(
     with connect.Connector(lambda event: None, opener) as connector:
         connector.connect_early(machines)
         catalogs, nodes = _read_cluster(connector, inventory)
-        done, failed = _read_all(
-            connector, machines, lambda machine: _diagnose(machine, spec, catalogs, nodes)
-        )
+        probe = functools.partial(_diagnose, requested=spec, catalogs=catalogs, nodes=nodes)
+        done, failed = _read_all(connector, machines, probe)
+        repeated = _choose_to_repeat(machines, done, failed)
+        with second_opinion.longer_timeouts():
+            confirmed, lost = _read_all(connector, repeated, probe, math.ceil(len(repeated) / _ROUNDS))
+        done, failed = done | confirmed, failed | lost
         completed, lost = _read_all(
             connector, _choose_for_addons(machines, done), lambda each: done[each.entry.name].completed()
         )
         done, failed = done | completed, failed | lost
         unlisted = () if limit else _find_unlisted(connector, inventory, done, spec)
+    return _combine(machines, done, failed, unlisted)
+
+
+def _combine(
+    machines: Iterable[Machine],
+    done: Mapping[str, Diagnosis],
+    failed: Mapping[str, errors.KubebootError],
+    unlisted: Iterable[Member] = (),
+) -> Diagnosis:
     findings = [
         dataclasses.replace(finding, hint=_LOCAL_RERUN.sub(_UP, finding.hint))
         for diagnosis in done.values()
@@ -72,6 +88,13 @@ def diagnose(
     checks = sum(diagnosis.checks for diagnosis in done.values())
     reaches_api = any(diagnosis.reaches_api for diagnosis in done.values())
     return Diagnosis(tuple(findings), checks, examined, _names(machines, done.values()), reaches_api)
+
+
+def _choose_to_repeat(
+    machines: Sequence[Machine], done: Mapping[str, Diagnosis], failed: Mapping[str, errors.KubebootError]
+) -> Sequence[Machine]:
+    hosts = _combine(machines, done, failed).unconfirmed
+    return [each for each in machines if each.name in done and hosts.intersection(done[each.name].machines)]
 
 
 def _choose_for_addons(machines: Iterable[Machine], done: Mapping[str, Diagnosis]) -> Sequence[Machine]:
@@ -164,11 +187,16 @@ def collect_parts(
 
 
 def _read_all(
-    connector: connect.Connector, machines: Iterable[Machine], read: Callable[[ConnectedMachine], T]
+    connector: connect.Connector,
+    machines: Iterable[Machine],
+    read: Callable[[ConnectedMachine], T],
+    limit: int = _PARALLEL,
 ) -> tuple[dict[str, T], dict[str, errors.KubebootError]]:
     def read_one(entry: Machine) -> T:
         machine = connector.reuse(entry)
         with machine.keep_connected():
             return read(machine)
 
-    return connect.map_parallel({machine.name: machine for machine in machines}, read_one, _PARALLEL)
+    return connect.map_parallel(
+        {machine.name: machine for machine in machines}, read_one, min(limit, _PARALLEL)
+    )

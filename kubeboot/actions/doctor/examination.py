@@ -19,6 +19,7 @@ from kubeboot.actions.doctor import (
     etcd_machine,
     explanation,
     load_balancer_machine,
+    second_opinion,
 )
 from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext, MachineAccess
 from kubeboot.actions.health import status
@@ -92,6 +93,11 @@ class Diagnosis:
         return explanation.explain(self.findings, self.names, reaches_api=self.reaches_api)
 
     @property
+    def unconfirmed(self) -> frozenset[str]:
+        """Return the machines to examine again. In an outage of the API, an early result matters more."""
+        return second_opinion.find_hosts(self.causes) if self.reaches_api else frozenset()
+
+    @property
     def healthy(self) -> bool:
         """Return whether there are no errors."""
         return all(finding.level != "error" for finding in self.findings)
@@ -129,11 +135,16 @@ class _Machine:
 
 def examine(spec: ClusterSpec, kubeconfig: str, access: MachineAccess | None = None) -> Diagnosis:
     """Run all checks on a machine, by default this one, and its cluster. `spec` has the artifact sources."""
-    return probe(spec, kubeconfig, access or MachineAccess(LocalView())).completed()
+    access = access or MachineAccess(LocalView())
+    diagnosis = probe(spec, kubeconfig, access)
+    if diagnosis.unconfirmed:
+        with second_opinion.longer_timeouts():
+            diagnosis = probe(spec, kubeconfig, access)
+    return diagnosis.completed()
 
 
 def probe(spec: ClusterSpec, kubeconfig: str, access: MachineAccess) -> Diagnosis:
-    """Like `examine`, but leave the diagnosis to be completed by the caller."""
+    """Like `examine`, but leave the diagnosis to be confirmed and completed by the caller."""
     repair = None
     with contextlib.suppress(CommandFailed):  # Only root can read the records.
         repair = unfinished_repair.find(access.host)
@@ -224,7 +235,9 @@ def _read_machine(
     address = None
     if role == "worker" and cluster and cluster.control_planes:
         address = host.route_source(cluster.control_planes[0][0])
-    machine = settings.Machine(facts, role, existing_settings.read_node(host, member), address)
+    machine = settings.Machine(
+        facts, role, existing_settings.read_node(host, member), address, is_running=True
+    )
     spec, node = settings.resolve_machine(spec, machine)
     runs = {entry.get("run") for entry in journal.read_entries(host)}
     command = next((name for name in ("init", "join") if name in runs), "")
