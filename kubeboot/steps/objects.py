@@ -49,10 +49,13 @@ class EnsureObject(Step):
                 return Drift(f"create {describe_object(obj)}", "create", self._diff({}, obj))
             obj = _with_live_wording(obj, live)
             applied = view.api.dry_run(obj)
+            has_changed = _resource_version(live) != _resource_version(applied)
+            if has_changed:
+                live = _with_foreign_metadata(live, applied, obj)
             old, new = comparable(live, obj), comparable(applied, obj)
             if old == new:
                 return Ok()
-            if not reads_left or _resource_version(live) == _resource_version(applied):
+            if not reads_left or not has_changed:
                 break
         fields = ", ".join(changed_fields(old, new))
         summary = f"change {describe_object(obj)}: {fields}"
@@ -66,6 +69,19 @@ class EnsureObject(Step):
         if obj is None:
             raise KeyError(f"{self.id} needs values that do not exist")
         target.api.apply(obj)
+
+
+def _with_foreign_metadata(live: Object, applied: Object, desired: Object) -> Object:
+    """Return `live` with the labels and annotations that others had set by the time of the dry run.
+
+    Reading again does not show them if reads are cached, as they are in `doctor` and `plan`.
+    """
+    metadata = dict(live["metadata"])
+    for field in ("labels", "annotations"):
+        own, present = (each["metadata"].get(field) or {} for each in (desired, applied))
+        if foreign := {key: value for key, value in present.items() if key not in own}:
+            metadata[field] = {**(metadata.get(field) or {}), **foreign}
+    return {**live, "metadata": metadata}
 
 
 def _with_live_wording(obj: Object, live: Object) -> Object:

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from kubeboot.engine.step import CLUSTER, Drift, Later, Ok, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiAccessDenied, NoApi, Object
+from kubeboot.kube.clients.cached import CachedApi, ReadCache
 from kubeboot.kube.objects import edited_fields
 from kubeboot.steps import objects
 from tests.fakes.api import Change, FakeApi
@@ -174,3 +175,31 @@ def test_a_controllers_write_between_two_reads_is_not_drift() -> None:
     api.apply(obj)
     assert step.check(View(FakeHost(), api), Values()) == Ok()
     assert api.raced
+
+
+def entries(keys: str) -> st.SearchStrategy[dict[str, str]]:
+    return st.dictionaries(st.sampled_from(keys), st.sampled_from("12"), min_size=1)
+
+
+@given(st.sampled_from(("labels", "annotations")), entries("ab"), st.none() | entries("ab"), entries("xy"))
+def test_only_own_metadata_is_drift_if_others_write_after_a_cached_read(
+    field: str, former: dict[str, str], changed: dict[str, str] | None, foreign: dict[str, str]
+) -> None:
+    class Pruning(FakeApi):
+        """Like server-side apply, removes the keys that their manager no longer sends."""
+
+        def dry_run(self, obj: Object) -> Object:
+            result = copy.deepcopy(super().dry_run(obj))
+            for key in former.keys() - obj["metadata"][field].keys():
+                del result["metadata"][field][key]
+            return result
+
+    api, old, new = Pruning(), config_map(k="v"), config_map(k="v")
+    old["metadata"][field], new["metadata"][field] = former, changed or former
+    api.apply(old)
+    with ReadCache() as cache:
+        cached = CachedApi(api, cache)
+        cached.get(*objects.object_key(old))
+        api.patch_merge("v1", "ConfigMap", "motd", {"metadata": {field: foreign}}, "kube-system")
+        check = objects.ensure_object(new).check(View(FakeHost(), cached), NONE)
+    assert isinstance(check, Ok if old == new else Drift)
