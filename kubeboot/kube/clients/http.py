@@ -462,6 +462,7 @@ _CHECK_ROUTE = (
     "check that this machine can reach that address and port; `sudo kubeboot doctor` on a control plane "
     "shows whether the endpoint or a server behind it has failed"
 )
+_CHECK_ROUTE_OR_LOAD = f"{_CHECK_ROUTE}; if it was only overloaded, run the same command again"
 _CHECK_NAME = "check the name with `getent hosts {}`; if it is correct, add it to DNS or /etc/hosts"
 _CHECK_NETWORK = "check the network between this machine and that address, and which server listens there"
 _CLOSED = (ssl.SSLEOFError, ssl.SSLZeroReturnError)
@@ -489,7 +490,7 @@ def request_error(server: str, error: Exception) -> Exception:
             )
             return ApiUnavailable(_no_answer(server, why), hint=_CHECK_ADDRESS, reason=TLS_FAILED)
     if any(isinstance(c, TimeoutError | httpcore2.TimeoutException) for c in causes):
-        return ApiTimeout(_no_answer(server, "timed out"), hint=_CHECK_ROUTE)
+        return ApiTimeout(_no_answer(server, "timed out"), hint=_CHECK_ROUTE_OR_LOAD)
     if isinstance(error, OSError | httpcore2.NetworkError | httpcore2.ProtocolError):
         return _network_error(server, error, causes)
     return error
