@@ -22,7 +22,7 @@ dedicate_machines: {minutes: 13, paths: [kubeboot/fleet/up/, kubeboot/fleet/disc
 download_artifacts: {minutes: 7, core: true, paths: [kubeboot/artifacts/, kubeboot/host/downloads.py, kubeboot/fleet/runs/machine_downloads.py, kubeboot/fleet/runs/delivery.py, kubeboot/fleet/runs/transfers.py, kubeboot/cli/output/transfers.py]}
 encrypt_traffic: {minutes: 9, core: true, paths: [kubeboot/actions/doctor/tunnel.py, kubeboot/components/network/handover.py, kubeboot/components/network/wireguard.py, kubeboot/fleet/network_switch/, templates/flannel/]}
 follow_advice: {minutes: 8, paths: [kubeboot/actions/doctor/, kubeboot/fleet/examine.py]}
-follow_manual: {minutes: 38, paths: [docs/quick-start.md, docs/add-machines.md, docs/publish.md, docs/repair.md, docs/remove.md]}
+follow_manual: {minutes: 35, paths: [docs/quick-start.md, docs/add-machines.md, docs/publish.md, docs/repair.md, docs/remove.md]}
 init_and_join: {minutes: 3, core: true, default: true, paths: [kubeboot/actions/setup/, kubeboot/actions/removal/, kubeboot/actions/support/, kubeboot/steps/, .ci/package, kubeboot/plans/early_network.py, kubeboot/plans/new_machine.py, kubeboot/components/network/api_shortcut.py, kubeboot/components/network/pod_gate.py, templates/flannel/pod-gate.sh, kubeboot/components/control_plane/serving_certificate.py, kubeboot/cli/preloading.py, .ci/build_hook.py]}
 lifecycle: {minutes: 9, core: true, default: true, paths: [kubeboot/fleet/, kubeboot/components/control_plane/serving_certificate.py]}
 make_release: {minutes: 2, core: true, paths: [.ci/release, .ci/packagelib/release.py, .ci/init-single, .ci/as-root]}
