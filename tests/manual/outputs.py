@@ -7,20 +7,27 @@ import re
 from collections.abc import Sequence
 
 OMITTED = "…"
+TIME = "<time>"
+_DURATION = re.compile(r"(?P<setting>--[\w-]+[ =]|≤ |valid for )?(?<![\w.-])(\d+(\.\d+)?(ms|[dhms]))+\b")
+"""A duration counts as measured, unless the text before it shows that it is a setting or a limit."""
 _VARYING = {
     "id": r"\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b",
     "date": r"\b\d{4}-\d\d-\d\d([ T]\d\d:\d\d(:\d\d)?)?",
     "secret": r"\b[a-z0-9]{6}\.[a-z0-9]{16}\b|\b[0-9a-f]{64}\b|\b[0-9a-f]{8}\b|(?<=-verify-)\w{6}",
     "revision": r"(?<=revision )\d+",
-    "time": r"(?<![\w.-])(\d+(\.\d+)?[dhms])+\b",
 }
+
+
+def without_times(line: str) -> str:
+    """Put the placeholder in place of each measured duration and age."""
+    return _DURATION.sub(lambda found: found[0] if found["setting"] else TIME, line)
 
 
 def masked(line: str) -> str:
     """Remove what differs between two runs. This includes the widths of columns, which depend on it."""
     for name, pattern in _VARYING.items():
         line = re.sub(pattern, f"<{name}>", line)
-    return re.sub(r"(?<=\S) {2,}", "  ", line.rstrip())
+    return re.sub(r"(?<=\S) {2,}", "  ", without_times(line).rstrip())
 
 
 def matches(shown: Sequence[str], printed: Sequence[str]) -> bool:
@@ -30,8 +37,9 @@ def matches(shown: Sequence[str], printed: Sequence[str]) -> bool:
 
 def refreshed(shown: Sequence[str], printed: Sequence[str]) -> list[str]:
     """Return what the page should show. Its omissions stay, and so do its lines that are still right."""
+    shown, printed = [*map(without_times, shown)], [*map(without_times, printed)]
     if matches(shown, printed):
-        return list(shown)
+        return shown
     lines: list[str] = []
     matcher = difflib.SequenceMatcher(None, [*map(masked, shown)], [*map(masked, printed)], autojunk=False)
     for kind, old_start, old_end, new_start, new_end in matcher.get_opcodes():

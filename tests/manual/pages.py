@@ -14,6 +14,7 @@ import yaml
 
 TOP = Path(__file__).parents[2]
 README = TOP / "README.md"
+ALL = (README, *sorted((TOP / "docs").glob("*.md")))
 _TASKS = "quick-start verify add-machines ha publish access backup upgrade os repair remove"
 STORY = tuple(TOP / f"docs/{name}.md" for name in _TASKS.split())
 """Each of these pages continues with the cluster, the files and the variables of the one before it."""
@@ -90,6 +91,13 @@ def _commands(text: str, first: int, indent: str) -> Iterator[Command]:
     for found in re.finditer(r"(?m)^\$ ((?:.*\\\n)*.*)\n((?:(?!\$ ).*\n)*)", text):
         line, output = re.sub(r" *\\\n *", " ", found[1]), tuple(found[2].rstrip().splitlines())
         yield Command(line, output, 0, first + text.count("\n", 0, found.start(2)), indent)
+
+
+def screen_lines(page: str) -> Iterator[str]:
+    """Yield the lines of all blocks that can show output, whether or not a test runs them."""
+    for block in _BLOCK.finditer(page):
+        if block["language"] in ("", "console", "text"):
+            yield from block["text"].splitlines()
 
 
 def with_outputs(page: str, outputs: Mapping[Command, Sequence[str]]) -> str:

@@ -18,7 +18,7 @@ from tests.fakes.datacentre import controllers
 from tests.fakes.datacentre.centre import DataCentre
 from tests.fakes.datacentre.machine import Machine
 from tests.fakes.datacentre.threads import Threads
-from tests.manual import pages
+from tests.manual import outputs, pages
 
 _SECONDS_PER_CHANGE = 0.05
 _ROLE = "node-role.kubernetes.io/"
@@ -68,7 +68,6 @@ class Simulation(DataCentre):
     def __init__(self) -> None:
         super().__init__()
         self.exports: dict[str, str] = {}
-        self.registered: dict[str, float] = {}
         for name, address in pages.MACHINES.items():
             self.machines[name] = _Machine(self, name, address)
 
@@ -79,7 +78,7 @@ class Simulation(DataCentre):
         Path(self.directory).mkdir()
 
     def changed(self, *change: Any) -> None:
-        """Let every change take some time, so that the examples show durations."""
+        """Let every change take some time, because kubeboot omits a duration of zero."""
         if Threads.active:
             self.now = Threads.active.now = Threads.active.now + _SECONDS_PER_CHANGE
         super().changed(*change)
@@ -146,6 +145,5 @@ class Simulation(DataCentre):
         state = "Ready" if controllers.is_ready(node) else "NotReady"
         state += ",SchedulingDisabled" if node["spec"].get("unschedulable") else ""
         roles = ",".join(sorted(each.removeprefix(_ROLE) for each in meta["labels"] if _ROLE in each))
-        seconds = int(self.now - self.registered.setdefault(meta["uid"], self.now - 20))
-        age = f"{seconds}s" if seconds < 120 else f"{seconds // 60}m"
-        return meta["name"], state, roles or "<none>", age, node["status"]["nodeInfo"]["kubeletVersion"]
+        version = node["status"]["nodeInfo"]["kubeletVersion"]
+        return meta["name"], state, roles or "<none>", outputs.TIME, version

@@ -17,8 +17,8 @@ pytestmark = [pytest.mark.sim, pytest.mark.slow]
 ADOPT = pages.TOP / "docs/adopt.md"
 OTHERS = [
     path
-    for path in sorted((pages.TOP / "docs").glob("*.md"))
-    if path not in (*pages.STORY, ADOPT) and pages.parse(path.read_text())
+    for path in pages.ALL
+    if path not in (pages.README, *pages.STORY, ADOPT) and pages.parse(path.read_text())
 ]
 
 

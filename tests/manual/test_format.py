@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -43,8 +45,9 @@ def test_mistakes_in_the_markup_are_refused(old: str, new: str) -> None:
 @pytest.mark.parametrize(
     ("shown", "printed", "expected"),
     [
-        ("done in 2m5s|until 2027-01-02", "done in 0.1s|until 2030-12-31", "done in 2m5s|until 2027-01-02"),
-        ("v1.37.3|3 changed|took 5s", "v1.37.4|4 changed|took 1s", "v1.37.4|4 changed|took 5s"),
+        ("done in 2m5s|until 2027-01-02", "done in 0.1s|until 2030-12-31", "done in <time>|until 2027-01-02"),
+        ("v1.37.3|3 changed|took 5s", "v1.37.4|4 changed|took 1s", "v1.37.4|4 changed|took <time>"),
+        ("valid for 24h", "valid for 48h", "valid for 48h"),
         ("a|…|d", "a|b|c|d", "a|…|d"),
         ("a|…|d", "x|b|c|y", "x|…|y"),
         ("a|b", "a|b|c", "a|b|c"),
@@ -52,6 +55,23 @@ def test_mistakes_in_the_markup_are_refused(old: str, new: str) -> None:
 )
 def test_only_wrong_lines_are_replaced(shown: str, printed: str, expected: str) -> None:
     assert outputs.refreshed(shown.split("|"), printed.split("|")) == expected.split("|")
+
+
+@pytest.mark.parametrize(
+    "line", ["--ttl 24h", "--ttl=90d", "waiting ≤ 4m0s for", "registry.k8s.io", "v1.37.3"]
+)
+def test_settings_and_limits_are_not_replaced(line: str) -> None:
+    assert outputs.without_times(line) == line
+
+
+def test_the_placeholder_matches_what_real_machines_print() -> None:
+    assert outputs.matches(["node-1   Ready   <time>   v1.37.3"], ["node-1   Ready   3m35s   v1.37.3"])
+
+
+@pytest.mark.parametrize("path", pages.ALL, ids=lambda path: path.name)
+def test_no_page_shows_a_simulated_or_copied_duration(path: Path) -> None:
+    for line in pages.screen_lines(path.read_text()):
+        assert line == outputs.without_times(line)
 
 
 @given(st.text("abc…", max_size=6), st.text("abcd", max_size=8))
