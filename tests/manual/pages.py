@@ -27,7 +27,7 @@ _BLOCK = re.compile(
     r"^(?P<notes>(?: *<!-- .* -->\n\s*?)*)^(?P<indent> *)```(?P<language>\w*).*\n(?P<text>(?:.*\n)*?) *```$",
     re.MULTILINE,
 )
-_NOTE = re.compile(r"<!-- (exit|meanwhile:|merge into|save as) (.*) -->")
+_NOTE = re.compile(r"<!-- (exit|meanwhile:|merge into|save as|vagrant/record:) (.*) -->")
 _ANSWERS = {r"type `yes`: ": "yes", r"passphrase[^:\n]*: ": "correct horse battery staple"}
 
 
@@ -77,7 +77,7 @@ def parse(page: str) -> list[Action]:
         if len(notes) != block["notes"].count("<!--"):
             raise ValueError(f"unknown note: {block['notes']}")
         for kind, value in notes:
-            if kind != "exit":
+            if kind not in ("exit", "vagrant/record:"):
                 actions.append(Event(value) if kind == "meanwhile:" else File(value, text, "merge" in kind))
         if block["language"] == "console" and text.startswith("$ "):
             *others, last = _commands(text, page.count("\n", 0, block.start("text")), block["indent"])

@@ -15,11 +15,7 @@ from tests.manual.simulation import Simulation
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 ADOPT = pages.TOP / "docs/adopt.md"
-OTHERS = [
-    path
-    for path in pages.ALL
-    if path not in (pages.README, *pages.STORY, ADOPT) and pages.parse(path.read_text())
-]
+OTHERS = [path for path in pages.ALL if path not in (*pages.STORY, ADOPT) and pages.parse(path.read_text())]
 
 
 def follow(page: str, reader: Simulation, *, has_lab: bool = False) -> str:
@@ -57,10 +53,6 @@ def created() -> Simulation:
     reader = Simulation()
     check(reader, pages.STORY[0])
     return reader
-
-
-def test_the_readme() -> None:
-    check(Simulation(), pages.README)
 
 
 def test_the_adoption() -> None:

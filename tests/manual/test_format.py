@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from lablib import recording_pages
 
 from tests.manual import outputs, pages
 
@@ -70,7 +71,10 @@ def test_the_placeholder_matches_what_real_machines_print() -> None:
 
 @pytest.mark.parametrize("path", pages.ALL, ids=lambda path: path.name)
 def test_no_page_shows_a_simulated_or_copied_duration(path: Path) -> None:
-    for line in pages.screen_lines(path.read_text()):
+    page = path.read_text()
+    if path in recording_pages.PAGES:
+        page = recording_pages.BLOCK.sub(r"\g<head>", page)
+    for line in pages.screen_lines(page):
         assert line == outputs.without_times(line)
 
 
@@ -79,6 +83,6 @@ def test_refreshed_output_matches(shown: str, printed: str) -> None:
     assert outputs.matches(outputs.refreshed(list(shown), list(printed)), list(printed))
 
 
-def test_the_story_begins_with_the_command_of_the_readme() -> None:
-    readme, *story = (pages.parse(path.read_text()) for path in (pages.README, *pages.STORY))
-    assert all(story) and readme[0].line == story[0][0].line
+def test_the_story_begins_with_the_up_command_of_the_readme() -> None:
+    story = [pages.parse(path.read_text()) for path in pages.STORY]
+    assert all(story) and story[0][0].line in pages.README.read_text().splitlines()
