@@ -6,6 +6,7 @@ import json
 import os
 import subprocess
 import sys
+from pathlib import Path
 
 import click
 import pytest
@@ -48,6 +49,20 @@ def test_the_inventory_has_the_usual_groups_and_how_to_reach_each_machine() -> N
     assert variables["ansible_user"] == "vagrant"
     assert variables["ansible_ssh_private_key_file"] == "/home/u/.vagrant.d/insecure_private_key"
     assert variables["ip"] == "192.168.56.21"
+
+
+def test_every_key_of_vagrant_reaches_kubeboot(tmp_path: Path) -> None:
+    """Vagrant 2.4 lists its Ed25519 key first, but most boxes accept only the RSA key."""
+    keys = [tmp_path / name for name in ("vagrant.key.ed25519", "a key.rsa")]
+    config = "Host cp-1\n  HostName 127.0.0.1\n  User vagrant\n"
+    config += "".join(f'  IdentityFile "{key}"\n' for key in keys)
+    variables = machine_inventory.inventory(lab(), config)["_meta"]["hostvars"]["cp-1"]
+    access = ansible.access("cp-1", variables, tmp_path)
+    assert [access.key_file, dict(access.options)["IdentityFile"]] == [str(key) for key in keys]
+
+
+def test_a_machine_that_vagrant_has_not_created_is_not_in_the_inventory() -> None:
+    assert machine_inventory.inventory(lab(workers=2), SSH_CONFIG)["kube_node"] == {"hosts": ["worker-1"]}
 
 
 def test_every_role_of_the_lab_has_a_group_that_kubeboot_knows() -> None:

@@ -8,7 +8,7 @@ import json
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from lablib import machine_docker, machine_labs, machine_state, tools
+from lablib import machine_docker, machine_labs, machine_state, machine_subnets, tools
 from lablib.machine_state import Machine
 
 from kubeboot import errors
@@ -53,10 +53,10 @@ def test_a_lab_that_grows_keeps_its_existing_machines() -> None:
 
 def test_requesting_fewer_machines_removes_none() -> None:
     three = lab(workers=2)
-    assert machine_labs._described(three, 1, 0, 0) == three
-    more = machine_labs._described(three, 3, 1, 0)
+    assert machine_labs.described(three, 1, 0, 0) == three
+    more = machine_labs.described(three, 3, 1, 0)
     assert [m.name for m in more.machines] == ["cp-1", "cp-2", "cp-3", "worker-1", "worker-2"]
-    assert machine_labs._described(three, 1, 1, 1).machines[1].name == "lb-1"
+    assert machine_labs.described(three, 1, 1, 1).machines[1].name == "lb-1"
 
 
 @pytest.mark.parametrize("name", ["", "-a", "a-", "A", "a_b", "a/b", "..", "a" * 33, "lab\n"])
@@ -106,21 +106,27 @@ def test_every_route_except_the_default_marks_its_network_as_taken() -> None:
     assert next(machine_state.free_subnets(found)) == "192.168.58.0/24"
 
 
-def test_the_subnets_of_docker_and_other_labs_are_taken(monkeypatch: pytest.MonkeyPatch) -> None:
-    machine_state.save(lab(subnet="192.168.60.0/24"))
+@pytest.mark.parametrize(
+    ("provider", "first"),
+    [("docker", "192.168.61.0/24"), ("libvirt", "192.168.60.0/24"), ("virtualbox", "192.168.58.0/24")],
+)
+def test_the_subnets_of_routes_other_labs_and_the_provider_are_taken(
+    provider: str, first: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    machine_state.save(lab(subnet="192.168.59.0/24"))
     networks = [
-        {"IPAM": {"Config": [{"Subnet": "172.18.0.0/16"}, {"Subnet": "fd00::/64"}]}},
+        {"IPAM": {"Config": [{"Subnet": "192.168.60.0/24"}, {"Subnet": "fd00::/64"}]}},
         {"IPAM": {"Config": None}},
     ]
     said = {
-        "ip -4 route show table all": ROUTES,
+        "ip -4 route show table all": f"{ROUTES}192.168.58.0/24 dev vboxnet0 proto kernel scope link\n",
         "docker network ls --quiet": "aa\nbb\n",
         "docker network inspect aa bb": json.dumps(networks),
+        "virsh --connect qemu:///system --quiet net-list --all --name": "",
     }
+    monkeypatch.setattr(tools, "find", lambda program: program)
     monkeypatch.setattr(tools, "run", lambda argv: said[" ".join(argv)])
-    taken = machine_docker.taken_subnets()
-    assert {"192.168.60.0/24", "172.18.0.0/16", "10.1.0.0/16"} <= set(taken)
-    assert not any(":" in each for each in taken)
+    assert next(machine_subnets.free(provider)) == first
 
 
 def test_the_next_subnet_is_tried_if_docker_rejects_one(monkeypatch: pytest.MonkeyPatch) -> None:

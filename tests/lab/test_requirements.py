@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import os
+import platform
 from pathlib import Path
 
 import pytest
-from lablib import build, build_go, lock, machine_host, requirements, tools
+from lablib import build, build_go, lock, machine_host, machine_libvirt, requirements, tools
 
 from kubeboot import errors
 
@@ -46,6 +47,45 @@ def test_all_missing_packages_are_reported_at_once(computer: Path) -> None:
         *told
     }
     assert len(told) == len({*told})
+
+
+def missing_for_vms(provider: str, distribution: str, monkeypatch: pytest.MonkeyPatch) -> str:
+    monkeypatch.setattr(platform, "freedesktop_os_release", lambda: {"ID": distribution})
+    monkeypatch.setattr(platform, "machine", lambda: "x86_64")
+    monkeypatch.setattr(requirements, "_HASHICORPS_VAGRANT", Path("/nonexistent"))
+    with pytest.raises(errors.KubebootError) as caught:
+        requirements.ensure(provider, builds=True, builds_box=provider == "libvirt")
+    return caught.value.hint or ""
+
+
+def test_one_command_installs_what_libvirt_lacks_on_debian(
+    computer: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    [command] = missing_for_vms("libvirt", "debian", monkeypatch).splitlines()
+    expected = "vagrant vagrant-libvirt libvirt-clients dnsmasq-base qemu-system-x86 qemu-utils fdisk gcc"
+    assert command.startswith("sudo apt-get install ") and {*expected.split()} <= {*command.split()}
+
+
+def test_ubuntu_is_not_told_to_install_a_package_that_it_lacks(
+    computer: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    command, vagrant, plugin = missing_for_vms("libvirt", "ubuntu", monkeypatch).splitlines()
+    assert "vagrant" not in command and "mmdebstrap" in command
+    assert "hashicorp.com" in vagrant and "vagrant plugin install vagrant-libvirt" in plugin
+
+
+def test_a_missing_virtualbox_is_named_with_the_packages(
+    computer: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    command, virtualbox = missing_for_vms("virtualbox", "debian", monkeypatch).splitlines()
+    assert "vagrant" in command.split() and "virtualbox.org" in virtualbox
+
+
+def test_a_libvirt_permission_error_suggests_the_libvirt_group(computer: Path) -> None:
+    program(computer, "virsh", "echo 'error: authentication unavailable: no polkit agent' >&2; exit 1")
+    with pytest.raises(errors.KubebootError) as caught:
+        machine_libvirt.ensure_daemon()
+    assert caught.value.hint.startswith("sudo usermod -aG libvirt $USER")
 
 
 def test_the_docker_client_without_a_daemon_is_not_enough(computer: Path) -> None:

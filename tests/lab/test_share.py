@@ -31,10 +31,10 @@ def test_the_image_scripts_parse_and_the_dockerfile_copies_every_file() -> None:
     }
 
 
-def test_the_vagrantfile_and_the_image_use_the_same_share_path() -> None:
-    vagrantfile = (TOP / "vagrant" / "Vagrantfile").read_text()
+def test_the_provisioner_and_the_image_use_the_same_share_path() -> None:
+    provisioner = (TOP / "vagrant/vm/provisioner.rb").read_text()
     prepare = (machine_image.FILES / "prepare").read_text()
-    assert f'SHARE = "{machine_state.SHARE}"' in vagrantfile
+    assert f'SHARE = "{machine_state.SHARE}"' in provisioner
     assert f"share={machine_state.SHARE}\n" in prepare
     assert "bundle: $share/bundle.tar" in prepare
 
@@ -124,7 +124,9 @@ def test_the_vagrantfile_is_valid_ruby() -> None:
     assert done.returncode == 0, done.stderr.decode()
 
 
-@pytest.mark.parametrize("script", ["vagrant/demo", "inventories/lab"])
+@pytest.mark.parametrize(
+    "script", ["vagrant/demo", "inventories/lab", "inventories/vagrant", "vagrant/vm/provision"]
+)
 def test_shell_scripts_are_executable_and_parse(script: str) -> None:
     path = TOP / script
     assert os.access(path, os.X_OK)

@@ -7,7 +7,7 @@ import re
 from pathlib import Path
 
 import pytest
-from lablib import machine_host, machine_labs, machine_state
+from lablib import machine_host, machine_labs, machine_requests, machine_state
 
 from kubeboot import errors
 from tests.lab.support import lab
@@ -38,8 +38,8 @@ def test_another_checkouts_lab_is_left_alone(tmp_path: Path) -> None:
     machine_state.save(lab("mine"))
     machine_state.save(lab("theirs", checkout=str(tmp_path)))
     machine_state.save(lab("orphan", checkout=str(tmp_path / "gone")))
-    assert machine_labs._load_own("mine") == lab("mine")
-    assert machine_labs._load_own("orphan") is not None
+    assert machine_requests.load_own("mine") == lab("mine")
+    assert machine_requests.load_own("orphan") is not None
     for refused in (
         lambda: machine_labs.down("theirs"),
         lambda: machine_labs.up("theirs", 1, 0, "docker", None),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import json
 import os
+import shutil
 import subprocess
 from collections.abc import Mapping
 from pathlib import Path
@@ -41,10 +42,11 @@ def judged(tmp_path_factory: pytest.TempPathFactory) -> Mapping[str, tuple[int, 
     for program in ("VBoxManage", "docker"):
         (home / "bin" / program).write_text(script)
         (home / "bin" / program).chmod(0o755)
-    cases = {"without a lab": asked("docker", VAGRANTFILE.parent)}
+    cases = {"without a lab": asked("virtualbox", copied(home / "no-lab"))}
     for provider in PROVIDERS:
-        cases[provider] = asked(provider, VAGRANTFILE.parent, KUBEBOOT_LAB_FILE=str(lab(home, provider)))
-        cases[f"{provider}-misspelt"] = asked(provider, misspelt(home, provider))
+        described = str(lab(home, provider))
+        cases[provider] = asked(provider, VAGRANTFILE.parent, KUBEBOOT_LAB_FILE=described)
+        cases[f"{provider}-misspelt"] = asked(provider, misspelt(home, provider), KUBEBOOT_LAB_FILE=described)
     environment = {
         **os.environ,
         "PATH": f"{home / 'bin'}:{os.environ['PATH']}",
@@ -66,11 +68,18 @@ def asked(provider: str, directory: Path, **more: str) -> dict[str, str]:
 def lab(home: Path, provider: str) -> Path:
     """Write the description of a lab with five machines, and return its path."""
     machines = machine_state.layout("192.168.57.0/24", 3, 2)
-    made = Lab("many", provider, "/checkout", "192.168.57.0/24", machines)
+    made = Lab("many", provider, "/checkout", "192.168.57.0/24", machines, box="some/box", emulated=True)
     folder = home / provider
     (folder / "share").mkdir(parents=True)
     (folder / "lab.json").write_text(json.dumps(dataclasses.asdict(made)))
     return folder / "lab.json"
+
+
+def copied(folder: Path) -> Path:
+    """Return a directory with the Vagrantfile, but without the machines that the checkout may have."""
+    shutil.copytree(VAGRANTFILE.with_name("vm"), folder / "vm")
+    shutil.copy(VAGRANTFILE, folder)
+    return folder
 
 
 def misspelt(home: Path, provider: str) -> Path:
@@ -78,14 +87,17 @@ def misspelt(home: Path, provider: str) -> Path:
     good, bad = MISSPELT[provider]
     text = VAGRANTFILE.read_text()
     assert good in text
-    folder = home / f"{provider}-misspelt"
-    folder.mkdir()
+    folder = copied(home / f"{provider}-misspelt")
     (folder / "Vagrantfile").write_text(text.replace(good, bad))
     return folder
 
 
 def usable(provider: str, judgement: tuple[int, str]) -> tuple[int, str]:
-    for reason in ("could not be found, but was requested", "isn't usable on this system"):
+    for reason in (
+        "could not be found, but was requested",
+        "isn't usable on this system",
+        "Error while connecting to Libvirt",
+    ):
         if reason in judgement[1]:
             pytest.skip(f"{provider}: {reason}")
     return judgement
@@ -98,7 +110,7 @@ def test_vagrant_accepts_a_labs_description(provider: str, judged: Mapping[str, 
 
 
 def test_vagrant_accepts_the_vagrantfile_without_a_lab(judged: Mapping[str, tuple[int, str]]) -> None:
-    status, words = usable("docker", judged["without a lab"])
+    status, words = usable("virtualbox", judged["without a lab"])
     assert status == 0, words
 
 

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 from lablib import (
     debian_mirror,
+    machine_box,
     machine_host,
-    machine_image,
     machine_labs,
     machine_state,
     machine_vm,
@@ -114,7 +114,7 @@ def test_a_qemu_that_was_killed_during_startup_is_not_reported_as_running(lab: L
 
 def test_kvm_is_not_used_without_access_to_dev_kvm(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(machine_vm.os, "access", lambda path, mode: False)
-    assert machine_vm.accelerator(Image(Path("/image"))) == "tcg"
+    assert machine_vm.accelerator(Path("/vmlinuz")) == "tcg"
 
 
 @pytest.mark.parametrize(
@@ -128,7 +128,7 @@ def test_kvm_is_used_only_if_a_kernel_boots_with_it(
     qemu.chmod(0o755)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     monkeypatch.setattr(machine_vm.os, "access", lambda path, mode: True)
-    assert machine_vm.accelerator(Image(Path("/image"))) == kind
+    assert machine_vm.accelerator(Path("/vmlinuz")) == kind
 
 
 def test_a_qemu_lab_is_limited_to_one_machine(lab: Lab) -> None:
@@ -136,14 +136,14 @@ def test_a_qemu_lab_is_limited_to_one_machine(lab: Lab) -> None:
         machine_labs.up("other", 1, 1, "qemu", None)
 
 
-def test_every_script_that_builds_the_disk_is_part_of_its_cache_key() -> None:
-    on_the_host = set(machine_vm_image.FILES.iterdir()) - set(machine_vm_image.SCRIPTS)
-    assert {path.name for path in on_the_host} == {"emulating", "forward"}
-    text = (machine_vm_image.FILES / "disk").read_text()
-    subprocess.run(["sh", "-n"], input=text.encode(), check=True)
-    used = set(re.findall(r"(?:^|\s)/lab/([\w.]+)", text)) - {"key.pub"}
-    assert used | {"disk"} == {path.name for path in machine_vm_image.SCRIPTS}
-    assert (machine_image.FILES / "box").stat().st_mode & 0o100
+@pytest.mark.parametrize("files", [machine_vm_image.SCRIPTS, machine_box.SCRIPTS], ids=["disk", "box"])
+def test_every_file_that_builds_an_image_is_part_of_its_cache_key(files: tuple[Path, ...]) -> None:
+    scripts = [path for path in files if not path.suffix]
+    for script in scripts:
+        subprocess.run(["sh", "-n", script], check=True)
+        assert os.access(script, os.X_OK)
+    used = {name for path in scripts for name in re.findall(r"(?:^|\s)/lab/([\w.]+)", path.read_text())}
+    assert used - {"key.pub"} == {path.name for path in files[1:]}
 
 
 @pytest.mark.parametrize(

@@ -32,6 +32,7 @@ PACKAGES = {
     "iptables-nft": "iptables",
     "busybox": "busybox",
     "shellcheck": "shellcheck",
+    "virsh": "libvirt-clients",
 }
 """The Debian package of each program that tests run."""
 _STOP_DOCKER = "from lablib import machine_host; machine_host.stop_docker()"

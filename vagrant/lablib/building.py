@@ -1,11 +1,11 @@
-"""The `vagrant/lab build` command."""
+"""The lab commands that build the bundle and the box."""
 
 from __future__ import annotations
 
 import click
 
 from lablib import build as making
-from lablib import lock, requirements
+from lablib import lock, machine_box, requirements
 
 
 @click.command()
@@ -30,4 +30,14 @@ def build(prune: bool, since: str | None, addons: bool, arch: str | None) -> Non
     click.echo(f"{path}\nsha256:{making.bundle_sum(path)}")
 
 
-COMMANDS = (build,)
+@click.command()
+def box() -> None:
+    """Build a Vagrant box for libvirt from Debian's packages, and print its path.
+
+    `vagrant up` and `lab up` also do this automatically.
+    """
+    requirements.install("libvirt", builds=False, builds_box=True)
+    click.echo(machine_box.ensure().file)
+
+
+COMMANDS = (box, build)

@@ -14,23 +14,17 @@ LABEL = "io.kubeboot.lab"
 _FREEZER = Path("/sys/fs/cgroup/freezer/docker")
 
 
-def taken_subnets() -> list[str]:
-    """Return every IPv4 network that the host has a route to, or that Docker or another lab uses."""
-    labs = [lab.subnet for name in machine_state.names() if (lab := machine_state.load(name))]
-    routes = tools.run(["ip", "-4", "route", "show", "table", "all"])
-    return [*labs, *machine_state.routed(routes), *_docker_subnets()]
-
-
-def _docker_subnets() -> list[str]:
+def subnets() -> list[str]:
+    """Return the IPv4 subnets of all of Docker's networks."""
     ids = tools.run(["docker", "network", "ls", "--quiet"]).split()
     found = json.loads(tools.run(["docker", "network", "inspect", *ids])) if ids else []
     configs = [config for network in found for config in network["IPAM"]["Config"] or []]
     return [config["Subnet"] for config in configs if ":" not in config["Subnet"]]
 
 
-def create_network(name: str, lab: str, subnets: Iterable[str], *, ipv6: bool = False) -> str:
+def create_network(name: str, lab: str, candidates: Iterable[str], *, ipv6: bool = False) -> str:
     """Create the lab's network in the first subnet that Docker accepts, and return that subnet."""
-    for subnet in subnets:
+    for subnet in candidates:
         try:
             argv = ["--driver", "bridge", "--label", f"{LABEL}={lab}", "--subnet", subnet]
             argv += ["--ipv6", "--subnet", machine_state.ipv6_subnet(subnet)] if ipv6 else []

@@ -82,7 +82,7 @@ _PYTHON = "python"
 
 def ensure(suite: str) -> str:
     """Return the name of the machine image in the local Docker, building the image if it is missing."""
-    base = f"kubeboot-lab/debian:{_base_key(suite, '')}"
+    base = f"kubeboot-lab/debian:{base_key(suite, '')}"
     name = f"kubeboot-lab/machine:{cache.key_of(base, *sorted(FILES.iterdir()))}"
     if machine_host.succeeds(["docker", "image", "inspect", name]):
         return name
@@ -99,7 +99,7 @@ def base_root(suite: str, arch: str = "") -> Path:
 
     `arch` is the Debian name of the architecture, if it differs from the host's.
     """
-    made = cache.cached("machine", _base_key(suite, arch), lambda into: _bootstrap(suite, arch, into))
+    made = cache.cached("machine", base_key(suite, arch), lambda into: _bootstrap(suite, arch, into))
     return made / "root.tar"
 
 
@@ -142,5 +142,6 @@ def install_debian(suite: str, variant: Variant, target: Path, arch: str = "") -
         ) from None
 
 
-def _base_key(suite: str, arch: str) -> str:
+def base_key(suite: str, arch: str) -> str:
+    """Return the cache key of a base system."""
     return cache.key_of(suite, arch, dataclasses.astuple(SUITES[suite]), PACKAGES, LEFT_OUT)

@@ -55,7 +55,7 @@ def collect(lab: Lab, directory: Path) -> Path:
     """
     directory.mkdir(parents=True, exist_ok=True)
     with futures.ThreadPoolExecutor() as pool:
-        asked = {m.name: pool.submit(_collect_one, lab, m.name, directory / m.name) for m in lab.machines}
+        asked = {m.name: pool.submit(_collect_one, lab, m.name, directory / m.name) for m in lab.booted}
     for name, future in asked.items():
         if error := future.exception():
             say(f"{name}: {error}")

@@ -1,4 +1,4 @@
-"""The read-only share of a lab's machines: kubeboot, its locked dependencies and the bundle.
+"""The read-only share of a lab's containers: kubeboot, its locked dependencies and the bundle.
 
 Each lab has one directory, which is mounted into its machines. `refresh` updates it in place, so the next
 `kubeboot` command on a running machine uses the checkout's latest code. Each version of the code has its own
@@ -111,7 +111,7 @@ def _sources(checkout: Path) -> list[object]:
 def _compile(tree: Path, python: Python) -> None:
     """Byte-compile with the machines' Python. The share is read-only, so they would recompile every time.
 
-    A container is started only if this Python has another version. Machines without an image are VMs.
+    A container is started only if this Python has another version.
     """
     compile_all = ("-m", "compileall", "-q", "-j", "0")
     if python.version == sysconfig.get_python_version():
@@ -119,8 +119,6 @@ def _compile(tree: Path, python: Python) -> None:
     elif python.image:
         inside = ["--entrypoint", "python3", python.image, *compile_all, "/tree"]
         tools.run(["docker", "run", "--rm", "--network", "none", "--volume", f"{tree}:/tree", *inside])
-    elif same := shutil.which(f"python{python.version}"):
-        tools.run([same, *compile_all, str(tree)])
 
 
 def _write_script(path: Path, code: str, packages_by_python: Mapping[str, str]) -> None:

@@ -26,7 +26,11 @@ POOL = (Network("192.168.56.0/21"), Network("10.156.0.0/18"))
 SHARE = "/var/lib/kubeboot-lab"
 """The path at which the share is mounted on the machines."""
 BUNDLE = "bundle.tar"
-SUBNETS, DOCKER, DOCKER_USE = "@subnets", "@docker", "@docker-use"
+PLAIN = "vagrant"
+"""The name of the lab that a plain `vagrant up` creates."""
+VAGRANT_VMS = ("libvirt", "virtualbox")
+"""The providers whose machines boot a Vagrant box."""
+SUBNETS, DOCKER, DOCKER_USE, LIBVIRT = "@subnets", "@docker", "@docker-use", "@libvirt"
 """The names of the locks that do not belong to a lab. They are not valid lab names."""
 _NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?")
 
@@ -61,10 +65,16 @@ class Lab:
     """The Debian name of the machines' architecture, if it differs from the host's."""
     internet: bool = False
     """Whether the machines may reach addresses outside the lab."""
+    box: str = ""
+    """The name of the Vagrant box. Only the lab's own box also has a URL and a version."""
+    box_url: str = ""
+    box_version: str = ""
+    emulated: bool = False
+    """Whether libvirt runs the machines without KVM."""
 
     @property
     def prefix(self) -> str:
-        """The name prefix of all of the lab's Docker objects."""
+        """The name prefix of the lab's containers, VMs and networks."""
         return f"kubeboot-{self.name}"
 
     @property
@@ -72,9 +82,20 @@ class Lab:
         return directory(self.name)
 
     @property
+    def vagrant_directory(self) -> Path:
+        """The directory in which Vagrant runs, and keeps its data about the machines."""
+        return Path(self.checkout, "vagrant") if self.name == PLAIN else self.directory
+
+    @property
     def ssh_config(self) -> Path:
         """The path of the SSH configuration for the machines. The file exists once they have booted."""
         return self.directory / "ssh-config"
+
+    @property
+    def booted(self) -> tuple[Machine, ...]:
+        """The machines with an SSH configuration. A plain `vagrant up NAME` creates only some."""
+        lines = self.ssh_config.read_text().splitlines() if self.ssh_config.exists() else ()
+        return tuple(machine for machine in self.machines if f"Host {machine.name}" in lines)
 
     def machine(self, name: str) -> Machine | None:
         """Return the machine with this name, or None."""
@@ -179,7 +200,8 @@ def require(name: str) -> Lab:
     """Return the lab with this name, or raise an error if it does not exist."""
     lab = load(check_name(name))
     if lab is None:
-        raise errors.UsageProblem(f"there is no lab `{name}`", hint="create it with `vagrant/lab up`")
+        command = "`vagrant up` in the directory vagrant" if name == PLAIN else "`vagrant/lab up`"
+        raise errors.UsageProblem(f"there is no lab `{name}`", hint=f"create it with {command}")
     return lab
 
 

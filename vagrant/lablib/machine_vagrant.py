@@ -14,7 +14,7 @@ from kubeboot import errors
 from kubeboot.host.ssh.host import SshHost
 from kubeboot.host.ssh.login import Deadlines
 from lablib import tools
-from lablib.machine_state import Lab
+from lablib.machine_state import PLAIN, Lab
 from lablib.progress import say
 
 CHECKOUT = Path(__file__).resolve().parent.parent.parent
@@ -23,6 +23,7 @@ PATIENT = Deadlines(connect=60, banner=120, auth=120, idle=120, answer=120)
 _READY = re.compile(r"(\S+): Machine booted and ready")
 _VANISHED = "Error: No such object"
 """Vagrant lists the host's containers, then inspects each, and fails if one has been removed in between."""
+_ERASE_LINE = "\x1b[K"
 _TRIES = 5
 _HOME = "vagrant-home"
 _SSH_ENTRY = """\
@@ -44,13 +45,18 @@ def connect(lab: Lab, machine: str) -> SshHost:
     if not lab.ssh_config.exists():
         hint = f"vagrant/lab up --name {lab.name}"
         raise errors.Unreachable(f"the lab `{lab.name}` has never been started", hint=hint)
-    patience = PATIENT if lab.provider == "qemu" else None
+    patience = PATIENT if lab.provider == "qemu" or lab.emulated else None
     return SshHost.from_ssh_config(lab.ssh_config, machine, deadlines=patience)
 
 
 def vagrant(lab: Lab, *argv: str) -> str:
     """Run Vagrant and return its output."""
     return tools.run(["vagrant", *argv], env=_environment(lab))
+
+
+def running(lab: Lab) -> list[str]:
+    """Return the names of the lab's running VMs."""
+    return re.findall(r"(?m)^\d+,(\S+),state,running$", vagrant(lab, "status", "--machine-readable"))
 
 
 def up(lab: Lab) -> None:
@@ -77,7 +83,8 @@ def _up(lab: Lab) -> tuple[int, list[str]]:
     )
     lines = []
     with child, (lab.directory / "vagrant.log").open("a") as log:
-        for line in child.stdout or ():
+        for written in child.stdout or ():
+            line = written.rpartition(_ERASE_LINE)[2]  # drops thousands of progress reports
             lines.append(line.rstrip())
             log.write(line)
             if ready := _READY.search(line):
@@ -104,9 +111,9 @@ def ssh_entry(name: str, address: str, port: int, key: Path) -> str:
 
 
 def note_ssh_config(lab: Lab) -> None:
-    """Save the machines' SSH configuration. Vagrant takes seconds, so it is asked only if necessary."""
+    """Save the containers' SSH configuration. Vagrant takes seconds, so it is asked only if necessary."""
     key = lab.directory / _HOME / "insecure_private_key"
-    if lab.provider == "docker" and key.exists():
+    if key.exists():
         text = "".join(ssh_entry(machine.name, machine.address, 22, key) + "\n" for machine in lab.machines)
     else:
         text = vagrant(lab, "ssh-config")
@@ -117,10 +124,12 @@ def note_ssh_config(lab: Lab) -> None:
 
 def _environment(lab: Lab) -> Mapping[str, str]:
     found = {
-        "VAGRANT_CWD": str(lab.directory),
+        "VAGRANT_CWD": str(lab.vagrant_directory),
         "VAGRANT_DEFAULT_PROVIDER": lab.provider,
         "VAGRANT_CHECKPOINT_DISABLE": "1",
     }
+    if lab.name == PLAIN:  # With the lab's file, the Vagrantfile does not call the lab in turn.
+        return {**found, "KUBEBOOT_LAB_FILE": str(lab.directory / "lab.json")}
     if lab.provider != "docker":
         return found
     # a separate VAGRANT_HOME keeps the lab's files out of the user's, which has other providers' boxes

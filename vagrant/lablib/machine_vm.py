@@ -2,8 +2,8 @@
 
 QEMU runs it, with KVM if KVM can boot a guest, and otherwise with emulation (TCG), which is ten times slower.
 
-Vagrant is not used: vagrant-libvirt would add a daemon, a network and a box to the same QEMU, and Debian's
-cloud kernel, which boots without an initial RAM disk, can read only an NVMe disk.
+Unlike the libvirt provider, this one needs no daemon, and can emulate arm64. Debian's cloud kernel boots
+without an initial RAM disk, and can then read only an NVMe disk.
 
 Neither root nor a bridge is needed, because both NICs use QEMU's user networking. As on a Vagrant VM, the
 first has the default route and the second is the cluster's network. Both are restricted, so QEMU passes on
@@ -26,7 +26,7 @@ from pathlib import Path
 from kubeboot import errors
 from lablib import machine_egress, machine_host, machine_vagrant, machine_vm_image, tools
 from lablib.machine_state import Lab, Machine
-from lablib.machine_vm_arch import ARCHITECTURES
+from lablib.machine_vm_arch import ARCHITECTURES, KERNEL_OPTIONS
 from lablib.machine_vm_image import Image
 from lablib.progress import say
 
@@ -37,8 +37,7 @@ ANSWERS = 600.0
 _PID, _MONITOR, _DISK, _SHARE = "qemu.pid", "monitor", "disk.qcow2", "share.raw"
 _TO_HOST, _HOST_PORT = "10.0.2.100:6443", "host-port"
 """The endpoint through which the machine can reach one port of the host, and the file that names the port."""
-_KERNEL = "root=/dev/nvme0n1 rw net.ifnames=0 norandmaps"
-"""With randomized addresses QEMU would translate a program again each time it starts."""
+_KERNEL = f"root=/dev/nvme0n1 rw {KERNEL_OPTIONS}"
 _KVM = ("-accel", "kvm", "-cpu", "host")
 _TCG = ("-accel", "tcg,thread=multi,tb-size=2048")
 """When its cache of translated code is full, QEMU drops all of it. A cluster filled 512 MiB every minute."""
@@ -51,7 +50,7 @@ def boot(lab: Lab) -> None:
         machine_egress.refuse(lab.name, machine_egress.qemu_ways_out(argv))
         return
     started, image, [machine] = time.monotonic(), machine_vm_image.ensure(lab.arch), lab.machines
-    kind = "tcg" if lab.arch else accelerator(image)
+    kind = "tcg" if lab.arch else accelerator(image.kernel)
     _make_disks(lab, image)
     argv = command(lab, machine, image, kind)
     machine_egress.refuse(lab.name, machine_egress.qemu_ways_out(argv))
@@ -98,12 +97,12 @@ def _process(lab: Lab) -> tuple[int, str]:
     return 0, ""
 
 
-def accelerator(image: Image) -> str:
+def accelerator(kernel: Path) -> str:
     """Return "kvm" if a test kernel boots under KVM as far as mounting its root file system, else "tcg"."""
     if not os.access("/dev/kvm", os.R_OK | os.W_OK):
         return "tcg"
     argv = [ARCHITECTURES[""].qemu, *_KVM, "-m", "512", "-display", "none", "-no-reboot", "-serial", "stdio"]
-    argv += ["-nodefaults", "-kernel", str(image.kernel), "-append", "console=ttyS0 panic=-1"]
+    argv += ["-nodefaults", "-kernel", str(kernel), "-append", "console=ttyS0 panic=-1"]
     try:
         done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=20, check=False)
     except subprocess.TimeoutExpired:

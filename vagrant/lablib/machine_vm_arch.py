@@ -7,6 +7,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 _EMULATING = Path(__file__).parent.parent / "vm" / "emulating"
+KERNEL_OPTIONS = "net.ifnames=0 norandmaps"
+"""With randomized addresses QEMU would translate a program again each time it starts."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -25,7 +27,8 @@ class Architecture:
 
 ARCHITECTURES: Mapping[str, Architecture] = {
     # Vector and AES instructions are slower to emulate than the plain code that programs use without them.
-    "": Architecture("x86_64", "q35", "qemu64,+rdrand,+popcnt", "console=ttyS0 mitigations=off"),
+    # Linux distrusts the TSC of two such CPUs. With the HPET, reading the clock takes much of their time.
+    "": Architecture("x86_64", "q35", "qemu64,+rdrand,+popcnt", "console=ttyS0 mitigations=off tsc=reliable"),
     # The CPU of Graviton2 and Ampere Altra. It has no pointer authentication, which is slow to emulate.
     # So are the mitigations for speculative execution, which an emulated CPU does not need.
     "arm64": Architecture(

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import os
 import shutil
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from kubeboot import errors
@@ -13,12 +15,9 @@ from lablib.machine_host import as_root
 from lablib.progress import say
 
 FILES = Path(__file__).parent.parent / "vm"
-SCRIPTS = (
-    FILES / "disk",
-    FILES / "share_cpu.py",
-    machine_image.FILES / "box",
-    machine_image.FILES / "prepare",
-)
+COMMON_SCRIPTS = (FILES / "system", FILES / "share_cpu.py", machine_image.FILES / "box")
+"""These also make the Vagrant box."""
+SCRIPTS = (FILES / "disk", machine_image.FILES / "prepare", *COMMON_SCRIPTS)
 MKFS = "/sbin/mkfs.ext4"
 """Installed on every Debian system, but not on every user's PATH."""
 SUITE = "trixie"
@@ -57,34 +56,27 @@ def ensure(arch: str = "") -> Image:
 def _make(base: Path, arch: str, into: Path) -> None:
     say("building the virtual machine's disk image")
     tools.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "lab", "-f", str(into / "key")])
-    root = into / "root"
-    try:
-        _dress(base, arch, root, into / "key.pub")
+    with customized(base, arch, into, (*SCRIPTS, into / "key.pub")) as root:
         shutil.copyfile(next((root / "boot").glob("vmlinuz-*")), into / "vmlinuz")
         tools.run(as_root(MKFS, "-q", "-L", "root", "-d", str(root), str(into / "disk.raw"), SIZE))
         if os.geteuid() != 0:
             tools.run(as_root("chown", str(os.geteuid()), str(into / "disk.raw")))
-    finally:
-        tools.run(as_root("rm", "-rf", "--one-file-system", str(root)))
 
 
-def _dress(base: Path, arch: str, root: Path, key: Path) -> None:
+@contextlib.contextmanager
+def customized(base: Path, arch: str, into: Path, files: Sequence[Path], *arguments: str) -> Iterator[Path]:
+    """Unpack a base system, run the first of the files in it, and yield its temporary root directory."""
+    root = into / "root"
     inside = root / "lab"
     root.mkdir()
-    unpack = (
-        "tar",
-        "--extract",
-        "--numeric-owner",
-        "--xattrs",
-        "--directory",
-        str(root),
-        "--file",
-        str(base),
-    )
-    tools.run(as_root(*unpack))
-    tools.run(as_root("mkdir", str(inside)))
-    tools.run(as_root("cp", *map(str, (*SCRIPTS, key)), str(inside)))
-    tools.run(as_root("cp", "/etc/resolv.conf", f"{root}/etc/resolv.conf"))
-    chroot = (*machine_vm_arch.emulating(arch), "chroot", str(root), "/lab/disk")
-    tools.run(as_root(*chroot), env={"DEBIAN_FRONTEND": "noninteractive"})
-    tools.run(as_root("rm", "-rf", str(inside)))
+    try:
+        tools.run(as_root("tar", "--extract", "--numeric-owner", "--xattrs", f"-C{root}", f"--file={base}"))
+        tools.run(as_root("mkdir", str(inside)))
+        tools.run(as_root("cp", *map(str, files), str(inside)))
+        tools.run(as_root("cp", "/etc/resolv.conf", f"{root}/etc/resolv.conf"))
+        script = ("env", "DEBIAN_FRONTEND=noninteractive", f"/lab/{files[0].name}", *arguments)
+        tools.run(as_root(*machine_vm_arch.emulating(arch), "chroot", str(root), *script))
+        tools.run(as_root("rm", "-rf", str(inside)))
+        yield root
+    finally:
+        tools.run(as_root("rm", "-rf", "--one-file-system", str(root)))

@@ -13,11 +13,14 @@ from kubeboot import errors
 from lablib import (
     build,
     lock,
+    machine_box,
     machine_docker,
     machine_host,
     machine_image,
     machine_labs,
+    machine_libvirt,
     machine_logs,
+    machine_requests,
     machine_state,
     machine_vagrant,
     machine_vm,
@@ -50,7 +53,9 @@ _ADDONS = click.option("--addons", is_flag=True, help="Use the bundle that inclu
     show_default=True,
     help="Number of dedicated etcd machines.",
 )
-@click.option("--provider", type=click.Choice(_PROVIDERS), default="docker", show_default=True)
+@click.option(
+    "--provider", type=click.Choice(_PROVIDERS), help="[default: docker, or that of an existing lab]"
+)
 @click.option(
     "--build/--no-build", "with_bundle", default=True, help="Build the bundle first if it is missing."
 )
@@ -78,7 +83,7 @@ def up(
     workers: int,
     lb: int,
     etcd: int,
-    provider: str,
+    provider: str | None,
     with_bundle: bool,
     ipv6: bool,
     suites: tuple[str, ...],
@@ -89,9 +94,15 @@ def up(
 ) -> None:
     """Start machines. Running ones are kept and get the latest kubeboot."""
     known = machine_state.load(machine_state.check_name(name))
-    provider = known.provider if known else provider
+    provider = provider or (known.provider if known else "docker")
     arch = known.arch if known else arch or ""
-    requirements.ensure(provider, builds=with_bundle, since=since or "", addons=addons)
+    machine_requests.check(
+        name, provider, (control_planes, workers), ipv6=ipv6, suites=suites, arch=arch, internet=internet
+    )
+    builds_box = machine_box.is_wanted(provider, known)
+    requirements.ensure(
+        provider, builds=with_bundle, since=since or "", addons=addons, arch=arch, builds_box=builds_box
+    )
     bundle = _built_beside(provider, suites, arch, since or "", addons=addons) if with_bundle else None
     machine_labs.up(
         name,
@@ -112,7 +123,7 @@ def up(
 @click.option("--provider", type=click.Choice(_PROVIDERS), default="docker", show_default=True)
 def prepare(provider: str) -> None:
     """Install the host requirements. `build` and `up` also do this automatically."""
-    requirements.install(provider, builds=True)
+    requirements.install(provider, builds=True, builds_box=machine_box.is_wanted(provider, None))
 
 
 @click.command()
@@ -121,8 +132,11 @@ def prepare(provider: str) -> None:
 def sync(name: str, addons: bool) -> None:
     """Update kubeboot and the bundle on running machines from this checkout."""
     lab = machine_state.require(name)
-    is_virtual = lab.provider == "qemu"
-    bundle = machine_vm_share.built_bundle(lab.arch, addons=addons) if is_virtual else _built(addons=addons)
+    if lab.provider == "docker":
+        bundle = _built(addons=addons)
+    else:
+        has_bundle = addons or (lab.directory / "share" / machine_state.BUNDLE).exists()
+        bundle = machine_vm_share.built_bundle(lab.arch, addons=addons) if has_bundle else None
     machine_labs.sync(name, bundle)
 
 
@@ -157,7 +171,7 @@ def ssh(lab_name: str, machine: str, command: tuple[str, ...]) -> None:
 def kubeconfig(name: str) -> None:
     """Print the admin kubeconfig from the first control plane that has one."""
     lab = machine_state.require(name)
-    for machine in lab.machines:
+    for machine in lab.booted:
         if machine.role == "control_plane":
             host = machine_vagrant.connect(lab, machine.name)
             found = host.read("/etc/kubernetes/admin.conf")
@@ -185,13 +199,16 @@ def logs(name: str, directory: Path | None) -> None:
 @click.option(
     "--docker", is_flag=True, help="Also stop the Docker daemon if a lab started it and it is unused."
 )
-def down(name: str, everything: bool, docker: bool) -> None:
+@click.option("--libvirt", is_flag=True, help="Do the same for libvirt's daemons.")
+def down(name: str, everything: bool, docker: bool, libvirt: bool) -> None:
     """Remove a lab with its machines, disks, network and state."""
     for each in machine_labs.all_names() if everything else [name]:
         if not machine_labs.down(each, anybodys=everything):
             say(f"there is no lab `{each}`")
     if docker:
         machine_host.stop_docker()
+    if libvirt:
+        machine_libvirt.stop_daemon()
 
 
 @click.command(name="list")
@@ -216,13 +233,12 @@ def _running(lab: Lab, docker: bool) -> int | str:
 
 def _built_beside(provider: str, suites: tuple[str, ...], arch: str, since: str, *, addons: bool) -> Path:
     """Build the bundle and return its path. Prepare the machine images for containers in parallel."""
-    if provider == "qemu":
+    if provider != "docker":
         return machine_vm_share.built_bundle(arch, since=since, addons=addons)
     with concurrent.futures.ThreadPoolExecutor(max_workers=1) as beside:
-        fetched = beside.submit(machine_labs.fetch, suites) if provider == "docker" else None
+        fetched = beside.submit(machine_labs.fetch, suites)
         bundle = build.build(since=since, addons=addons)
-        if fetched:
-            fetched.result()
+        fetched.result()
         return bundle
 
 
@@ -232,8 +248,9 @@ def _built(*, addons: bool) -> Path | None:
 
 
 def _with(lab: Lab, machine: str) -> Lab:
-    if lab.machine(machine) is None:
-        known = ", ".join(m.name for m in lab.machines)
+    machines = [each.name for each in lab.booted or lab.machines]
+    if machine not in machines:
+        known = ", ".join(machines)
         raise errors.UsageProblem(
             f"the lab `{lab.name}` has no machine `{machine}`", hint=f"its machines are {known}"
         )

@@ -11,6 +11,9 @@ import click
 from kubeboot import errors
 
 COMMANDS: Mapping[str, str] = {
+    "after-vagrant": "plain_vagrant",
+    "before-vagrant": "plain_vagrant",
+    "box": "building",
     "build": "building",
     "down": "machines",
     "hosts": "machine_notes",

@@ -14,6 +14,7 @@ from kubeboot import errors
 
 PACKAGES = {
     "apt-get": "apt",
+    "dnsmasq": "dnsmasq-base",
     "dpkg-deb": "dpkg",
     "docker": "docker.io",
     "dockerd": "docker.io",
@@ -22,7 +23,10 @@ PACKAGES = {
     "qemu-img": "qemu-utils",
     "qemu-system-aarch64": "qemu-system-arm",
     "qemu-system-x86_64": "qemu-system-x86",
+    "sfdisk": "fdisk",
     "ssh": "openssh-client",
+    "virsh": "libvirt-clients",
+    "/etc/libvirt/libvirtd.conf": "libvirt-daemon-system",
     "/etc/ssl/certs/ca-certificates.crt": "ca-certificates",
     "/usr/include/seccomp.h": "libseccomp-dev",
     "/usr/include/unistd.h": "libc6-dev",
@@ -88,24 +92,33 @@ def find(program: str) -> str | None:
 
 def need(*things: str) -> None:
     """Ensure that these programs and files exist. As root on Debian, install their packages."""
-    missing = [each for each in things if not find(each)]
-    install(*dict.fromkeys(PACKAGES.get(each, each) for each in missing))
-    if "docker" in missing and not find("docker"):
+    install(*missing_packages(*things))
+    if "docker" in things and not find("docker"):
         install("docker-cli")  # a separate package since Debian 13
+
+
+def missing_packages(*things: str) -> list[str]:
+    """Return the Debian packages of those programs and files that are missing."""
+    return [*dict.fromkeys(PACKAGES.get(each, each) for each in things if not find(each))]
+
+
+def install_command(packages: Sequence[str]) -> str:
+    """Return the command with which root installs Debian packages."""
+    return f"apt-get install -y --no-install-recommends {' '.join(packages)}"
 
 
 def install(*packages: str) -> None:
     """Install Debian packages, or raise an error that explains how to install them."""
     if not packages:
         return
-    command = ["apt-get", "install", "-y", "--no-install-recommends", *packages]
+    command = install_command(packages)
     told = f"missing on this machine: {', '.join(packages)}"
     if not shutil.which("apt-get"):
         raise errors.KubebootError(told, hint="these are Debian package names; apt is also required")
     if os.geteuid() != 0:
-        raise errors.KubebootError(told, hint=f"sudo {' '.join(command)}")
+        raise errors.KubebootError(told, hint=f"sudo {command}")
     if subprocess.run([_INSTALL, *packages], stdin=subprocess.DEVNULL, check=False).returncode:
-        raise errors.KubebootError(f"cannot install {', '.join(packages)}", hint=" ".join(command))
+        raise errors.KubebootError(f"cannot install {', '.join(packages)}", hint=command)
 
 
 def _failure(argv: Sequence[str], status: int, output: str) -> errors.KubebootError:

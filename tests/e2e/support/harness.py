@@ -194,9 +194,7 @@ def members(machine: Machine) -> dict[str, bool]:
 def _machines(name: str) -> tuple[Machine, ...]:
     lab = machine_state.load(name)
     assert lab is not None
-    return tuple(
-        Machine(m.name, m.address, m.role, machine_vagrant.connect(lab, m.name)) for m in lab.machines
-    )
+    return tuple(Machine(m.name, m.address, m.role, machine_vagrant.connect(lab, m.name)) for m in lab.booted)
 
 
 def snapshot(machine: Machine) -> dict[str, str]:

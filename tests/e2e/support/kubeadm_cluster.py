@@ -14,14 +14,13 @@ from pathlib import Path
 from typing import Any
 
 import yaml
-from lablib import build, build_debian, cache, lock
+from lablib import build, build_debian, cache, emulation, lock
 
 from kubeboot.artifacts.api import Catalog
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.config.derived import deep_merge
 from tests.bench import machines, peers
 from tests.bench.machines import Machine
-from tests.e2e.support import emulation
 from tests.e2e.support.harness import Lab
 
 CONFIG = "/etc/bench/kubeadm.yaml"

@@ -10,8 +10,9 @@ import sys
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from lablib.emulation import KUBEBOOT_SETTINGS
+
 from tests.e2e.support import harness
-from tests.e2e.support.emulation import KUBEBOOT_SETTINGS
 from tests.e2e.support.harness import TOP, Lab, Machine
 from tests.e2e.support.workstation import INVENTORY
 

@@ -9,6 +9,9 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
+TIMEOUT_SCALE = 10
+"""kubeboot's --timeout-scale on an emulated CPU."""
+
 
 def _flags(values: Mapping[str, str]) -> dict[str, Any]:
     return {"extraArgs": [{"name": name, "value": value} for name, value in values.items()]}
