@@ -17,8 +17,7 @@ HASH = "sha256:" + "ab" * 32
 TOKEN = "abcdef.0123456789abcdef"
 JOIN = f"sudo kubeboot join 192.168.56.11:8443 --token {TOKEN} --discovery-token-ca-cert-hash {HASH}"
 TABLE: Mapping[str, str] = {  # shell `case` pattern: response; the first matching pattern is used
-    "*' kubeboot init'": "echo ready",
-    "*'--print-join-command'": f"echo '{JOIN}'",
+    "*' kubeboot init'": f"echo 'run this on it as root' >&2; echo '{JOIN}'",
     "*worker-1*' kubeboot join '*": "true",
     "*worker-2*' kubeboot join '*": "true",
     "*'get nodes --no-headers'": "printf 'cp-1 Ready cp\\nworker-1 Ready w\\nworker-2 Ready w\\n'",
@@ -42,6 +41,7 @@ TABLE: Mapping[str, str] = {  # shell `case` pattern: response; the first matchi
     "*'delete pod web-a '*": 'touch "$state/deleted"',
     "*' kubectl '*": "true",
     "up*": "true",
+    "hosts*": "echo []",
     "down*": "echo gone",
 }
 LAB = """#!/bin/bash
@@ -80,8 +80,8 @@ def play(tmp_path: Path, changes: Mapping[str, str], *arguments: str) -> subproc
     (tmp_path / "lab").chmod(0o755)
     # fake clock: `sleep` returns immediately and advances $SECONDS
     env = {**os.environ, "BASH_ENV": str(tmp_path / "clock"), "PATH": f"{tmp_path}:{os.environ['PATH']}"}
-    (tmp_path / "docker").write_text("#!/bin/sh\nexit 1\n")
-    (tmp_path / "docker").chmod(0o755)
+    for program in ("docker", "virsh"):
+        (tmp_path / program).symlink_to(shutil.which("false"))
     (tmp_path / "clock").write_text("sleep() { SECONDS=$((SECONDS + 10)); }\n")
     demo = str(tmp_path / "demo")
     return subprocess.run([demo, *arguments], env=env, capture_output=True, text=True, check=False)
@@ -92,6 +92,7 @@ def test_the_demo_prints_its_results_and_the_next_steps(tmp_path: Path) -> None:
     assert done.returncode == 0, done.stdout + done.stderr
     for expected in (
         "it works.",
+        "kubeboot join 192.168.56.11:8443 --token ******.",
         "vagrant/demo --down",
         "test-web answers web-b",
         "taken the place of web-a",
@@ -118,8 +119,7 @@ ON_WORKER = "*'spec.nodeName=worker-1'*"
     [
         ("up*", "exit 1", "artifacts and machines: the last command failed"),
         ("*' kubeboot init'", "exit 3", "kubeboot init exited with status 3"),
-        ("*'--print-join-command'", "exit 5", "cannot create a join command"),
-        ("*'--print-join-command'", "echo kubeboot join", "this is not a valid join command"),
+        ("*' kubeboot init'", "echo kubeboot join", "this is not a valid join command"),
         ("*worker-1*' kubeboot join '*", "exit 6", "kubeboot join on worker-1 exited with status 6"),
         ("*worker-2*' kubeboot join '*", "exit 6", "kubeboot join on worker-2 exited with status 6"),
         ("*'wait --for=condition=Ready nodes'*", "exit 1", "not every node is Ready"),
@@ -192,10 +192,20 @@ def test_any_failed_ha_check_stops_the_demo(pattern: str, answer: str, says: str
 def test_down_removes_its_lab_and_nothing_else(tmp_path: Path) -> None:
     done = play(tmp_path, {}, "--down")
     assert done.returncode == 0
-    assert (tmp_path / "calls").read_text() == "down --name demo --docker\n"
+    assert (tmp_path / "calls").read_text() == "down --name demo --docker --libvirt\n"
 
 
-def test_an_unknown_argument_is_rejected_before_anything_runs(tmp_path: Path) -> None:
-    done = play(tmp_path, {}, "--dwon")
+@pytest.mark.parametrize("provider", ["--provider libvirt", "--provider=libvirt"])
+def test_the_lab_gets_the_provider_and_emulated_machines_get_more_time(provider: str, tmp_path: Path) -> None:
+    done = play(tmp_path, {"hosts*": """echo '[{"emulated": true}]'"""}, "--internet", *provider.split())
+    assert done.returncode == 0, done.stdout + done.stderr
+    first, *calls = (tmp_path / "calls").read_text().splitlines()
+    assert first.endswith(" --provider libvirt --internet")
+    assert any(call.endswith("nodes --all --timeout=1200s") for call in calls)
+
+
+@pytest.mark.parametrize("arguments", ["--dwon", "--provider", "--provider qemu", "--addons --ha"])
+def test_wrong_arguments_are_rejected_before_anything_runs(arguments: str, tmp_path: Path) -> None:
+    done = play(tmp_path, {}, *arguments.split())
     assert done.returncode == 2
     assert not (tmp_path / "calls").exists()
