@@ -50,12 +50,14 @@ def test_no_job_that_can_write_checks_out_the_repository() -> None:
     assert writing.keys() == {"release/publish", "release/site"} and "checkout" not in str(writing)
 
 
-def test_the_nightly_jobs_run_every_shard_and_upstream() -> None:
+def test_the_nightly_jobs_run_every_shard_upstream_and_the_vagrant_vms() -> None:
     job = JOBS["nightly/all"]
     shards, line = job["strategy"]["matrix"]["shard"], job["with"]["arguments"]
     runs = [options.parse(line.replace("${{ matrix.shard }}", str(each)).split()) for each in shards]
     assert [(run.suite, run.shard) for run in runs] == [("all", (n + 1, len(runs))) for n in range(len(runs))]
     assert options.parse(JOBS["nightly/upstream"]["with"]["arguments"].split()).suite == "upstream"
+    vm = options.parse(JOBS["nightly/vm"]["with"]["arguments"].split())
+    assert (vm.suite, vm.paths) == ("vm", ("tests/e2e/test_vm_vagrant.py",))
 
 
 def complete_lock() -> dict[str, Any]:

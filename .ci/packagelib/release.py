@@ -19,7 +19,7 @@ from kubeboot.config.spec import Artifacts
 TOP = Path(__file__).parents[2]
 LOCK = "kubeboot/artifacts/lock.yaml"
 _COMPONENTS = frozenset(render.load((TOP / LOCK).read_bytes())["images"])
-_NOT_SOURCE = (".git", ".venv", "dist", ".*_cache", "__pycache__", "tests", ".hypothesis")
+_NOT_SOURCE = (".git", ".venv", ".vagrant", "dist", ".*_cache", "__pycache__", "tests", ".hypothesis")
 
 
 def main() -> None:

@@ -5,6 +5,7 @@ on:
     inputs:
       name: {description: The name of the cache and of the logs, type: string, default: default}
       arguments: {description: The arguments of tests/run, type: string, default: ""}
+      host: {description: The argument of .ci/prepare-runner, type: string, default: lab}
       minutes: {description: The time limit including builds, type: number, default: 90}
 permissions: {contents: read}
 
@@ -15,10 +16,11 @@ jobs:
     env:
       KUBEBOOT_LAB_CACHE: /var/tmp/kubeboot-lab
       KUBEBOOT_TEST_LOGS: /var/tmp/kubeboot-logs
+      KUBEBOOT_TEST_NEEDS_KVM: "1"
     steps:
       - uses: actions/checkout@v6
         with: {persist-credentials: false, fetch-depth: 0} # Some journeys build earlier commits.
-      - run: .ci/prepare-runner lab
+      - run: .ci/prepare-runner ${{ inputs.host }}
       - uses: actions/cache@v5
         with:
           key: lab-${{ inputs.name }}-${{ hashFiles('vagrant/**', 'tests/e2e/journeys.yaml') }}

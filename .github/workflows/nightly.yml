@@ -21,5 +21,9 @@ jobs:
     uses: ./.github/workflows/lab.yml
     with: {name: upstream, arguments: --upstream}
 
+  vm:
+    uses: ./.github/workflows/lab.yml
+    with: {name: vm, arguments: --vm tests/e2e/test_vm_vagrant.py, host: vm}
+
   package:
     uses: ./.github/workflows/package.yml

@@ -15,7 +15,7 @@ SUITES = {
     "core": "also the core journeys; up to four hours",
     "all": "also the long journeys and the long tests without machines",
     "chaos": "exhaustive kills, power losses and malformed input; several hours",
-    "vm": "clusters on amd64 and emulated arm64 virtual machines",
+    "vm": "clusters on Vagrant's libvirt VMs, and on amd64 and emulated arm64 VMs of QEMU",
     "upstream": "a cluster from upstream's own files and images; needs internet access",
 }
 WITH_JOURNEYS = ("default", "core", "all")
