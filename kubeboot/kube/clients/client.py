@@ -381,7 +381,11 @@ def _precondition(uid: str) -> dict[str, Any]:
 
 
 def _contains(existing: Any, sent: Any) -> bool:  # noqa: ANN401 - JSON
-    """Return whether an object has all fields that were sent."""
+    """Return whether an object has all that was sent. Defaults and admission also add to lists."""
+    if isinstance(sent, list | tuple):
+        return isinstance(existing, list) and all(
+            any(_contains(item, value) for item in existing) for value in sent
+        )
     if isinstance(sent, Mapping):
         return isinstance(existing, Mapping) and all(
             key in existing and _contains(existing[key], value) for key, value in sent.items()

@@ -201,6 +201,29 @@ def test_a_request_succeeds_once_the_api_server_recovers() -> None:
     assert len(server.requests) == 5 and waits
 
 
+@pytest.mark.parametrize(
+    ("containers", "is_same"),
+    [
+        ([{"name": "a", "image": "i", "imagePullPolicy": "Always"}], True),
+        ([{"name": "injected", "image": "j"}, {"name": "a", "image": "i"}], True),
+        ([{"name": "a", "image": "other"}], False),
+        ([], False),
+    ],
+    ids=["defaults", "admission", "other-image", "empty"],
+)
+def test_a_retried_create_allows_for_what_the_server_adds_to_lists(
+    containers: list[object], is_same: bool
+) -> None:
+    pod = {**MAP, "kind": "Pod", "spec": {"containers": [{"name": "a", "image": "i"}]}}
+    stored = {**pod, "spec": {"containers": containers}}
+    left = [Reply(hang_up=True), failure(409, "already exists"), reply(stored)]
+    with tls.serving(lambda _: left.pop(0)) as server:
+        session = http.Session(Endpoint(server.url, tls.authority().certificate))
+        refused = contextlib.nullcontext() if is_same else pytest.raises(ApiError, match="already exists")
+        with contextlib.closing(client.Client(session, patient([]))) as api, refused:
+            assert api.create(pod) == stored
+
+
 def test_a_retried_create_accepts_the_object_that_its_first_attempt_created() -> None:
     """The first request creates the object and the retry finds it. A different object is a conflict."""
     for there, error in ((MAP | {"more": 1}, None), (MAP | {"kind": "Other"}, ApiError)):
