@@ -66,11 +66,11 @@ def in_parallel(work: Callable[[T], R], items: Iterable[T]) -> list[R]:
 
 
 def polling(seconds: float) -> Iterator[None]:
-    """Yield at once, and then repeatedly until the timeout."""
+    """Yield at once, and then repeatedly until the timeout. A slow server is asked less often."""
     deadline = time.monotonic() + timeouts.scaled(seconds)
     yield
     while time.monotonic() < deadline:
-        time.sleep(0.25)
+        time.sleep(timeouts.extended(0.25))
         yield
 
 
