@@ -52,9 +52,9 @@ class Clone:
 
     def kubeboot(self, *argv: str) -> None:
         """Run kubeboot on the host, with the provided inventory."""
-        scale = emulation.TIMEOUT_SCALE if machine_state.require(machine_state.PLAIN).emulated else 1
+        variables = emulation.VARIABLES if machine_state.require(machine_state.PLAIN).emulated else {}
         command = (sys.executable, "-m", "kubeboot", *argv, "-i", "../inventories/vagrant")
-        self.run(*command, KUBEBOOT_TIMEOUT_SCALE=str(scale))
+        self.run(*command, **variables)
 
 
 def libvirt_objects() -> set[str]:

@@ -9,8 +9,8 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-TIMEOUT_SCALE = 10
-"""kubeboot's --timeout-scale on an emulated CPU."""
+VARIABLES = {"KUBEBOOT_TIMEOUT_SCALE": "10", "KUBEBOOT_IGNORE_PREFLIGHT_ERRORS": "EtcdDisk"}
+"""kubeboot's environment. Under emulation, a synced write can take a tenth of a second of CPU time."""
 
 
 def _flags(values: Mapping[str, str]) -> dict[str, Any]:

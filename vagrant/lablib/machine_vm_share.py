@@ -19,7 +19,7 @@ from lablib.progress import say
 _NOT_PACKAGED = shutil.ignore_patterns(
     ".git", ".venv", ".vagrant", "dist", ".*_cache", "__pycache__", "tests"
 )
-_SLOW = f'export KUBEBOOT_TIMEOUT_SCALE="${{KUBEBOOT_TIMEOUT_SCALE:-{emulation.TIMEOUT_SCALE}}}"\n'
+_SLOW = "".join(f'export {name}="${{{name}:-{value}}}"\n' for name, value in emulation.VARIABLES.items())
 
 
 def built_bundle(arch: str, *, since: str = "", addons: bool) -> Path:
