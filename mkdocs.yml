@@ -49,6 +49,7 @@ nav:
       - rented-servers.md
       - inventories.md
       - on-machines.md
+      - vagrant.md
       - cloud-init.md
       - adopt.md
       - offline.md
