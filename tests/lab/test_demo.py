@@ -197,8 +197,10 @@ def test_down_removes_its_lab_and_nothing_else(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("provider", ["--provider libvirt", "--provider=libvirt"])
 def test_the_lab_gets_the_provider_and_emulated_machines_get_more_time(provider: str, tmp_path: Path) -> None:
-    done = play(tmp_path, {"hosts*": """echo '[{"emulated": true}]'"""}, "--internet", *provider.split())
+    answers = {"hosts*": """echo '[{"emulated": true}]'""", FLANNEL: "echo 2"}
+    done = play(tmp_path, answers, "--internet", *provider.split())
     assert done.returncode == 0, done.stdout + done.stderr
+    assert "restarts in kube-flannel, not checked under emulation: 2" in done.stdout
     first, *calls = (tmp_path / "calls").read_text().splitlines()
     assert first.endswith(" --provider libvirt --internet")
     assert any(call.endswith("nodes --all --timeout=1200s") for call in calls)
