@@ -203,7 +203,7 @@ def test_the_lab_gets_the_provider_and_emulated_machines_get_more_time(provider:
     assert "restarts in kube-flannel, not checked under emulation: 2" in done.stdout
     first, *calls = (tmp_path / "calls").read_text().splitlines()
     assert first.endswith(" --provider libvirt --internet")
-    assert any(call.endswith("nodes --all --timeout=1200s") for call in calls)
+    assert any(call.endswith("nodes --all --timeout=3600s") for call in calls)
 
 
 @pytest.mark.parametrize("arguments", ["--dwon", "--provider", "--provider qemu", "--addons --ha"])

@@ -9,8 +9,12 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-VARIABLES = {"KUBEBOOT_TIMEOUT_SCALE": "10", "KUBEBOOT_IGNORE_PREFLIGHT_ERRORS": "EtcdDisk"}
-"""kubeboot's environment. Under emulation, a synced write can take a tenth of a second of CPU time."""
+VARIABLES = {"KUBEBOOT_TIMEOUT_SCALE": "30", "KUBEBOOT_IGNORE_PREFLIGHT_ERRORS": "EtcdDisk"}
+"""kubeboot's environment.
+
+While a worker imports its images on the same cores, the API server can fail haproxy's checks for minutes.
+A synced write can take a tenth of a second of CPU time.
+"""
 
 
 def _flags(values: Mapping[str, str]) -> dict[str, Any]:
