@@ -169,13 +169,14 @@ def test_a_new_field_of_an_object_is_not_a_manual_edit() -> None:
     assert warnings_of(world, Plan("init", "", (step,))) == []
 
 
-def test_changes_by_the_timers_are_not_manual_edits() -> None:
+@pytest.mark.parametrize("base", [b"    timeout check 1s\n", b"    timeout check 30s\n"])
+def test_changes_by_the_timers_are_not_manual_edits(base: bytes) -> None:
     config, certificate = "/etc/kubernetes/haproxy/haproxy.cfg", "/etc/kubernetes/pki/apiserver.crt"
     servers = next(step for step in INIT.steps.steps if isinstance(step, haproxy.EnsureServers))
     lists = (
         haproxy.render_servers(servers.node, servers.backends, more) for more in ((), ["[fd00::2]:6443"])
     )
-    assert len({fingerprints.of_content(config, text.encode()) for text in lists}) == 1
+    assert len({fingerprints.of_content(config, haproxy.with_servers(base, text)) for text in lists}) == 1
     first, renewed, other = (
         fingerprints.of_content(certificate, tls.issued.__wrapped__(tls.authority(), "api", name).certificate)
         for name in ("a.example", "a.example", "b.example")

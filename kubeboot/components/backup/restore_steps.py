@@ -157,7 +157,7 @@ class ReplaceServers(haproxy.EnsureServers):
         kept = [server for server in haproxy.parse_servers(current or b"") if server in known]
         servers = haproxy.render_servers(self.node, self.backends, (*kept, *sorted(known - {*kept})))
         base = host.read(haproxy.BASE_CONFIG) or haproxy.config(self.spec, self.node).encode()
-        return base + servers.encode()
+        return haproxy.with_servers(base, servers)
 
 
 @dataclasses.dataclass(frozen=True)

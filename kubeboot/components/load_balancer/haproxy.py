@@ -47,8 +47,10 @@ _TIMES = {"connect": 500, "look": 1000, "inter": 1000, "fastinter": 250, "downin
 
 With a check every second, of which three must fail, a hung API server is out of use within 4 s."""
 _CHECK_TIMEOUT = re.compile(rb"^    timeout check (\d{1,9})(ms|s)$", re.MULTILINE)
-_ONLY_SERVER = "    default-server fall 10 inter 5s\n"
+_ONLY_SERVER = b"    default-server fall 10"
 """Precedes the server line if there is only one server: a slow API server is better than none."""
+_ONLY_SERVER_INTERVAL = 5000
+"""In milliseconds. It must not shorten a scaled interval, which also limits a check's TLS handshake."""
 
 
 def health_port(spec: ClusterSpec) -> int:
@@ -106,8 +108,16 @@ def render_servers(node: NodeSettings, backends: Sequence[Backend], existing: Se
 
 
 def _render_lines(servers: Sequence[str], preferred: Container[str]) -> str:
-    lines = (server_line(server, "" if server in preferred else " backup") for server in servers)
-    return (_ONLY_SERVER if len(servers) == 1 else "") + "".join(lines)
+    return "".join(server_line(server, "" if server in preferred else " backup") for server in servers)
+
+
+def with_servers(base: bytes, lines: str) -> bytes:
+    """Return haproxy.cfg, from the base configuration and the server lines."""
+    if lines.count("\n") == 1:
+        is_longer = _TIMES["inter"] * _read_scale(base) > _ONLY_SERVER_INTERVAL
+        interval = "" if is_longer else f" inter {_format_time(_ONLY_SERVER_INTERVAL)}"
+        base += _ONLY_SERVER + f"{interval}\n".encode()
+    return base + lines.encode()
 
 
 def server_line(server: str, mark: str = "") -> str:
@@ -348,7 +358,7 @@ class EnsureServers(Step):
     def _wanted(self, host: HostView, current: bytes | None) -> bytes:
         listed = dict.fromkeys((*parse_servers(current), *self.required) if current else ())
         servers = render_servers(self.node, self.backends, tuple(listed))
-        return (config(self.spec, self.node, _read_base(host)) + servers).encode()
+        return with_servers(config(self.spec, self.node, _read_base(host)).encode(), servers)
 
 
 def with_all_servers(plan: Plan, nodes: Iterable[NodeInfo]) -> Plan:
@@ -391,10 +401,10 @@ class UpdateServers(Step):
 
     def apply(self, target: Target, values: Values) -> None:
         current = target.host.read(CONFIG) or b""
-        base = current.partition(_SERVER_LINE)[0].removesuffix(_ONLY_SERVER.encode())
+        base = current.partition(_SERVER_LINE)[0].partition(_ONLY_SERVER)[0]
         servers = self._wanted(parse_servers(current))
         lines = _render_lines(servers, {self.own} if self.own else servers)
-        write_and_reload(target.host, base + lines.encode())
+        write_and_reload(target.host, with_servers(base, lines))
 
     def _wanted(self, listed: Sequence[str]) -> tuple[str, ...]:
         known = dict.fromkeys((*listed, *self.servers))

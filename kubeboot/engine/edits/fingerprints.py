@@ -45,7 +45,7 @@ _STABLE_PARTS: tuple[tuple[str, Callable[[bytes], bytes] | None], ...] = (
     ("/etc/kubernetes/*.conf", _without(rb"^ *client-certificate-data: .*\n")),
     (
         "/etc/kubernetes/haproxy/haproxy.cfg",
-        _without(rb"^ +(server \S+ \S+( backup)?|default-server fall 10 inter 5s)\n"),
+        _without(rb"^ +(server \S+ \S+( backup)?|default-server fall 10( inter 5s)?)\n"),
     ),
 )
 

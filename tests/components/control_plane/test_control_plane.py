@@ -344,8 +344,7 @@ def test_adding_servers_that_are_not_listed_yet_is_left_to_the_timer() -> None:
     there = ("192.0.2.13:6443",)
     assert haproxy.render_servers(NODE, backends, there).split()[1::4] == [*there, "192.0.2.11:6443"]
     worker = dataclasses.replace(NODE, name="w-1", role="worker")
-    only = ["default-server", "fall", "10", "inter", "5s", "server", *there * 2]
-    assert haproxy.render_servers(worker, backends, there).split() == only
+    assert haproxy.render_servers(worker, backends, there).split() == ["server", *there * 2]
     assert haproxy.render_servers(worker, backends).count("server ") == 3
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import itertools
 
 import pytest
 
@@ -19,7 +20,8 @@ BACKENDS = (("cp-1", "10.0.0.11", 6443), ("cp-2", "10.0.0.12", 6443), ("cp-3", "
 
 
 def config(node: NodeSettings, spec: ClusterSpec = SPEC, backends: object = BACKENDS) -> str:
-    return haproxy.config(spec, node) + haproxy.render_servers(node, backends)  # type: ignore[arg-type]
+    servers = haproxy.render_servers(node, backends)  # type: ignore[arg-type]
+    return haproxy.with_servers(haproxy.config(spec, node).encode(), servers).decode()
 
 
 def lines(text: str, word: str) -> list[str]:
@@ -103,6 +105,15 @@ def test_the_only_api_server_stays_in_use_while_it_is_slow() -> None:
         "default-server fall 10 inter 5s"
     ]
     assert len(lines(config(NODE), "default-server")) == 1
+
+
+@pytest.mark.parametrize(("scale", "interval"), [(3, "5s"), (5, "5s"), (5.5, "5500ms"), (30, "30s")])
+def test_the_only_api_server_never_gets_less_time_than_one_of_several(scale: float, interval: str) -> None:
+    """haproxy uses the last `inter`, and aborts a check's handshake after it even with a longer timeout."""
+    made = config(dataclasses.replace(NODE, timeout_scale=scale), backends=BACKENDS[1:2])
+    words = " ".join(lines(made, "default-server")).split()
+    settings = dict(itertools.pairwise(words))
+    assert (settings["inter"], settings["fall"]) == (interval, "10")
 
 
 def test_only_the_address_of_an_ipv6_server_has_brackets() -> None:
