@@ -183,7 +183,7 @@ def test_download_progress_is_printed_less_often(verbose: bool, count: int) -> N
 def test_the_demo_prints_at_most_120_lines(arguments: tuple[str, ...], pods: int, tmp_path: Path) -> None:
     noisy = "seq 25 >&2; echo 'warning: swap is on' >&2"
     joins = {f"*worker-{n}*' kubeboot join '*": noisy for n in (1, 2)}
-    changes = {"up*": "seq 10", "*' kubeboot init'": "seq 25 >&2", **joins}
+    changes = {"up*": "seq 10", "*' kubeboot init'": f"seq 25 >&2; echo '{test_demo.JOIN}'", **joins}
     ran = test_demo.play(tmp_path, changes, *arguments)
     assert (ran.returncode, ran.stderr.count("warning: swap is on")) == (0, 2), ran.stderr
     tables = 2 + 4 + pods  # the fake lab prints no tables of nodes and pods
