@@ -43,8 +43,10 @@ _ETCD = _flags({"log-level": "error"})
 
 _LIVENESS = {"livenessProbe": {"periodSeconds": 60, "failureThreshold": 30}}
 _READINESS = {"readinessProbe": {"periodSeconds": 10}}
-_DNS_STARTUP = {"startupProbe": {"periodSeconds": 10, "timeoutSeconds": 10}}
-"""kubeadm's CoreDNS has no startup probe."""
+_DNS_PROBES = {
+    f"{kind}Probe": {"periodSeconds": 10, "timeoutSeconds": 10} for kind in ("startup", "readiness")
+}
+"""kubeadm's CoreDNS has no startup probe, so only kubeboot gets these."""
 _PROBES = {
     "etcd": _LIVENESS | _READINESS,
     "kube-apiserver": _LIVENESS | _READINESS,
@@ -52,7 +54,7 @@ _PROBES = {
     "kube-scheduler": _LIVENESS | _READINESS,
 }
 _STATIC_PODS = {name: _container(name, probes) for name, probes in _PROBES.items()}
-_PATCHES = _STATIC_PODS | _coredns(_LIVENESS | _DNS_STARTUP)
+_PATCHES = _STATIC_PODS | _coredns(_LIVENESS | _DNS_PROBES)
 
 KUBEBOOT_SETTINGS = {
     **_COMPONENTS,
