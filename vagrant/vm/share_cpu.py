@@ -1,8 +1,9 @@
 """Share the CPU of an emulated machine, which is never idle, so that every component of a cluster can start.
 
 A starting API server has priority, because it exits if its hooks take over a minute. The priority ends when
-the server is ready; otherwise, image imports and the kubelet's probes would starve. BestEffort pods such as
-kube-proxy get a minimum share, because the kubelet gives them only idle time.
+the server is ready; otherwise, image imports and the kubelet's probes would starve. Once the pod network is
+up, the kubelet gets a smaller share, because a starved API server is flooded with repeated requests.
+BestEffort pods such as kube-proxy get a minimum share, because the kubelet gives them only idle time.
 """
 
 from __future__ import annotations
@@ -16,9 +17,12 @@ import urllib.request
 from pathlib import Path
 
 POLL = 5
+MANIFEST = Path("/etc/kubernetes/manifests/kube-apiserver.yaml")
+"""Without it, the search for an API server would only cost a tenth of the CPU."""
 SLICES = ("system.slice", "user.slice")
 BEST_EFFORT, BURSTABLE = (f"kubepods.slice/kubepods-{name}.slice" for name in ("besteffort", "burstable"))
-LOW_WEIGHT, DEFAULT_WEIGHT = 15, 100
+LOW_WEIGHT, SMALLER_WEIGHT, DEFAULT_WEIGHT = 15, 30, 100
+POD_NETWORK = Path("/sys/class/net/cni0")
 CLIENTS = ("kube-controller-manager", "kube-scheduler")
 LONGEST_PAUSE = 90
 """Seconds. The liveness probes of the clients would fail after a longer pause."""
@@ -78,11 +82,14 @@ def prioritize(server: set[int]) -> None:
 
 def main() -> None:
     while True:
-        if server := find("kube-apiserver"):
+        if MANIFEST.exists() and (server := find("kube-apiserver")):
             prioritize(server)
             while all(Path(f"/proc/{pid}").exists() for pid in server):  # Cheaper than a search.
+                if POD_NETWORK.exists():
+                    set_weight(SMALLER_WEIGHT, "system.slice")
                 restore_pod_weights()
                 time.sleep(POLL)
+        restore_pod_weights()
         time.sleep(POLL)
 
 
