@@ -18,7 +18,7 @@ from pathlib import Path
 
 POLL = 5
 MANIFEST = Path("/etc/kubernetes/manifests/kube-apiserver.yaml")
-"""Without it, the search for an API server would only cost a tenth of the CPU."""
+"""A worker has no such file, and skips the search for an API server, which costs a tenth of its CPU."""
 SLICES = ("system.slice", "user.slice")
 BEST_EFFORT, BURSTABLE = (f"kubepods.slice/kubepods-{name}.slice" for name in ("besteffort", "burstable"))
 LOW_WEIGHT, SMALLER_WEIGHT, DEFAULT_WEIGHT = 15, 30, 100
