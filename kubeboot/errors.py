@@ -25,6 +25,12 @@ class KubebootError(Exception):
 
     exit_code = 1
     reason = "KB_FAILED"
+    is_temporary = False
+    """Whether the same request may succeed soon, so that `retries` and `waiting` repeat it."""
+    may_last = True
+    """Whether this temporary error can continue for minutes on a working server."""
+    retry_after = 0.0
+    """The seconds for which the server has asked not to be asked again."""
 
     def __init__(
         self,
@@ -44,6 +50,12 @@ class KubebootError(Exception):
         self.output = output
         if reason is not None:
             self.reason = reason
+        self._bare_message = message
+
+    def record_attempts(self, seconds: float) -> None:
+        """Add to the message for how long the request was repeated."""
+        self.message = f"{self._bare_message} (tried for {seconds:.0f}s)"
+        self.args = (self.message,)
 
 
 class UsageProblem(KubebootError):

@@ -6,13 +6,15 @@ import contextlib
 import fcntl
 import gc
 import os
+import threading
+import time
 from collections.abc import Callable, Generator
 
 import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
-from kubeboot import system
+from kubeboot import retries, system, waiting
 from tests.runner import WORKERS
 
 # Test machines are busy with other work, so the duration of an example says nothing about the code.
@@ -29,6 +31,8 @@ os.environ["KUBECONFIG"] = os.devnull
 os.environ["KUBERC"] = "off"
 # Commands of simulated Linux machines run in this process, even on macOS.
 system.PLATFORM = "linux"
+
+_monotonic = time.monotonic
 
 pytest_plugins = ["pytester", "tests.selection", "tests.needs", "tests.fakes.caches", "tests.fakes.fixtures"]
 
@@ -109,3 +113,29 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
     for name, held, of, seconds in rows:
         terminalreporter.line(f"{held:6} of {of:6}  {seconds:6.0f} s  {name}")
     terminalreporter.line(f"{sum(row[1] for row in rows):6} of {sum(row[2] for row in rows):6} in all")
+
+
+class _SkippingClock(waiting.Clock):
+    """Skips the pauses between retries. A data centre has its own virtual time."""
+
+    skipped = 0.0
+
+    def now(self) -> float:
+        return super().now() + self.skipped
+
+    def pause(self, seconds: float, stop: threading.Event) -> bool:
+        if time.monotonic is not _monotonic:
+            return super().pause(seconds, stop)
+        self.skipped += seconds
+        return stop.is_set()
+
+
+@pytest.fixture(autouse=True)
+def retry_clock(request: pytest.FixtureRequest) -> Generator[waiting.Clock, None, None]:
+    """Give each test its own memory of outages. Only tests on machines spend real time between retries."""
+    has_machines = any(mark.name in ("cluster", "vm", "upstream") for mark in request.node.iter_markers())
+    real = retries.CLOCK
+    retries.CLOCK = real if has_machines else _SkippingClock()
+    with retries.command():
+        yield retries.CLOCK
+    retries.CLOCK = real

@@ -108,7 +108,7 @@ def _read_cluster(host: LocalView) -> tuple[Client, ClusterFacts]:
             " upgrades load balancers and etcd machines",
             reason="KB_MEMBER",
         )
-    api = client.from_kubeconfig(kubeconfig, read=host.read, retry_connection=True)
+    api = client.from_kubeconfig(kubeconfig, read=host.read)
     return api, kube_cluster.read_facts(api, member.authority)
 
 

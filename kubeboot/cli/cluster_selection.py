@@ -236,7 +236,7 @@ class Selection:
         return None
 
     def _connect(self, found: UserKubeconfig) -> Client:
-        api = found.connect(retry_connection=self._waits)
+        api = found.connect()
         self._ctx.call_on_close(api.close)
         if self.context is None:
             text = f"using the context {found.context or '(unnamed)'} of {found.source}: {api.server}"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import importlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -13,7 +14,7 @@ from click.core import ParameterSource
 from kubeboot import errors
 from kubeboot.cli import node_commands
 from kubeboot.cli.advice import Advice
-from kubeboot.cli.effects import EFFECTS, THOROUGH, Effect
+from kubeboot.cli.effects import BRIEF, EFFECTS, THOROUGH, Effect
 from kubeboot.cli.runtime import current_runtime
 
 ENVIRONMENT_PREFIX = "KUBEBOOT"
@@ -190,11 +191,13 @@ class Command(_WithHelp):
         current_runtime(ctx).advice = Advice(flag for param in self.params for flag in param.opts)
         if name == "up" and ctx.params["dry_run"]:
             name = "plan"
-        if EFFECTS.get(name) is not Effect.NOTHING:
-            return super().invoke(ctx)
-        from kubeboot import read_only
+        from kubeboot import read_only, retries, waiting
 
-        with read_only.scope(is_thorough=name in THOROUGH):
+        with contextlib.ExitStack() as stack:
+            stack.enter_context(retries.command(is_brief=name in BRIEF))
+            stack.enter_context(waiting.printed_by(current_runtime(ctx).say_safely))
+            if EFFECTS.get(name) is Effect.NOTHING:
+                stack.enter_context(read_only.scope(is_thorough=name in THOROUGH))
             return super().invoke(ctx)
 
 

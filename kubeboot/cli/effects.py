@@ -40,5 +40,8 @@ _COMMANDS = {
 THOROUGH = frozenset({"plan", "upgrade plan", "doctor"})
 """The commands without an effect that examine whole machines, including their keys."""
 
+BRIEF = frozenset({"status", "doctor", "etcd status", "support"})
+"""The commands that report an outage, and therefore do not wait for its end."""
+
 EFFECTS: Mapping[str, Effect] = {name: effect for effect, names in _COMMANDS.items() for name in names}
 """The effect of each command, by its full name, such as `etcd snapshot save`."""

@@ -9,12 +9,12 @@ from collections.abc import Mapping
 
 import click
 
-_ALWAYS = ("config.loader", "fleet.access.admin_api", "kube.clients.pipeline")
+_ALWAYS = ("config.loader", "fleet.access.admin_api", "kube.clients.http_backend")
 _BY_COMMAND: Mapping[str, tuple[str, ...]] = {
     "doctor": ("fleet.examine",),
     "plan": ("fleet.up.plan", "cli.output.reporters"),
     "status": ("actions.health.status",),
-    "up": ("fleet.up.apply", "kube.clients.http_backend"),
+    "up": ("fleet.up.apply",),
     "upgrade plan": ("fleet.upgrade.preview",),
 }
 

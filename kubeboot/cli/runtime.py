@@ -72,6 +72,12 @@ class Runtime:
         if not self.settings.quiet:
             self.console.say(text)
 
+    def say_safely(self, text: str) -> None:
+        """Like `say`, for text that quotes a server."""
+        from kubeboot.log import escape_control_characters
+
+        self.say(escape_control_characters(self.redactor.redact(text)))
+
     def open_log(self, *, to_disk: bool = True) -> None:
         """Start the DEBUG log. Dry runs pass `to_disk=False`, so that they leave no file behind."""
         from kubeboot import log

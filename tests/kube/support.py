@@ -9,7 +9,6 @@ from unittest import mock
 from kubeboot import timeouts
 from kubeboot.kube.clients import client, http
 from kubeboot.kube.clients.http import Endpoint
-from kubeboot.kube.clients.retries import RetryPolicy
 from tests.fakes import tls
 from tests.fakes.tls import Reply, Request, failure
 
@@ -40,9 +39,7 @@ def talking(answer: Callable[[Request], Reply], **more: object) -> Iterator[tupl
     """
     with (
         tls.serving(answer) as server,
-        contextlib.closing(
-            client.Client(scaled_session(endpoint(server, **more), 30.0), RetryPolicy(pause=lambda _: None))
-        ) as api,
+        contextlib.closing(client.Client(scaled_session(endpoint(server, **more), 30.0))) as api,
     ):
         yield api, server
 

@@ -210,18 +210,13 @@ def connect_with_ca_key(
     shared_files: Mapping[str, bytes],
     server: str,
     dialler: http.Dialler = http.dial_directly,
-    *,
-    known: bool = False,
 ) -> client.Client:
-    """Return an API client with a new administrator certificate that is kept in memory only.
-
-    `known`: the server has responded before.
-    """
+    """Return an API client with a new administrator certificate that is kept in memory only."""
     pair = _sign_administrator(_certificate_authority(shared_files, "ca"))
     admin = Endpoint(
         server, shared_files["ca.crt"], pair.certificate, pair.key, tls_server_name=profiles.SERVER_NAME
     )
-    return client.connect(admin, dialler, retry_connection=known)
+    return client.connect(admin, dialler)
 
 
 def read_etcd_credentials(host: HostView) -> dict[str, bytes]:

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import datetime
 
+from kubeboot import waiting
 from kubeboot.engine import dry_run as engine_dry_run
 from kubeboot.engine import failpoints, journal
 from kubeboot.engine.events import STOPPING, Emit, Event, RunFinished, RunStarted, StepStarted
@@ -142,6 +143,7 @@ def interruptible(emit: Emit) -> Iterator[threading.Event]:
 
     previous = signal.signal(signal.SIGINT, interrupt)
     try:
-        yield stop
+        with waiting.interrupted_by(stop):
+            yield stop
     finally:
         signal.signal(signal.SIGINT, previous)

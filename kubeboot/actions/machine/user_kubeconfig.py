@@ -101,10 +101,10 @@ class UserKubeconfig:
         except (KeyError, TypeError):
             return False
 
-    def connect(self, *, retry_connection: bool = True) -> client.Client:
+    def connect(self) -> client.Client:
         """Return a client for the current context."""
         with kubeconfig.errors_with_path(self.source):
-            return client.connect_as_user(self._endpoint(), retry_connection=retry_connection)
+            return client.connect_as_user(self._endpoint())
 
     def trusts(self, authority: bytes) -> bool:
         """Return whether the current context verifies its server with this CA."""

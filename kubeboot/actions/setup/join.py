@@ -168,7 +168,7 @@ class _Machine:
     def administrator(self) -> client.Client:
         """Return an admin client for the API server through which this machine joins."""
         server = addresses.join(self.options.host, self.options.port)
-        return cluster_access.connect_with_ca_key(self.shared_files, f"https://{server}", known=True)
+        return cluster_access.connect_with_ca_key(self.shared_files, f"https://{server}")
 
 
 def _discover(options: JoinOptions, wait: ClusterWait) -> tuple[client.Client, bytes]:

@@ -28,7 +28,7 @@ def drained(plan: Plan, host: HostTarget, api: Api, version: str, emit: Emit) ->
     running = version_change.other_minor(plan, host) if node else ""
 
     def run_as_kubelet(part: Plan) -> None:
-        own = client.from_kubeconfig(host.read(kubeconfig.PATH) or b"", read=host.read, retry_connection=True)
+        own = client.from_kubeconfig(host.read(kubeconfig.PATH) or b"", read=host.read)
         run_plan(part, host, own, emit)
 
     if running:

@@ -8,6 +8,7 @@ import logging
 import threading
 from collections.abc import Callable, Iterator
 
+from kubeboot import waiting
 from kubeboot.cli.output import text
 from kubeboot.cli.output.api import Reporter
 from kubeboot.cli.output.shared_warnings import WarningGrouper
@@ -71,7 +72,8 @@ def open_feed(runtime: Runtime, *, dry_run: bool = False) -> Iterator[EventFeed]
     opened = EventFeed(reporter, _cleaner(runtime), runtime.advice.adapt)
     runtime.pause_output = opened.pause
     try:
-        yield opened
+        with waiting.printed_by(lambda line: opened(Notice("info", line))):
+            yield opened
     finally:
         reporter.close()
 

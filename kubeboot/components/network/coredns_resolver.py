@@ -68,7 +68,7 @@ def read_copies(host: HostView) -> Mapping[str, tuple[str, ...]]:
 def _as_kubelet(host: HostView) -> contextlib.closing[client.Client]:
     """A join token has no access to pods, but a kubelet may read and delete its own."""
     data = host.read(kubeconfig.PATH) or b""
-    return contextlib.closing(client.from_kubeconfig(data, host.dial, host.read, retry_connection=True))
+    return contextlib.closing(client.from_kubeconfig(data, host.dial, host.read))
 
 
 def _read_pod(host: HostView, api: ApiView, name: str) -> Object | None:

@@ -69,9 +69,7 @@ class KubernetesCaRotation(ClusterRotation):
         """Plan all machines for a cluster with this CA, and connect with a certificate signed by it."""
         cluster = self._cluster
         files = {**cluster.shared_files, "ca.crt": signer.certificate, "ca.key": signer.key}
-        api = cluster_access.connect_with_ca_key(
-            files, cluster.api.server, dialler=cluster.dialler.dial, known=True
-        )
+        api = cluster_access.connect_with_ca_key(files, cluster.api.server, dialler=cluster.dialler.dial)
         facts = dataclasses.replace(cluster.facts, authority=signer.certificate)
         self._cluster = dataclasses.replace(cluster, api=api, shared_files=files, facts=facts)
         self._run.cluster = self._cluster

@@ -6,7 +6,7 @@ import json
 
 from kubeboot import errors
 from kubeboot.kube.bootstrap.rbac import ADMINISTRATORS
-from kubeboot.kube.clients.api import REFUSED_PERSON, ApiAccessDenied, ApiError, ApiUnavailable
+from kubeboot.kube.clients.api import REFUSED_PERSON, ApiAccessDenied, ApiBusy, ApiError, ApiUnavailable
 from kubeboot.kube.clients.http import Response
 from kubeboot.kube.objects.names import shortened
 
@@ -62,7 +62,10 @@ def response_error(server: str, answer: Response) -> errors.KubebootError:
     if is_temporary(answer):
         wait = f"{answer.retry_after:.0f} s" if (answer.retry_after or 0) > _MINUTE else "a minute"
         text = f"{server} is too busy to handle the request ({answer.status}): {reason}"
-        return ApiUnavailable(text, hint=_TRY_LATER.format(wait))
+        busy = ApiBusy(text, hint=_TRY_LATER.format(wait))
+        busy.retry_after = answer.retry_after or 0.0
+        busy.may_last = answer.status != 503 or bool(busy.retry_after)  # an aggregated API may be gone
+        return busy
     text = f"the API server returned an error: {reason} ({answer.status})"
     return ApiError(text, status=answer.status, hint=_FREE_SPACE if _QUOTA_EXCEEDED in reason else None)
 

@@ -1,6 +1,7 @@
 """Interfaces of the Kubernetes API: ApiView reads, Api also writes. Objects are plain dictionaries.
 
-A missing object is None. A server that does not answer, or refuses the credentials, raises ApiUnavailable.
+A missing object is None. A server that does not answer for the whole period of `retries`, or that refuses the
+credentials, raises ApiUnavailable.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol, TypeVar, overload
 
-from kubeboot import errors
+from kubeboot import errors, unknown
 
 T = TypeVar("T")
 
@@ -43,11 +44,26 @@ class ApiUnavailable(errors.Unreachable):
 
 
 class ApiConnectionError(ApiUnavailable):
-    """The connection was refused or broke; a retry may succeed."""
+    """The connection was refused or broke, or there is no route."""
+
+    is_temporary = True
+    may_last = False
 
 
 class ApiTimeout(ApiUnavailable):
     """The API server did not respond in time."""
+
+    is_temporary = True
+
+
+class ApiBusy(ApiUnavailable):
+    """The server responds that it is overloaded or not ready, or that etcd has no leader."""
+
+    is_temporary = True
+
+
+class NoApiServer(ApiUnavailable):
+    """There is no server to ask, because this machine has no credentials yet."""
 
 
 class AnswerTooLarge(ApiUnavailable):
@@ -79,11 +95,25 @@ class ApiError(errors.KubebootError):
         self.status = status
 
 
+def if_permitted(read: Callable[[], T]) -> T | unknown.Unknown:
+    """Return the value, or Unknown if a machine's or a token's credentials may not read it."""
+    try:
+        return read()
+    except ApiAccessDenied as error:
+        if error.status != 403 or error.is_personal:
+            raise
+        return unknown.Unknown(error)
+
+
 class ApiView(Protocol):
     """Read access to the Kubernetes API."""
 
     def readiness_problem(self) -> str | None:
-        """Return why GET /readyz fails; None when the server is ready. Never raises."""
+        """Return why GET /readyz fails, or None if the server is ready. It raises only Interrupted.
+
+        A failure is confirmed for the whole retry period, except within a wait. To choose among several
+        servers, use `readiness.first_ready`.
+        """
         ...
 
     def get(self, api_version: str, kind: str, name: str, namespace: str | None = None) -> Object | None: ...
@@ -119,7 +149,7 @@ class ApiView(Protocol):
         ...
 
     def ask(self, path: str) -> Mapping[str, Any]:
-        """Return the JSON response to GET `path`, which may be a Service's proxy path. No retries."""
+        """Return the JSON response to GET `path`, which may be a Service's proxy path."""
         ...
 
 
@@ -164,10 +194,8 @@ class ForwardingApi(abc.ABC):
         """Return the Api; raises ApiUnavailable if there is none."""
 
     def readiness_problem(self) -> str | None:
-        try:
-            return self.resolve().readiness_problem()
-        except errors.KubebootError as error:
-            return error.message
+        api = unknown.attempt(self.resolve)
+        return api.why if isinstance(api, unknown.Unknown) else api.readiness_problem()
 
     def get(self, api_version: str, kind: str, name: str, namespace: str | None = None) -> Object | None:
         return self.resolve().get(api_version, kind, name, namespace)
@@ -221,7 +249,7 @@ class NoApi(ForwardingApi):
     """No API server: a dry run on an empty machine, or a plan for the host alone."""
 
     def resolve(self) -> Api:
-        raise ApiUnavailable("there is no API server yet")
+        raise NoApiServer("there is no API server yet")
 
 
 class LazyApi(ForwardingApi):

@@ -9,7 +9,6 @@ from concurrent.futures import Future, ThreadPoolExecutor, wait
 from types import TracebackType
 from typing import Any, TypeVar
 
-from kubeboot import read_only
 from kubeboot.host import batch_reads
 from kubeboot.host.api import NotFetchedYet
 from kubeboot.kube.clients.api import ApiView, LazyApi, Object, whole
@@ -19,16 +18,13 @@ T = TypeVar("T")
 
 CONCURRENT_READS = 8
 """Equal to the number of connections of a client."""
-PIPELINED_READS = 128
-"""In a read-only command, requests share one connection."""
 
 
 class ReadCache:
     """Results of reads, shared by any number of threads; an error is a result too."""
 
     def __init__(self) -> None:
-        threads = PIPELINED_READS if read_only.is_active() else CONCURRENT_READS
-        self._pool = ThreadPoolExecutor(threads, thread_name_prefix="api")
+        self._pool = ThreadPoolExecutor(CONCURRENT_READS, thread_name_prefix="api")
         self._lock = threading.Lock()
         self._futures: dict[tuple[int, Hashable], tuple[object, Future[Any]]] = {}
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import itertools
 import json
 import socket
 from collections.abc import Callable, Mapping, Sequence
@@ -12,22 +11,30 @@ from contextlib import AbstractContextManager
 from typing import Any
 from urllib.parse import urlencode
 
-from kubeboot import errors, read_only
+from kubeboot import read_only, retries, unknown
 from kubeboot.kube.clients import http, kinds, kubeconfig, pod_exec, port_forward
 from kubeboot.kube.clients.answers import (
     DISRUPTION_BUDGET,
     NAMESPACE_TERMINATING,
     cause_reasons,
+    is_temporary,
     message_with_causes,
     not_kubernetes,
     readyz_failure,
     refused_login,
     response_error,
 )
-from kubeboot.kube.clients.api import FIELD_MANAGER, AnswerTooLarge, ApiError, ApiUnavailable, Object, whole
+from kubeboot.kube.clients.api import (
+    FIELD_MANAGER,
+    AnswerTooLarge,
+    ApiBusy,
+    ApiError,
+    ApiUnavailable,
+    Object,
+    whole,
+)
 from kubeboot.kube.clients.http import Endpoint, Response, Session
 from kubeboot.kube.clients.port_forward import PodPort
-from kubeboot.kube.clients.retries import RetryPolicy
 
 # This client does not use lightkube, which needs generated classes where a plan has dictionaries, supports
 # neither `tls-server-name` nor /readyz, reads client keys only from files, and is slow to import.
@@ -35,8 +42,8 @@ from kubeboot.kube.clients.retries import RetryPolicy
 APPLY = "application/apply-patch+yaml"
 MERGE = "application/merge-patch+json"
 JSON = "application/json"
-READYZ_TIMEOUT = 2.0
-"""Seconds."""
+READYZ_TIMEOUT = 5.0
+"""Seconds. The server itself waits two for etcd."""
 MAX_READYZ = 64 << 10
 """Bytes; it lists some dozens of checks."""
 FORWARD_TIMEOUT = 60.0
@@ -54,9 +61,8 @@ PAGE = 500
 class Client:
     """A client of one API server or load balancer, with one identity. Thread-safe."""
 
-    def __init__(self, session: Session, retries: RetryPolicy | None = None) -> None:
+    def __init__(self, session: Session) -> None:
         self._session = session
-        self._retries = retries or RetryPolicy()
         self._kinds = kinds.Kinds(self._api_resources)
 
     @property
@@ -77,27 +83,29 @@ class Client:
         """Run the credential plugin, if there is one, so that a failed login is not taken for an outage."""
         if self._session.endpoint.plugin is None:
             return
-        try:
-            answer = self._session.request("GET", "/version", timeout=READYZ_TIMEOUT)
-        except ApiUnavailable:
-            return  # each command reports an outage in its own way
-        if answer.status == 401:
+        answer = unknown.attempt(
+            lambda: self._send("GET", "/version", timeout=READYZ_TIMEOUT), ApiUnavailable
+        )
+        if isinstance(answer, Response) and answer.status == 401:  # each command reports an outage itself
             self.close()
             raise refused_login(self.server)
 
     def readiness_problem(self, path: str = "/readyz") -> str | None:
-        try:
+        def check() -> None:
             answer = read_only.once(
                 (self._session.identity, path),
                 lambda: self._session.request("GET", path, timeout=READYZ_TIMEOUT, max_size=MAX_READYZ),
-                _is_reusable,
+                lambda response: response.status == 200,
             )
-        except errors.KubebootError as error:
-            return error.message
-        self._retries.record_readiness(is_ready=answer.status == 200)
-        if answer.status == 200:
-            return None
-        return readyz_failure(f"{self.server}{path}", answer.status, answer.body)
+            retries.record_response(self._session.route)
+            if answer.status != 200:
+                kind = ApiBusy if answer.status in (403, 429) or answer.status >= 500 else ApiUnavailable
+                failure = kind(readyz_failure(f"{self.server}{path}", answer.status, answer.body))
+                failure.may_last = answer.status != 403
+                raise failure
+
+        result = unknown.attempt(lambda: retries.call(check, self._session.route, is_check=True))
+        return None if result is None else result.why
 
     def get(self, api_version: str, kind: str, name: str, namespace: str | None = None) -> Object | None:
         resource = self._kinds.find(api_version, kind)
@@ -171,7 +179,7 @@ class Client:
         return self._decode(self._request("PUT", path, query, obj, JSON, timeout=ADMISSION))
 
     def ask(self, path: str) -> Mapping[str, Any]:
-        return self._decode(self._send("GET", path))
+        return self._decode(self._retry(lambda: self._send("GET", path), is_optional=True))
 
     def forward(
         self,
@@ -198,8 +206,9 @@ class Client:
     def log_tail(
         self, container: pod_exec.Container, lines: int, timeout: float = http.ANSWER
     ) -> Sequence[str]:
-        """Return the last lines of a container's latest log. No retries."""
-        answer = self._send("GET", container.path("log", tailLines=str(lines)), timeout=timeout)
+        """Return the last lines of a container's latest log."""
+        path = container.path("log", tailLines=str(lines))
+        answer = self._retry(lambda: self._send("GET", path, timeout=timeout), is_optional=True)
         if answer.status >= 400:
             raise response_error(self.server, answer)
         return answer.body.decode(errors="replace").splitlines()
@@ -210,18 +219,16 @@ class Client:
 
     def create(self, obj: Object) -> Object:
         path = self._creation_path(obj["apiVersion"], obj["kind"], obj["metadata"])
-        attempts = itertools.count()
-
-        def send() -> Response:
-            """A retry may find the object that the first attempt created."""
-            is_retry = next(attempts) > 0
-            answer = self._send("POST", path, {"fieldManager": FIELD_MANAGER}, obj, JSON)
-            if answer.status != 409 or not is_retry:
-                return answer
-            existing = self._send("GET", f"{path}/{obj['metadata']['name']}")
-            return existing if existing.status == 200 and _contains(self._decode(existing), obj) else answer
-
-        return self._decode(self._retries.call(send))
+        send = functools.partial(self._send, "POST", path, {"fieldManager": FIELD_MANAGER}, obj, JSON)
+        if (obj["apiVersion"], obj["kind"]) in kinds.SUBRESOURCES or not obj["metadata"].get("name"):
+            return self._decode(self._retry(send))  # reviews and tokens are not stored
+        return self._decode(
+            self._write(
+                send,
+                f"{path}/{obj['metadata']['name']}",
+                lambda existing: existing.status == 200 and _contains(self._decode(existing), obj),
+            )
+        )
 
     def patch_merge(
         self,
@@ -234,8 +241,14 @@ class Client:
         subresource: str = "",
     ) -> Object:
         path = self._resource(api_version, kind).path(namespace, name) + (subresource and f"/{subresource}")
-        query = {"fieldManager": FIELD_MANAGER}
-        return self._decode(self._request("PATCH", path, query=query, data=patch, content=MERGE))
+        changes = {**patch, "metadata": _without(patch.get("metadata") or {}, "resourceVersion")}
+        return self._decode(
+            self._write(
+                lambda: self._send("PATCH", path, {"fieldManager": FIELD_MANAGER}, patch, MERGE),
+                path,
+                lambda existing: existing.status == 200 and _is_merged(self._decode(existing), changes),
+            )
+        )
 
     def delete(
         self,
@@ -250,19 +263,21 @@ class Client:
         resource = self._kinds.find(api_version, kind)
         if resource is None:
             return False
-        path, attempts = resource.path(namespace, name), itertools.count()
+        path = resource.path(namespace, name)
         fields = {**({"gracePeriodSeconds": 0} if now else {}), **_precondition(uid)}
         if kind == "Job":
             fields["propagationPolicy"] = "Background"  # by default its pods would stay
         options = {"apiVersion": "v1", "kind": "DeleteOptions", **fields} if fields else None
+        was_checked = False
 
-        def send() -> Response:
-            next(attempts)
-            return self._send("DELETE", path, data=options, content=JSON)
+        def is_done(existing: Response) -> bool:
+            nonlocal was_checked
+            was_checked = True
+            return existing.status == 404
 
-        answer = self._retries.call(send)
+        answer = self._write(lambda: self._send("DELETE", path, data=options, content=JSON), path, is_done)
         if answer.status == 404 or (uid and answer.status == 409):
-            return next(attempts) > 1  # the first attempt, whose answer was lost, deleted it
+            return was_checked  # the first attempt, whose answer was lost, deleted it
         self._decode(answer)
         return True
 
@@ -294,7 +309,7 @@ class Client:
 
     def clock(self) -> float | None:
         """Return the server's time, in whole seconds since the epoch."""
-        return self._retries.call(lambda: self._session.request("GET", "/version")).date
+        return self._retry(lambda: self._session.request("GET", "/version")).date
 
     def _creation_path(self, api_version: str, kind: str, meta: Mapping[str, Any]) -> str:
         """Return the path to POST an object to: its collection, or its parent's for a subresource."""
@@ -322,7 +337,38 @@ class Client:
         timeout: float = http.ANSWER,
     ) -> Response:
         """An idempotent request, with retries. `accept`: the type of the answer, if it is not JSON."""
-        return self._retries.call(lambda: self._send(method, path, query, data, content, accept, timeout))
+        return self._retry(lambda: self._send(method, path, query, data, content, accept, timeout))
+
+    def _retry(self, send: Callable[[], Response], *, is_optional: bool = False) -> Response:
+        """Return the first response that is not a temporary error."""
+
+        def attempt() -> Response:
+            answer = send()
+            retries.record_response(self._session.route)
+            if is_temporary(answer):
+                raise response_error(self.server, answer)
+            return answer
+
+        return retries.call(attempt, self._session.route, is_optional=is_optional)
+
+    def _write(
+        self, send: Callable[[], Response], path: str, is_done: Callable[[Response], bool]
+    ) -> Response:
+        """Send a write. Before it is repeated, read the object at `path`, and return that if it `is_done`."""
+        has_sent = False
+
+        def attempt() -> Response:
+            nonlocal has_sent
+            is_repeated, has_sent = has_sent, True
+            if is_repeated and (is_temporary(existing := self._send("GET", path)) or is_done(existing)):
+                return existing
+            answer = send()
+            # The earlier attempt may have been applied only now.
+            if is_repeated and answer.status in (404, 409) and is_done(existing := self._send("GET", path)):
+                return existing
+            return answer
+
+        return self._retry(attempt)
 
     def _send(
         self,
@@ -380,6 +426,18 @@ def _precondition(uid: str) -> dict[str, Any]:
     return {"preconditions": {"uid": uid}} if uid else {}
 
 
+def _without(fields: Object, name: str) -> Object:
+    return {key: value for key, value in fields.items() if key != name}
+
+
+def _is_merged(existing: Any, patch: Any) -> bool:  # noqa: ANN401 - JSON
+    """Return whether a merge patch (RFC 7386) would change nothing."""
+    if not isinstance(patch, Mapping):
+        return bool(existing == json.loads(json.dumps(patch)))
+    fields = existing if isinstance(existing, Mapping) else {}
+    return all(_is_merged(fields.get(key), value) for key, value in patch.items())
+
+
 def _contains(existing: Any, sent: Any) -> bool:  # noqa: ANN401 - JSON
     """Return whether an object has all that was sent. Defaults and admission also add to lists."""
     if isinstance(sent, list | tuple):
@@ -393,19 +451,14 @@ def _contains(existing: Any, sent: Any) -> bool:  # noqa: ANN401 - JSON
     return bool(existing == sent)
 
 
-def connect(
-    endpoint: Endpoint,
-    dialler: http.Dialler = http.dial_directly,
-    *,
-    retry_connection: bool = False,
-) -> Client:
-    """A client, which connects with its first request. `retry_connection`: the server exists, wait for it."""
-    return Client(Session(endpoint, dialler), RetryPolicy(retry_connection))
+def connect(endpoint: Endpoint, dialler: http.Dialler = http.dial_directly) -> Client:
+    """Return a client, which connects with its first request."""
+    return Client(Session(endpoint, dialler))
 
 
-def connect_as_user(endpoint: Endpoint, *, retry_connection: bool = True) -> Client:
+def connect_as_user(endpoint: Endpoint) -> Client:
     """Return a client for the endpoint of the user's own kubeconfig, which is logged in."""
-    api = connect(endpoint, retry_connection=retry_connection)
+    api = connect(endpoint)
     api.log_in()
     return api
 
@@ -413,7 +466,7 @@ def connect_as_user(endpoint: Endpoint, *, retry_connection: bool = True) -> Cli
 def readiness_problem(
     endpoint: Endpoint, dialler: http.Dialler = http.dial_directly, path: str = "/readyz"
 ) -> str | None:
-    """Return why GET /readyz of a server, or another `path`, fails; None when it succeeds. Never raises."""
+    """Return why GET /readyz of a server, or another `path`, fails; None when it succeeds."""
     with contextlib.closing(connect(endpoint, dialler)) as api:
         return api.readiness_problem(path)
 
@@ -423,12 +476,10 @@ def from_kubeconfig(
     dialler: http.Dialler = http.dial_directly,
     read: Callable[[str], bytes | None] | None = None,
     server: str | None = None,
-    *,
-    retry_connection: bool = False,
 ) -> Client:
     """Return a client for a kubeconfig's current context, or for another `server` with the same credentials.
 
     `read` reads certificates and keys that the kubeconfig names as files, as a kubelet's does.
     """
     endpoint = kubeconfig.to_endpoint(data, read or (lambda path: None), server)
-    return connect(endpoint, dialler, retry_connection=retry_connection)
+    return connect(endpoint, dialler)

@@ -9,6 +9,7 @@ import datetime
 import email.utils
 import errno
 import json
+import math
 import os
 import socket
 import ssl
@@ -18,15 +19,13 @@ from collections.abc import Callable, Hashable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from urllib.parse import unquote, urlsplit
 
-from kubeboot import errors, read_only, timeouts, tls
+from kubeboot import errors, timeouts, tls
 from kubeboot.answer_limits import AnswerLimits, TooLarge, TooSlow, from_socket
 from kubeboot.kube.clients.api import AnswerTooLarge, ApiConnectionError, ApiTimeout, ApiUnavailable
 from kubeboot.pki import addresses
 
 if TYPE_CHECKING:
     import httpcore2
-
-    from kubeboot.kube.clients.pipeline import Pipeline
 
 T = TypeVar("T")
 
@@ -62,7 +61,8 @@ def via_proxy(proxy: str, dialler: Dialler) -> Dialler:
             head = _read_head(sock, AnswerLimits(timeout, _MAX_HEAD))
             status = b"".join(head.split(None, 2)[1:2]).decode(errors="replace")
             if not status.startswith("2"):
-                raise OSError(errno.ECONNREFUSED, f"the proxy {url.hostname} returned {status or 'nothing'}")
+                code = errno.EACCES if status.startswith("4") else errno.ECONNREFUSED
+                raise OSError(code, f"the proxy {url.hostname} returned {status or 'nothing'}")
         except BaseException:
             sock.close()
             raise
@@ -87,8 +87,9 @@ def _read_head(sock: socket.socket, limits: AnswerLimits) -> bytes:
 CONNECT = 1.0
 """Seconds for a TCP connection, and again for the TLS handshake, until the server has responded once.
 
-After that, the request's own timeout applies: a lost packet or a busy server must not end a run.
+Each timeout doubles it, and after a response the request's own timeout applies: the server may be busy.
 """
+_MAX_DOUBLINGS = 2
 ANSWER = 10.0
 """Seconds to wait for an answer, and for each byte of it."""
 MAX_ANSWER = 16 << 20
@@ -138,14 +139,19 @@ class Session:
         self._scale = timeouts.extended(1.0)
         self._connect_timeout = (connect_timeout or CONNECT) * self._scale
         self._has_responded = False
+        self._timeouts = 0
         self._lock = threading.Lock()
         self._pools: dict[tuple[int | None, bytes], httpcore2.ConnectionPool] = {}
-        self._pipeline: Pipeline | None = None
 
     @property
     def identity(self) -> Hashable:
         """Equal for sessions that reach the same server by the same route, with the same credentials."""
         return self if self.endpoint.plugin else (self.endpoint, self._dialler)
+
+    @property
+    def route(self) -> Hashable:
+        """Equal for sessions that reach the same server by the same route."""
+        return self.endpoint.server, self._dialler
 
     def request(
         self,
@@ -165,40 +171,7 @@ class Session:
                 return _response(answer)
 
         with self._named_errors():
-            if read_only.is_active() and not self.endpoint.plugin:
-                limits = AnswerLimits(timeout * self._scale, max_size)
-                if response := self._pipelined(method, path, body, headers or {}, limits):
-                    return response
             return _repeat_if_broken(method, send)
-
-    def _pipelined(
-        self, method: str, path: str, body: bytes | None, headers: Mapping[str, str], limits: AnswerLimits
-    ) -> Response | None:
-        """Return None if the request needs a connection of its own."""
-        from kubeboot.kube.clients import pipeline
-
-        url = urlsplit(self.endpoint.server)
-        if url.scheme not in ("http", "https") or url.username or not url.hostname:
-            return None
-        host, timeout = url.hostname, self._seconds_to_connect(limits)
-
-        def connect() -> pipeline.Stream:
-            if url.scheme == "http":
-                return pipeline.Stream(self._dialler(host, url.port or 80, timeout))
-            context, name = tls_context(self.endpoint), self.endpoint.tls_server_name or host
-            return pipeline.TlsStream(self._dialler(host, url.port or 443, timeout), context, name)
-
-        with self._lock:
-            shared = self._pipeline = self._pipeline or pipeline.Pipeline(connect, timeout)
-        sent = (("Host", url.netloc), *self._headers(self.endpoint.credentials(), headers))
-        try:
-            status, received, data = shared.exchange(
-                pipeline.encode(method, url.path + path, sent, body), limits
-            )
-        except pipeline.NotAnswered:
-            return None
-        self._has_responded = True
-        return Response(status, data, _parse_retry_after(received), _parse_date(received), tuple(received))
 
     def _headers(self, credentials: Credentials, headers: Mapping[str, str]) -> list[tuple[str, str]]:
         token = {"Authorization": f"Bearer {credentials.token}"} if credentials.token else {}
@@ -206,7 +179,8 @@ class Session:
         return [*self.endpoint.headers, *{**defaults, **headers}.items()]
 
     def _seconds_to_connect(self, limits: AnswerLimits) -> float:
-        return max(self._connect_timeout, limits.seconds if self._has_responded else 0.0)
+        doubled = self._connect_timeout * 2**self._timeouts
+        return max(self._connect_timeout, min(math.inf if self._has_responded else doubled, limits.seconds))
 
     @contextlib.contextmanager
     def stream(
@@ -252,16 +226,16 @@ class Session:
         except errors.KubebootError:
             raise
         except Exception as error:
-            raise request_error(self.endpoint.server, error) from error
+            named = request_error(self.endpoint.server, error)
+            self._timeouts += isinstance(named, ApiTimeout) and self._timeouts < _MAX_DOUBLINGS
+            raise named from error
 
     def close(self) -> None:
         """Drop every connection."""
         with self._lock:
             for pool in self._pools.values():
                 pool.close()
-            if self._pipeline is not None:
-                self._pipeline.close()
-            self._pools, self._pipeline = {}, None
+            self._pools = {}
 
     @contextlib.contextmanager
     def _open(
@@ -310,11 +284,11 @@ def _new_pool(endpoint: Endpoint, dialler: Dialler, connections: int | None) -> 
 
 
 def _repeat_if_broken(method: str, send: Callable[[], T]) -> T:
-    """A kept-alive connection may have broken unnoticed, so idempotent requests are sent again."""
+    """A kept-alive connection may have broken unnoticed, so a GET is sent again at once."""
     try:
         return send()
     except Exception as error:
-        if method == "POST" or not is_broken_connection(error):
+        if method != "GET" or not is_broken_connection(error):
             raise
     return send()
 
@@ -480,7 +454,7 @@ def request_error(server: str, error: Exception) -> Exception:
         if isinstance(cause, TooLarge):
             return AnswerTooLarge(f"{server} sent {cause} in one response", hint=_CHECK_ADDRESS)
         if isinstance(cause, TooSlow):
-            return ApiUnavailable(_no_answer(server, f"it is too slow, {cause}"), hint=_CHECK_NETWORK)
+            return ApiTimeout(_no_answer(server, f"it is too slow, {cause}"), hint=_CHECK_NETWORK)
         if isinstance(cause, ssl.SSLError) and not isinstance(cause, _CLOSED):
             wants_certificate = "ALERT" in (cause.reason or "") and "CERTIFICATE" in cause.reason
             why = (
@@ -504,18 +478,16 @@ def is_broken_connection(error: BaseException) -> bool:
 
 
 def _network_error(server: str, error: Exception, causes: list[BaseException]) -> ApiUnavailable:
-    """Closed and refused connections may be retried; a missing route or host name may not."""
-    import httpcore2
-
+    """All of these errors are temporary, except for an unknown host name and a forbidden connection."""
     ended = any(isinstance(c, _CLOSED) for c in causes)
     reasons = [c.strerror for c in causes if isinstance(c, OSError) and c.strerror]
     why = "connection closed" if ended else reasons[-1] if reasons else str(error) or "connection closed"
     text = _no_answer(server, why.lower())
-    if any(isinstance(c, socket.gaierror) for c in causes):
-        return ApiUnavailable(text, hint=_CHECK_NAME.format(urlsplit(server).hostname))
-    if ended or any(isinstance(c, ConnectionError | httpcore2.RemoteProtocolError) for c in causes):
-        return ApiConnectionError(text, hint=_CHECK_ROUTE)
-    return ApiUnavailable(text, hint=_CHECK_ROUTE)
+    if lookup := next((c for c in causes if isinstance(c, socket.gaierror)), None):
+        kind = ApiConnectionError if lookup.errno == socket.EAI_AGAIN else ApiUnavailable
+        return kind(text, hint=_CHECK_NAME.format(urlsplit(server).hostname))
+    is_forbidden = any(isinstance(c, PermissionError) for c in causes)
+    return (ApiUnavailable if is_forbidden else ApiConnectionError)(text, hint=_CHECK_ROUTE)
 
 
 def _certificate_error(server: str, cause: ssl.SSLCertVerificationError) -> ApiUnavailable:

@@ -7,16 +7,17 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import time
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from typing import Protocol
 
-from kubeboot import errors
+from kubeboot import errors, waiting
 from kubeboot.pki import addresses
 
 CLIENT_PORT = 2379
 PEER_PORT = 2380
+CHANGE_TIMEOUT = 60.0
+"""Seconds for which a change of the membership is repeated."""
 _TOO_MANY_LEARNERS = "too many learner members"
 _LEARNER_BEHIND = "in sync with leader"
 
@@ -25,16 +26,23 @@ class EtcdUnavailable(errors.Unreachable):
     """No etcd member responds."""
 
     reason = "KB_ETCD_UNAVAILABLE"
+    is_temporary = True
+
+
+class NoEtcdMember(EtcdUnavailable):
+    """There is no member to ask: etcd does not exist yet, or the member has never been started."""
+
+    is_temporary = False
 
 
 class EtcdRefused(errors.KubebootError):
-    """etcd rejects a request; the message is etcd's own. `later`: a retry may succeed soon."""
+    """etcd rejects a request; the message is etcd's own."""
 
     reason = "KB_ETCD"
 
     def __init__(self, message: str, *, hint: str | None = None) -> None:
         super().__init__(message, hint=hint)
-        self.later = any(
+        self.is_temporary = any(
             words in message for words in (_TOO_MANY_LEARNERS, _LEARNER_BEHIND, "unhealthy cluster")
         )
 
@@ -95,7 +103,10 @@ class EtcdView(Protocol):
         ...
 
     def health_problem(self, member: Member) -> str | None:
-        """Return why the member is unhealthy; None if it responds and has a leader. Never raises."""
+        """Return why the member is unhealthy; None if it responds and has a leader.
+
+        A failure is confirmed for the short retry period, except within a wait. It raises only Interrupted.
+        """
         ...
 
     def value_heads(self, prefix: str) -> Mapping[str, bytes]:
@@ -135,7 +146,7 @@ class NoEtcd:
     """A placeholder for runs that do not use etcd."""
 
     def _unavailable(self) -> EtcdUnavailable:
-        return EtcdUnavailable("etcd is not available yet")
+        return NoEtcdMember("etcd is not available yet")
 
     def members(self) -> tuple[Member, ...]:
         raise self._unavailable()
@@ -177,26 +188,25 @@ class NoEtcd:
         return contextlib.nullcontext()
 
 
-def retry_until_applied(change: Callable[[], None], done: Callable[[], bool], within: float = 60.0,
-           pause: Callable[[float], None] = time.sleep) -> None:  # fmt: skip
+def retry_until_applied(
+    change: Callable[[], None], done: Callable[[], bool], within: float = CHANGE_TIMEOUT
+) -> None:
     """Repeat a change until `done` confirms it, because a response may be lost."""
-    end = time.monotonic() + within
-    while not done():
+
+    def attempt() -> waiting.NotYet | None:
+        if done():
+            return None
         try:
             change()
-        except (EtcdUnavailable, EtcdRefused) as error:
-            if _is_done(done):
-                return
-            if not getattr(error, "later", True) or time.monotonic() > end:
-                raise
-            pause(0.2)
+        except (EtcdUnavailable, EtcdRefused):
+            if done():
+                return None
+            raise
+        return None if done() else waiting.NotYet("etcd has accepted the change, but does not show it")
 
-
-def _is_done(done: Callable[[], bool]) -> bool:
-    try:
-        return done()
-    except errors.Unreachable:
-        return False
+    outcome = waiting.poll(attempt, "a change of etcd's membership", within, interval=0.2)
+    if outcome is not None:
+        raise outcome.error or errors.TimedOut(outcome.message, hint="run the same command again")
 
 
 def quorum_problem(etcd: EtcdView, without: Member) -> str | None:

@@ -11,16 +11,25 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any
 
-from kubeboot import errors, read_only
+from kubeboot import errors, read_only, retries, unknown
 from kubeboot.kube.clients import answers, http
-from kubeboot.kube.clients.api import ApiUnavailable
+from kubeboot.kube.clients.api import ApiBusy, ApiTimeout, ApiUnavailable
 from kubeboot.kube.clients.http import Endpoint, Session
-from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, Alarm, EtcdRefused, EtcdUnavailable, Member, MemberStatus
+from kubeboot.kube.etcd.etcd_api import (
+    CLIENT_PORT,
+    Alarm,
+    EtcdRefused,
+    EtcdUnavailable,
+    Member,
+    MemberStatus,
+    NoEtcdMember,
+)
 from kubeboot.pki import addresses as pki_addresses
 from kubeboot.pki import build, pem, profiles
 
 REQUEST_TIMEOUT = 5.0
-STATUS_TIMEOUT = 2.0
+_STATUS = "/v3/maintenance/status"
+_DOWNGRADING = "downgrade job in progress"
 _LEARNER_REFUSES = "not supported for learner"
 _PAGE = 25
 """The number of values per response. Each has up to 1.5 MB, or 2 MB in base64."""
@@ -69,6 +78,7 @@ class Client:
         self._credentials = credentials
         self._server_name = tls_server_name
         self._servers = tuple(servers)
+        self._route = (self._servers, dialler)
         self._lock = lock
         self._dialler = dialler
         self._sessions: dict[str, Session] = {}
@@ -92,27 +102,31 @@ class Client:
     def health_problem(self, member: Member) -> str | None:
         if not member.client_urls:
             return f"{member.label} has not been started"
-        try:
-            member_status = self.status_of(member)
-        except errors.KubebootError as error:
-            return error.message
-        return None if member_status.get("leader", "0") != "0" else f"{member.label} has no leader"
+        server = member.client_urls[0]
+
+        def check() -> None:
+            if _own_status(member, self._status_once(server)).get("leader", "0") == "0":
+                raise ApiBusy(f"{member.label} has no leader")
+
+        route = self._session_to(server).route
+        result = unknown.attempt(lambda: retries.call(check, route, is_check=True, is_optional=True))
+        return None if result is None else result.why
 
     def status(self, server: str) -> Mapping[str, Any]:
         """Return the status of the member at this URL. Raise ApiUnavailable if it does not respond."""
-        return self._post(server, "/v3/maintenance/status", {}, STATUS_TIMEOUT)
+        route = self._session_to(server).route
+        return retries.call(lambda: self._status_once(server), route, is_optional=True)
+
+    def _status_once(self, server: str) -> Mapping[str, Any]:
+        return self._post(server, _STATUS, {}, REQUEST_TIMEOUT)
 
     def status_of(self, member: Member) -> Mapping[str, Any]:
         """Return a started member's status. Raise ApiUnavailable if another member now has its address."""
-        fields = self.status(member.client_urls[0])
-        answering = (fields.get("header") or {}).get("member_id", member.id)
-        if str(answering) != member.id:
-            raise ApiUnavailable(f"{member.client_urls[0]} now belongs to another member, not {member.label}")
-        return fields
+        return _own_status(member, self.status(member.client_urls[0]))
 
     def member_status(self, member: Member) -> MemberStatus:
         if not member.client_urls:
-            raise EtcdUnavailable(f"{member.label} has not been started")
+            raise NoEtcdMember(f"{member.label} has not been started")
         fields = self.status_of(member)
         return MemberStatus(
             version=str(fields.get("version", "")),
@@ -168,22 +182,27 @@ class Client:
                 self._request("/v3/kv/put", {"key": encoded, "value": _base64(value)})
 
     def move_leader(self, to: Member) -> None:
-        leader = next((member for member in self.members() if self._leads(member)), None)
-        if leader is None:
-            raise EtcdRefused("etcd has no leader")
-        self._post(
-            leader.client_urls[0], "/v3/maintenance/transfer-leadership", {"targetID": to.id}, REQUEST_TIMEOUT
-        )
+        def transfer() -> None:
+            leader = str(self._status_once(to.client_urls[0]).get("leader", "0"))
+            if leader == to.id:
+                return
+            url = next((each.client_urls[0] for each in self.members() if each.id == leader), None)
+            if url is None:
+                raise EtcdUnavailable("etcd has no leader")
+            self._post(url, "/v3/maintenance/transfer-leadership", {"targetID": to.id}, REQUEST_TIMEOUT)
 
-    def _leads(self, member: Member) -> bool:
-        try:
-            return self.member_status(member).leads
-        except errors.KubebootError:
-            return False
+        retries.call(transfer, self._route, is_optional=True)
 
     def downgrade(self, version: str) -> None:
         for action in ("VALIDATE", "ENABLE"):
-            self._request("/v3/maintenance/downgrade", {"action": action, "version": version})
+            send = functools.partial(
+                self._send, "/v3/maintenance/downgrade", {"action": action, "version": version}
+            )
+            try:
+                retries.call(send, self._route)
+            except EtcdRefused as refusal:
+                if action != "ENABLE" or _DOWNGRADING not in refusal.message:
+                    raise
 
     @contextlib.contextmanager
     def snapshot(self, server: str) -> Iterator[Iterator[bytes]]:
@@ -196,17 +215,17 @@ class Client:
             yield _snapshot_chunks(answer.chunks)
 
     def add_learner(self, peer_url: str) -> None:
-        self._request("/v3/cluster/member/add", {"peerURLs": [peer_url], "isLearner": True})
+        self._send("/v3/cluster/member/add", {"peerURLs": [peer_url], "isLearner": True})
 
     def promote(self, member: Member) -> None:
-        self._request("/v3/cluster/member/promote", {"ID": member.id})
+        self._send("/v3/cluster/member/promote", {"ID": member.id})
 
     def set_peer_url(self, member: Member, peer_url: str) -> None:
-        self._request("/v3/cluster/member/update", {"ID": member.id, "peerURLs": [peer_url]})
+        self._send("/v3/cluster/member/update", {"ID": member.id, "peerURLs": [peer_url]})
 
     def remove(self, member: Member) -> None:
         own_urls = frozenset(member.client_urls)
-        self._request("/v3/cluster/member/remove", {"ID": member.id}, last=own_urls)
+        self._send("/v3/cluster/member/remove", {"ID": member.id}, last=own_urls)
 
     def exclusively(self) -> AbstractContextManager[None]:
         return self._lock()
@@ -220,23 +239,39 @@ class Client:
         """Send a read-only request to the JSON gateway of any member, and return the response."""
         return self._request(path, data)
 
-    def _request(
-        self, path: str, data: Mapping[str, Any], last: frozenset[str] = frozenset()
+    def _request(self, path: str, data: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Send a request that is safe to repeat."""
+        return retries.call(lambda: self._send(path, data, is_repeatable=True), self._route)
+
+    def _send(
+        self,
+        path: str,
+        data: Mapping[str, Any],
+        last: frozenset[str] = frozenset(),
+        *,
+        is_repeatable: bool = False,
     ) -> Mapping[str, Any]:
-        """Try members until one responds. Those that do not respond are tried last from then on."""
-        failures: list[str] = []
+        """Try members until one responds. Those that do not respond are tried last from then on.
+
+        A change that has timed out may have been applied, so no other member receives it.
+        """
+        failures: list[ApiUnavailable] = []
         for server in sorted(self._servers, key=lambda url: url in last):
             try:
-                body = self._post(server, path, data, REQUEST_TIMEOUT)
+                return self._post(server, path, data, REQUEST_TIMEOUT)
             except ApiUnavailable as error:
-                failures.append(error.message)
+                failures.append(error)
                 self._servers = (*(s for s in self._servers if s != server), server)
-            else:
-                return body
-        raise EtcdUnavailable(
-            f"no etcd member responds: {'; '.join(failures) or 'no member is known'}",
+                if isinstance(error, ApiTimeout) and not is_repeatable:
+                    break
+        reasons = "; ".join(each.message for each in failures) or "no member is known"
+        silence = EtcdUnavailable(
+            f"no etcd member responds: {reasons}",
             hint="see the etcd log on a control plane: /var/log/pods/kube-system_etcd-*",
         )
+        silence.is_temporary = any(each.is_temporary for each in failures)
+        silence.may_last = any(each.is_temporary and each.may_last for each in failures)
+        raise silence
 
     def _post(self, server: str, path: str, data: Mapping[str, Any], timeout: float) -> Mapping[str, Any]:
         body = json.dumps(data).encode()
@@ -244,15 +279,16 @@ class Client:
         answer = read_only.once(
             (session.identity, path, body),
             lambda: session.request("POST", path, body, headers, timeout, MAX_ANSWER),
-            lambda response: response.status == 200 and not path.startswith("/v3/kv/"),
+            lambda response: _is_reusable(path, response),
         )
-        fields = _json_object(answer.body)
+        retries.record_response(self._route)
+        fields = http.json_object(answer.body)
         if answer.status == 200 and fields is not None:
             return fields
         fields = fields or {}
         reason = str(fields.get("message") or fields.get("error") or answer.status)
         if _is_unavailable(answer.status, reason):
-            raise ApiUnavailable(f"{server}: {reason}")
+            raise ApiBusy(f"{server}: {reason}")
         raise EtcdRefused(f"etcd reports: {reason}")
 
     def _session_to(self, server: str) -> Session:
@@ -280,13 +316,31 @@ class MemberClient(Client):
         self._server = server
 
     def own_status(self) -> Mapping[str, Any]:
-        """Return this member's status, waiting as long as for any other request."""
-        return self._request("/v3/maintenance/status", {})
+        """Return this member's status."""
+        return self.status(self._server)
 
-    def _request(
-        self, path: str, data: Mapping[str, Any], last: frozenset[str] = frozenset()
+    def _send(
+        self,
+        path: str,
+        data: Mapping[str, Any],
+        last: frozenset[str] = frozenset(),
+        *,
+        is_repeatable: bool = False,
     ) -> Mapping[str, Any]:
         return self._post(self._server, path, data, REQUEST_TIMEOUT)
+
+
+def _own_status(member: Member, fields: Mapping[str, Any]) -> Mapping[str, Any]:
+    if str((fields.get("header") or {}).get("member_id", member.id)) != member.id:
+        raise ApiUnavailable(f"{member.client_urls[0]} now belongs to another member, not {member.label}")
+    return fields
+
+
+def _is_reusable(path: str, response: http.Response) -> bool:
+    """Values would fill the memory, and a member without a leader is asked again."""
+    if response.status != 200 or path.startswith("/v3/kv/"):
+        return False
+    return path != _STATUS or (http.json_object(response.body) or {}).get("leader", "0") != "0"
 
 
 def _is_unavailable(status: int, reason: str) -> bool:
@@ -294,14 +348,6 @@ def _is_unavailable(status: int, reason: str) -> bool:
     if "etcdserver: " not in reason:
         return status in (429, 502, 503, 504)
     return answers.is_election_error(reason) or _LEARNER_REFUSES in reason
-
-
-def _json_object(body: bytes) -> dict[str, Any] | None:
-    try:
-        value = json.loads(body)
-    except ValueError:
-        return None
-    return value if isinstance(value, dict) else None
 
 
 def _snapshot_chunks(chunks: Iterable[bytes]) -> Iterator[bytes]:

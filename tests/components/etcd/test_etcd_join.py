@@ -152,9 +152,7 @@ def test_two_machines_of_one_name_that_join_at_once_do_not_replace_each_other(le
 
 
 def test_the_error_names_the_unresponsive_member_that_blocks_a_join(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(
-        "kubeboot.kube.etcd.etcd_api.retry_until_applied.__defaults__", (0.0, lambda seconds: None)
-    )
+    monkeypatch.setattr("kubeboot.kube.etcd.etcd_api.retry_until_applied.__defaults__", (0.0,))
     etcd = FakeEtcd(member(1), member(3), member(4))
     etcd.down = {"cp-3"}
     with pytest.raises(errors.KubebootError, match="while cp-3 is not responding") as raised:
@@ -191,10 +189,7 @@ def test_the_manifest_names_the_real_members_until_etcd_has_data() -> None:
 
 
 @pytest.mark.parametrize("lost", [False, True])
-def test_a_learner_is_promoted_when_it_is_in_sync(lost: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(
-        "kubeboot.kube.etcd.etcd_api.retry_until_applied.__defaults__", (60.0, lambda seconds: None)
-    )
+def test_a_learner_is_promoted_when_it_is_in_sync(lost: bool) -> None:
     etcd = FakeEtcd(member(1), member(2, learner=True))
     etcd.unsynced, etcd.lost = 3, lost
     promote = step("etcd/promoted")

@@ -149,12 +149,7 @@ def _delayed(request: Callable[..., http.Response], trips: Trips) -> Callable[..
         trips.take(2, "a tunnel and its TLS handshake")
 
     def send(session: Any, method: str, path: str, *more: object, **options: object) -> http.Response:
-        is_pipelined = read_only.is_active()
-        new = _Lanes(1 if is_pipelined else http.CONNECTIONS, handshake)
-        with contextlib.ExitStack() as stack:
-            stack.enter_context(vars(session).setdefault(f"lanes {is_pipelined}", new).use())
-            if is_pipelined:
-                stack.close()
+        with vars(session).setdefault("lanes", _Lanes(http.CONNECTIONS, handshake)).use():
             trips.take(1, f"{method} {path}")
         _is_in_session.value = True
         try:

@@ -8,18 +8,18 @@ from urllib.parse import parse_qsl
 
 import pytest
 
-from kubeboot import errors
+from kubeboot import errors, waiting
 from kubeboot.kube.clients import client, http
 from kubeboot.kube.clients.api import (
     AnswerTooLarge,
     ApiAccessDenied,
+    ApiBusy,
     ApiError,
     ApiTimeout,
     ApiUnavailable,
     Object,
 )
 from kubeboot.kube.clients.http import Endpoint
-from kubeboot.kube.clients.retries import RetryPolicy
 from tests.fakes import tls
 from tests.fakes.tls import Reply, failure, reply
 from tests.kube.support import MAP, TOKEN, always, by_path, endpoint, in_turn, talking
@@ -35,7 +35,7 @@ def test_not_ready_names_what_failed() -> None:
     body = b"[+]ping ok\n[-]etcd failed: reason withheld\n[-]poststarthook/rbac failed\nreadyz check failed\n"
     with talking(always(Reply(500, body))) as (api, _):
         last = api.readiness_problem()
-    assert last is not None and last.endswith("responds with status 500: etcd, poststarthook/rbac")
+    assert last is not None and last.count("responds with status 500: etcd, poststarthook/rbac (")
 
 
 def test_get_requests_the_objects_path_and_returns_the_object() -> None:
@@ -227,7 +227,7 @@ def test_an_unknown_kind_reads_as_absent_and_cannot_be_applied() -> None:
 
 @pytest.mark.parametrize(
     ("status", "error"),
-    [(401, ApiAccessDenied), (403, ApiAccessDenied), (409, ApiError), (422, ApiError), (503, ApiUnavailable)],
+    [(401, ApiAccessDenied), (403, ApiAccessDenied), (409, ApiError), (422, ApiError), (503, ApiBusy)],
 )
 def test_errors_contain_the_apis_message_and_never_the_token(
     status: int, error: type[errors.KubebootError]
@@ -259,16 +259,14 @@ def test_a_request_to_a_busy_server_is_retried() -> None:
     assert len(server.requests) == 3
 
 
-def test_the_retry_after_header_is_honoured() -> None:
-    waits: list[float] = []
+def test_the_retry_after_header_is_honoured(retry_clock: waiting.Clock) -> None:
+    start = retry_clock.now()
     with (
         tls.serving(in_turn(Reply(503, headers={"Retry_After": "30"}), reply(MAP))) as server,
-        contextlib.closing(
-            client.Client(http.Session(endpoint(server)), RetryPolicy(pause=waits.append))
-        ) as api,
+        contextlib.closing(client.Client(http.Session(endpoint(server)))) as api,
     ):
-        api.get("v1", "Node", "x")
-    assert waits == [30.0]
+        assert api.apply(MAP) == MAP
+    assert 30 <= retry_clock.now() - start < 60
 
 
 def test_an_eviction_blocked_by_a_disruption_budget_names_the_budget() -> None:

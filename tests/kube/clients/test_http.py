@@ -9,10 +9,11 @@ import socket
 import ssl
 import threading
 import time
+from collections.abc import Iterator
 
 import pytest
 
-from kubeboot import errors
+from kubeboot import errors, waiting
 from kubeboot.kube.bootstrap import discovery
 from kubeboot.kube.clients import answers, client, http
 from kubeboot.kube.clients.api import ApiUnavailable
@@ -21,6 +22,13 @@ from kubeboot.pki import build, kubeconfig
 from tests.fakes import tls
 from tests.fakes.tls import Reply, reply
 from tests.kube.support import MAP, TOKEN, always, endpoint, in_turn, scaled_session, talking
+
+
+@pytest.fixture(autouse=True)
+def single_attempts() -> Iterator[None]:
+    """These tests concern one request. Within a wait, a new server is asked only once."""
+    with waiting.probing():
+        yield
 
 
 def test_the_readiness_check_closes_its_connection() -> None:

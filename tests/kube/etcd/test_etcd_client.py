@@ -103,7 +103,7 @@ def test_a_refusal_indicates_whether_a_retry_can_succeed(
     server.answer = no(message)
     with pytest.raises(EtcdRefused) as raised:
         client(server.url).promote(member(2))
-    assert raised.value.later is later and message in raised.value.message
+    assert raised.value.is_temporary is later and message in raised.value.message
 
 
 @pytest.mark.parametrize(
@@ -186,7 +186,7 @@ def test_a_permanent_refusal_is_not_retried() -> None:
         raise EtcdRefused("etcd says: permission denied")
 
     with pytest.raises(EtcdRefused):
-        etcd_api.retry_until_applied(refuse, lambda: False, pause=asked.append)
+        etcd_api.retry_until_applied(refuse, lambda: False)
     assert asked == [1]
 
 

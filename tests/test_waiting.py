@@ -1,0 +1,117 @@
+"""The loop that waits, and the retries that build on it, on a clock that only pauses advance."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from kubeboot import errors, retries, timeouts, unknown, waiting
+from kubeboot.kube.clients.api import ApiBusy, ApiConnectionError, ApiTimeout, ApiUnavailable
+from kubeboot.waiting import Expired, NotYet
+
+
+class _Clock(waiting.Clock):
+    time = 0.0
+
+    def now(self) -> float:
+        return self.time
+
+    def pause(self, seconds: float, stop: threading.Event) -> bool:
+        self.time += max(seconds, 1e-6)
+        return stop.is_set()
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> _Clock:
+    monkeypatch.setattr(waiting, "CLOCK", own := _Clock())
+    monkeypatch.setattr(retries, "CLOCK", own)
+    return own
+
+
+def failing(kind: type[errors.KubebootError], until: float = 1e9) -> Callable[[], str]:
+    def request() -> str:
+        if retries.CLOCK.now() < until:
+            raise kind("no answer")
+        return "answer"
+
+    return request
+
+
+def test_a_wait_ends_with_its_last_state_after_the_scaled_limit(clock: _Clock) -> None:
+    lines: list[str] = []
+    with timeouts.scaled_by(3), waiting.printed_by(lines.append), pytest.raises(errors.TimedOut) as caught:
+        waiting.until(lambda: NotYet("it is cold"), "the tea", 10)
+    assert caught.value.message == "waited 30s for the tea: it is cold"
+    assert lines == ["waiting up to 30s for the tea: it is cold"]
+
+
+def test_only_a_temporary_error_continues_a_wait(clock: _Clock) -> None:
+    assert waiting.until(failing(ApiTimeout, until=5), "it", 10) == "answer"
+    with pytest.raises(ApiUnavailable):
+        waiting.until(failing(ApiUnavailable, until=10), "it", 10)
+
+
+def test_ctrl_c_ends_waits_and_retries_and_is_never_unknown(clock: _Clock) -> None:
+    (stop := threading.Event()).set()
+    with waiting.interrupted_by(stop), pytest.raises(errors.Interrupted):
+        unknown.attempt(lambda: retries.call(failing(ApiTimeout), "a"))
+    assert clock.time < 1
+
+
+@pytest.mark.parametrize("result", [Expired("it", "no", 1.0), unknown.Unknown(ApiTimeout("no answer"))])
+def test_silence_is_neither_true_nor_false(result: object) -> None:
+    with pytest.raises(TypeError):
+        bool(result)
+
+
+@given(st.floats(0, 140), st.sampled_from([ApiTimeout, ApiBusy]))
+def test_a_server_that_has_responded_may_hang_for_two_minutes(
+    seconds: float, kind: type[errors.KubebootError]
+) -> None:
+    with retries.command():
+        retries.record_response("a")
+        assert retries.call(failing(kind, retries.CLOCK.now() + seconds), "a") == "answer"
+
+
+@pytest.mark.parametrize("kind", [ApiTimeout, ApiConnectionError])
+def test_one_outage_is_waited_for_once(clock: _Clock, kind: type[errors.KubebootError]) -> None:
+    for _ in range(5):
+        with pytest.raises(kind, match=r"no answer \(tried for 15s\)"):
+            retries.call(failing(kind), "a")
+    assert clock.time < 16
+
+
+def test_a_later_outage_has_its_own_period(clock: _Clock) -> None:
+    unknown.attempt(lambda: retries.call(failing(ApiTimeout), "a"))
+    clock.time += 60
+    assert retries.call(failing(ApiTimeout, clock.time + 12), "a") == "answer"
+
+
+def test_a_brief_command_waits_once_for_all_silent_servers(clock: _Clock) -> None:
+    with retries.command(is_brief=True):
+        retries.record_response("known")
+        for server in "abc":
+            with pytest.raises(ApiTimeout):
+                retries.call(failing(ApiTimeout), server)
+        assert clock.time < 16
+        assert retries.call(failing(ApiTimeout, clock.time + 12), "known") == "answer"
+
+
+@pytest.mark.parametrize(("asked", "waited"), [(8.0, 16.0), (3600.0, 0.0)])
+def test_retry_after_is_followed_within_the_period(clock: _Clock, asked: float, waited: float) -> None:
+    class Busy(ApiBusy):
+        retry_after = asked
+
+    retries.record_response("a")
+    unknown.attempt(lambda: retries.call(failing(Busy, until=10), "a"))
+    assert clock.time == waited
+
+
+def test_a_check_within_a_wait_is_made_once(clock: _Clock) -> None:
+    with waiting.probing(), pytest.raises(ApiTimeout, match=r"^no answer$"):
+        retries.call(failing(ApiTimeout), "a", is_check=True)
+    assert clock.time == 0
