@@ -34,7 +34,7 @@ def create(ctx: click.Context, *, dry_run: bool, machines: int = 1) -> PackageOf
         )
         with lock:
             if not answers:
-                answers.append(prompt.confirm(runtime, question))
+                answers.append(prompt.agrees(runtime, question))
         return answers[0]
 
     return offer

@@ -1,10 +1,10 @@
-"""Interactive prompts on the terminal."""
+"""Interactive prompts on the terminal. A question that cancels a command raises, so it never exits with 0."""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
 from kubeboot import errors
 from kubeboot.cli.runtime import Runtime
@@ -24,21 +24,36 @@ def ask(runtime: Runtime, question: str) -> str:
     """Ask a question, and return the answer in lower case."""
     with runtime.pause_output():
         runtime.console.err.write(question)
-        return sys.stdin.readline().strip().lower()
+        line = sys.stdin.readline()
+        if not line.endswith("\n"):
+            runtime.console.err.write("\n")
+        return line.strip().lower()
 
 
-def confirm(runtime: Runtime, question: str) -> bool:
-    """Ask a question, and return whether the answer is yes."""
+def agrees(runtime: Runtime, question: str) -> bool:
+    """Ask about an optional part of a command, which goes on without it. Return whether the answer is yes."""
     return ask(runtime, f"{question} type `yes`: ") in ("yes", "y")
 
 
-def confirm_at_terminal(runtime: Runtime, action: str, *, yes: bool) -> bool:
-    """Ask before a destructive action. Without a terminal, only announce it: scripts need no --yes."""
+confirm = agrees
+
+
+def require_yes(runtime: Runtime, question: str) -> None:
+    """Ask whether the command may go on, and end it with an error unless the answer is yes."""
+    if not agrees(runtime, question):
+        raise errors.KubebootError(
+            "the question was not answered with `yes`; nothing was changed",
+            hint=f"run the same command again and type `yes`, or {_USE_YES}",
+            reason="KB_NOT_CONFIRMED",
+        )
+
+
+def confirm_at_terminal(runtime: Runtime, action: str, *, yes: bool) -> Literal[True]:
+    """Require a yes before a destructive action. Without a terminal, only announce it."""
     if yes or not is_interactive(runtime):
         runtime.say(f"about to {action}")
-    elif not confirm(runtime, f"{action}?"):
-        runtime.say("nothing was changed")
-        return False
+    else:
+        require_yes(runtime, f"{action}?")
     return True
 
 
@@ -47,8 +62,8 @@ def confirm_data_loss(
     consequence: str,
     question: str,
     show_plan: Callable[[EventFeed], object] | None = None,
-) -> bool:
-    """Print the plan, if any, and ask to confirm the data loss. Raise UsageProblem without a terminal."""
+) -> Literal[True]:
+    """Print the plan, if any, and require a yes to the data loss. Raise UsageProblem without a terminal."""
     if not is_interactive(runtime):
         hint = _USE_YES if show_plan is None else f"{_USE_YES}, or --dry-run to see the plan"
         raise errors.UsageProblem(f"{consequence}, and there is no terminal to confirm this on", hint=hint)
@@ -57,7 +72,5 @@ def confirm_data_loss(
 
         with reporters.open_preview(runtime) as emit:
             show_plan(emit)
-    if confirm(runtime, question):
-        return True
-    runtime.say("nothing was changed")
-    return False
+    require_yes(runtime, question)
+    return True

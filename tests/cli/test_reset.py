@@ -18,11 +18,12 @@ from tests.cli.support import run
 from tests.fakes.host import FakeHost
 
 
-def test_reset_changes_nothing_if_the_answer_is_no(acts: Actions) -> None:
-    ran = run("reset", stdin="no\n", tty=True)
-    assert (ran.code, ran.out) == (0, "")
+@pytest.mark.parametrize("typed", ["no\n", "\n", ""])
+def test_reset_fails_and_changes_nothing_unless_the_answer_is_yes(acts: Actions, typed: str) -> None:
+    ran = run("reset", stdin=typed, tty=True)
+    assert (ran.code, ran.out) == (1, "")
     assert [found.dry_run for found in acts.asked] == [True]
-    assert ran.err.endswith("type `yes`: nothing was changed\n")
+    assert all(text in ran.err for text in ("nothing was changed", "--yes", "KB_NOT_CONFIRMED"))
 
 
 def test_reset_proceeds_if_the_answer_is_yes(acts: Actions) -> None:

@@ -365,8 +365,7 @@ def disable(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: AN
     change = _read_options(ctx, name, params, delete_volumes=params["delete_volumes"])
     if change.delete_volumes and not change.dry_run:
         question = f"remove {name} from {action.describe_cluster(change)}, and delete its volumes"
-        if not prompt.confirm_at_terminal(current_runtime(ctx), question, yes=params["yes"]):
-            return 0
+        prompt.confirm_at_terminal(current_runtime(ctx), question, yes=params["yes"])
     with command_output.open_output(ctx, dry_run=change.dry_run) as emit:
         result = action.disable(change, emit)
     if not change.dry_run:

@@ -54,8 +54,8 @@ def remove(
     from kubeboot.actions.removal import remove_node, reset
 
     action = f"remove {name} from {reset.describe_cluster()}"
-    if not (dry_run or prompt.confirm_at_terminal(current_runtime(ctx), action, yes=yes)):
-        return 0
+    if not dry_run:
+        prompt.confirm_at_terminal(current_runtime(ctx), action, yes=yes)
     remove_options = NodeRemoveOptions(name, kubeconfig, force, drain_timeout, dry_run)
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
         result = remove_node.remove(remove_options, emit)

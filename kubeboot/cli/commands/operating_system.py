@@ -138,11 +138,11 @@ def _run(ctx: click.Context, params: dict[str, Any], *, updates_packages: bool) 
         _print_plan(runtime, plan, with_findings=True)
         return 1 if plan.failures else 0
 
-    def confirm(plan: MaintenancePlan) -> bool:
+    def confirm(plan: MaintenancePlan) -> None:
         with runtime.pause_output():
             _print_plan(runtime, plan, with_findings=False)
-        asks = plan.has_changes and not params["yes"] and prompt.is_interactive(runtime)
-        return not asks or prompt.confirm(runtime, f"carry out this plan on {plan.cluster}?")
+        if plan.has_changes and not params["yes"] and prompt.is_interactive(runtime):
+            prompt.require_yes(runtime, f"carry out this plan on {plan.cluster}?")
 
     with command_output.open_output(ctx) as emit:
         result = apply.apply(chosen, confirm, emit, fleet.prompter)

@@ -39,13 +39,12 @@ def reset(ctx: click.Context, /, yes: bool, force: bool, dry_run: bool, **_: flo
     runtime = current_runtime(ctx)
     if not (dry_run or yes or force):
         cluster = reset_action.describe_cluster()
-        if not prompt.confirm_data_loss(
+        prompt.confirm_data_loss(
             runtime,
             f"reset removes this machine from {cluster}",
             f"remove this machine from {cluster}, and lose its pods and its etcd data?",
             lambda emit: reset_action.reset(ResetOptions(dry_run=True), emit),
-        ):
-            return 0
+        )
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
         result = reset_action.reset(ResetOptions(dry_run, force), emit)
     if dry_run:

@@ -49,11 +49,11 @@ def preview(
 
 def apply(
     options: MaintenanceOptions,
-    confirm: Callable[[MaintenancePlan], bool],
+    confirm: Callable[[MaintenancePlan], None],
     emit: Emit,
     opener: login.OpenHost = login.open_host,
 ) -> FleetResult:
-    """Carry out the plan if `confirm` agrees. Nothing changes unless every machine could be read."""
+    """Carry out the plan unless `confirm` raises. Nothing changes unless every machine could be read."""
 
     def change(run: FleetRun, locks: Locks) -> None:
         # All control planes: while the first one reboots, another run would take the next one's lock.
@@ -64,9 +64,8 @@ def apply(
             run.results.skip(plan.needs, f"nothing was changed, because {names} could not be checked")
             return
         preflight.raise_for_findings(plan.findings, emit)
-        if not confirm(plan):
-            run.results.skip(plan.needs, "nothing was changed, because the plan was not confirmed")
-        elif maintenance.run(plan.stages, locks):
+        confirm(plan)
+        if maintenance.run(plan.stages, locks):
             maintenance.report_finished()
 
     reboots.wait_for_interrupted(options, emit, opener)

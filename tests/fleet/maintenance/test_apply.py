@@ -169,6 +169,7 @@ def test_nothing_changes_without_consent_or_with_an_unreachable_machine() -> Non
     cluster = outdated()
     declined = cluster.centre.run(f"{UPDATE_OS} --config {cluster.centre.config(WORKERS)}", answers="no\n")
     assert declined.code == 1 and "kubernetes (192.0.2.11:" in declined.text and not declined.changes
+    assert "KB_NOT_CONFIRMED" in declined.text and "--yes" in declined.text
     cluster["w-3"].power_off()
     report = cluster.run(UPDATE_OS)
     assert report.code == 1 and not report.changed
