@@ -145,8 +145,7 @@ def down(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
             with reporters.open_preview(runtime) as emit:
                 cluster = fleet_down.preview_down(fleet.options, emit, fleet.prompter)
         question = f"permanently delete {cluster} and all cluster data on {names}?"
-        if not prompt.confirm_data_loss(runtime, consequence, question):
-            return 0
+        prompt.confirm_data_loss(runtime, consequence, question)
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
         result = fleet_down.down(fleet.options, emit, fleet.prompter, dry_run=dry_run)
     if not (dry_run or result.failed):

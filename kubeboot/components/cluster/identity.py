@@ -10,7 +10,7 @@ import dataclasses
 import uuid
 from collections.abc import Iterable
 
-from kubeboot.components.cluster import cluster_description
+from kubeboot.components.cluster import cluster_description, succession
 from kubeboot.engine import journal
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Part, Step, StepRef, Target, View
@@ -46,15 +46,18 @@ def read(host: HostView) -> str:
         return ""
 
 
-def choose(host: HostView, published: str = "") -> str:
+def choose(host: HostView, published: str = "", *, saved: str | None = None) -> str:
     """Return the ID of this control plane's cluster, or a new one if it has no cluster yet.
 
+    `saved` is the ID in the user's file, which must also stand for a new cluster.
     A cluster from before IDs existed gets the same one in each run, because a run may change only workers.
     """
     if recorded := read(host):
         return recorded
     if not restarts.has_api_server(host):
-        return str(uuid.uuid4())
+        vacancy = succession.read(host) if saved else None
+        is_resumed = vacancy and vacancy.state == "creating" and vacancy.cluster_id == saved
+        return saved if saved and is_resumed else succession.new_id(saved or "")
     if published and host.stat(RESTORED) is None:
         return published
     certificate = host.read("/etc/kubernetes/pki/apiserver.crt") or b""
@@ -78,9 +81,25 @@ class PublishIdentity(Step):
         target.api.patch_merge("v1", "ConfigMap", configmaps.KUBEBOOT, patch, KUBE_SYSTEM)
 
 
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RecordIdentity(files.EnsureFile):
+    """Also ends the machine's vacancy, so that a later loss of the cluster is not taken for its removal."""
+
+    def check(self, view: View, values: Values) -> Check:
+        found, is_vacant = super().check(view, values), view.host.stat(succession.PATH) is not None
+        if is_vacant and isinstance(found, Ok):
+            return Drift(f"remove {succession.PATH}", "remove", no_impact=True)
+        return found
+
+    def apply(self, target: Target, values: Values) -> None:
+        super().apply(target, values)
+        if target.host.stat(succession.PATH):
+            target.host.remove(succession.PATH)
+
+
 def record_step(host: str, cluster_id: str, requires: Iterable[StepRef] = ()) -> Step:
     """Return the step that records the ID on a machine. No running component reads the file."""
-    return files.EnsureFile(
+    return RecordIdentity(
         id=RECORD,
         title="Record the cluster ID",
         on=host,
