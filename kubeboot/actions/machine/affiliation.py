@@ -24,10 +24,11 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.host import batch_reads
 from kubeboot.host.api import CommandFailed, HostView
-from kubeboot.kube.clients.api import ApiView
+from kubeboot.kube.clients.api import ApiView, if_permitted
 from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.pki import addresses, pem, profiles, sealed
 from kubeboot.steps import restarts
+from kubeboot.unknown import Unknown
 
 OTHER_CLUSTER = "KB_OTHER_CLUSTER"
 _AUTHORITY = f"{profiles.PKI_DIRECTORY}/ca.crt"
@@ -41,6 +42,10 @@ _ROLE_FILES: Mapping[str, Role] = {
 }
 """The first of these files that exists shows a machine's role, whichever installer wrote it."""
 _DIAL_TIMEOUT = 2.0
+_IF_LOST = (
+    "if that cluster's control planes were lost, keep the machine as it is, and use `kubeboot restore FILE` "
+    "on empty control planes"
+)
 
 
 class Affiliation(enum.Enum):
@@ -71,7 +76,7 @@ class Affiliation(enum.Enum):
         """Return the error for a command that must not change this machine."""
         if self is Affiliation.DRILL:
             return drill_machine.refusal(machine)
-        remedy = "to take the machine out of its own cluster, run `sudo kubeboot reset` on it"
+        remedy = f"{_IF_LOST}; to take the machine out of its own cluster, run `sudo kubeboot reset` on it"
         if self is Affiliation.ORPHAN:
             remedy = "reconnect the machine with `kubeboot up`, or run `sudo kubeboot reset` on it"
         return errors.Occupied(
@@ -118,7 +123,7 @@ class MachineFiles:
 
 @dataclasses.dataclass(frozen=True)
 class ReachedCluster:
-    """The response of a ready API server. `servers` is empty, and `id` is None, if they cannot be read."""
+    """An API server's response. `servers` is empty, and `id` is None, if the machine may not read them."""
 
     id: str | None
     servers: frozenset[str]
@@ -223,39 +228,44 @@ def _read_files(host: HostView) -> MachineFiles:
     )
 
 
+@dataclasses.dataclass(frozen=True)
+class _BriefDialler:
+    """It is equal for all views of a machine, so that a command waits only once for a dead server."""
+
+    machine: str
+    host: HostView = dataclasses.field(compare=False)
+
+    def __call__(self, address: str, port: int, timeout: float) -> socket.socket:
+        return self.host.dial(address, port, min(timeout, timeouts.extended(_DIAL_TIMEOUT)))
+
+
 def find_reached(host: HostView, own: MachineFiles) -> ReachedCluster | None:
-    """Ask the machine's API servers which cluster they serve. Return None if none is ready.
+    """Ask the machine's API servers which cluster they serve, like `ask`.
 
     A control plane asks only its own. Others also bypass their haproxy, which may be down.
     """
-
-    def dial(address: str, port: int, timeout: float) -> socket.socket:
-        return host.dial(address, port, min(timeout, timeouts.extended(_DIAL_TIMEOUT)))
-
     paths: tuple[str, ...] = (kubeconfig.PATH, haproxy_machine.KUBECONFIG)
     servers: Iterable[tuple[str, int] | None] = (None, *own.servers)
     if own.role in ("control_plane", "etcd"):
         paths, servers = (ADMIN_CONF, kubeconfig.PATH), filter(None, (own.own_server,))
-    for server in servers:
-        url = addresses.url(*server) if server else None
-        if reached := ask(cluster_access.lazy_api(host, paths, url, dialler=dial)):
-            return reached
-    return None
+    urls = (addresses.url(*server) if server else None for server in servers)
+    dial = _BriefDialler(host.name, host)
+    return ask(*(cluster_access.lazy_api(host, paths, url, dialler=dial) for url in urls))
 
 
-def ask(api: ApiView) -> ReachedCluster | None:
-    """Return the cluster that this API serves, or None if it is not ready or has no usable credentials."""
-    try:
-        if api.readiness_problem() is not None:
-            return None
-    except errors.ConfigInvalid:
-        return None
-    servers = frozenset[str]()
-    try:
-        servers = frozenset(address for address, _ in kube_cluster.control_planes(api))
-        return ReachedCluster(kube_cluster.read_identity(api), servers)
-    except errors.Unreachable:  # A load balancer may read only the servers.
-        return ReachedCluster(None, servers)
+def ask(*apis: ApiView) -> ReachedCluster | None:
+    """Return the cluster that these APIs serve, or None if none was usable for the whole retry period."""
+    api = cluster_access.first_usable(apis)
+    return None if isinstance(api, Unknown) else read_reached(api)
+
+
+def read_reached(api: ApiView) -> ReachedCluster:
+    """Return the cluster that this API serves. A load balancer may read only the servers."""
+    servers = if_permitted(lambda: kube_cluster.control_planes(api))
+    if isinstance(servers, Unknown):
+        return ReachedCluster(None, frozenset())
+    found = if_permitted(lambda: kube_cluster.read_identity(api))
+    return ReachedCluster(None if isinstance(found, Unknown) else found, frozenset(at for at, _ in servers))
 
 
 def from_facts(facts: kube_cluster.ClusterFacts) -> KnownCluster:

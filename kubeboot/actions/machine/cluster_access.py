@@ -8,8 +8,9 @@ import functools
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractContextManager
 from pathlib import Path
+from typing import TypeVar
 
-from kubeboot import errors, read_only, timeouts, user_files
+from kubeboot import errors, read_only, timeouts, unknown, user_files, waiting
 from kubeboot.actions.options import ADMIN_CONF, TokenCreateOptions, TokenCreateResult
 from kubeboot.components.cluster import drill_machine, foreign_cluster
 from kubeboot.components.credentials import shared_certs
@@ -19,7 +20,7 @@ from kubeboot.engine.values import Secret
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap import bootstrap_tokens, uploaded_certs
-from kubeboot.kube.clients import client, http
+from kubeboot.kube.clients import client, http, readiness
 from kubeboot.kube.clients import kubeconfig as kube_kubeconfig
 from kubeboot.kube.clients.api import Api, ApiView, LazyApi
 from kubeboot.kube.clients.http import Endpoint
@@ -28,6 +29,8 @@ from kubeboot.kube.objects import cluster
 from kubeboot.pki import build, inspect, pem, profiles, sealed, tokens
 from kubeboot.pki import kubeconfig as pki_kubeconfig
 from kubeboot.pki.tokens import BootstrapToken
+
+A = TypeVar("A", bound=ApiView)
 
 MAX_KUBECONFIG = 1 << 20
 _ETCD_CLIENT = ("etcd/ca.crt", "etcd/healthcheck-client.crt", "etcd/healthcheck-client.key")
@@ -276,6 +279,22 @@ def lazy_api(
         return None
 
     return LazyApi(connect)
+
+
+def first_usable(apis: Iterable[A]) -> A | unknown.Unknown:
+    """Return an API server for a guard: a ready one, or after the retry period one that still serves reads.
+
+    Unknown means that the cluster has been unusable for that whole period.
+    """
+    candidates = tuple(apis)
+    ready = readiness.first_ready(candidates)
+    if not isinstance(ready, unknown.Unknown):
+        return ready
+    with waiting.probing():
+        answers = (
+            (api, unknown.attempt(functools.partial(cluster.control_planes, api))) for api in candidates
+        )
+        return next((api for api, answer in answers if not isinstance(answer, unknown.Unknown)), ready)
 
 
 def _temporary_super_admin(host: HostView) -> bytes | None:

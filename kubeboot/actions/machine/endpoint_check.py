@@ -9,11 +9,10 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import socket
-import time
 from collections.abc import Callable
 from urllib.parse import urlsplit
 
-from kubeboot import errors, timeouts
+from kubeboot import retries, timeouts, unknown, waiting
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.cluster import identity
@@ -40,20 +39,17 @@ def check(api: ApiView, host: HostView, spec: ClusterSpec, emit: Emit, *, waits:
 
     `waits`: this run may have started what is behind the endpoint, so the first attempts may fail.
     """
-    try:
-        published = bootstrap_tokens.read_published(api)
-        attempt = _attempt(published, host)
-        end = time.monotonic() + (timeouts.extended(_PATIENCE) if waits else 0.0)
-        while (problem := attempt()) and time.monotonic() < end:
-            time.sleep(_INTERVAL)
-        if problem:
-            advice = _advice(published.server, host, spec)
-            text = f"the control plane endpoint does not work from {host.name}: {problem}; {advice}"
-            emit(Notice("warning", text))
-    except errors.KubebootError as error:
-        problem = error.message
-        emit(Notice("warning", f"the control plane endpoint could not be tested: {problem}"))
-    return problem or ""
+    published = unknown.attempt(lambda: bootstrap_tokens.read_published(api))
+    if isinstance(published, unknown.Unknown):
+        emit(Notice("warning", f"the control plane endpoint could not be tested: {published.why}"))
+        return published.why
+    attempt, limit = _attempt(published, host), _PATIENCE if waits else 0.0
+    failure = waiting.poll(lambda: waiting.unless(attempt()), "the endpoint", limit, interval=_INTERVAL)
+    if failure is None:
+        return ""
+    text = f"the control plane endpoint does not work from {host.name}: {failure.state}"
+    emit(Notice("warning", f"{text}; {_advice(published.server, host, spec)}"))
+    return failure.state
 
 
 def _attempt(published: Kubeconfig, host: HostView) -> Callable[[], str | None]:
@@ -105,33 +101,46 @@ def check_kubeconfig(text: str, warn: Callable[[str], None]) -> None:
 def _find_join_problem(published: Kubeconfig, dial: http.Dialler) -> str | None:
     """Send the anonymous request with which `join` begins."""
     server = http.Endpoint(published.server, published.authority)
-    return client.readiness_problem(server, dial, _CLUSTER_INFO)
+    return _ask_twice(lambda: client.readiness_problem(server, dial, _CLUSTER_INFO))
 
 
 def find_problem(config: Kubeconfig, cluster_id: str, dial: http.Dialler = http.dial_directly) -> str | None:
     """Return why this kubeconfig cannot read from the cluster, or None if it can."""
-    try:
-        found = read_cluster_id(config, dial)
-    except errors.KubebootError as error:
-        return error.message
-    is_other = cluster_id and found not in ("", cluster_id)
-    return f"{config.server} belongs to another cluster" if is_other else None
+
+    def ask() -> str | None:
+        found = unknown.attempt(lambda: read_cluster_id(config, dial))
+        if isinstance(found, unknown.Unknown):
+            return found.why
+        is_other = cluster_id and found not in ("", cluster_id)
+        return f"{config.server} belongs to another cluster" if is_other else None
+
+    return _ask_twice(ask)
+
+
+def _ask_twice(problem: Callable[[], str | None]) -> str | None:
+    """Confirm a problem without a pause. It is normal behind NAT, or before a load balancer exists."""
+    with waiting.probing():
+        return problem() and problem()
 
 
 def read_cluster_id(config: Kubeconfig, dial: http.Dialler = http.dial_directly) -> str:
     """Return the ID of the cluster at this server, which may have none. The request needs credentials."""
 
     def dial_briefly(host: str, port: int, timeout: float) -> socket.socket:
-        return dial(host, port, min(timeout, _DIAL_TIMEOUT))
+        return dial(host, port, min(timeout, timeouts.extended(_DIAL_TIMEOUT)))
 
     with contextlib.closing(client.from_kubeconfig(kubeconfig.encode(config), dial_briefly)) as api:
         return cluster.read_identity(api)
 
 
 def is_listening(host: HostView, address: str, port: int) -> bool:
-    """Return whether the machine can open a connection to this port."""
-    try:
-        host.dial(address, port, timeouts.extended(_LISTEN_TIMEOUT)).close()
-    except (OSError, errors.Unreachable):
-        return False
-    return True
+    """Return whether the machine can open a connection to this port. A timeout is confirmed first."""
+
+    def connect() -> bool | waiting.NotYet:
+        try:
+            host.dial(address, port, timeouts.extended(_LISTEN_TIMEOUT)).close()
+        except OSError as error:
+            return waiting.NotYet("the connection timed out") if isinstance(error, TimeoutError) else False
+        return True
+
+    return waiting.poll(connect, addresses.join(address, port), retries.SHORT) is True

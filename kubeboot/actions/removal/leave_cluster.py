@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
-from kubeboot import errors
+from kubeboot import errors, unknown
 from kubeboot.actions.machine import cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.removal import load_balancer, own_cluster
@@ -21,11 +21,12 @@ from kubeboot.host.api import HostView
 from kubeboot.host.model import machine_addresses
 from kubeboot.kube.clients import http
 from kubeboot.kube.clients.api import Api, LazyApi
-from kubeboot.kube.etcd.etcd_api import EtcdView, Member
+from kubeboot.kube.etcd.etcd_api import Member
 from kubeboot.kube.objects import cluster
 from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.pki import addresses, kubeconfig, profiles
 from kubeboot.plans import leave
+from kubeboot.unknown import Unknown
 
 Server = tuple[str, int]
 """An API server: address and port."""
@@ -73,21 +74,23 @@ def _leave_control_plane(host: HostView, dialler: http.Dialler, force: bool) -> 
     servers = [server for server in listed if server[0] not in own]
     credentials = own_cluster.etcd_credentials(host) if is_stacked else {}
     others = _other_members(host, credentials, own, dialler) if is_stacked else None
-    remaining = list(dict.fromkeys([*(address for address, _ in servers), *_hosts(others or (), own)]))
+    peers = _hosts(others, own) if isinstance(others, tuple) else []
+    remaining = list(dict.fromkeys([*(address for address, _ in servers), *peers]))
     if foreign and not remaining:
         return LeavePlan(remark=f"{foreign} serves another cluster with the same CA, which is not changed")
-    if others is None and not listed:
+    if not isinstance(others, tuple) and not listed:
         return LeavePlan(remark="the cluster does not respond, so it is neither checked nor changed")
     if others == () or not remaining:
         return LeavePlan()
     port = servers[0][1] if servers else 6443
     urls = [addresses.url(address, port) for address in remaining]
-    api = LazyApi(lambda: _first_ready_api(host, urls, dialler))
+    api = LazyApi(lambda: _first_own_api(host, urls, dialler))
     identity = dataclasses.replace(_identify(host, own), machine_id=host.facts().machine_id)
     access = ClusterAccess(api)
     if is_stacked:
         etcd = cluster_access.connect_etcd(credentials, [*remaining, *own], api, host.name, dialler=dialler)
-        member, access = _find_member(identity, etcd), ClusterAccess(api, etcd)
+        members, access = unknown.attempt(etcd.members, errors.Unreachable), ClusterAccess(api, etcd)
+        member = None if isinstance(members, Unknown) else identity.find_member(members)  # The step refuses.
         if member is not None and identity.runs_elsewhere(etcd, member):
             return _copy_of(member)
         identity = dataclasses.replace(identity, addresses=(*own, *_hosts((member,) if member else (), own)))
@@ -107,14 +110,6 @@ def _identify(host: HostView, own: tuple[str, ...]) -> MachineIdentity:
     """Identify this machine. Without an etcd manifest, a member with its name belongs to another machine."""
     member = local_member.find_member(host)
     return local_member.identify(host, member.name if member else "", own)
-
-
-def _find_member(identity: MachineIdentity, etcd: EtcdView) -> Member | None:
-    """Return this machine's member; None if there is none or etcd does not respond (the steps report it)."""
-    try:
-        return identity.find_member(etcd.members())
-    except errors.KubebootError:
-        return None
 
 
 def _copy_of(member: Member) -> LeavePlan:
@@ -141,13 +136,9 @@ def _api_servers(
     """
     known, local, foreign = haproxy.read_api_servers(host), existing_settings.local_api_server(host), ""
     urls = [*filter(None, (local,)), *([addresses.url(*server) for server in known] or _endpoint(host))]
-    for url in sorted(dict.fromkeys(urls), key=lambda url: local_member.host_of(url) not in own):
-        api = own_cluster.connect_api(host, url, dialler)
-        try:
-            # without etcd's quorum a read is slow and fails, so it needs a ready API server
-            servers = cluster.control_planes(api) if api.readiness_problem() is None else ()
-        except errors.KubebootError:
-            continue
+    ordered = sorted(dict.fromkeys(urls), key=lambda url: local_member.host_of(url) not in own)
+    for url, api in _usable_apis(host, ordered, dialler):
+        servers = cluster.control_planes(api)
         if servers and local_member.host_of(url) not in own and own_cluster.is_other_cluster(host, api):
             foreign = url
         elif servers:
@@ -168,22 +159,22 @@ def _leave_etcd_machine(host: HostView, dialler: http.Dialler, force: bool) -> L
     if host.stat(f"{spec.etcd.data_dir}/member") is None:
         return LeavePlan()
     own, credentials = machine_addresses(host.facts()), own_cluster.etcd_credentials(host)
-    others = _hosts(_other_members(host, credentials, own, dialler) or (), own)
+    listed = _other_members(host, credentials, own, dialler)
+    others = [] if isinstance(listed, Unknown) else _hosts(listed, own)
     stored = read_stored_members(host)
     hosts = dict.fromkeys(
         (*others, *sorted(stored.others if stored else ()), *etcd_machine.initial_peers(host), *own)
     )
     etcd = cluster_access.connect_etcd(credentials, hosts, dialler=dialler)
     identity = _identify(host, own)
-    try:
-        member = identity.find_member(etcd.members())
-    except errors.KubebootError:
+    member = unknown.attempt(lambda: identity.find_member(etcd.members()))
+    if isinstance(member, Unknown):
         if stored and stored.is_removed:
             return LeavePlan()
         if force:
             advice = f"if it still lists this member, run `kubeboot etcd remove {node_name(host)}`"
             return LeavePlan(remark=f"etcd does not respond, so it is not changed; {advice} on another one")
-        member = None  # the step reports the error
+        member = None  # The step asks again, and refuses.
     if member is not None and identity.runs_elsewhere(etcd, member):
         return _copy_of(member)
     step = leave.leave_etcd("leave", host.name, identity, checks_clients=not force)
@@ -192,17 +183,24 @@ def _leave_etcd_machine(host: HostView, dialler: http.Dialler, force: bool) -> L
 
 def _other_members(
     host: HostView, credentials: Mapping[str, bytes], own: tuple[str, ...], dialler: http.Dialler
-) -> tuple[Member, ...] | None:
-    """Return the other members as the local member lists them; None if it does not respond."""
-    try:
-        members = cluster_access.connect_etcd(credentials, own, dialler=dialler).members()
-    except errors.KubebootError:
-        return None
+) -> tuple[Member, ...] | Unknown:
+    """Return the other members as the local member lists them."""
+    members = unknown.attempt(
+        lambda: cluster_access.connect_etcd(credentials, own, dialler=dialler).members()
+    )
+    if isinstance(members, Unknown):
+        return members
     mine = _identify(host, own).find_member(members)
     return tuple(member for member in members if member != mine)
 
 
-def _first_ready_api(host: HostView, urls: Iterable[str], dialler: http.Dialler) -> Api | None:
-    apis = (own_cluster.connect_api(host, url, dialler) for url in urls)
-    ready = (api for api in apis if api.readiness_problem() is None)
-    return next((api for api in ready if not own_cluster.is_other_cluster(host, api)), None)
+def _usable_apis(host: HostView, urls: Iterable[str], dialler: http.Dialler) -> Iterator[tuple[str, Api]]:
+    """Yield each server that is usable within the retry period, with its URL."""
+    left = {own_cluster.connect_api(host, url, dialler): url for url in urls}
+    while not isinstance(api := cluster_access.first_usable(left), Unknown):
+        yield left.pop(api), api
+
+
+def _first_own_api(host: HostView, urls: Iterable[str], dialler: http.Dialler) -> Api | None:
+    apis = (api for _, api in _usable_apis(host, urls, dialler))
+    return next((api for api in apis if not own_cluster.is_other_cluster(host, api)), None)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-
 from kubeboot import errors
 from kubeboot.actions.machine import cluster_access, endpoint_check
 from kubeboot.components.load_balancer import haproxy, haproxy_machine
@@ -15,22 +13,26 @@ from kubeboot.host.api import HostView
 from kubeboot.host.model import machine_addresses
 from kubeboot.inventory import model
 from kubeboot.kube.clients import http
-from kubeboot.kube.clients.api import Api, ApiView
+from kubeboot.kube.clients.api import Api, ApiView, if_permitted
 from kubeboot.kube.records import load_balancers
 from kubeboot.kube.records.load_balancers import Entry
 from kubeboot.pki import addresses
+from kubeboot.unknown import Unknown
 
 
 def find_own(host: HostView, dialler: http.Dialler) -> tuple[Entry, Api] | None:
     """Return this machine's entry, and an API server that lets it change that. Its haproxy may be down."""
-    facts = host.facts()
-    for server in (None, *(addresses.url(*each) for each in haproxy.read_api_servers(host))):
-        api = cluster_access.lazy_api(host, (haproxy_machine.KUBECONFIG,), server, dialler=dialler)
-        with contextlib.suppress(errors.KubebootError):
-            if api.readiness_problem() is None:
-                own = (each for each in load_balancers.read(api) if each.machine_id == facts.machine_id)
-                return next(((each, api) for each in own if each.address in machine_addresses(facts)), None)
-    return None
+    facts, servers = host.facts(), (None, *(addresses.url(*each) for each in haproxy.read_api_servers(host)))
+    api = cluster_access.first_usable(
+        cluster_access.lazy_api(host, (haproxy_machine.KUBECONFIG,), url, dialler=dialler) for url in servers
+    )
+    if isinstance(api, Unknown):
+        return None
+    entries = if_permitted(lambda: load_balancers.read(api))
+    if isinstance(entries, Unknown):
+        return None
+    own = (each for each in entries if each.machine_id == facts.machine_id)
+    return next(((each, api) for each in own if each.address in machine_addresses(facts)), None)
 
 
 def find_meant(text: str, api: ApiView, spec: ClusterSpec) -> Entry | None:

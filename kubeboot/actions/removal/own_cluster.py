@@ -67,13 +67,11 @@ def is_other_cluster(host: HostView, api: ApiView) -> bool:
 
     A restored copy and its original have the same CA, and may have the same endpoint or addresses.
     """
-    own, facts, reached = affiliation.read_files(host), host.facts(), affiliation.ask(api)
-    if reached is None:
-        return False
+    own, facts, reached = affiliation.read_files(host), host.facts(), affiliation.read_reached(api)
     if own.id and reached.id:
         return own.id != reached.id
     if reached.servers.intersection(machine_addresses(facts)):
         return False
     if own.is_restored:
         return True
-    return bool(own.id or reached.id) and own_node.find(cluster.list_nodes(api), facts) is None
+    return bool(own.id or reached.id) and own_node.find(cluster.read_nodes(api), facts) is None

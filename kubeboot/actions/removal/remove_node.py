@@ -93,7 +93,7 @@ def _connect(kubeconfig: str, emit: Emit) -> _Cluster:
     credentials = own_cluster.etcd_credentials(host) if stacked else {}
     try:
         control_planes = tuple(address for address, _ in cluster.control_planes(api))
-    except errors.KubebootError as error:
+    except errors.Unreachable as error:
         raise (_explain_unavailable_api(host, credentials, error) if stacked else error) from error
     if api.server != existing_settings.local_api_server(host) and own_cluster.is_other_cluster(host, api):
         raise errors.Occupied(

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 
-from kubeboot import errors
+from kubeboot import errors, unknown, waiting
 from kubeboot.actions.machine import affiliation, cluster_access
 from kubeboot.actions.machine.run_plan import dry_run, run_and_report
 from kubeboot.actions.options import ResetOptions, ResetResult
@@ -72,8 +73,9 @@ def describe_cluster() -> str:
     """Return this machine's cluster for the confirmation. Damaged or unreadable files are no obstacle."""
     host = LocalView()
     for describe in (_described_by_role, _described_by_settings, _described_by_kubeconfig):
-        with contextlib.suppress(errors.KubebootError, ValueError):
-            if description := describe(host):
+        with contextlib.suppress(ValueError), waiting.probing():
+            description = unknown.attempt(functools.partial(describe, host))
+            if not isinstance(description, unknown.Unknown) and description:
                 return description
     return "its cluster"
 
@@ -102,14 +104,17 @@ def _described_by_kubeconfig(host: HostView) -> str:
 
 def _leave(host: HostView, emit: Emit, force: bool) -> LeavePlan:
     """Plan leaving the cluster. With `force`, an error such as a damaged key is only a warning."""
-    try:
-        return plan_leaving(host, force=force)
-    except errors.KubebootError as error:
-        # An interrupted reset has left the cluster and stopped the kubelet before it deletes any key.
-        is_stopped = host.unit("kubelet.service").active != "active"
-        if not force and not (is_stopped and error.reason == own_cluster.NO_CREDENTIALS):
-            raise
-        command = f"`kubeboot node remove {node_name(host)}`"
-        text = f"{error.message}: the cluster is not updated; run {command} on another control plane"
-        emit(Notice("warning", text))
-        return LeavePlan()
+    leaving = unknown.attempt(lambda: plan_leaving(host, force=force))
+    if not isinstance(leaving, unknown.Unknown):
+        return leaving
+    # An interrupted reset has left the cluster and stopped the kubelet before it deletes any key.
+    is_stopped = host.unit("kubelet.service").active != "active"
+    if not force and not (is_stopped and leaving.error.reason == own_cluster.NO_CREDENTIALS):
+        raise leaving.error
+    command = f"`kubeboot node remove {node_name(host)}`"
+    emit(
+        Notice(
+            "warning", f"{leaving.why}: the cluster is not updated; run {command} on another control plane"
+        )
+    )
+    return LeavePlan()

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import datetime
-import time
 from collections.abc import Callable
 from typing import TypeVar
 
-from kubeboot import errors
+from kubeboot import errors, waiting
 from kubeboot.config import syntax
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.kube.bootstrap import discovery
@@ -48,20 +47,27 @@ class ClusterWait:
 
     def __init__(self, limit: datetime.timedelta, emit: Emit, *, awaits_token: bool = False) -> None:
         self._limit, self._emit, self._awaits_token = limit, emit, awaits_token
-        self._deadline = time.monotonic() + limit.total_seconds()
+        self._deadline = waiting.Deadline(limit.total_seconds(), is_exact=True)
         self._reported: set[str] = set()
 
     def until(self, read: Callable[[], T]) -> T:
         """Repeat `read` while it fails for a transient reason. At the time limit, raise its last error."""
-        while True:
+
+        def attempt() -> tuple[T] | waiting.NotYet:
             try:
-                return read()
+                return (read(),)
             except errors.KubebootError as error:
-                remaining = self._deadline - time.monotonic()
-                if remaining <= 0 or not _is_transient(error, self._awaits_token):
+                if not _is_transient(error, self._awaits_token):
                     raise
-                self.report(error.message)
-            time.sleep(min(POLL_SECONDS, remaining))
+                return waiting.NotYet(error.message)
+
+        if self._deadline.remaining:
+            found = waiting.poll(
+                attempt, "the cluster", self._deadline, interval=POLL_SECONDS, report=self.report
+            )
+            if not isinstance(found, waiting.Expired):
+                return found[0]
+        return read()  # Outside a wait, it gets the usual retries.
 
     def report(self, cause: str) -> None:
         """Say why the machine waits, once for each cause."""

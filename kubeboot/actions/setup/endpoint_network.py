@@ -6,7 +6,6 @@ rule, because providers drop pod traffic between their private and their public 
 
 from __future__ import annotations
 
-from kubeboot import errors
 from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import CommandFailed, HostView
@@ -29,6 +28,6 @@ def find_address(
         return None
     try:
         source = host.route_source(target)
-    except (CommandFailed, errors.TimedOut):  # Preflight reports an endpoint that cannot be reached.
+    except CommandFailed:  # Preflight reports an endpoint that cannot be reached.
         return None
     return node_settings.outside_default_network(spec, facts, source) if source else None

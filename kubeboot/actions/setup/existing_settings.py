@@ -22,12 +22,14 @@ from kubeboot.config.spec import ClusterSpec, NodeOptions
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts
+from kubeboot.kube.clients import readiness
 from kubeboot.kube.clients.api import Api
 from kubeboot.kube.objects import cluster, own_node
 from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.pki import addresses, profiles
 from kubeboot.plans.settings import ExistingNode
 from kubeboot.steps import restarts
+from kubeboot.unknown import Unknown
 
 _BIND = re.compile(rb"^\s*bind\s+\S*?:(\d+)(?:\s|$)", re.MULTILINE)
 
@@ -38,13 +40,23 @@ def read_cluster_spec(host: HostView, apis: Iterable[Api]) -> ClusterSpec | None
     It comes from the first API server that is ready, else from the copy on this machine, else from the
     arguments of the control plane's components.
     """
-    for api in apis:
-        if api.readiness_problem() is None:
-            try:
-                return cluster.cluster_spec(api)
-            except errors.Unreachable as error:
-                if error.reason != cluster.NOT_KUBEBOOT or isinstance(error, cluster.MadeByKubeadm):
-                    raise
+    api = readiness.first_ready(apis)
+    stored = None if isinstance(api, Unknown) else read_published_spec(api)
+    return stored or read_local_spec(host)
+
+
+def read_published_spec(api: Api) -> ClusterSpec | None:
+    """Return the spec that the cluster stores, or None if it has none."""
+    try:
+        return cluster.cluster_spec(api)
+    except errors.Unreachable as error:
+        if error.reason != cluster.NOT_KUBEBOOT or isinstance(error, cluster.MadeByKubeadm):
+            raise
+        return None
+
+
+def read_local_spec(host: HostView) -> ClusterSpec | None:
+    """Return the spec in this control plane's own files, or None if it has no cluster yet."""
     return batch_reads.fetch_and_read(
         host, lambda: cluster_description.read_description(host) or _spec_from_manifests(host)
     )

@@ -6,7 +6,7 @@ import dataclasses
 import os
 from collections.abc import Iterable, Iterator, Mapping
 
-from kubeboot import errors
+from kubeboot import unknown
 from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.machine import (
     affiliation,
@@ -66,7 +66,7 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     Raises before any change if the options cannot be applied to this machine or its cluster.
     """
     sources.require_paths(options.spec.artifacts)
-    host = LocalView()
+    host, saved_id = LocalView(), options.spec.cluster_id
     facts = preflight.require_ip(options.spec, "control_plane", host.facts(), host, options, emit)
     spec, node, existing = _resolve_settings(options, host, facts, emit)
     options = dataclasses.replace(options, spec=spec)
@@ -79,7 +79,7 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     plan, access = _plan(options, node, source, host, facts, api)
     if facts.uid == 0:
         plan = new_machine.shorten(plan, host)
-        plan = identity.add_to(plan, node.name, _cluster_id(host, own_server))
+        plan = identity.add_to(plan, node.name, _cluster_id(host, own_server, saved_id))
     plan = packages.with_installation(plan, installation)
     if options.dry_run:
         dry_run(plan, node.name, host, api, emit, cluster=access)
@@ -98,21 +98,19 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     return dataclasses.replace(result, endpoint_problem=problem, unchecked=unchecked)
 
 
-def _cluster_id(host: LocalView, server: str) -> str:
+def _cluster_id(host: LocalView, server: str, saved: str | None) -> str:
     """Return the cluster's ID. Another control plane may have published one that this machine lacks."""
     api = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, server)
     reached = affiliation.ask(api) if restarts.has_api_server(host) and not identity.read(host) else None
-    return identity.choose(host, (reached.id or "") if reached else "")
+    return identity.choose(host, (reached.id or "") if reached else "", saved=saved)
 
 
 def _connect_member(host: LocalView, facts: Facts, api: Api) -> ClusterAccess | None:
     """Return access to etcd, if this machine is already a member and has the key of the etcd CA."""
     if facts.uid != 0 or local_member.find_member(host) is None:
         return None
-    try:
-        return ClusterAccess(etcd=etcd_local.connect(host, api))
-    except errors.KubebootError:
-        return None
+    etcd = unknown.attempt(lambda: etcd_local.connect(host, api))  # This reads only local files.
+    return None if isinstance(etcd, unknown.Unknown) else ClusterAccess(etcd=etcd)
 
 
 def _resolve_settings(
@@ -160,7 +158,7 @@ def _resolve_settings(
 
 def _nodes(apis: Iterable[Api]) -> tuple[NodeInfo, ...]:
     """Return the cluster's Nodes, from the first API server that is ready."""
-    return next(map(cluster.list_nodes, _ready(apis)), ())
+    return next(map(cluster.read_nodes, _ready(apis)), ())
 
 
 def _ready(apis: Iterable[Api]) -> Iterator[Api]:

@@ -58,7 +58,7 @@ def plan(
 def _cluster_facts(
     spec: ClusterSpec, node: NodeSettings, authority: bytes, host: HostView, api: Api | None
 ) -> cluster.ClusterFacts:
-    nodes = cluster.list_nodes(api) if api else ()
+    nodes = cluster.read_nodes(api) if api else ()
     if nodes and node.name not in {each.name for each in nodes}:
         raise errors.Occupied(
             f"the cluster has no Node {node.name}: this machine was removed, or has not finished joining",

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import contextlib
-
-from kubeboot import errors
+from kubeboot import unknown
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.machine.membership import Member
 from kubeboot.actions.options import ADMIN_CONF
@@ -25,10 +23,10 @@ def read_stored(host: HostView, member: Member) -> ClusterSpec | None:
         return etcd_machine.read_description(host)
     server = existing_settings.local_api_server(host)
     api = cluster_access.lazy_api(host, (ADMIN_CONF, kubeconfig.PATH), server)
-    for apis in ((api,), ()):
-        with contextlib.suppress(errors.KubebootError):
-            return existing_settings.read_cluster_spec(host, apis)
-    return None
+    stored = unknown.attempt(lambda: existing_settings.read_cluster_spec(host, (api,)))
+    if isinstance(stored, unknown.Unknown):
+        stored = unknown.attempt(lambda: existing_settings.read_local_spec(host))
+    return None if isinstance(stored, unknown.Unknown) else stored
 
 
 def resolve(

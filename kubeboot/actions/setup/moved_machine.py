@@ -50,7 +50,7 @@ def _runs_at(host: HostView, url: str, node: str, authority: bytes) -> bool:
             connection.settimeout(timeouts.extended(_TIMEOUT))
             with context.wrap_socket(connection, server_hostname=node):
                 return True
-    except (OSError, errors.Unreachable):
+    except OSError:
         return False
 
 

@@ -22,7 +22,7 @@ from kubeboot.host.api import HostView
 from kubeboot.host.batch_reads import BatchedView
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.host.model import Facts
-from kubeboot.kube.clients.api import ApiView
+from kubeboot.kube.clients.api import ApiView, if_permitted
 from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.kube.records import addon_records
@@ -30,6 +30,7 @@ from kubeboot.plans import node_settings
 from kubeboot.preflight import addon_addresses, checks
 from kubeboot.preflight.model import Check, ClusterToJoin, Finding, PreflightContext
 from kubeboot.steps.packages import InstallPackages, Requirement
+from kubeboot.unknown import Unknown
 
 _NO_IP = "FileExisting-ip"
 
@@ -165,14 +166,15 @@ def check_running_machine(
 def request_join_context(api: ApiView) -> None:
     """Start the reads of `load_join_context` together, if the command is read-only."""
     addons = (functools.partial(addon_records.read, api, name) for name in addon_addresses.ADDONS)
-    read_only.ahead(lambda: kube_cluster.list_nodes(api), *addons)
+    read_only.ahead(lambda: kube_cluster.read_nodes(api), *addons)
 
 
 def load_join_context(api: kube_cluster.ApiWithClock, cluster: ClusterFacts) -> ClusterToJoin:
     """Read the cluster's Nodes, API servers and clock, for the preflight checks of a joining machine."""
-    nodes, clock_skew = kube_cluster.list_nodes(api), kube_cluster.clock_skew(api)
+    nodes, clock_skew = if_permitted(lambda: kube_cluster.read_nodes(api)), kube_cluster.clock_skew(api)
+    peers = () if isinstance(nodes, Unknown) else nodes  # A token or a kubelet may lack the permission.
     addons = addon_records.readable_options(api, addon_addresses.ADDONS)
-    return ClusterToJoin(nodes, cluster.control_planes, cluster.version, clock_skew, addons)
+    return ClusterToJoin(peers, cluster.control_planes, cluster.version, clock_skew, addons)
 
 
 def raise_for_findings(

@@ -13,8 +13,9 @@ from kubeboot.components.cluster import drill_machine, identity
 from kubeboot.fleet.access import connect, login
 from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.inventory.model import Inventory
-from kubeboot.kube.clients import client, kubeconfig
+from kubeboot.kube.clients import client, kubeconfig, readiness
 from kubeboot.kube.clients.client import Client
+from kubeboot.unknown import Unknown
 
 
 @contextlib.contextmanager
@@ -40,12 +41,18 @@ def choose(machines: Sequence[ConnectedMachine]) -> tuple[ConnectedMachine, Clie
             reason="KB_NO_CONTROL_PLANE",
         )
     require_one_cluster(members)
-    for machine in members:
-        api = _own_api(machine)
-        if api.readiness_problem() is None:
-            return machine, api
-        api.close()
-    return members[0], _own_api(members[0])
+    apis: dict[Client, ConnectedMachine] = {}
+
+    def connect_in_turn() -> Iterator[Client]:
+        for machine in members:
+            apis[api := _own_api(machine)] = machine
+            yield api
+
+    ready = readiness.first_ready(connect_in_turn())
+    chosen = next(iter(apis)) if isinstance(ready, Unknown) else ready
+    for other in apis.keys() - {chosen}:
+        other.close()
+    return apis[chosen], chosen
 
 
 def require_one_cluster(machines: Sequence[ConnectedMachine]) -> None:

@@ -28,6 +28,8 @@ class Survey:
 
     found: tuple[Found, ...]
     failures: Mapping[str, errors.KubebootError]
+    machines: tuple[ConnectedMachine, ...] = ()
+    """Those that were read."""
 
 
 @contextlib.contextmanager
@@ -63,7 +65,8 @@ def probing(
             prompter.started[machine] = functools.partial(take_over, reading)
             if reading.done() and isinstance(error := reading.exception(), errors.KubebootError):
                 failures[machine.name] = error
-        yield Survey(found, failures)
+        read = (each.result()[0] for each in readings if each.done() and each.exception() is None)
+        yield Survey(found, failures, tuple(read))
 
 
 def _read(machine: ConnectedMachine) -> tuple[ConnectedMachine, Found | None]:

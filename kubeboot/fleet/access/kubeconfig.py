@@ -9,11 +9,11 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from kubeboot import errors, render, user_files
+from kubeboot import errors, render, unknown, user_files
 from kubeboot.actions.machine import cluster_access, endpoint_check
 from kubeboot.actions.machine.user_kubeconfig import Link, read_link, with_link
 from kubeboot.actions.options import ADMIN_CONF
-from kubeboot.components.cluster import drill_machine, identity
+from kubeboot.components.cluster import drill_machine, identity, succession
 from kubeboot.fleet.access import admin_api, api_address, connect, login
 from kubeboot.fleet.access.api_address import AdminAccess
 from kubeboot.fleet.options import MergeOptions
@@ -59,11 +59,9 @@ def merge(
 
 
 def ask_for_id(config: kubeconfig.Kubeconfig) -> str | None:
-    """Return the ID of the cluster at this server, which may have none. Return None without a response."""
-    try:
-        return endpoint_check.read_cluster_id(config)
-    except errors.KubebootError:
-        return None
+    """Return the ID of the cluster at this server, which may have none. None: the server stays unusable."""
+    found = unknown.attempt(lambda: endpoint_check.read_cluster_id(config))
+    return None if isinstance(found, unknown.Unknown) else found
 
 
 def with_context(
@@ -79,7 +77,8 @@ def with_context(
     added["contexts"][0]["name"] = name
     if cluster_id:
         former = read_link(_cluster_entry(existing, name, path) or {})
-        link = Link(cluster_id, cluster_file or (former.config if former.id == cluster_id else ""))
+        is_same = succession.stands_for(former.id, cluster_id)
+        link = Link(cluster_id, cluster_file or (former.config if is_same else ""))
         added["clusters"][0]["cluster"] = with_link(added["clusters"][0]["cluster"], link)
     _require_free_names(existing, added, name, path)
     tables = {
@@ -113,7 +112,8 @@ def _name_taken(message: str) -> errors.ConfigInvalid:
 def _may_be_same(former: Mapping[str, Any], new: Mapping[str, Any]) -> bool:
     """Return whether two entries have the same ID or a common CA. An entry has two CAs during a rotation."""
     before, after = (entry.get("certificate-authority-data") for entry in (former, new))
-    if before == after or read_link(former).id == read_link(new).id != "" or read_link(former).retired:
+    link = read_link(former)
+    if before == after or succession.stands_for(link.id, read_link(new).id) or link.retired:
         return True
     try:
         old, current = (set(pem.certificates(base64.b64decode(str(data)))) for data in (before, after))

@@ -29,6 +29,12 @@ _LEASE_SECONDS = 40.0
 """How long a Node's Lease is valid. Kubelets renew it every ten seconds."""
 
 
+class UnknownNode(errors.KubebootError):
+    """Several Nodes, or none, may be that of a machine which has left the inventory."""
+
+    reason = "KB_WHICH_NODE"
+
+
 def find_removed(
     cluster: Cluster, found: Members, inventory: Inventory, connector: Connector
 ) -> tuple[Machine, ...]:
@@ -130,7 +136,7 @@ def find_node(
 ) -> kube_cluster.NodeInfo:
     """Return the machine's Node, or a placeholder with its name and addresses if the Node is gone.
 
-    Raises KubebootError (KB_WHICH_NODE) if in doubt, since a Node with that name may be another machine.
+    Raises UnknownNode if in doubt, since a Node with that name may be another machine.
     """
     own = cluster.node_of(connected.facts) if connected else None
     if own is not None:
@@ -259,10 +265,9 @@ def is_reporting(api: ApiView, node: str, now: float | None) -> bool:
 
 def _unknown_node(machine: Machine, addresses: tuple[str, ...]) -> errors.KubebootError:
     where = f" ({', '.join(addresses)})" if addresses else ""
-    return errors.KubebootError(
+    return UnknownNode(
         f"{machine.name}{where} left the inventory, and its Node cannot be determined; nothing was removed",
         hint="list the Nodes with `kubectl get nodes -o wide` and remove the right one with `kubeboot node"
         " remove NODE` on a control plane; `kubectl -n kube-system delete secret kubeboot-fleet` makes"
         " `kubeboot up` forget the machine",
-        reason="KB_WHICH_NODE",
     )

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import datetime
 import functools
+import itertools
 import posixpath
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from types import MappingProxyType
 
-from kubeboot import errors, read_only
+from kubeboot import errors, read_only, waiting
 from kubeboot.actions.machine import affiliation, cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.setup import preflight
@@ -38,12 +40,14 @@ from kubeboot.host import batch_reads, model
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Inventory, Machine
+from kubeboot.kube.clients import readiness
 from kubeboot.kube.clients.client import Client
 from kubeboot.kube.objects import cluster, own_node
 from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.pki import addresses, build, profiles, sealed
 from kubeboot.preflight.model import ClusterToJoin
 from kubeboot.steps.restarts import API_SERVER
+from kubeboot.unknown import Unknown
 
 _SHORTEST_LIFE = datetime.timedelta(days=1)
 """The shortest lifetime of the client certificates that are used for the API server and etcd."""
@@ -272,26 +276,45 @@ def existing_cluster_error(names: Iterable[str]) -> errors.Unreachable:
 
 
 def first_ready_api(
-    states: list[ControlPlaneState], read_foreign: ReadForeign | None = None
+    states: list[ControlPlaneState], read_foreign: ReadForeign | None = None, *, is_final: bool = True
 ) -> Cluster | None:
-    """Read the cluster from its first ready API server. `read_foreign` reads other installers' clusters."""
+    """Read the cluster from its first ready API server. `read_foreign` reads other installers' clusters.
+
+    None means that no server has been ready for the whole retry period, or that no settings are stored yet.
+    Unless the result `is_final`, each server is asked only once.
+    """
     serving = [state for state in states if state.has_api_server and (read_foreign or state.foreign is None)]
     dialler = SshDialler(
         {at: state.machine.host for state in serving for at in model.machine_addresses(state.machine.facts)}
     )
-    for state in serving:
+    apis: dict[Client, ControlPlaneState] = {}
+
+    def connect(state: ControlPlaneState) -> Client:
         server = addresses.url(address_of(state.machine), state.port)
-        api = cluster_access.connect_with_ca_key(state.shared_files, server, dialler=dialler.dial)
-        if api.readiness_problem() is None:
-            moved = moved_addresses(states)
-            read = (
-                functools.partial(_read_any_facts, state.machine, read_foreign)
-                if read_foreign
-                else _read_facts
-            )
-            found = _read_cluster(state.machine, api, state.shared_files, dialler, moved, read)
-            if found is not None:
-                return found
+        apis[api := cluster_access.connect_with_ca_key(state.shared_files, server, dialler.dial)] = state
+        return api
+
+    def read_from(api: Client) -> Cluster | None:
+        lead, shared = apis[api].machine, apis[api].shared_files
+        read = functools.partial(_read_any_facts, lead, read_foreign) if read_foreign else _read_facts
+        return _read_cluster(lead, api, shared, dialler, moved_addresses(states), read)
+
+    def prefer_earlier(found: Cluster) -> Cluster:
+        """The primary holds the fleet's lock, so one failed check must not pass its role to another."""
+        listed = {address for address, _ in found.facts.control_planes}
+        skipped = itertools.takewhile(lambda api: api is not found.api, apis)
+        earlier = readiness.first_ready(api for api in skipped if apis[api].announced in listed)
+        return found if isinstance(earlier, Unknown) else read_from(earlier) or found
+
+    while serving:
+        apis.clear()
+        with contextlib.nullcontext() if is_final else waiting.probing():
+            api = readiness.first_ready(map(connect, serving))
+        if isinstance(api, Unknown):
+            return None
+        if (found := read_from(api)) is not None:
+            return prefer_earlier(found)
+        serving.remove(apis[api])
     return None
 
 
@@ -375,7 +398,7 @@ def discover(
     wait(reading.values(), return_when=FIRST_COMPLETED)
     wait(reading.values(), GRACE)
     while missing := [machine for machine in planes if not reading[machine.name].done()]:
-        existing = first_ready_api(_finished(reading), read_foreign)
+        existing = first_ready_api(_finished(reading), read_foreign, is_final=False)
         if existing is not None and not _may_lead(missing, planes, existing):
             present = [machine for machine in planes if machine not in missing]
             reached, states = _combined(connector.connect_all(present), etcd), _finished(reading)

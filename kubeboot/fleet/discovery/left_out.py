@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Mapping, Sequence
+from concurrent.futures import Future
 
-from kubeboot import errors
+from kubeboot import errors, unknown
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access import admin_api
-from kubeboot.fleet.access.connect import ConnectedMachine, Connector
+from kubeboot.fleet.access.connect import ConnectedMachine, Connector, map_parallel
 from kubeboot.fleet.discovery import members
 from kubeboot.fleet.discovery.members import Member, Members
 from kubeboot.host.model import Facts
@@ -24,11 +25,7 @@ def read_doubtful(found: Members, machines: Sequence[Machine], connector: Connec
         return {}
     doubtful = (machine for machine in machines if len(found.candidates(machine)) != 1)
     readings = {m.name: connector.connect_and_read(m, lambda reached: reached.facts) for m in doubtful}
-    facts = {}
-    for name, reading in readings.items():
-        with contextlib.suppress(errors.KubebootError):
-            facts[name] = reading.result()
-    return facts
+    return map_parallel(readings, Future.result)[0]
 
 
 def find(
@@ -40,17 +37,19 @@ def find(
     return tuple(each for each in missing if not (is_external and each.is_presumed and each.role == "etcd"))
 
 
-def ask(reached: Sequence[ConnectedMachine], inventory: Inventory, given: ClusterSpec) -> tuple[Member, ...]:
-    """Return the members that the inventory lacks, for a command that also works while the API is down."""
-    try:
-        plane, api = admin_api.choose([machine for machine in reached if machine.role == "control_plane"])
-        with contextlib.closing(api):
-            if api.readiness_problem() is not None:
-                return ()
-            found = members.read(api, cluster.cluster_spec(api), plane.view())
-    except errors.KubebootError:
-        return ()
+def read(reached: Sequence[ConnectedMachine], inventory: Inventory, given: ClusterSpec) -> tuple[Member, ...]:
+    """Return the members that the inventory lacks. Raise if no API server is ready."""
+    plane, api = admin_api.choose([machine for machine in reached if machine.role == "control_plane"])
+    with contextlib.closing(api):
+        if problem := api.readiness_problem():
+            raise errors.Unreachable(problem)
+        found = members.read(api, cluster.cluster_spec(api), plane.view())
     return find(found, inventory.machines, {each.name: each.facts for each in reached}, given)
+
+
+def ask(reached: Sequence[ConnectedMachine], inventory: Inventory, given: ClusterSpec) -> tuple[Member, ...]:
+    missing = unknown.attempt(lambda: read(reached, inventory, given))
+    return () if isinstance(missing, unknown.Unknown) else missing
 
 
 def report(missing: Sequence[Member], inventory: Inventory, emit: Emit) -> None:

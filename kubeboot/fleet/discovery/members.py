@@ -11,7 +11,7 @@ import dataclasses
 import ipaddress
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
-from kubeboot import errors
+from kubeboot import errors, unknown
 from kubeboot.actions.machine import cluster_access, endpoint_check
 from kubeboot.components.etcd import local_member
 from kubeboot.config import endpoint
@@ -261,7 +261,8 @@ def _etcd_machines(
     external, recorded = spec.etcd.external, [machine for machine in stored if machine.role == "etcd"]
     if external is None or not (recorded or _may_be_dedicated(api, spec, external, plane)):
         return
-    if listed := (_list_etcd(external, plane) if plane else ()):
+    listed = unknown.attempt(lambda: _list_etcd(external, plane)) if plane else ()
+    if not isinstance(listed, unknown.Unknown) and listed:
         for each in listed:
             hosts = tuple(dict.fromkeys(map(local_member.host_of, (*each.peer_urls, *each.client_urls))))
             yield Member(each.name or hosts[0], "etcd", hosts, is_presumed=not recorded)
@@ -283,17 +284,14 @@ def _may_be_dedicated(
 
 
 def _list_etcd(external: ExternalEtcd, plane: HostView) -> tuple[etcd_api.Member, ...]:
-    """Ask etcd with the API server's certificate. Return nothing if it does not respond."""
+    """Ask etcd with the API server's certificate, if the machine has it."""
     files = batch_reads.fetch_and_read(plane, lambda: cluster_access.read_shared_files(plane, external))
     if not files.keys() >= {*sealed.EXTERNAL_ETCD_FILES}:
         return ()
     credentials = etcd_client.ClientCredentials(*(files[name] for name in sealed.EXTERNAL_ETCD_FILES))
-    try:
-        client = etcd_client.Client(credentials, external.endpoints, dialler=plane.dial, tls_server_name="")
-        with contextlib.closing(client):
-            return client.stored_members()
-    except errors.KubebootError:
-        return ()
+    client = etcd_client.Client(credentials, external.endpoints, dialler=plane.dial, tls_server_name="")
+    with contextlib.closing(client):
+        return client.stored_members()
 
 
 def _presumed_load_balancers(

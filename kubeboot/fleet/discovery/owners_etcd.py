@@ -5,12 +5,11 @@ In such a cluster, the group lists the machines that run etcd.service. kubeboot 
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 from concurrent.futures import as_completed
 from urllib.parse import urlsplit
 
-from kubeboot import errors
+from kubeboot import errors, unknown
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.etcd import external_etcd
 from kubeboot.config import cri
@@ -52,10 +51,9 @@ def _has_foreign_members(inventory: Inventory, connector: Connector, plane: Mach
     found = False
     members = inventory.with_role("etcd")
     for reading in as_completed([connector.connect_and_read(each, is_foreign) for each in members]):
-        with contextlib.suppress(errors.KubebootError):
-            if reading.result() is False:
-                return False
-            found = found or bool(reading.result())
+        if (answer := unknown.attempt(reading.result)) is False:
+            return False
+        found = found or answer is True
     return found
 
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 
-from kubeboot import errors
+from kubeboot import errors, retries, unknown
 from kubeboot.actions.etcd import member
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess
@@ -87,9 +87,11 @@ def discover(inventory: Inventory, connected: ConnectResult) -> EtcdMachines | N
     )
     states = map_parallel(members, read_etcd_machine)[0].values()
     lost = {state.announced for state in states if state.has_lost_address}
-    for each in members.values():
-        if (invitation := _invitation(each, lost)) is not None:
-            return EtcdMachines(each, frozenset(members), dialler, invitation, moved_addresses(states))
+    if (found := _first_invitation(members.values())) is not None:
+        inviting, invited = found
+        there = tuple(url for url in invited.endpoints if local_member.host_of(url) not in lost)
+        invitation = dataclasses.replace(invited, endpoints=there)
+        return EtcdMachines(inviting, frozenset(members), dialler, invitation, moved_addresses(states))
     first = _unfinished_first(members) or machines[0].name
     for name, error in {**connected.failures, **unread}.items():
         if name in names:  # It may have the data, so no other machine may start an empty etcd.
@@ -97,14 +99,19 @@ def discover(inventory: Inventory, connected: ConnectResult) -> EtcdMachines | N
     return EtcdMachines(reached[first], frozenset(members), dialler)
 
 
-def _invitation(reached: ConnectedMachine, lost: Container[str]) -> EtcdInvitation | None:
-    """Return an invitation without the `lost` addresses, or None if the member does not respond."""
-    try:
-        invited = member.create_invitation(reached.host, reached.host.dial)
-    except errors.KubebootError:
+def _first_invitation(members: Iterable[ConnectedMachine]) -> tuple[ConnectedMachine, EtcdInvitation] | None:
+    """Return a member and its invitation, or None if none has responded for the whole retry period."""
+    invitations: list[EtcdInvitation] = []
+
+    def problem_of(reached: ConnectedMachine) -> str | None:
+        invited = unknown.attempt(lambda: member.create_invitation(reached.host, reached.host.dial))
+        if isinstance(invited, unknown.Unknown):
+            return invited.why
+        invitations.append(invited)
         return None
-    there = (url for url in invited.endpoints if local_member.host_of(url) not in lost)
-    return dataclasses.replace(invited, endpoints=tuple(there))
+
+    first = retries.first(members, problem_of)
+    return None if isinstance(first, unknown.Unknown) else (first, invitations[-1])
 
 
 def _unfinished_first(members: Mapping[str, ConnectedMachine]) -> str | None:

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 import os
 import threading
 import time
 
-from kubeboot import errors
+from kubeboot import errors, unknown
 from kubeboot.actions.machine.run_plan import dry_run_in_batches, publish_progress, without_frame
 from kubeboot.engine import failpoints, journal
 from kubeboot.engine.events import (
@@ -97,10 +96,7 @@ class TaskRunner:
     def _reconnect(self, machine: ConnectedMachine) -> bool:
         """Wait for the machine's connection; False if it does not come back."""
         self.emit(HostStage(machine.name, "reconnecting"))
-        with contextlib.suppress(errors.Unreachable):
-            machine.host.facts()
-            return True
-        return False
+        return not isinstance(unknown.attempt(machine.host.facts, errors.Unreachable), unknown.Unknown)
 
 
 def _result(task: Task, outcome: Outcome, seconds: float) -> HostFinished:

@@ -13,6 +13,7 @@ from kubeboot import errors
 from kubeboot.actions.machine import affiliation, endpoint_check, stored_version
 from kubeboot.actions.setup import existing_settings, kubelet_verification, packages, preflight
 from kubeboot.artifacts import sources
+from kubeboot.components.cluster import identity
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config import endpoint, existing_cluster
 from kubeboot.config.spec import ClusterSpec
@@ -118,11 +119,12 @@ def discover_cluster(
     artifacts = ArtifactSources(
         options.spec, runner.emit, dry_run=dry_run, stored_catalogs=options.catalogs, control_plane=found.lead
     )
+    saved_id = request.options.spec.cluster_id
     factory = TaskFactory(options.spec, artifacts, request.hooks, options.ignore_preflight, options.skip)
     factory = dataclasses.replace(
         factory,
         is_new_cluster=found.cluster is None,
-        cluster_id=known.id,
+        cluster_id=known.id if found.cluster else identity.choose(found.lead.view(), saved=saved_id),
         reconnects=purpose.changes_settings,
         signs_kubelets=_signs_kubelets(options, found.cluster),
     )

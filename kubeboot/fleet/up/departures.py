@@ -13,7 +13,6 @@ from kubeboot.components.node import server_clients
 from kubeboot.components.node.server_clients import CheckedClients
 from kubeboot.config import endpoint
 from kubeboot.config.node import Role
-from kubeboot.engine.events import Notice
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.discovery import departed, left_out, members
@@ -79,7 +78,7 @@ def _with_state(run: FleetRun, cluster: Cluster, departure: Departure) -> Depart
     elif machine.role == "control_plane":
         try:
             node = departure.find_node(cluster)
-        except errors.KubebootError:  # The removal reports this, and changes nothing.
+        except departed.UnknownNode:  # The removal reports this, and changes nothing.
             return dataclasses.replace(departure, is_working=is_working)
         own = {*node.addresses}
         serves = any(address in own for address, _ in cluster.facts.control_planes)
@@ -181,10 +180,7 @@ class Clients:
         repaired = self._repair(departure, stranded, locks)
         if departure.is_working:
             self._require_none(departure, [name for name in stranded if name not in repaired])
-            if unread := [machine.name for machine in machines if machine.name not in used]:
-                message = f"could not check whether {shortened(unread)} can do without {departure.name}"
-                hint = "run `kubeboot up` again when all machines are reachable"
-                run.runner.emit(Notice("warning", f"{message}; {hint}"))
+            self._require_read(departure, [m for m in machines if m.name not in used])
         return self._checked(machines, used)
 
     def _staying(self, role: Role) -> set[str]:
@@ -215,6 +211,15 @@ class Clients:
             hint = "run the same command without --limit" if run.options.limit else hint
             blocked = server_clients.refusal(departure.name, stranded, hint)
             raise errors.KubebootError(blocked.message, hint=blocked.hint, reason=blocked.reason)
+
+    def _require_read(self, departure: Departure, unread: list[Machine]) -> None:
+        if names := shortened(machine.name for machine in unread if self.run.members.candidates(machine)):
+            raise errors.KubebootError(
+                f"could not check whether {names} can do without {departure.name}, which was not removed",
+                hint="run `kubeboot up` again when all machines are reachable; if one is lost for good, take "
+                "it out of the inventory too",
+                reason=server_clients.IN_USE,
+            )
 
     def _checked(self, machines: list[Machine], used: Mapping[str, object]) -> CheckedClients:
         """Return the clients that were read. Nodes that leave in this run need no server."""

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
+import functools
 import time
 from collections.abc import Callable, Mapping, Sequence
 
-from kubeboot import errors
+from kubeboot import errors, unknown
 from kubeboot.actions.machine import affiliation, cluster_access, endpoint_check
 from kubeboot.actions.machine.affiliation import MachineFiles
+from kubeboot.actions.removal import own_cluster
+from kubeboot.actions.setup import existing_settings
 from kubeboot.actions.setup.init import ADMIN_KUBECONFIGS
 from kubeboot.components.cluster import cluster_description, foreign_cluster, identity
 from kubeboot.components.etcd import etcd_machine, local_member
@@ -20,7 +24,7 @@ from kubeboot.fleet.discovery import departed, left_out
 from kubeboot.fleet.discovery import members as cluster_members
 from kubeboot.fleet.options import FleetOptions
 from kubeboot.inventory.model import GROUPS, Inventory
-from kubeboot.kube.clients.api import Api
+from kubeboot.kube.clients.api import Api, LazyApi
 from kubeboot.kube.etcd import etcd_api
 from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.pki import addresses
@@ -69,22 +73,21 @@ def _check_cluster(
     files: Mapping[str, MachineFiles],
     emit: Emit,
 ) -> str:
-    """Compare all machines with a control plane, preferably one whose API server responds."""
-    apis = {plane.name: _own_api(plane, files[plane.name]) for plane in planes}
-    answers = ((plane, affiliation.ask(api)) for plane in planes if (api := apis[plane.name]))
+    """Compare all machines with a control plane. Only a cluster that stays unusable is removed unchecked."""
+    apis = {api: plane for plane in planes for api in _own_apis(plane, files[plane.name])}
+    usable = cluster_access.first_usable(apis)
+    api = None if isinstance(usable, unknown.Unknown) else usable
     complete = max(planes, key=lambda plane: (bool(files[plane.name].id), bool(files[plane.name].authority)))
-    lead, reached = next((answer for answer in answers if answer[1]), (complete, None))
-    api = apis[lead.name] if reached else None
+    lead, reached = (apis[api], affiliation.read_reached(api)) if api else (complete, None)
     spec = _read_spec(lead, api)
     known = affiliation.read_known(lead.view(), reached, affiliation.describe(spec) if spec else "")
     _require_members([machine for machine in machines if machine is not lead], known)
-    nodes = kube_cluster.list_nodes(api) if api else ()
-    if api is None or not nodes:
+    if api is None:
         message = f"the Nodes of {known.name} cannot be read, so the inventory may lack some of its machines"
         emit(Notice("warning", message))
         return known.name
     spec, facts = spec or ClusterSpec(), {machine.name: machine.facts for machine in machines}
-    found = cluster_members.read(api, spec, lead.view(), nodes)
+    found = cluster_members.read(api, spec, lead.view())
     missing = left_out.find(found, options.inventory.machines, facts, options.spec)
     if running := [member for member in missing if _is_running(member, lead, api, spec)]:
         raise errors.ConfigInvalid(
@@ -116,20 +119,23 @@ def _is_running(member: cluster_members.Member, lead: ConnectedMachine, api: Api
     return any(endpoint_check.is_listening(lead.host, address, port) for address in member.addresses[:1])
 
 
-def _own_api(plane: ConnectedMachine, files: MachineFiles) -> Api | None:
-    """Return the control plane's own API. It needs no CA key, and the endpoint may lead elsewhere."""
+def _own_apis(plane: ConnectedMachine, files: MachineFiles) -> tuple[Api, ...]:
+    """Return the control plane's own API, with its kubeconfig and with its CA key. Either may be unusable."""
     if files.own_server is None:
-        return None
-    server = addresses.url(*files.own_server)
-    return cluster_access.lazy_api(plane.host, ADMIN_KUBECONFIGS, server, dialler=plane.host.dial)
+        return ()
+    host, server = plane.host, addresses.url(*files.own_server)
+    signed = LazyApi(lambda: own_cluster.connect_api(host, server, host.dial))
+    return cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, server, dialler=host.dial), signed
 
 
 def _read_spec(plane: ConnectedMachine, api: Api | None) -> ClusterSpec | None:
-    """Return the cluster's settings, or None if they are unreadable, which must not prevent its removal."""
-    try:
-        return kube_cluster.cluster_spec(api) if api else cluster_description.read_description(plane.view())
-    except (errors.ConfigInvalid, errors.Unreachable):
-        return _read_spec(plane, None) if api else None
+    """Return the cluster's settings, or None if they are damaged, which must not prevent its removal."""
+    with contextlib.suppress(errors.ConfigInvalid, kube_cluster.MadeByKubeadm):
+        if api and (spec := existing_settings.read_published_spec(api)):
+            return spec
+    with contextlib.suppress(errors.ConfigInvalid):
+        return cluster_description.read_description(plane.view())
+    return None
 
 
 def _require_members(machines: Sequence[ConnectedMachine], known: affiliation.KnownCluster) -> None:
@@ -201,14 +207,13 @@ def _require_abandoned(
 
 
 def _find_etcd_clients(machine: ConnectedMachine) -> frozenset[str]:
-    """Return the API servers that hold a lease in the machine's etcd. None can while etcd is down."""
+    """Return the API servers that hold a lease in the machine's etcd. None can if it stays unusable."""
     view = machine.view()
     member, credentials = local_member.find_member(view), cluster_access.read_etcd_credentials(view)
     if member is None or not credentials:
         return frozenset()
     hosts = (member.address, *etcd_machine.initial_peers(view))
-    try:
-        etcd = cluster_access.connect_etcd(credentials, hosts, dialler=machine.host.dial)
-        return frozenset(key.removeprefix(_API_SERVER_LEASES) for key in etcd.read_values(_API_SERVER_LEASES))
-    except errors.KubebootError:
-        return frozenset()
+    connect = functools.partial(cluster_access.connect_etcd, credentials, hosts, dialler=machine.host.dial)
+    leases = unknown.attempt(lambda: connect().read_values(_API_SERVER_LEASES))
+    keys = () if isinstance(leases, unknown.Unknown) else leases
+    return frozenset(key.removeprefix(_API_SERVER_LEASES) for key in keys)

@@ -6,7 +6,7 @@ import dataclasses
 import functools
 from collections.abc import Iterator
 
-from kubeboot import errors
+from kubeboot import unknown
 from kubeboot.components.node.drain import Drain
 from kubeboot.components.node.leave import endpoint_outage
 from kubeboot.engine.events import HostFinished, StepFinished
@@ -25,9 +25,9 @@ _DEMOTED = "would leave etcd and the control plane, be reset, and join again in 
 def report(clients: Clients, departure: Departure) -> HostFinished:
     """Emit the steps of a machine's removal under its own name, and its outcome."""
     name, emit = departure.name, clients.run.runner.emit
-    try:
-        steps = [*_leave(clients, departure), *_afterwards(clients, departure)]
-    except errors.KubebootError as error:
+    steps = unknown.attempt(lambda: [*_leave(clients, departure), *_afterwards(clients, departure)])
+    if isinstance(steps, unknown.Unknown):
+        error = steps.error
         step = StepFinished("remove/checks", name, f"Remove {name}", "blocked", 0.0, 0.0, error.message)
         steps = [dataclasses.replace(step, reason=error.reason, hint=error.hint)]
     for step in steps:
