@@ -3,20 +3,17 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from kubeboot import errors
 from kubeboot.artifacts import sources
-from kubeboot.artifacts.api import Catalog
 from kubeboot.components.upgrade import upgrade_steps
 from kubeboot.config import versions
 from kubeboot.config.versions import Version
-from kubeboot.fleet.access.connect import ConnectedMachine
-from kubeboot.fleet.discovery import record as fleet_record
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import require_cluster, use_version
-from kubeboot.fleet.upgrade import kubelet_stops, later_minors
+from kubeboot.fleet.upgrade import kubelet_stops, later_minors, old_catalogs
 from kubeboot.kube.records.change_record import started_now
 from kubeboot.kube.records.upgrade_record import Upgrade
 
@@ -65,7 +62,8 @@ def begin_rollback(run: FleetRun, *, dry_run: bool = False) -> NextUpgrade:
             hint="`kubeboot upgrade plan` shows the available upgrade",
             reason="KB_UPGRADE",
         )
-    use_version(run, current.source, upgrade_steps.read_catalogs(cluster.api), dry_run=dry_run)
+    catalogs = old_catalogs.complete(run, upgrade_steps.read_catalogs(cluster.api))
+    use_version(run, current.source, catalogs, dry_run=dry_run)
     return NextUpgrade(dataclasses.replace(current, aborted=True, finished=False))
 
 
@@ -131,34 +129,6 @@ def _available(run: FleetRun, newest: Version) -> Version:
     return parse_version(
         sources.available_patch(run.options.spec.artifacts, f"{newest.major}.{newest.minor}")
     )
-
-
-def old_catalogs(
-    run: FleetRun, source: str, new: Iterable[Catalog], dedicated: Iterable[ConnectedMachine]
-) -> dict[str, Catalog]:
-    """Return the catalogs of what the machines had installed before the upgrade, by architecture.
-
-    Stored catalogs are preferred. Otherwise the primary control plane is read, for its own architecture.
-    The `dedicated` etcd machines and load balancers provide the images that it lacks.
-    """
-    cluster = require_cluster(run)
-    stored = (fleet_record.read_record(cluster.api).catalogs, upgrade_steps.read_catalogs(cluster.api))
-    found = {
-        arch: each
-        for by_arch in stored
-        for arch, each in by_arch.items()
-        if each.kubernetes_version == source
-    }
-    lead = cluster.lead
-    for catalog in new:
-        if catalog.arch not in found and catalog.arch == lead.facts.arch:
-            others = {each.role: each.host for each in dedicated if each.facts.arch == catalog.arch}
-            read = [
-                upgrade_steps.read_installed(host, source, catalog) for host in (*others.values(), lead.host)
-            ]
-            images = {image.component: image for each in read for image in each.images}
-            found[catalog.arch] = dataclasses.replace(read[-1], images=tuple(images.values()))
-    return found
 
 
 def _require_same_target(current: Upgrade, target: Version) -> None:

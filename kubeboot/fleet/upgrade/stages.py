@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-import time
 from collections.abc import Collection, Mapping, Sequence
 from typing import NoReturn
 
+from kubeboot import waiting
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.etcd import etcd_version, raft_snapshot, stacked_etcd, v2_store
 from kubeboot.components.kubelet import version_change
@@ -30,7 +30,7 @@ from kubeboot.fleet.runs.batches import worker_batches
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import RunStopped, Stage, StagedRun, node_of
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.upgrade import begin, checks, kept_containerd
+from kubeboot.fleet.upgrade import begin, checks, kept_containerd, old_catalogs
 from kubeboot.fleet.upgrade.begin import NextUpgrade
 from kubeboot.fleet.upgrade.next_commands import OthersFirst, other_api_servers
 from kubeboot.fleet.upgrade.snapshot_place import SnapshotPlace
@@ -58,7 +58,7 @@ class ClusterUpgrade(StagedRun):
     ) -> None:
         super().__init__(run, tasks, upgrade.record.destination)
         self._upgrade, self._record, self._options = upgrade, upgrade.record, options
-        self._proxies_stale_until = 0.0
+        self._stale_proxies = waiting.Deadline(0.0)
 
     def stages(self, place: SnapshotPlace | None = None) -> tuple[Stage, ...]:
         """Return the stages in order, which differs in a rollback. `place` is the snapshot's location.
@@ -154,9 +154,11 @@ class ClusterUpgrade(StagedRun):
             return
         catalogs: Mapping[str, Catalog] = {}
         if not record.aborted and not self._has_begun():
-            new = self._run.factory.sources.catalogs().values()
-            dedicated = [task.machine for task in self._with_role("etcd", "load_balancer")]
-            catalogs = begin.old_catalogs(self._run, record.source, new, dedicated)
+            catalogs = old_catalogs.find(self._run, record.source)
+        elif not record.aborted:  # this run may reach machines that the first one did not
+            stored = upgrade_steps.read_catalogs(self._cluster.api)
+            completed = old_catalogs.complete(self._run, stored)
+            catalogs = {} if completed == stored else completed
         self._run_on_lead(plans.plan_record(self._lead, record, catalogs.values()), "recording")
 
     def replace_api_servers(self) -> None:
@@ -172,7 +174,7 @@ class ClusterUpgrade(StagedRun):
             self._run_when_healthy(task, plan, "replacing the API server")
         self._require_api_servers()
         if len(self._control_planes()) == 1 and "kube-proxy" not in self._network_addons:
-            self._proxies_stale_until = time.monotonic() + WATCH_RECOVERY
+            self._stale_proxies = waiting.Deadline(WATCH_RECOVERY, is_exact=True)
 
     def replace_clients(self) -> None:
         """Replace controller managers and schedulers alone, unless they are replaced with their kubelets."""
@@ -318,7 +320,7 @@ class ClusterUpgrade(StagedRun):
 
         Proxies do not report the state of their watches. kubeboot's kube-proxy has just been restarted.
         """
-        if (seconds := self._proxies_stale_until - time.monotonic()) > 0:
+        if seconds := self._stale_proxies.remaining:
             self._announce(f"waiting {seconds:.0f} s for your Service proxy to reconnect to the API server")
             self._run.runner.stop.wait(seconds)
             self._require_healthy()
