@@ -168,6 +168,8 @@ class Addon:
             if not kind:
                 known = ", ".join((*options, ENABLED))
                 yield name, f"is not an option of {self.name}; known: {known}"
+            elif url_credentials.have_white_space(value):
+                yield name, "has a URL with white space in its credentials; write a space as %20"
             elif not _is_of_type(value, kind):
                 yield name, f"must be a {kind}"
             elif name in options and (limit := next(options[name].broken_limits(value), None)):

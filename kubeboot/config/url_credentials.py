@@ -7,11 +7,22 @@ import hashlib
 import re
 from typing import Any
 
+_PARAMETER = r"[?&][\w-]*(?:token|password|secret|api[_-]?key|signature)="
+_SCHEME = r"\A\s*[a-z][\w+.-]*://"
+_WITH_WHITE_SPACE = (
+    # A value that begins with a URL is one URL. In other text, a port or the end of a line ends a URL.
+    re.compile(
+        rf"({_SCHEME})(?=\S*\s[^@]*@)[^/:\[]*:(?!\d+[/,])(?:(?!://).)*(?=@)", re.IGNORECASE | re.DOTALL
+    ),
+    re.compile(rf"({_SCHEME}\S*{_PARAMETER})[^\s&#]*\s+[^\s&#][^&#]*", re.IGNORECASE),
+    re.compile(r"(://)[^\s/:\[]*:(?!\d+\b)[^\s@/]+[ \t](?:(?!://)[^\n@])*(?=@)"),
+)
 _CREDENTIALS = (
+    *_WITH_WHITE_SPACE,
     # A password may have unescaped characters, but `host:5000/image@sha256:…` has none.
     re.compile(r"(://)[^\s/:\[]*:(?!\d+[/,])(?:(?!://)\S)*(?=@)"),
     re.compile(r"(https?://)[^\s/?#@]+(?=@)", re.IGNORECASE),
-    re.compile(r"([?&][\w-]*(?:token|password|secret|api[_-]?key|signature)=)[^\s&#]+", re.IGNORECASE),
+    re.compile(rf"({_PARAMETER})[^\s&#]+", re.IGNORECASE),
 )
 
 
@@ -29,6 +40,14 @@ def hide(value: Any) -> Any:  # noqa: ANN401 - an option of any type
 def are_in(value: object) -> bool:
     """Return whether the value has a URL with credentials."""
     return bool(hide(value) != value)
+
+
+def have_white_space(value: object) -> bool:
+    """Return whether the credentials in a URL have white space, at which other programs end the URL."""
+    if isinstance(value, dict | list):
+        return any(map(have_white_space, value.values() if isinstance(value, dict) else value))
+    found = (each for pattern in _WITH_WHITE_SPACE for each in pattern.finditer(str(value)))
+    return any(re.search(r"\s", each[0].removeprefix(each[1])) for each in found)
 
 
 @functools.cache

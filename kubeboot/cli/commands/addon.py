@@ -220,6 +220,7 @@ def _read_options(
 
 def _parse_value(text: str) -> tuple[str, Any]:
     from kubeboot import render
+    from kubeboot.config import url_credentials
 
     name, equals, value = text.partition("=")
     try:
@@ -227,8 +228,11 @@ def _parse_value(text: str) -> tuple[str, Any]:
             raise ValueError("expected the form OPTION=VALUE")
         parsed = render.load_untrusted(value)
     except ValueError as error:
+        is_secret = url_credentials.are_in(value) or url_credentials.are_in(text)
         raise errors.UsageProblem(
-            f"--set {name or text}: {error}",
+            "a --set with a URL is not a valid OPTION=VALUE; write a space in a password as %20"
+            if is_secret
+            else f"--set {name or text}: {error}",
             hint="for example, use --set replicas=2 or --set 'names=[one, two]'",
         ) from None
     # YAML would silently drop parts of an unquoted string, such as the comment in `a #b`.

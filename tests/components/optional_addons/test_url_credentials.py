@@ -35,6 +35,41 @@ def test_other_values_are_shown(text: str) -> None:
     assert not url_credentials.are_in(text) and log.Redactor().redact(text) == text
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        *(
+            f"https://ops:{each}@am.example"
+            for each in ("hun ter2", "hun\nter2", " hun", "12 hun", "a@b\thun")
+        ),
+        "https://my user:hun@am.example",
+        "https://am.example/?password=hun ter2",
+        "--url=https://ops:hun ter2@am.example",
+        "http://first:9093,https://ops:hun ter2@am.example",
+    ],
+)
+def test_credentials_with_white_space_are_found(text: str) -> None:
+    assert url_credentials.have_white_space({"urls": [text]})
+    assert not any(part in url_credentials.hide(text) for part in ("hun", "ter2"))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        URL,
+        f"{URL}\n",
+        f"{URL} {URL}",
+        f"use {URL} or ask ops@example.org",
+        "see http://wiki:8080 or ask ops@example.org",
+        "see https://wiki: ask ops@example.org",
+        "https://wiki/page by: ops@example.org",
+        "url: redis://db:$PORT\nowner: ops@example.org",
+    ],
+)
+def test_text_around_a_url_is_allowed(text: str) -> None:
+    assert not url_credentials.have_white_space(text)
+
+
 def showing(scene: Scene, password: str) -> set[str]:
     return {
         key.split("/")[2] for key, each in scene.store.entries().items() if password.encode() in each.json
@@ -99,3 +134,18 @@ def test_a_template_that_exposes_the_password_gets_a_warning() -> None:
     text = scene.local(f"{ENABLE}http://alerts --set 'rules=[{rule}]'").text
     assert "whoever may read Deployment monitoring/own-rules" in text and "hunter2" not in text
     assert "configmaps" not in showing(scene, "hunter2")
+
+
+@pytest.mark.sim
+@pytest.mark.slow
+def test_a_password_with_white_space_is_refused_without_being_printed() -> None:
+    scene = Scene()
+    for password in ("hun ter2", "hun\nter2", "hun: ter2: x"):
+        url = f"https://ops:{password}@am.example"
+        file = scene.centre.config("cp-1", addons={"victoria-metrics": {"alertmanager": url}})
+        for result in (
+            scene.centre.run(f"{ENABLE}'{url}'", on="cp-1"),
+            scene.centre.run(f"plan --config {file}"),
+        ):
+            assert result.code in (2, 4) and "%20" in result.text and not result.changes
+            assert "hun" not in result.text and "ter2" not in result.text
