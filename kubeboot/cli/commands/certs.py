@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import contextlib
 import datetime
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors
 from kubeboot.cli import options, secret_options
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output, results
@@ -93,6 +91,7 @@ def certificate_key(ctx: click.Context) -> int:
 @click.pass_context
 def status(ctx: click.Context) -> int:
     """Print the certificates and, if the API is reachable, the kubelets that are waiting for one."""
+    from kubeboot import unknown
     from kubeboot.actions.health import status as status_action
     from kubeboot.actions.machine import cluster_access
     from kubeboot.actions.options import ADMIN_CONF
@@ -101,9 +100,9 @@ def status(ctx: click.Context) -> int:
 
     runtime = command_output.open_log(ctx)
     host = LocalView()
-    with contextlib.suppress(errors.KubebootError):  # non-root users can read certificates, but not keys
-        if foreign := foreign_cluster.find(host):
-            runtime.say(f"this machine is {foreign}, not kubeboot")
+    foreign = unknown.attempt(lambda: foreign_cluster.find(host))  # only root can read all the files
+    if isinstance(foreign, foreign_cluster.ForeignCluster):
+        runtime.say(f"this machine is {foreign}, not kubeboot")
     found = status_action.read_certificates(host, datetime.datetime.now(datetime.UTC))
     requests = (
         status_action.read_requests(cluster_access.lazy_api(host, (ADMIN_CONF,)))

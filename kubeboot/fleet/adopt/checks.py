@@ -31,7 +31,7 @@ from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import node_of
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.clients.api import ApiView, Object
-from kubeboot.kube.etcd.etcd_api import EtcdView, Member
+from kubeboot.kube.etcd.etcd_api import EtcdRefused, EtcdView, Member
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, kubelet_version, node_addresses, without_images
 from kubeboot.kube.objects.names import shortened
 from kubeboot.plans import up
@@ -216,7 +216,7 @@ def _find_in_etcd(etcd: EtcdView | None, kubernetes_version: str) -> Iterator[Fi
     """Check that all etcd members are healthy, because each of them will be restarted."""
     try:
         problems = [(each, _member_problem(etcd, each)) for each in etcd.members()] if etcd else []
-    except errors.KubebootError as error:
+    except (errors.Unreachable, EtcdRefused) as error:
         yield Finding("EtcdHealth", error.message, "see the etcd log in /var/log/pods/kube-system_etcd-*")
         return
     for member, problem in problems:

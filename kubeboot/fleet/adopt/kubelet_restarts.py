@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import math
-import time
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from kubeboot import errors, timeouts
+from kubeboot import waiting
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.adopt import plans
 from kubeboot.fleet.adopt.steps import held_endpoints
@@ -51,7 +50,9 @@ class KubeletRestarts(StagedRun):
 
     def _find_stopped(self) -> list[Task]:
         """Return the machines whose kubelet an interrupted run left stopped, so their Nodes are not Ready."""
-        found, _ = connect.map_parallel(self._tasks, lambda task: task.machine.host.unit(KUBELET_UNIT))
+        found, failed = connect.map_parallel(self._tasks, lambda task: task.machine.host.unit(KUBELET_UNIT))
+        self._run.results.fail(failed)
+        self._stop_at_failure()
         return [self._tasks[name] for name, unit in found.items() if unit.active != "active"]
 
     def _hold(self, services: frozenset[str]) -> None:
@@ -59,22 +60,25 @@ class KubeletRestarts(StagedRun):
 
     def _wait_for_pods(self, nodes: Collection[str], before: Mapping[str, str]) -> None:
         """Wait until the new kubelets report all pods as ready that were ready before."""
-        began = time.monotonic()
-        while waiting := self._unconfirmed(
-            nodes, before, time.monotonic() - began > timeouts.scaled(FIRST_REPORT)
-        ):
-            is_late = time.monotonic() - began > timeouts.scaled(HEALTH_TIMEOUT)
-            if is_late or self._run.runner.stop.wait(CHECK_INTERVAL):
-                raise RunStopped(f"pods are not ready since their kubelet restarted: {shortened(waiting)}")
+        first_report = waiting.Deadline(FIRST_REPORT)
+
+        def probe() -> waiting.NotYet | None:
+            pods = self._unconfirmed(nodes, before, reported=not first_report.remaining)
+            return waiting.unless(shortened(pods) if pods else None)
+
+        result = waiting.poll(
+            probe, "pods to be ready", HEALTH_TIMEOUT, interval=CHECK_INTERVAL, report=waiting.silently
+        )
+        if isinstance(result, waiting.Expired):
+            if result.error is not None:
+                raise RunStopped(f"the pods could not be read after their kubelet restarted: {result.state}")
+            raise RunStopped(f"pods are not ready since their kubelet restarted: {result.state}")
 
     def _unconfirmed(self, nodes: Collection[str], before: Mapping[str, str], reported: bool) -> list[str]:
         """Return the pods not yet confirmed as ready. If `reported`, an unchanged ready status is final."""
         api = self._cluster.api
-        try:
-            now = held_endpoints.read_probed_pods(api, nodes)
-            unready = [name for name in before.keys() - now.keys() if api.get("v1", "Pod", *_key(name))]
-        except errors.Unreachable:
-            return list(before)
+        now = held_endpoints.read_probed_pods(api, nodes)
+        unready = [name for name in before.keys() - now.keys() if api.get("v1", "Pod", *_key(name))]
         return sorted((*unready, *(name for name in now if now[name] == before.get(name) and not reported)))
 
 

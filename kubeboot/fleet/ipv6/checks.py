@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
+from kubeboot import retries, waiting
 from kubeboot.components.kubelet import version_change
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.ipv6 import node_ranges
@@ -89,12 +90,20 @@ def find_unreachable(run: FleetRun, tasks: Mapping[str, Task]) -> dict[str, str]
         return {}
     port = run.factory.spec.api_server.bind_port
 
-    def problem(task: Task) -> str:
+    def dial(task: Task) -> waiting.NotYet | None:
         try:
             task.machine.host.dial(address, port, _SECONDS).close()
         except OSError as error:
-            return f"{task.name} cannot reach {lead} at {addresses.join(address, port)}: {error}"
-        return ""
+            return waiting.NotYet(
+                f"{task.name} cannot reach {lead} at {addresses.join(address, port)}: {error}"
+            )
+        return None
 
-    found, _ = connect.map_parallel(network_change.nodes(tasks), problem)
-    return {name: text for name, text in found.items() if text}
+    found, failed = connect.map_parallel(
+        network_change.nodes(tasks),
+        lambda task: waiting.poll(
+            lambda: dial(task), f"{lead} over IPv6", retries.SHORT, interval=1.0, report=waiting.silently
+        ),
+    )
+    silent = {name: each.state for name, each in found.items() if isinstance(each, waiting.Expired)}
+    return silent | {name: f"IPv6 could not be checked: {error.message}" for name, error in failed.items()}

@@ -8,15 +8,13 @@ workstation is switched off in between. The new object is on disk before the old
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 import ipaddress
 import json
-import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from kubeboot import errors, render
+from kubeboot import errors, render, waiting
 from kubeboot.components.network.flannel_routes import MANAGED
 from kubeboot.config import node_cidrs
 from kubeboot.config.node_cidrs import Network
@@ -33,7 +31,8 @@ DIRECTORY = "/var/lib/kubeboot/nodes"
 """The objects that are being created, by name."""
 UNIT = "kubeboot-node.service"
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
-_INTERVAL = 0.2
+_ENDPOINTS_RETURN = 20.0
+"""Seconds to wait until a recreated Node's pods are Service endpoints again."""
 _MIRROR = "kubernetes.io/config.mirror"
 _NAMED_LIKE_NODE = (
     ("storage.k8s.io/v1", "CSINode", None),
@@ -119,10 +118,6 @@ class AddRange(Step):
 
     node: str
     ranges: PodRanges
-    within: float = 20.0
-    """Seconds to wait until the Node's pods are Service endpoints again."""
-    pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
-    clock: Callable[[], float] = dataclasses.field(default=time.monotonic, repr=False)
     impact: Impact = Impact.RESTART
     cost: float = 3.0
 
@@ -171,9 +166,11 @@ class AddRange(Step):
 
         The next Node may hold the Service's remaining pods. Pods that have terminated do not come back.
         """
-        limit = self.clock() + self.within
-        while _count_endpoints(api, self.node) < served and self.clock() < limit:
-            self.pause(_INTERVAL)
+        waiting.poll(
+            lambda: waiting.NotYet("some are missing") if _count_endpoints(api, self.node) < served else None,
+            f"the Service endpoints on {self.node}",
+            _ENDPOINTS_RETURN,
+        )
 
     def _wanted(self, api: ApiView, node: Object | None, pending: Object | None) -> Object:
         """Return the current Node with both ranges, reusing those that an interrupted run chose."""
@@ -220,8 +217,11 @@ class _Dependent:
         meta = node["metadata"] if node else {}
         own = {"apiVersion": "v1", "kind": "Node", "name": meta.get("name"), "uid": meta.get("uid")}
         patch = {"metadata": {"ownerReferences": [*others, own] if node else others}}
-        with contextlib.suppress(ApiError):  # the object was deleted meanwhile
+        try:
             api.patch_merge(self.api_version, self.kind, self.name, patch, self.namespace)
+        except ApiError as error:
+            if error.status != 404:  # unless the object was deleted meanwhile
+                raise
 
 
 def _dependents(api: ApiView, node: str) -> Iterator[_Dependent]:

@@ -8,7 +8,7 @@ from typing import ClassVar
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
-from kubeboot.kube.clients.api import ApiAccessDenied, ApiError, ApiUnavailable, Object
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiError, Object
 from kubeboot.steps import restarts
 
 _UNCHECKED = "kubeboot could not check whether the machine can start containers: {}"
@@ -82,12 +82,9 @@ class PodRuns:
         return f"{self.node} to start a test container"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        try:
-            pod = view.api.get(*_key(self.node))
-            if pod is None:
-                return None if isinstance(_build_pod(view, self.node), str) else "its pod was deleted"
-        except ApiUnavailable as error:
-            return error.message
+        pod = view.api.get(*_key(self.node))
+        if pod is None:
+            return None if isinstance(_build_pod(view, self.node), str) else "its pod was deleted"
         status = pod.get("status") or {}
         if _rejection(pod):
             return None

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 import signal
 from collections.abc import Mapping
 from typing import ClassVar
 
-from kubeboot import errors
+from kubeboot import errors, unknown
 from kubeboot.components.cluster import addons
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.node import drain
@@ -19,7 +18,7 @@ from kubeboot.host import model
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.distributions import PackageManager
 from kubeboot.host.os_updates import REBOOT_REQUEST
-from kubeboot.kube.clients.api import ApiUnavailable, Object
+from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects.names import full_name, shortened
 from kubeboot.kube.records.maintenance_record import CORDONED, REBOOT_REQUIRED
 from kubeboot.steps import packages, pod_logs, waits
@@ -89,8 +88,7 @@ class Reboot(Step):
         return Ok() if self.is_current(view.host) else Drift("reboot", "change")
 
     def apply(self, target: Target, values: Values) -> None:
-        with contextlib.suppress(errors.Unreachable):  # the machine may go down before it responds
-            target.host.reboot()
+        unknown.attempt(target.host.reboot, errors.Unreachable)  # the machine may go down before it responds
 
 
 @dataclasses.dataclass(frozen=True)
@@ -123,10 +121,7 @@ class NodeWorks(waits.NodeReady):
     """The Node is Ready, and so are the network's pods on it. Their status may be from before the reboot."""
 
     def check_node(self, node: Object, view: View) -> str | None:
-        try:
-            return super().check_node(node, view) or self._waiting_pod(view)
-        except ApiUnavailable as error:
-            return error.message
+        return super().check_node(node, view) or self._waiting_pod(view)
 
     def _waiting_pod(self, view: View) -> str | None:
         own = addons.daemon_sets()

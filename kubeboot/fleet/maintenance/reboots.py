@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import contextlib
-import threading
-import time
+from collections.abc import Sequence
 
-from kubeboot import errors, timeouts
+from kubeboot import errors, timeouts, unknown, waiting
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.login import OpenHost
@@ -20,6 +18,7 @@ from kubeboot.inventory.model import Machine
 
 INTERVAL = 2.0
 REASON = "KB_REBOOT"
+_CONSOLE_HINT = "check its console, or allow more time with --reboot-timeout"
 _JOBS_HINT = "`systemctl list-jobs` and `systemd-inhibit --list` on the machine show what delays it"
 
 
@@ -32,71 +31,71 @@ def disconnect(host: HostTarget) -> None:
 def _find_absence(machine: Machine, opener: OpenHost, *, must_boot: bool) -> errors.KubebootError | None:
     """Return why the machine is not back yet. With `must_boot`, a pending reboot request counts too."""
     host = opener(machine)
-    try:
+
+    def read() -> errors.KubebootError | None:
         if host.is_shutting_down():
             return errors.TimedOut("it is still shutting down", hint=_JOBS_HINT)
         if must_boot and host.stat(REBOOT_REQUEST):
             return errors.TimedOut("it is still running and has not started to shut down", hint=_JOBS_HINT)
-    except errors.KubebootError as error:
-        return error
+        return None
+
+    try:
+        with waiting.probing():
+            found = unknown.attempt(read)
     finally:
         disconnect(host)
-    return None
+    return found.error if isinstance(found, unknown.Unknown) else found
 
 
-def _is_temporary(absence: errors.KubebootError | None) -> bool:
+def _is_temporary(absence: errors.KubebootError) -> bool:
     """Return whether waiting can help. A refused login may need input from the user instead."""
-    return absence is not None and absence.reason in (errors.Unreachable.reason, errors.TimedOut.reason)
+    return absence.is_temporary or absence.reason in (errors.Unreachable.reason, errors.TimedOut.reason)
 
 
-def wait_for_return(
-    machine: Machine, opener: OpenHost, seconds: float, stop: threading.Event, *, must_boot: bool = True
-) -> None:
+def wait_for_return(machine: Machine, opener: OpenHost, seconds: float, *, must_boot: bool = True) -> None:
     """Wait for the machine. Raise TimedOut (KB_REBOOT) with the last cause if it is not back in time."""
-    start = time.monotonic()
-    while not stop.wait(INTERVAL):
+    hint = ""
+
+    def probe() -> waiting.NotYet | None:
+        nonlocal hint
         absence = _find_absence(machine, opener, must_boot=must_boot)
         if absence is None or not (must_boot or _is_temporary(absence) or absence.reason == "KB_AUTH"):
-            return
-        if (waited := time.monotonic() - start) > seconds:
-            is_silent = absence.reason == errors.Unreachable.reason
-            hint = (
-                "check its console, or allow more time with --reboot-timeout" if is_silent else absence.hint
-            )
-            raise errors.TimedOut(
-                f"{machine.name} has not come back from its reboot after {waited:.0f} s:"
-                f" {absence.message.removeprefix(f'{machine.name}: ')}",
-                hint=f"{hint or 'check its console'}; then run the same command again",
-                reason=REASON,
-                host=machine.name,
-            )
-    raise errors.Interrupted(
-        f"stopped while waiting for {machine.name}", hint="run the same command again to resume"
+            return None
+        is_silent = absence.reason == errors.Unreachable.reason
+        hint = _CONSOLE_HINT if is_silent else absence.hint or "check its console"
+        return waiting.NotYet(absence.message.removeprefix(f"{machine.name}: "))
+
+    result = waiting.poll(
+        probe, f"{machine.name} to return", seconds, interval=INTERVAL, report=waiting.silently
     )
+    if isinstance(result, waiting.Expired):
+        raise errors.TimedOut(
+            f"{machine.name} has not come back from its reboot after {result.waited:.0f} s: {result.state}",
+            hint=f"{hint}; then run the same command again",
+            reason=REASON,
+            host=machine.name,
+        )
 
 
 def wait_for_interrupted(options: MaintenanceOptions, emit: Emit, opener: OpenHost) -> None:
     """Wait for the machines that an interrupted run has left rebooting."""
     machines = {machine.name: machine for machine in options.fleet.inventory.select(options.fleet.limit)}
     absences, _ = connect.map_parallel(machines, lambda each: _find_absence(each, opener, must_boot=False))
-    away = [machines[name] for name, absence in absences.items() if _is_temporary(absence)]
+    away = [machines[name] for name, absence in absences.items() if absence and _is_temporary(absence)]
 
     def wait(machine: Machine, seconds: float) -> None:
-        seconds = timeouts.scaled(seconds)
-        emit(Notice("info", f"the machine may be rebooting; waiting up to {seconds:.0f} s", machine.name))
-        wait_for_return(machine, opener, seconds, threading.Event(), must_boot=False)
+        text = f"the machine may be rebooting; waiting up to {timeouts.scaled(seconds):.0f} s"
+        emit(Notice("info", text, machine.name))
+        wait_for_return(machine, opener, seconds, must_boot=False)
 
-    if not away:
-        return
-    try:
+    def read_rebooting() -> Sequence[str]:
         with staged_run.preview_cluster(options.purpose, options.fleet, lambda event: None, opener) as run:
-            rebooting = survey.read_record(run).current
-    except errors.Unreachable:
-        # The record is unreadable while the only control plane reboots. If it stays down, the run reports it.
-        if len(away) == 1:
-            with contextlib.suppress(errors.TimedOut):
-                wait(away[0], min(options.reboot_seconds, health.API_START))
-        return
-    for machine in away:
-        if machine.name in rebooting:
+            return survey.read_record(run).current
+
+    rebooting = unknown.attempt(read_rebooting, errors.Unreachable) if away else ()
+    if not isinstance(rebooting, unknown.Unknown):
+        for machine in (each for each in away if each.name in rebooting):
             wait(machine, options.reboot_seconds)
+    elif len(away) == 1:
+        # The record is unreadable while the only control plane reboots. If it stays down, the run reports it.
+        unknown.attempt(lambda: wait(away[0], min(options.reboot_seconds, health.API_START)), errors.TimedOut)

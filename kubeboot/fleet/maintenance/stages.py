@@ -6,7 +6,7 @@ import dataclasses
 import functools
 from collections.abc import Iterator, Mapping, Sequence
 
-from kubeboot import errors, timeouts
+from kubeboot import errors
 from kubeboot.config.node import Role
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access import connect
@@ -139,8 +139,7 @@ class ClusterMaintenance(StagedRun):
             has_peers = node.role != "worker" and len(run.options.inventory.with_role(node.role)) > 1
             yield "rebooting", plans.plan_reboot(spec, node, shares_virtual_ip=has_peers)
             reboots.disconnect(machine.host)
-            seconds = timeouts.scaled(options.reboot_seconds)
-            reboots.wait_for_return(machine.entry, run.connector.opener, seconds, run.runner.stop)
+            reboots.wait_for_return(machine.entry, run.connector.opener, options.reboot_seconds)
         if options.reboot != "never":
             self._require_unmanaged_etcd()
         yield "returning to service", plans.plan_return(spec, node, is_updated=options.updates_packages)

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import time
 import urllib.parse
 from collections.abc import Iterator, Sequence
 
-from kubeboot import timeouts
+from kubeboot import waiting
 from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.runs import health
 from kubeboot.fleet.runs.run import FleetRun
@@ -57,8 +56,11 @@ def find_outages(run: FleetRun, members: Sequence[str]) -> Iterator[Finding]:
 
 def wait_until_healthy(run: FleetRun) -> str | None:
     """Wait for all members. Return the problem if one stays unhealthy, unless the user ignores that."""
-    end = time.monotonic() + timeouts.scaled(health.HEALTH_TIMEOUT)
-    while found := next((each for each in find_unhealthy(run) if each.level == "error"), None):
-        if time.monotonic() > end or run.runner.stop.wait(health.CHECK_INTERVAL):
-            return found.message
-    return None
+
+    def probe() -> waiting.NotYet | None:
+        return waiting.unless(
+            next((each.message for each in find_unhealthy(run) if each.level == "error"), None)
+        )
+
+    result = waiting.poll(probe, "a healthy etcd", health.HEALTH_TIMEOUT, interval=health.CHECK_INTERVAL)
+    return result.state if isinstance(result, waiting.Expired) else None

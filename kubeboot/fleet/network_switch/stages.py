@@ -8,10 +8,9 @@ from __future__ import annotations
 import dataclasses
 import functools
 import ipaddress
-import time
 from collections.abc import Callable, Mapping
 
-from kubeboot import errors, timeouts
+from kubeboot import errors, waiting
 from kubeboot.components.kubelet import serving
 from kubeboot.components.network import firewall, flannel_backends
 from kubeboot.components.network.handover import Handover
@@ -127,18 +126,22 @@ class ClusterSwitch(StagedRun):
         )
 
     def _probe_from(self, task: Task, handover: Handover) -> None:
-        runner = self._run.runner
-        runner.emit(HostStage(task.name, "probing"))
-        end = time.monotonic() + timeouts.scaled(PROBE_SECONDS)
-        with task.machine.keep_connected():
-            while (silent := handover.silent_peers(task.machine.host)) and not runner.stop.wait(1.0):
-                if time.monotonic() > end:
-                    raise self._no_response(task.name, silent)
+        def probe() -> waiting.NotYet | None:
+            silent = handover.silent_peers(task.machine.host)
+            return waiting.NotYet(shortened(silent)) if silent else None
 
-    def _no_response(self, name: str, silent: list[str]) -> errors.KubebootError:
+        self._run.runner.emit(HostStage(task.name, "probing"))
+        with task.machine.keep_connected():
+            result = waiting.poll(
+                probe, "the other Nodes", PROBE_SECONDS, interval=1.0, report=waiting.silently
+            )
+        if isinstance(result, waiting.Expired):
+            raise result.error or self._no_response(task.name, result.state)
+
+    def _no_response(self, name: str, silent: str) -> errors.KubebootError:
         former = "none" if self._backend is flannel_backends.WIREGUARD else "wireguard"
         return errors.KubebootError(
-            f"{name} gets no response through {self._backend.title} from {shortened(silent)}, so this run "
+            f"{name} gets no response through {self._backend.title} from {silent}, so this run "
             "has not moved any pod traffic",
             hint=f"allow {self._ports} between all Nodes, also in your provider's firewall, and TCP "
             f"{serving.PORT} from {self._spec.networking.pod_subnet}; then run `kubeboot up` again. "

@@ -148,6 +148,8 @@ def _require_readable_etcd(run: FleetRun, cluster: Cluster, key: build.KeyPair) 
         access = run.etcd.access if run.etcd else cluster.access(cluster.lead.name)
         access.etcd.members()
     except errors.KubebootError as error:
+        if error.is_temporary or isinstance(error, errors.Interrupted):
+            raise
         raise errors.ConfigInvalid(
             f"kubeboot cannot read etcd to check which key encrypts the Secrets: {error.message}",
             hint="if etcd is not managed by kubeboot, rotate the key manually",

@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterator
 from http import HTTPStatus
 from typing import Any
 
-from kubeboot import errors
 from kubeboot.actions.machine import cluster_access
 from kubeboot.components.kubelet import serving
 from kubeboot.components.rotation import rotation_steps, service_account_tokens
@@ -17,7 +16,7 @@ from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients import http
-from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
+from kubeboot.kube.clients.api import ApiTimeout, ApiUnavailable, ApiView, Object
 from kubeboot.kube.clients.client import Client
 from kubeboot.kube.clients.http import Endpoint, Session
 from kubeboot.kube.etcd import etcd_api, etcd_client
@@ -38,17 +37,14 @@ def api_servers(cluster: Cluster) -> tuple[str, ...]:
 
 def server_problem(cluster: Cluster, server: str, subject: str, pairs: Pairs, use: Use) -> str | None:
     """Return why an API server does not accept exactly the pairs in `use`, or None if it does."""
-    try:
-        if subject == rotation_steps.FRONT_PROXY:
-            return _front_proxy_problem(cluster, server, pairs, use, insecure=False)
-        if subject == rotation_steps.CA:
-            return _client_problem(server, use.signer.certificate, cluster.dialler.dial, pairs, use)
-        with _connected(cluster, server) as api:
-            if subject == rotation_steps.SA:
-                return _key_problem(api, use)
-            api.list("v1", "Secret", KUBE_SYSTEM)  # fails if the server lacks a key
-    except errors.KubebootError as error:
-        return error.message
+    if subject == rotation_steps.FRONT_PROXY:
+        return _front_proxy_problem(cluster, server, pairs, use, insecure=False)
+    if subject == rotation_steps.CA:
+        return _client_problem(server, use.signer.certificate, cluster.dialler.dial, pairs, use)
+    with _connected(cluster, server) as api:
+        if subject == rotation_steps.SA:
+            return _key_problem(api, use)
+        api.list("v1", "Secret", KUBE_SYSTEM)  # fails if the server lacks a key
     return None
 
 
@@ -131,10 +127,7 @@ def _status(
 
 def kubelet_problem(dialler: http.Dialler, address: str, pairs: Pairs, use: Use) -> str | None:
     """Return why a kubelet does not accept exactly the CAs in `use`, or None if it does."""
-    try:
-        return _client_problem(addresses.url(address, serving.PORT), b"", dialler, pairs, use, "/healthz")
-    except errors.KubebootError as error:
-        return error.message
+    return _client_problem(addresses.url(address, serving.PORT), b"", dialler, pairs, use, "/healthz")
 
 
 def _client_problem(
@@ -153,20 +146,16 @@ def member_problem(cluster: Cluster, address: str, pairs: Pairs, use: Use) -> st
 
     def ask(signer: build.KeyPair) -> int:
         issued = etcd_client.issue_credentials(signer)
-        credentials = etcd_client.ClientCredentials(both, issued.certificate, issued.key)
-        client = etcd_client.Client(credentials, (server,), dialler=cluster.dialler.dial)
-        try:
-            client.status(server)
-        except ApiUnavailable:  # etcd closes the connection when it rejects a certificate
-            return HTTPStatus.UNAUTHORIZED
-        finally:
-            client.close()
-        return HTTPStatus.OK
+        endpoint = Endpoint(server, both, issued.certificate, issued.key, tls_server_name="localhost")
+        with contextlib.closing(Session(endpoint, cluster.dialler.dial)) as session:
+            try:
+                return session.request("GET", "/version").status
+            except ApiUnavailable as error:
+                if isinstance(error, ApiTimeout):
+                    raise
+                return HTTPStatus.UNAUTHORIZED  # etcd closes the connection when it rejects a certificate
 
-    try:
-        return _problem(server, pairs, use, ask)
-    except errors.KubebootError as error:
-        return error.message
+    return _problem(server, pairs, use, ask)
 
 
 def aggregated_services(api: ApiView) -> tuple[Object, ...]:
@@ -181,12 +170,9 @@ def aggregated_services(api: ApiView) -> tuple[Object, ...]:
 
 def aggregated_problem(cluster: Cluster, pairs: Pairs, use: Use) -> str | None:
     """Return why an aggregated API server does not accept exactly the CAs in `use`, or None if all do."""
-    try:
-        for server in _aggregated_servers(cluster.api):
-            if problem := _front_proxy_problem(cluster, server, pairs, use, insecure=True):
-                return problem
-    except errors.KubebootError as error:
-        return error.message
+    for server in _aggregated_servers(cluster.api):
+        if problem := _front_proxy_problem(cluster, server, pairs, use, insecure=True):
+            return problem
     return None
 
 

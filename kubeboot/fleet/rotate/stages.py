@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
-import time
 from collections.abc import Iterator, Mapping
 from functools import partial
 
-from kubeboot import timeouts
+from kubeboot import unknown, waiting
 from kubeboot.components.rotation import rotation_steps
 from kubeboot.components.rotation import service_account_tokens as tokens
 from kubeboot.components.rotation.rotation_steps import Pairs, Use
@@ -220,13 +219,15 @@ class ClusterRotation(StagedRun):
         self._run_on_lead(plans.plan_record(self._lead, record), "recording")
 
     def _await(self, problem: Problem) -> None:
-        """Wait until there is no problem. Raise RunStopped if it persists."""
-        end = time.monotonic() + timeouts.scaled(PATIENCE)
-        while (found := problem()) is not None:
-            if self._run.runner.stop.wait(1.0):
-                raise RunStopped("the run was interrupted")
-            if time.monotonic() > end:
-                raise RunStopped(found)
+        """Wait until there is no problem or error. Raise RunStopped if one persists."""
+
+        def probe() -> waiting.NotYet | None:
+            found = unknown.attempt(problem)  # a server that has not reread its files may refuse the request
+            return waiting.unless(found.why if isinstance(found, unknown.Unknown) else found)
+
+        result = waiting.poll(probe, "the servers to use the expected keys", PATIENCE, interval=1.0)
+        if isinstance(result, waiting.Expired):
+            raise RunStopped(result.state)
 
     def _pause(self, why: str) -> None:
         self._notify(f"{why}; waiting {REREAD:.0f} s")

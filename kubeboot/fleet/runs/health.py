@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-import time
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from types import MappingProxyType
 
-from kubeboot import errors, timeouts
+from kubeboot import errors, retries, waiting
 from kubeboot.actions.machine import affiliation
 from kubeboot.actions.machine.run_plan import run_plan, without_frame
 from kubeboot.components.cluster import foreign_cluster, identity
@@ -24,8 +23,8 @@ from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.purpose import UPGRADE
 from kubeboot.fleet.runs.run import FleetRun, Request
 from kubeboot.host import batch_reads
-from kubeboot.kube.clients.api import NoApi
-from kubeboot.kube.etcd.etcd_api import Etcd
+from kubeboot.kube.clients.api import ApiError, NoApi
+from kubeboot.kube.etcd.etcd_api import Etcd, EtcdRefused, Member
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
 from kubeboot.plans import pause
 from kubeboot.steps import waits
@@ -56,14 +55,15 @@ def wait_until_healthy(
     `unreachable` maps unreachable machines to a remedy; a problem on one of them ends the wait at once.
     `moved` lists the machines that become healthy only when the others know their new address.
     """
-    end = time.monotonic() + timeouts.scaled(HEALTH_TIMEOUT)
-    while problems := tuple(each for each in _problems(run, cluster) if each.machine not in moved):
-        permanent = next((problem for problem in problems if problem.machine in unreachable), None)
-        if permanent is not None:
+
+    def probe() -> str | waiting.NotYet | None:
+        problems = [each for each in _problems(run, cluster, unreachable) if each.machine not in moved]
+        if permanent := next((each for each in problems if each.machine in unreachable), None):
             return f"{permanent.message}; {unreachable[permanent.machine]}"
-        if time.monotonic() > end or run.runner.stop.wait(CHECK_INTERVAL):
-            return problems[0].message
-    return None
+        return waiting.NotYet(problems[0].message) if problems else None
+
+    result = waiting.poll(probe, "a healthy cluster", HEALTH_TIMEOUT, interval=CHECK_INTERVAL)
+    return result.state if isinstance(result, waiting.Expired) else result
 
 
 def find_problem(run: FleetRun, cluster: Cluster) -> str | None:
@@ -71,20 +71,35 @@ def find_problem(run: FleetRun, cluster: Cluster) -> str | None:
     return next((problem.message for problem in _problems(run, cluster)), None)
 
 
-def _problems(run: FleetRun, cluster: Cluster) -> Iterator[_Problem]:
+def _lasting_problem(etcd: Etcd, member: Member) -> str | None:
+    """Return a member's problem only if it lasts, because a check within a wait asks only once."""
+    result = waiting.poll(
+        lambda: waiting.unless(etcd.health_problem(member)),
+        f"the etcd member {member.label}",
+        retries.SHORT,
+        interval=CHECK_INTERVAL,
+    )
+    return result.state if isinstance(result, waiting.Expired) else None
+
+
+def _problems(run: FleetRun, cluster: Cluster, unreachable: Container[str] = ()) -> Iterator[_Problem]:
     try:
         if problem := cluster.api.readiness_problem():
             yield _Problem(problem)
         if etcd := find_etcd(run, cluster):
-            health = ((member, etcd.health_problem(member)) for member in etcd.members())
-            yield from (_Problem(problem, member.label) for member, problem in health if problem)
+            for each in etcd.members():
+                found = (
+                    _lasting_problem(etcd, each) if each.label in unreachable else etcd.health_problem(each)
+                )
+                if found:
+                    yield _Problem(found, each.label)
         has_flannel = run.factory.spec.networking.has_flannel
         for node in cluster.api.list("v1", "Node", labels=CONTROL_PLANE_LABEL):
             if not (waits.is_ready(node) or (waits.lacks_network(node) and not has_flannel)):
                 name = node["metadata"]["name"]
                 reason = waits.condition_message(node, "Ready") or "it has not reported yet"
                 yield _Problem(f"Node {name} is not Ready: {reason}", name)
-    except errors.KubebootError as error:
+    except (errors.Unreachable, ApiError, EtcdRefused) as error:
         yield _Problem(error.message)
 
 
@@ -154,22 +169,19 @@ def _is_foreign(machine: ConnectedMachine, first: ConnectedMachine) -> bool:
 def wait_for_api(
     planes: Sequence[ConnectedMachine], runner: TaskRunner, read_foreign: ReadForeign | None = None
 ) -> None:
-    """Wait until one of these API servers responds, for at most API_START seconds."""
-    if not _api_responds(planes, read_foreign):
-        seconds = timeouts.scaled(API_START)
-        runner.emit(Notice("info", f"waiting up to {seconds:.0f} s for the API server", planes[0].name))
-        end = time.monotonic() + seconds
-        while (
-            time.monotonic() < end and not runner.stop.wait(1.0) and not _api_responds(planes, read_foreign)
-        ):
-            pass
+    """Wait until one of these API servers responds. If none does, the caller's next request reports it."""
 
+    def probe() -> waiting.NotYet | None:
+        states = [read_control_plane(machine) for machine in planes]
+        if read_foreign is not None:
+            require_signing_keys(states)
+        return waiting.NotYet("it is not ready") if first_ready_api(states, read_foreign) is None else None
 
-def _api_responds(planes: Iterable[ConnectedMachine], read_foreign: ReadForeign | None) -> bool:
-    states = [read_control_plane(machine) for machine in planes]
-    if read_foreign is not None:
-        require_signing_keys(states)
-    return first_ready_api(states, read_foreign) is not None
+    deadline = waiting.Deadline(API_START)
+    notice = Notice("info", f"waiting up to {deadline.seconds:.0f} s for the API server", planes[0].name)
+    waiting.poll(
+        probe, "the API server", deadline, interval=CHECK_INTERVAL, report=lambda _: runner.emit(notice)
+    )
 
 
 @dataclasses.dataclass(frozen=True)

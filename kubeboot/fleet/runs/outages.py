@@ -27,7 +27,7 @@ def find(run: FleetRun, names: Collection[str], action: str, *, stops_etcd: bool
     try:
         voters = sum(not member.learner for member in etcd.members()) if etcd and stops_etcd else 0
         causes["etcd" if run.etcd else "control_plane"] = availability.etcd_outage_cause(voters)
-    except errors.KubebootError as error:
+    except errors.Unreachable as error:
         message = f"the API may become unavailable; etcd's members could not be counted: {error.message}"
         yield Finding("ApiOutage", message, "see `kubeboot etcd status`", "warning")
     if sum(node.control_plane for node in nodes) == 1:

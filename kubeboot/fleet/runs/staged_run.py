@@ -12,7 +12,7 @@ import threading
 import time
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 
-from kubeboot import errors, read_only
+from kubeboot import errors, read_only, unknown
 from kubeboot.actions.machine.run_plan import ClusterAccess, interruptible
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.etcd import etcd_machine
@@ -198,6 +198,9 @@ class StagedRun:
         except RunStopped as stopped:
             self._run.results.skip(self._tasks, str(stopped), stopped.hint)
             return False
+        except errors.Interrupted as stopped:
+            self._run.results.skip(self._tasks, f"the run was interrupted: {stopped.message}", TRY_AGAIN)
+            return False
         return True
 
     def list_stages(self, stages: Iterable[Stage]) -> None:
@@ -301,13 +304,17 @@ class StagedRun:
         return health.find_etcd(self._run, self._cluster)
 
     def _leads_etcd(self, task: Task) -> bool:
-        """Return whether the machine's etcd member is the leader, or False if it cannot be read."""
+        """Return whether the machine's etcd member is known to lead, which only decides the order.
+
+        A member that does not respond comes first, because its turn may repair it.
+        """
         etcd, identity = self._etcd(), MachineIdentity(node_of(task).name)
-        try:
+
+        def leads() -> bool:
             member = identity.find_member(etcd.members()) if etcd else None
             return bool(etcd and member and etcd.member_status(member).leads)
-        except errors.KubebootError:
-            return False
+
+        return unknown.attempt(leads) is True
 
     def _require_healthy(self, except_for: Container[str] = ()) -> None:
         problem = health.wait_until_healthy(self._run, self._cluster, health.NOBODY, except_for)

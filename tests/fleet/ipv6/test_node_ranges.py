@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import dataclasses
 import ipaddress
 import json
 from typing import Any
+from unittest import mock
 
 import pytest
 
-from kubeboot import errors
+from kubeboot import errors, waiting
 from kubeboot.components.network.flannel_routes import MANAGED
 from kubeboot.config.spec import ClusterSpec, Networking
 from kubeboot.engine.step import Drift, Later, Ok, Target
@@ -135,13 +135,14 @@ def test_the_step_waits_until_the_nodes_pods_are_back_in_the_endpoint_slices() -
         scene.replace(host)
         scene.api.objects.pop(("discovery.k8s.io/v1", "EndpointSlice", "", "web"))
 
-    def pause(seconds: float) -> None:
+    def pause(seconds: float, stop: object) -> None:
         waited.append(seconds)
         if len(waited) == 3:
             scene.api.put(found)
 
     scene.host.on_start[UNIT] = replace
-    dataclasses.replace(scene.step, pause=pause).apply(scene.target, Values())
+    with mock.patch.object(waiting.CLOCK, "pause", pause):
+        scene.step.apply(scene.target, Values())
     assert len(waited) == 3
     scene.sound()
 

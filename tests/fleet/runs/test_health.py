@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from kubeboot import timeouts
+from kubeboot import timeouts, waiting
 from kubeboot.config.spec import ClusterSpec, Networking
 from kubeboot.engine.events import Notice
 from kubeboot.fleet.runs import health
@@ -59,11 +59,10 @@ def awaited(
     spec: ClusterSpec = ClusterSpec(),  # noqa: B008 - frozen
 ) -> str | None:
     run: Any = SimpleNamespace(
-        runner=SimpleNamespace(stop=stop or threading.Event()),
         etcd=SimpleNamespace(access=SimpleNamespace(etcd=etcd)),
         factory=SimpleNamespace(spec=spec),
     )
-    with timeouts.scaled_by(scale):
+    with timeouts.scaled_by(scale), waiting.interrupted_by(stop or threading.Event()):
         return health.wait_until_healthy(run, Cluster(api), dead, moved)  # type: ignore[arg-type]
 
 
@@ -82,13 +81,22 @@ def test_a_node_that_stays_not_ready_is_reported_after_the_timeout(
 
 
 def test_an_unhealthy_machine_that_was_unreachable_is_not_waited_for(etcd: FakeEtcd) -> None:
-    """CHECK_INTERVAL is one second here and HEALTH_TIMEOUT three minutes; the first check must suffice."""
+    """The first check of a Node must suffice, because a pause would be interrupted."""
     stop = threading.Event()
-    stop.wait = lambda *_: pytest.fail("it waited")  # type: ignore[method-assign]
+    stop.set()
     said = awaited(Api({"cp-1"}, starting=1), etcd, DEAD, stop=stop)
     assert said == f"Node cp-1 is not Ready: its kubelet is silent; {DEAD['cp-1']}"
     etcd.down.add("cp-1")
-    assert awaited(Api(set()), etcd, DEAD) == f"connection refused; {DEAD['cp-1']}"
+    assert awaited(Api(set()), etcd, DEAD, scale=0.0001) == f"connection refused; {DEAD['cp-1']}"
+
+
+def test_one_failed_check_does_not_give_up_an_unreachable_machine(
+    etcd: FakeEtcd, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    failures = iter(["it timed out"])
+    monkeypatch.setattr(health, "CHECK_INTERVAL", 0.001)
+    monkeypatch.setattr(etcd, "health_problem", lambda _: next(failures, None))
+    assert awaited(Api(set()), etcd, DEAD) is None
 
 
 def test_an_unreachable_machine_that_is_healthy_does_not_block_the_run(etcd: FakeEtcd) -> None:
