@@ -11,18 +11,18 @@ from urllib.parse import urlsplit
 
 import click
 
-from kubeboot import errors, user_files
+from kubeboot import errors, unknown, user_files
 from kubeboot.cli import fleet_options, fleet_selection
 from kubeboot.cli.cluster_files import SavedFiles
 from kubeboot.cli.cluster_resolver import Resolver
-from kubeboot.cli.cluster_sources import Kind
 from kubeboot.cli.fleet_selection import Fleet
 from kubeboot.cli.runtime import Runtime, current_runtime
+from kubeboot.components.cluster import identity, succession
 from kubeboot.config.spec import ClusterSpec, HostEntry
 from kubeboot.fleet.access import kubeconfig
-from kubeboot.fleet.access.login import LoginPrompter
+from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.discovery import from_addresses
-from kubeboot.fleet.options import FleetOptions, FleetResult
+from kubeboot.fleet.options import FleetResult
 from kubeboot.fleet.up import saved_files, saved_identity
 from kubeboot.host.local import LocalView
 from kubeboot.inventory import addresses, model
@@ -35,7 +35,7 @@ def select(ctx: click.Context) -> Fleet:
     runtime, given, path = current_runtime(ctx), _given_hosts(ctx.params), _cluster_file(ctx.params)
     saved = saved_files.read_cluster_file(path, given)
     resolver = Resolver(ctx, LocalView(), (str(path),) if saved else ())
-    loaded, files = resolver.lists.config(Kind.ADDRESSES), SavedFiles(runtime, resolver.files)
+    loaded, files = fleet_selection.load_config(resolver), SavedFiles(runtime, resolver.files)
     if loaded.spec.hosts != (saved.hosts if saved else ()):
         raise errors.UsageProblem(
             "--control-plane cannot be used with a configuration that lists `hosts`",
@@ -48,19 +48,28 @@ def select(ctx: click.Context) -> Fleet:
     if saved:
         runtime.say(f"continuing with the machines and settings in {path}")
         from_addresses.examine(inventory.select(options.limit), prompter)
-        _report_unsaved(runtime, path, saved, spec)
+        _report_unsaved(runtime, path, saved, spec.model_copy(update={"cluster_id": saved.cluster_id}))
     else:
         for entry in spec.hosts:
             runtime.say(f"{addresses.describe(entry.ssh)} is the {entry.role.replace('-', ' ')} {entry.name}")
     resolver.verify_inventory(inventory)
 
-    def save(cluster_id: str) -> None:
-        if not saved:
-            saved_files.save_cluster_file(path, spec, cluster_id)
-        files.add(path, cluster_id)
-        files.begin(cluster_id)
+    is_saved = saved is not None
 
-    return Fleet(dataclasses.replace(options, from_addresses=True, before_changes=save), prompter, files)
+    def announce(lead: ConnectedMachine, cluster_id: str) -> None:
+        """If the run is interrupted, the saved file must not seem to have lost its cluster."""
+        if not (saved or identity.read(lead.view())):
+            succession.Vacancy("creating", cluster_id, (lead.name,)).write(lead.host)
+
+    def save(cluster_id: str) -> None:
+        nonlocal is_saved
+        if not is_saved:
+            saved_files.save_cluster_file(path, spec, cluster_id)
+        is_saved = True
+        files.before_changes(cluster_id)
+
+    options = dataclasses.replace(options, from_addresses=True, before_creation=announce, before_changes=save)
+    return Fleet(options, prompter, files)
 
 
 def _cluster_file(params: Mapping[str, Any]) -> Path:
@@ -103,12 +112,13 @@ def _report_unsaved(runtime: Runtime, path: Path, saved: ClusterSpec, spec: Clus
         runtime.say(f"{warning} {path} is not overwritten; to keep this run's settings, edit {fields} there")
 
 
-def finish(ctx: click.Context, options: FleetOptions, prompter: LoginPrompter, result: FleetResult) -> int:
+def finish(ctx: click.Context, fleet: Fleet, result: FleetResult) -> int:
     """Save a tested kubeconfig, print the result and the next commands, and return the exit code."""
     runtime, path = current_runtime(ctx), _cluster_file(ctx.params)
     if result.failed:
         return fleet_options.print_result(runtime, "UpResult", result)
-    access = kubeconfig.fetch(options.inventory, prompter, warn=lambda text: runtime.say(f"note: {text}"))
+    inventory = fleet.options.inventory
+    access = kubeconfig.fetch(inventory, fleet.prompter, warn=lambda text: runtime.say(f"note: {text}"))
     config = f"--config {shlex.quote(str(path))}"
     if access.problems:
         raise errors.Unreachable(
@@ -119,7 +129,11 @@ def finish(ctx: click.Context, options: FleetOptions, prompter: LoginPrompter, r
             f"{config} --server https://HOST:PORT`",
             reason="KB_NO_API_ACCESS",
         )
-    saved = saved_files.save_kubeconfig(path, access)
+    if isinstance(
+        failed := unknown.attempt(lambda: saved_files.renew_kubeconfigs(path, access)), unknown.Unknown
+    ):
+        fleet.files.warn(failed.why)
+    saved = saved_files.save_kubeconfig(path, access, fleet.files.warn)
     if not runtime.settings.json:
         runtime.say(
             f"\nThe machines and settings are in {path}; in other directories, pass it with --config.\n"

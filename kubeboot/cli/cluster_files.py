@@ -1,18 +1,19 @@
-"""What the Cluster files of a command say about their cluster, and their upkeep when that changes."""
+"""What the Cluster files of a command say about their cluster, and the upkeep of their kubeconfigs."""
 
 from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import os
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors, user_files
+from kubeboot import errors, unknown, user_files
 from kubeboot.cli import config_flags
 from kubeboot.cli.runtime import Runtime
 from kubeboot.config import yaml_document
@@ -20,6 +21,7 @@ from kubeboot.config.schema import KIND
 from kubeboot.fleet.up import saved_identity
 
 if TYPE_CHECKING:
+    from kubeboot.fleet.access.connect import ConnectedMachine
     from kubeboot.fleet.access.login import OpenHost
     from kubeboot.inventory.model import Inventory
 
@@ -31,10 +33,16 @@ class ClusterFile:
     path: str
     id: str = ""
     state: str = ""
-    """`clusterState`, or `unknown` for a file that an earlier version saved."""
+    """`clusterState`, which an earlier version wrote, or `unknown` if the file was saved without an ID."""
     name: str = ""
     endpoint: str = ""
+    machines: frozenset[tuple[str, str]] = frozenset()
+    """The addresses and SSH hosts in `hosts`, each with its port."""
+    control_planes: frozenset[str] = frozenset()
+    """Their addresses, or else their names and SSH hosts."""
     has_hosts: bool = False
+    is_overridden: bool = False
+    """Whether its ID was dropped, because a later file lists other machines."""
 
     @classmethod
     def from_data(cls, path: str, data: Mapping[str, Any]) -> ClusterFile:
@@ -43,28 +51,43 @@ class ClusterFile:
         cluster_id, state, name, endpoint = (str(data.get(field) or "") for field in fields)
         if not cluster_id and (cluster_id := saved_identity.read_earlier_id(Path(path))):
             state = "unknown"
-        return cls(path, cluster_id, state, name, endpoint, bool(data.get("hosts")))
+        machines, planes = set[tuple[str, str]](), set[str]()
+        with contextlib.suppress(TypeError, AttributeError):
+            for host in data.get("hosts") or ():
+                ssh, address = host.get("ssh") or {}, host.get("address")
+                login = str(ssh.get("host") or address or host.get("name")).lower()
+                machines |= {(login, str(ssh.get("port") or 22)), *([(address, "22")] if address else ())}
+                if host.get("role") == "control-plane":
+                    planes |= {address} if address else {login, host.get("name")}
+        listed = (frozenset(machines), frozenset(planes), bool(data.get("hosts")))
+        return cls(path, cluster_id, state, name, endpoint, *listed)
+
+    @property
+    def is_regular(self) -> bool:
+        """Whether another command can read the file again, unlike a pipe or a descriptor of this process."""
+        return Path(self.path).is_file() and not self.path.startswith(("/dev/fd/", "/dev/stdin", "/proc/"))
 
     @property
     def option(self) -> str:
-        return f"--config {shlex.quote(self.path)}"
+        return f"--config {shlex.quote(self.path) if self.is_regular else 'FILE'}"
 
     def missing_cluster(
-        self, failures: Mapping[str, errors.KubebootError], *, is_empty: bool
+        self, state: str, flags: str, failures: Mapping[str, errors.KubebootError], *, is_empty: bool
     ) -> errors.Unreachable:
         """Return the error for a cluster that no reachable control plane has. `is_empty`: no machine has."""
-        restore = f"`kubeboot restore BACKUP {self.option}` brings it back from a backup"
-        if self.state == "removed":
-            what, hint = "was removed", f"`kubeboot up {self.option}` creates a new one, and {restore}"
+        restore = f"`kubeboot restore BACKUP {flags}` brings it back from a backup"
+        if state == "removed":
+            what, hint = "was removed", f"`kubeboot up {flags}` creates a new one, and {restore}"
         elif failures:
             what = f"was not found, but {', '.join(failures)} could not be examined"
             hint = f"make these control planes reachable; if all are lost, {restore}"
         else:
-            what, hint = "is lost: its control planes are empty", f"check their addresses; {restore}"
+            what = "was not found: the listed control planes are empty"
+            hint = f"check their addresses; if the cluster is lost, {restore}"
             if is_empty:
                 hint += (
-                    f"; to start again with an empty cluster, retire the file and its kubeconfig with "
-                    f"`kubeboot down {self.option}`, and run `kubeboot up {self.option}`"
+                    f", and `kubeboot up {flags} --new-cluster` replaces it with an empty one; if the file "
+                    "is a copy for another cluster, remove clusterID from it"
                 )
         message = f"the cluster of {self.path} {what}; nothing was changed"
         causes = "\n".join(error.message for error in failures.values()) or None
@@ -78,7 +101,18 @@ def read(ctx: click.Context, paths: Sequence[str]) -> tuple[ClusterFile, ...]:
     from kubeboot.config import loader
 
     documents = loader.read_each(paths, config_flags.reader(ctx))
-    return tuple(ClusterFile.from_data(path, data) for path, data in documents)
+    return layer([ClusterFile.from_data(path, data) for path, data in documents])
+
+
+def layer(files: Sequence[ClusterFile]) -> tuple[ClusterFile, ...]:
+    """Drop the ID of a file whose machines are all replaced, unless a later ID shows a mix of clusters."""
+    machines = next((each.machines for each in reversed(files) if each.has_hosts), frozenset())
+    return tuple(
+        dataclasses.replace(file, id="", state="", is_overridden=True)
+        if file.id and file.machines and file.machines.isdisjoint(machines) and not any(e.id for e in later)
+        else file
+        for file, later in ((file, files[position + 1 :]) for position, file in enumerate(files))
+    )
 
 
 def find_in_directory() -> str | None:
@@ -94,75 +128,65 @@ def find_in_directory() -> str | None:
 
 
 class SavedFiles:
-    """Updates the files that have a cluster ID. A file that cannot be written causes only a warning."""
+    """Keeps the kubeconfigs beside the Cluster files current. A failure causes only a warning."""
 
     def __init__(self, runtime: Runtime, files: Sequence[ClusterFile]) -> None:
-        self._runtime = runtime
-        self._files = {Path(each.path): each for each in files if each.id}
+        self._runtime, self._cluster_id, self._is_new = runtime, "", False
+        self._listing = next((each for each in reversed(files) if each.has_hosts), None)
+        self._files = [each for each in files if each.id or each is self._listing]
+        self._lacks_id = not any(each.id or each.is_overridden for each in files)
 
     @property
     def path(self) -> str:
         """The absolute path of the file with the machines, if it has an ID."""
-        paths = (path for path, file in self._files.items() if file.has_hosts and path.is_file())
-        return next((str(path.absolute()) for path in paths), "")
+        file = self._listing
+        return str(Path(file.path).absolute()) if file and file.id and file.is_regular else ""
 
-    def add(self, path: Path, cluster_id: str) -> None:
-        """Include a saved file that had no ID when the command started."""
-        self._files.setdefault(path, ClusterFile(str(path), cluster_id, "creating"))
+    def before_creation(self, lead: ConnectedMachine, cluster_id: str) -> None:
+        self._is_new = True
 
-    def begin(self, cluster_id: str) -> None:
-        """Record a new ID before any machine has it, so that an interrupted run can be repeated."""
-        for path, file in self._files.items():
-            if file.id != cluster_id or file.state == "removed":
-                self._retire(path, cluster_id, "creating")
-
-    def begin_restore(self, cluster_id: str) -> None:
-        """Record the restored cluster's ID. If the restore fails, `up` must not create an empty cluster."""
-        for path, file in self._files.items():
-            if file.id != cluster_id and self._retire(path, cluster_id, None):
-                with self._runtime.pause_output():
-                    self._runtime.say(f"{path} now has the ID of the restored cluster instead of {file.id}")
+    def before_changes(self, cluster_id: str) -> None:
+        self._cluster_id = cluster_id
 
     def confirm(self) -> None:
-        """Record that the cluster exists."""
-        for path, file in self._files.items():
-            if file.state:
-                self._record(path, file.id, None)
+        """Make sure that the files protect the cluster, now that it exists."""
+        line = f"`clusterID: {self._cluster_id}`"
+        for file in (each for each in self._files if each.state and self._cluster_id):
+            change = f"add {line}" if file.state == "unknown" else "remove clusterState"
+            if not (file.is_regular and saved_identity.convert_earlier(Path(file.path), self._cluster_id)):
+                self.warn(f"{change} in {file.path}, or `up` may replace a lost cluster with an empty one")
+        if self._listing and self._lacks_id and self._is_new:
+            self._runtime.say(
+                f"note: add {line} to {self._listing.path}, so that `up` never replaces a lost cluster with "
+                "an empty one"
+            )
 
-    def retire(self) -> None:
+    def retire_kubeconfigs(self) -> None:
         """Record that the cluster was removed."""
-        for path, file in self._files.items():
-            if self._retire(path, file.id, "removed"):
-                self._runtime.say(f"{path} and its kubeconfig are retired until the next `up` or `restore`")
+        for path in self._paths():
+            saved_identity.retire_kubeconfigs(path, self._cluster_id)
 
     def renew_kubeconfigs(self, inventory: Inventory, opener: OpenHost, *, is_rotated: bool = False) -> None:
-        """Replace the retired kubeconfigs, and with `is_rotated` also those that have a former CA."""
+        """Replace the kubeconfigs of a predecessor, and with `is_rotated` those that have a former CA."""
         from kubeboot.fleet.access import kubeconfig
         from kubeboot.fleet.up import saved_files
 
-        for path in self._files:
-            if any(is_rotated or each.link.retired for each in saved_identity.find_kubeconfigs(path)):
-                with self._warning():
-                    access = kubeconfig.fetch(inventory, opener, warn=lambda text: None)
-                    for renewed in saved_files.renew_kubeconfigs(path, access):
-                        self._runtime.say(f"renewed {renewed}")
+        def renew(path: Path) -> None:
+            has_former_ca = is_rotated and any(saved_identity.find_kubeconfigs(path))
+            if not (has_former_ca or saved_files.lacks_kubeconfig(path, self._cluster_id)):
+                return
+            access = kubeconfig.fetch(inventory, opener, warn=lambda text: None)
+            for renewed in saved_files.renew_kubeconfigs(path, access):
+                self._runtime.say(f"renewed {renewed}")
+            if saved_files.lacks_kubeconfig(path, access.cluster_id):
+                saved_files.save_kubeconfig(path, access, self.warn)
 
-    def _retire(self, path: Path, cluster_id: str, state: str | None) -> bool:
-        with self._warning():
-            saved_identity.retire_kubeconfigs(path, self._files[path].id)
-        return self._record(path, cluster_id, state)
+        for path in self._paths():
+            if isinstance(failed := unknown.attempt(functools.partial(renew, path)), unknown.Unknown):
+                self.warn("; ".join(filter(None, (failed.why, failed.error.hint))))
 
-    def _record(self, path: Path, cluster_id: str, state: str | None) -> bool:
-        self._files[path] = dataclasses.replace(self._files[path], id=cluster_id, state=state or "")
-        with self._warning():
-            saved_identity.record(path, cluster_id, state)
-            return True
-        return False
+    def warn(self, text: str) -> None:
+        self._runtime.say(f"warning: {text}")
 
-    @contextlib.contextmanager
-    def _warning(self) -> Iterator[None]:
-        try:
-            yield
-        except errors.KubebootError as error:
-            with self._runtime.pause_output():
-                self._runtime.say(f"warning: {'; '.join(filter(None, (error.message, error.hint)))}")
+    def _paths(self) -> list[Path]:
+        return [Path(each.path) for each in self._files if each.is_regular]

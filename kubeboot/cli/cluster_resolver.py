@@ -9,12 +9,14 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import functools
+import shlex
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
 
 import click
 
-from kubeboot import errors
+from kubeboot import errors, unknown
 from kubeboot.actions.machine import affiliation, named_cluster, user_kubeconfig
 from kubeboot.actions.machine.named_cluster import Found, Named
 from kubeboot.actions.machine.user_kubeconfig import UserKubeconfig
@@ -25,10 +27,11 @@ from kubeboot.cli.cluster_sources import BY_KUBECONFIG, BY_SSH, THIS_MACHINE, Ch
 from kubeboot.cli.effects import EFFECTS, Effect
 from kubeboot.cli.machine_lists import MachineLists
 from kubeboot.cli.runtime import current_runtime
-from kubeboot.components.cluster import drill_machine
+from kubeboot.components.cluster import drill_machine, succession
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.inventory import comparison
 from kubeboot.inventory.model import Inventory, Machine
+from kubeboot.kube.clients.api import ApiError, ApiUnavailable, ApiView
 from kubeboot.kube.objects import cluster
 
 if TYPE_CHECKING:
@@ -54,6 +57,8 @@ class Resolver:
         """What leads to the cluster, or None if nothing does."""
         for each in self._choice.ignored if self.source else ():
             self._runtime.say(f"note: {each.label} is ignored, because {self._label} selects the cluster")
+        for file in (each for each in self.files if each.is_overridden):
+            self._runtime.say(f"note: clusterID in {file.path} is ignored, because its machines are replaced")
 
     @property
     def kind(self) -> Kind | None:
@@ -63,6 +68,18 @@ class Resolver:
     def is_explicit(self) -> bool:
         """Whether an option or variable other than --config names the cluster."""
         return self.source != _DEFAULT_KUBECONFIG and self.kind not in (None, Kind.HOSTS, Kind.LOCAL)
+
+    @property
+    def flags(self) -> str:
+        """The options with which another command selects the same machines."""
+        kind = self.kind if self.kind in (Kind.INVENTORY, Kind.FROM) else None
+        words = [f"--{kind.value} {shlex.quote(self._ctx.params[kind.value])}"] if kind else []
+        return " ".join((*words, *(each.option for each in self.files)))
+
+    @property
+    def saved_id(self) -> str | None:
+        """The `clusterID` in effect."""
+        return next((each.id for each in self._documents if each.id), None)
 
     @property
     def _label(self) -> str:
@@ -166,10 +183,11 @@ class Resolver:
         from kubeboot.host.model import machine_addresses
 
         own_id = self._own.id if self._own else None
-        if not self.is_member or any(own_id and each.id not in ("", own_id) for each in self.files):
+        saved = [each.id for each in self.files if each.id]
+        if not self.is_member or any(own_id and not succession.stands_for(each, own_id) for each in saved):
             return False
         hosts = self.lists.inventory(Kind.HOSTS)
-        if own_id and any(each.id for each in self.files):  # Behind NAT, the addresses differ.
+        if own_id in saved:  # Behind NAT, the addresses differ.
             return self.is_admin or any(each.name == self._host.name.lower() for each in hosts.machines)
         return comparison.lists(hosts, self._host.name, machine_addresses(self._host.facts()))
 
@@ -217,12 +235,14 @@ class Resolver:
         if self.kind is Kind.INVENTORY:
             inventory = self.lists.inventory(Kind.INVENTORY)
             below += (ClusterFile.from_data(inventory.source, inventory.cluster),)
-        return (*below, *self.files)
+        return cluster_files.layer((*below, *self.files))
 
     def _named_by_files(self) -> Iterator[Named]:
         """A later file overrides the name and the endpoint, but every ID counts."""
         files = self._documents[::-1]
-        yield from (Named(each.path, self._file_hint(each), each.id) for each in files if each.id)
+        for each in (each for each in files if each.id):
+            planes = frozenset() if self.kind in (Kind.HOSTS, Kind.ADDRESSES) else each.control_planes
+            yield Named(each.path, self._file_hint(each), each.id, control_planes=planes, is_saved=True)
         if Trait.MERGES not in self.traits and (file := next((each for each in files if each.name), None)):
             yield Named(file.path, self._file_hint(file), name=file.name)
         # Beside a list of machines, another endpoint is a change that `up` has yet to apply.
@@ -236,8 +256,6 @@ class Resolver:
     def _file_hint(self, file: ClusterFile) -> str:
         if self.kind not in (Kind.HOSTS, Kind.ADDRESSES):
             return self._either(self._config.label if self._config else file.path)
-        if file.state == "removed":
-            return f"the cluster of {file.path} was removed; use the file of the cluster that runs there now"
         fields = (
             "clusterID and clusterName"
             if file.id and file.name
@@ -245,10 +263,7 @@ class Resolver:
             if file.id
             else "clusterName"
         )
-        return (
-            f"use that cluster's own file; if you do mean it, for example after a restore from another "
-            f"computer, set {fields} in {file.path} accordingly"
-        )
+        return f"use that cluster's own file; if you do mean it, set {fields} in {file.path} accordingly"
 
     def _either(self, other: str) -> str:
         return (
@@ -265,11 +280,15 @@ class Resolver:
         config = self.kubeconfig
         if config.link.retired and source == _DEFAULT_KUBECONFIG:
             return None
-        cluster_id = config.link.id
-        if not (cluster_id or config.has_plugin):
-            with contextlib.suppress(errors.KubebootError), contextlib.closing(config.connect()) as api:
-                cluster_id = cluster.read_identity(api)
-        return dataclasses.replace(named, id=cluster_id, authority=config.authority)
+        named = dataclasses.replace(named, id=config.link.id, authority=config.authority)
+        if config.link.id:
+            server = urlsplit(config.cluster_entry["server"]).netloc
+            return dataclasses.replace(named, endpoint=server, is_saved=True)
+        if config.has_plugin:
+            return named
+        with contextlib.closing(config.connect()) as api:  # If it is down, the CAs are compared.
+            found = unknown.attempt(lambda: cluster.read_identity(api), ApiUnavailable, ApiError)
+        return named if isinstance(found, unknown.Unknown) else dataclasses.replace(named, id=found)
 
     def _named_by_machines(self, source: Source, named: Named) -> Named | None:
         """Ask the machines only if nothing else shows their cluster. Their addresses are the last resort."""
@@ -293,6 +312,30 @@ class Resolver:
         """Raise Occupied unless this machine's cluster is the named one."""
         if self.named and self._own:
             named_cluster.require_same(self.named, self._own)
+        if self._in_directory and self._own:
+            self._warn_about_directory(self._own)
+
+    def compare_directory(self, api: ApiView, place: str) -> None:
+        """Warn if a change goes to the default kubeconfig's cluster, while ./cluster.yaml has another."""
+        if named := self._in_directory:
+            found = unknown.attempt(lambda: named_cluster.read_api(api, place, b"", named))
+            self._warn_about_directory(Found(place) if isinstance(found, unknown.Unknown) else found)
+
+    @functools.cached_property
+    def _in_directory(self) -> tuple[Named, ...]:
+        is_default = self.source in (_DEFAULT_KUBECONFIG, THIS_MACHINE) and not self._config
+        path = cluster_files.find_in_directory() if is_default and self.is_changing else None
+        return tuple(
+            Named(each.path, "", each.id, each.name, control_planes=each.control_planes, is_saved=True)
+            for each in cluster_files.read(self._ctx, (path,) if path else ())
+        )
+
+    def _warn_about_directory(self, found: Found) -> None:
+        if any(named_cluster.find_difference(each, found) for each in self._in_directory):
+            self._runtime.say(
+                f"warning: this command uses {found.place}, which was not recognized as the cluster of "
+                f"{_IN_DIRECTORY.label}; if you mean that cluster, pass --config cluster.yaml"
+            )
 
     def verify_machines(self, machines: Sequence[Machine], *more: Named) -> Survey | None:
         """Raise Occupied if one of them is in another cluster. Return None if nothing names a cluster."""
@@ -306,16 +349,22 @@ class Resolver:
             return
         self.verify_lists(inventory, is_new=True)
         file = next((each for each in self._documents if each.id), None)
-        if file is None or (file.state and Trait.CREATES in self.traits):
+        if file is None or self._ctx.params.get("new_cluster"):
+            return
+        vacancy = succession.find_vacancy(
+            file.id, {m.name: succession.read(m.view()) for m in planes.machines}
+        )
+        state = vacancy.state if vacancy else file.state
+        if state and Trait.CREATES in self.traits:
             return
         rest = [machine for machine in inventory.machines if machine.role != "control_plane"]
         others = self._probe(rest, self.named)
-        if file.state not in ("", "removed") or Trait.ANY_STATE in self.traits:
+        if state not in ("", "removed") or Trait.ANY_STATE in self.traits:
             return
         # The command itself explains control planes that are all down, or are listed with another role.
         is_down = len(planes.failures) + len(rest) == len(inventory.machines)
         if not (is_down or any(each.spec for each in others.found)):
-            raise file.missing_cluster(planes.failures, is_empty=not (others.found or others.failures))
+            raise file.missing_cluster(state, self.flags, planes.failures, is_empty=not others.found)
 
     def verify_lists(self, inventory: Inventory, *, is_new: bool = False) -> None:
         """Raise Occupied if `hosts` of the same rank, or for a new cluster of any rank, would be dropped."""

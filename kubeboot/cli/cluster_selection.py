@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import click
 from click.core import ParameterSource
 
-from kubeboot import errors, read_only
+from kubeboot import errors, read_only, unknown
 from kubeboot.actions.machine import cluster_access, named_cluster, user_kubeconfig
 from kubeboot.actions.machine.named_cluster import Named
 from kubeboot.actions.machine.user_kubeconfig import UserKubeconfig
@@ -20,7 +20,7 @@ from kubeboot.cli.cluster_resolver import Resolver
 from kubeboot.cli.cluster_sources import BY_KUBECONFIG, BY_SSH, Kind
 from kubeboot.cli.machine_lists import MachineLists
 from kubeboot.cli.runtime import current_runtime
-from kubeboot.components.cluster import drill_machine
+from kubeboot.components.cluster import drill_machine, succession
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.local import LocalView
@@ -49,7 +49,7 @@ class Remote:
 class Selection:
     """The cluster of one invocation. Nothing is connected until it is needed.
 
-    Without `waits`, an API server that is not ready is reported at once.
+    Without `waits`, an API server that is not ready is reported before any request can hang on it.
     """
 
     def __init__(self, ctx: click.Context, *, waits: bool = True) -> None:
@@ -126,11 +126,10 @@ class Selection:
         """Read the listening sockets of these Nodes over SSH. Nodes without a working login are omitted."""
         from kubeboot.fleet.access import connect
 
-        try:
-            listed = self.machines()
-        except errors.KubebootError:
-            listed = None
-        if listed is None:
+        listed = unknown.attempt(self.machines)
+        if isinstance(listed, unknown.Unknown) and getattr(listed.error.__cause__, "is_temporary", False):
+            raise listed.error
+        if not isinstance(listed, tuple):
             return {}
         inventory, prompter = listed
         machines = {machine.name: machine for machine in inventory.machines if machine.name in nodes}
@@ -169,8 +168,9 @@ class Selection:
         if found is None:
             self._resolver.verify_local()
         elif self._resolver.named or found.link.id:
-            with contextlib.suppress(*(() if self._resolver.is_changing else (ApiUnavailable,))):
-                self._connect(found)
+            api = unknown.attempt(lambda: self._connect(found), ApiUnavailable)
+            if isinstance(api, unknown.Unknown) and self._resolver.is_changing:
+                raise api.error
 
     def _verified(self, inventory: Inventory, cluster: str, *more: Named) -> tuple[Inventory, LoginPrompter]:
         prompter = self._lists.use_logins(inventory, cluster)
@@ -190,7 +190,7 @@ class Selection:
         from kubeboot.fleet.discovery import from_cluster
 
         hint = "to examine the machines without the API, pass --config FILE or -i INVENTORY"
-        named = Named(found.source, hint, found.link.id, authority=found.authority)
+        named = Named(found.source, hint, found.link.id, authority=found.authority, is_saved=True)
         if any(each.has_hosts for each in self._resolver.files):
             return self._verified(self._lists.inventory(Kind.HOSTS), self.spec.cluster_name, named)
         try:
@@ -216,9 +216,11 @@ class Selection:
         """Return the kubeconfig's Cluster file, unless another cluster's file has taken its name."""
         path = found.cluster_file()
         files = cluster_files.read(self._ctx, (path,) if path else ())
-        return next(
-            (each for each in files if found.link.retired or each.id in ("", found.link.id, successor)), None
+        ids = (found.link.id, successor or "")
+        own = (
+            each for each in files if not each.id or any(succession.stands_for(each.id, one) for one in ids)
         )
+        return next(own, None)
 
     def _for_own_cluster(self) -> UserKubeconfig | None:
         """Without a readable admin.conf, return the user's kubeconfig if it trusts this machine's CA."""
@@ -243,12 +245,13 @@ class Selection:
             self._runtime.say(escape_control_characters(text))
             self.context = found.context
             self._verify(found, api)
+            self._resolver.compare_directory(api, f"the server {api.server}")
         return api
 
     def _verify(self, found: UserKubeconfig, api: Client) -> None:
         """Compare the cluster with the one for which the kubeconfig was saved, and with the other sources."""
         named, place = self._resolver.named, f"the server {api.server}"
-        own = Named(found.source, "", found.link.id, authority=found.authority)
+        own = Named(found.source, "", found.link.id, authority=found.authority, is_saved=True)
         if not (own.id or named):
             return
         try:
@@ -262,7 +265,7 @@ class Selection:
                 status == 401 and not found.has_plugin
             ) or error.reason == http.UNTRUSTED_CERTIFICATE
             if found.link.retired or (found.link.id and is_rejected):
-                cause = "its cluster was removed or restored" if found.link.retired else error.message
+                cause = "its cluster was removed" if found.link.retired else error.message
                 message = f"{found.source} is outdated: {cause}"
                 raise OutdatedKubeconfig(message, hint=self._renewal(found), reason=error.reason) from None
             if status != 403 or (named and self._resolver.is_changing):
@@ -270,14 +273,14 @@ class Selection:
             self._runtime.say("warning: your roles do not allow checking which cluster this is")
         else:
             if own.id and own.id != reached.id:
-                cause = "the kubeconfig is outdated if the cluster was restored"
+                cause = "the kubeconfig is outdated if its cluster was replaced"
                 own = dataclasses.replace(own, hint=f"{cause}; {self._renewal(found, reached.id)}")
             named_cluster.require_same((own, *named), reached)
 
     def _renewal(self, found: UserKubeconfig, successor: str | None = None) -> str:
         file = self._linked_file(found, successor)
-        if file and file.state == "removed":
-            return f"`kubeboot up {file.option}` creates a new cluster, and renews the kubeconfig"
+        if file and found.link.retired:
+            return f"`kubeboot up {file.option}` creates a cluster if necessary, and renews the kubeconfig"
         return (
             f"renew it with `KUBECONFIG={shlex.quote(found.user_path)} kubeboot kubeconfig --merge "
             f"{file.option if file else '--config FILE'} --context {shlex.quote(found.context)}`"

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import platform
-import shlex
 from collections.abc import Callable, Sequence
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
@@ -45,13 +43,14 @@ def select(ctx: click.Context, only: Callable[[Inventory], Sequence[Machine]] | 
     """
     resolver, runtime = Resolver(ctx, LocalView()), current_runtime(ctx)
     kind, lists = resolver.kind, resolver.lists
-    loaded, files = lists.config(kind), SavedFiles(runtime, resolver.files)
+    loaded, files = load_config(resolver), SavedFiles(runtime, resolver.files)
     if kind is None:
         raise _no_machines()
     if kind is Kind.LOCAL:
         if only is None:
             resolver.verify_local()
-        return Fleet(_local_options(ctx, loaded), lists.prompter, files, is_local=True)
+        options = dataclasses.replace(_local_options(ctx, loaded), before_changes=files.before_changes)
+        return Fleet(options, lists.prompter, files, is_local=True)
     inventory = lists.inventory(kind)
     prompter = lists.use_logins(inventory, loaded.spec.cluster_name)
     if ctx.command.name in ("up", "plan", "adopt"):
@@ -63,12 +62,18 @@ def select(ctx: click.Context, only: Callable[[Inventory], Sequence[Machine]] | 
     elif machines := only(inventory):
         resolver.verify_machines(machines)
     catalogs = lists.stored.catalogs if kind is Kind.FROM else {}
-    options = dataclasses.replace(options, catalogs=catalogs, before_changes=files.begin)
-    words = [] if kind is Kind.HOSTS else [f"--{kind.value}", ctx.params[kind.value]]
-    words += (
-        word for file in resolver.files if Path(file.path).is_file() for word in ("--config", file.path)
+    options = dataclasses.replace(
+        options, catalogs=catalogs, before_creation=files.before_creation, before_changes=files.before_changes
     )
-    return Fleet(options, prompter, files, flags=shlex.join(words))
+    return Fleet(options, prompter, files, flags=resolver.flags)
+
+
+def load_config(resolver: Resolver) -> LoadedConfig:
+    """Return the configuration, with the `clusterID` that a new cluster must be a successor of."""
+    loaded = resolver.lists.config(resolver.kind)
+    if loaded.spec.cluster_id == resolver.saved_id:
+        return loaded
+    return dataclasses.replace(loaded, spec=loaded.spec.model_copy(update={"cluster_id": resolver.saved_id}))
 
 
 def _no_machines() -> errors.UsageProblem:
@@ -136,7 +141,7 @@ def _removal_prompt(runtime: Runtime, *, yes: bool) -> Callable[[tuple[str, ...]
             return True
         pronoun = "it" if len(names) == 1 else "them"
         question = f"drain and reset {', '.join(names)}, and remove {pronoun} from {cluster}?"
-        return prompt.is_interactive(runtime) and prompt.confirm(runtime, question)
+        return prompt.is_interactive(runtime) and prompt.agrees(runtime, question)
 
     return ask
 
@@ -145,5 +150,5 @@ def _ipv6_prompt(runtime: Runtime, *, yes: bool) -> Callable[[str], bool]:
     """Return a prompt that confirms adding IPv6 to a cluster. Without a terminal the answer is no."""
     return lambda cluster: (
         yes
-        or (prompt.is_interactive(runtime) and prompt.confirm(runtime, f"add IPv6 to {cluster} permanently?"))
+        or (prompt.is_interactive(runtime) and prompt.agrees(runtime, f"add IPv6 to {cluster} permanently?"))
     )

@@ -101,8 +101,8 @@ def _describe(model: str, properties: dict[str, Any]) -> None:
 # Descriptions of all fields, for the JSON Schema and the reference.
 
 DESCRIPTIONS: Mapping[str, str] = {
-    "ClusterSpec.clusterID": "the ID of the only cluster that this file may be used with; `up` records it",
-    "ClusterSpec.clusterState": "set by `up` and `down` while that cluster need not exist",
+    "ClusterSpec.clusterID": "the ID of the cluster that this file may be used with, or of its predecessor",
+    "ClusterSpec.clusterState": "from kubeboot 1.2; lets `up` create that cluster, and is then removed",
     "ClusterSpec.clusterName": "the cluster's name in certificates and kubeconfigs",
     "ClusterSpec.kubernetesVersion": "the Kubernetes version; a minor version such as `1.37` means its "
     "pinned release",

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from kubeboot import render
+from kubeboot.components.cluster import succession
 from kubeboot.fleet.up import saved_identity
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre, Result
 
@@ -42,7 +43,8 @@ def text(centre: DataCentre, name: str) -> str:
 def assert_current(centre: DataCentre) -> None:
     own = centre["cp-1"].read("/var/lib/kubeboot/cluster-id").decode().strip()
     saved = render.load(text(centre, "cluster.yaml"))
-    assert (saved["clusterID"], saved.get("clusterState")) == (own, None)
+    assert saved["clusterID"] and "clusterState" not in saved
+    centre.run("token list --config cluster.yaml").require_success()
     assert own in text(centre, "kubeconfig") and not Path(centre.directory, "kubeconfig-2").exists()
     centre.run("token list", env=SAVED).require_success()
 
@@ -77,7 +79,7 @@ def test_the_file_of_an_earlier_version_gets_its_id(centre: DataCentre) -> None:
 
 
 @pytest.mark.parametrize("line", [UP, "up --config cluster.yaml", RESTORE])
-def test_retired_files_serve_the_next_cluster_also_after_a_kill(centre: DataCentre, line: str) -> None:
+def test_the_files_serve_the_next_cluster_also_after_a_kill(centre: DataCentre, line: str) -> None:
     for _ in range(2):
         centre.run("down --yes --config cluster.yaml").require_success()
     assert_refused(centre.run("status", env=SAVED), "was removed", "kubeboot up --config")
@@ -91,16 +93,25 @@ def test_retired_files_serve_the_next_cluster_also_after_a_kill(centre: DataCent
 def test_a_lost_cluster_is_not_replaced_by_an_empty_one(centre: DataCentre) -> None:
     centre.install("cp-1")
     for line in (UP, "plan", "up --yes --config cluster.yaml"):
-        assert_refused(result := centre.run(line), "is lost", "kubeboot restore", "kubeconfig")
-    for line in re.findall(r"`kubeboot ((?:down|up) .*?)`", result.err):
-        centre.run(f"{line} --yes").require_success()
+        assert_refused(result := centre.run(line), "is lost", "kubeboot restore", "remove clusterID")
+    assert_refused(centre.run(line, env={"KUBEBOOT_NEW_CLUSTER": "true"}), "is lost")
+    (line,) = re.findall(r"`kubeboot ((?:down|up) .*?)`", result.err)
+    centre.run(line).require_success()
     assert_current(centre)
 
 
-@pytest.mark.parametrize("line", ["certs rotate-ca ca", RESTORE])
+def test_a_copy_of_the_kubeconfig_works_after_a_restore(centre: DataCentre) -> None:
+    env = {"KUBECONFIG": centre.write("copy", text(centre, "kubeconfig"))}
+    centre.install("cp-1")
+    centre.run(f"restore backup {PASSPHRASE} --config {centre.config('cp-1')}").require_success()
+    for line in ("token create", "token create --config cluster.yaml", "os reboot --dry-run"):
+        centre.run(line, env=env).require_success()
+
+
+@pytest.mark.parametrize("line", ["certs rotate-ca ca", "up --new-cluster"])
 def test_the_saved_kubeconfig_is_renewed_and_a_copy_says_how(centre: DataCentre, line: str) -> None:
     env = {"KUBECONFIG": centre.write("copy", text(centre, "kubeconfig"))}
-    if line == RESTORE:
+    if line.startswith("up"):
         centre.install("cp-1")
     centre.run(line).require_success()
     assert_current(centre)
@@ -119,6 +130,9 @@ def test_a_restored_copy_leaves_the_originals_files_alone(centre: DataCentre) ->
     centre.run(
         RESTORE.replace("cluster.yaml", "copy.yaml --ignore-preflight-errors FormerControlPlane")
     ).require_success()
+    centre.run("kubeconfig --merge --config copy.yaml --context copy").require_success()
+    centre.run("token list --config copy.yaml --context copy").require_success()
+    assert_refused(centre.run("token create --config cluster.yaml --context copy"), "KB_OTHER_CLUSTER")
     centre.run("down --yes --config copy.yaml").require_success()
     assert text(centre, "kubeconfig") == before
     assert_current(centre)
@@ -133,10 +147,10 @@ def test_doctor_does_not_examine_the_cluster_that_took_the_files_name(centre: Da
     assert not result.contacted
 
 
-def test_status_does_not_wait_for_a_cluster_that_is_down(centre: DataCentre) -> None:
+def test_status_soon_reports_a_cluster_that_is_down(centre: DataCentre) -> None:
     centre["cp-1"].power_off()
     start, result = centre.now, centre.run("status", env=SAVED)
-    assert result.code == 1 and "outdated" not in result.text and centre.now - start < 5
+    assert result.code == 1 and "outdated" not in result.text and centre.now - start < 22
 
 
 def test_the_file_in_the_directory_is_the_default_except_for_down_and_restore(centre: DataCentre) -> None:
@@ -148,21 +162,130 @@ def test_the_file_in_the_directory_is_the_default_except_for_down_and_restore(ce
     assert_refused(centre.run(f"up --config {centre.config('', single=False)}"), "no machines")
 
 
+def test_a_layer_with_other_machines_is_another_cluster(centre: DataCentre) -> None:
+    before = [text(centre, name) for name in ("cluster.yaml", "kubeconfig")]
+    both = f"--config cluster.yaml --config {centre.config('cp-2', clusterName='staging')}"
+    for line in ("up", "token create", "down --yes"):
+        result = centre.run(f"{line} {both}").require_success()
+        assert "cp-1" not in {
+            *result.contacted,
+            *(getattr(each.where, "name", "") for each in result.changes),
+        }
+    assert [text(centre, name) for name in ("cluster.yaml", "kubeconfig")] == before
+
+
+def test_a_layer_that_keeps_a_machine_does_not_hide_a_loss(centre: DataCentre) -> None:
+    centre.install("cp-1")
+    layer = centre.write("more.yaml", re.sub(r"(?m)^clusterID.*\n", "", text(centre, "cluster.yaml")))
+    assert_refused(centre.run(f"up --config cluster.yaml --config {layer}"), "more.yaml --new-cluster")
+
+
+@pytest.mark.parametrize("flag", ["", "--new-cluster"])
+def test_a_copied_directory_gets_its_own_kubeconfig(centre: DataCentre, flag: str) -> None:
+    Path(centre.directory, "staging").mkdir()
+    copy = text(centre, "cluster.yaml").replace("cp-1", "cp-2")
+    centre.write("staging/cluster.yaml", copy if flag else re.sub(r"(?m)^clusterID.*\n", "", copy))
+    centre.write("staging/kubeconfig", text(centre, "kubeconfig"))
+    result = centre.run(f"up --config staging/cluster.yaml {flag}").require_success()
+    assert f"kubeconfig leads to another cluster, at https://{centre['cp-1'].address}" in result.err
+    assert centre.run("token create --kubeconfig staging/kubeconfig-2").contacted == {"cp-2"}
+    assert text(centre, "staging/kubeconfig") == text(centre, "kubeconfig")
+
+
+def test_a_change_warns_if_the_directory_has_another_cluster(centre: DataCentre) -> None:
+    assert "warning" not in centre.run("token create", env=SAVED).require_success().err
+    centre.run("up --control-plane cp-2 --save-to prod").require_success()
+    env = {"KUBECONFIG": "prod/kubeconfig"}
+    assert "warning" not in centre.run("token list", env=env).require_success().err
+    assert "--config cluster.yaml" in centre.run("token create", env=env).require_success().err
+    assert "--config cluster.yaml" in centre.run("token create", on="cp-2").require_success().err
+    centre.write("cluster.yaml", text(centre, centre.config("cp-1")))
+    assert "--config cluster.yaml" in centre.run("token create", env=env).require_success().err
+    assert "warning" not in centre.run("token create", env=SAVED).require_success().err
+
+
+def test_a_worker_that_down_has_missed_is_named() -> None:
+    centre = DataCentre()
+    centre.run(f"{UP} --worker w-1").require_success()
+    centre["w-1"].power_off()
+    assert centre.run("down --yes --config cluster.yaml").code == 1
+    centre.fork().run("up --limit cp-1").require_success()
+    centre["w-1"].power_on()
+    assert_refused(centre.run("up"), "w-1", "sudo kubeboot reset")
+    centre.run("reset --yes", on="w-1").require_success()
+    centre.run("up").require_success()
+
+
+@pytest.mark.parametrize("changes", [2, 10])
+def test_an_interrupted_first_run_keeps_its_id(changes: int) -> None:
+    centre = DataCentre()
+    assert centre.run(UP, kill_after=changes).code == KILLED
+    centre.run("up --config cluster.yaml").require_success()
+    assert centre["cp-1"].read("/var/lib/kubeboot/cluster-id").decode().strip() in text(
+        centre, "cluster.yaml"
+    )
+
+
+def test_a_handwritten_file_is_told_its_id_and_init_follows_down() -> None:
+    centre = DataCentre()
+    result = centre.run(f"up --config {centre.config('cp-1')}").require_success()
+    (saved,) = re.findall(r"`clusterID: (.*?)`", result.err)
+    centre.run("down --yes --from cp-1").require_success()
+    for _ in range(2):
+        centre.run(f"init --config {centre.config('', clusterID=saved)}", on="cp-1").require_success()
+    centre.run("reset --yes --force", on="cp-1").require_success()
+    assert_refused(centre.run(f"up --config {centre.config('cp-1', clusterID=saved)}"), "is lost")
+
+
+def test_an_earlier_cluster_state_allows_one_creation(centre: DataCentre) -> None:
+    before = text(centre, "cluster.yaml")
+    centre.write("cluster.yaml", f"{before}clusterState: removed\n")
+    centre.install("cp-1")
+    centre.run("up").require_success()
+    assert text(centre, "cluster.yaml") == before
+    assert_current(centre)
+
+
+def test_a_record_is_void_once_one_of_its_machines_has_lost_it() -> None:
+    saved = str(uuid.uuid4())
+    record = succession.Vacancy("removed", saved, ("cp-1", "cp-2"))
+    assert succession.find_vacancy(saved, {"cp-2": record, "cp-3": None}) == record
+    assert succession.find_vacancy(saved, {"cp-1": None, "cp-2": record}) is None
+    assert succession.find_vacancy(str(uuid.uuid4()), {"cp-2": record}) is None
+
+
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("newline", ["\n", "\r\n"])
-def test_recording_changes_nothing_else_in_the_file(tmp_path: Path, encoding: str, newline: str) -> None:
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("", "clusterID: new\n"),
+        ('"clusterID":\n  old  # ours\nclusterState: removed\n', '"clusterID":\n  old  # ours\n'),
+    ],
+)
+def test_converting_changes_nothing_else(
+    tmp_path: Path, encoding: str, newline: str, before: str, after: str
+) -> None:
     def content(fields: str) -> bytes:
         lines = f"# Büro\napiVersion: kubeboot.io/v1alpha1\nkind: Cluster  # ours\n{fields}hosts: []"
         return lines.replace("\n", newline).encode(encoding)
 
-    path, new = tmp_path / "cluster.yaml", str(uuid.uuid4())
-    path.write_bytes(content(f"clusterID: '{uuid.uuid4()}'\n"))
-    saved_identity.record(path, new, "removed")
-    assert path.read_bytes() == content(f"clusterID: {new}\nclusterState: removed\n")
+    path = tmp_path / "cluster.yaml"
+    path.write_bytes(content(before))
+    assert saved_identity.convert_earlier(path, "new") and path.read_bytes() == content(after)
+
+
+@pytest.mark.parametrize(
+    "content", ["kind: Cluster", '"kind": Cluster\n', "kind: Cluster\nclusterState:\n  removed\n"]
+)
+def test_a_file_that_cannot_be_edited_safely_stays(tmp_path: Path, content: str) -> None:
+    path = tmp_path / "cluster.yaml"
+    path.write_text(content)
+    assert not saved_identity.convert_earlier(path, "new") and path.read_text() == content
 
 
 def test_a_json_file_stays_json(tmp_path: Path) -> None:
     path = tmp_path / "cluster.json"
     path.write_text('{"kind": "Cluster", "clusterID": "old", "clusterState": "removed"}')
-    saved_identity.record(path, "new", None)
-    assert json.loads(path.read_text()) == {"kind": "Cluster", "clusterID": "new"}
+    saved_identity.convert_earlier(path, "new")
+    assert json.loads(path.read_text()) == {"kind": "Cluster", "clusterID": "old"}

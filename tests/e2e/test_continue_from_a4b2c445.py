@@ -153,7 +153,7 @@ def test_the_earlier_backup_restores_a_lost_control_plane(
     new.run(f"restore earlier.backup {SAVED}")
     restoring.check_cluster(cp, "cp-1", "worker-1")
     assert restoring.web_servers(worker) == server
-    assert saved(place)["clusterID"] == cluster_id(cp) == cluster_id(worker) != was
+    assert cluster_id(cp) == cluster_id(worker) != was == saved(place)["clusterID"]
     check_kubeconfigs(place)
 
 

@@ -7,9 +7,9 @@ import dataclasses
 import functools
 from collections.abc import Iterable
 
-from kubeboot import errors
+from kubeboot import errors, unknown
 from kubeboot.actions.machine import affiliation
-from kubeboot.components.cluster import cluster_description, identity
+from kubeboot.components.cluster import cluster_description, identity, succession
 from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host import batch_reads
@@ -34,6 +34,8 @@ class Named:
     authority: bytes = dataclasses.field(default=b"", repr=False)
     control_planes: frozenset[str] = frozenset()
     """Their addresses, or their names if they have none."""
+    is_saved: bool = False
+    """Whether the ID comes from a file, so that it also stands for the cluster's successors."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -55,7 +57,7 @@ class Found:
 def require_same(named: Iterable[Named], found: Found) -> None:
     """Raise Occupied (KB_OTHER_CLUSTER) if any source means another cluster."""
     for each in named:
-        if meant := _find_difference(each, found):
+        if meant := find_difference(each, found):
             with_id = f" with the ID {found.id}" if found.id else " without an ID"
             raise errors.Occupied(
                 f"{each.source} refers to {meant}, but {found.place} belongs to {found.description}"
@@ -65,13 +67,17 @@ def require_same(named: Iterable[Named], found: Found) -> None:
             )
 
 
-def _find_difference(named: Named, found: Found) -> str | None:
+def find_difference(named: Named, found: Found) -> str | None:
     """Describe the named cluster if it is another one. The strongest evidence that both have decides."""
     if named.name and found.spec and named.name != found.spec.cluster_name:
         return f"cluster {named.name}"
     if named.id and (found.id or (found.id == "" and not named.authority)):
-        return None if named.id == found.id else f"the cluster with the ID {named.id}"
-    if (is_shared := affiliation.share_certificate(named.authority, found.authority)) is not None:
+        if named.id == found.id:
+            return None
+        if not (named.is_saved and succession.stands_for(named.id, found.id or "")):
+            return f"the cluster with the ID {named.id}"
+        # A successor may be a restored copy whose original still runs, so the addresses must fit too.
+    elif (is_shared := affiliation.share_certificate(named.authority, found.authority)) is not None:
         return None if is_shared else "a cluster with another CA"
     if named.control_planes and named.control_planes.isdisjoint(found.control_planes):
         return f"the cluster on {', '.join(sorted(named.control_planes))}"
@@ -93,8 +99,10 @@ def read_machine(host: HostView, place: str) -> Found | None:
     """Return the cluster that the machine's files show, or None if it is in none."""
     try:
         return batch_reads.fetch_and_read(host, lambda: _read_machine(host, place))
-    except CommandFailed:  # Without root, at most the CA's certificate is readable.
-        with contextlib.suppress(CommandFailed):
+    except CommandFailed:
+        if host.facts().uid == 0:
+            raise
+        with contextlib.suppress(CommandFailed):  # Without root, at most the CA's certificate is readable.
             return Found(place, authority=host.read(_AUTHORITY) or b"")
         return Found(place)
 
@@ -107,11 +115,11 @@ def read_this_machine() -> Found | None:
 def _read_machine(host: HostView, place: str) -> Found | None:
     description = functools.partial(host.read, cluster_description.PATH)
     batch_reads.read_together((description, functools.partial(affiliation.read_files, host)))
-    files, spec = affiliation.read_files(host), None
+    files, text = affiliation.read_files(host), (description() or b"").decode(errors="replace")
     if files.is_empty or files.is_drill:
         return None
-    with contextlib.suppress(errors.ConfigInvalid, errors.Unreachable, ValueError):
-        spec = cluster_description.read_description(host)
+    parsed = unknown.attempt(lambda: cluster.parse_spec(text, cluster_description.PATH)) if text else None
+    spec = parsed if isinstance(parsed, ClusterSpec) else None  # A damaged file must not prevent its repair.
     servers = frozenset(address for address, _ in filter(None, (files.own_server, *files.servers)))
     authority = b"" if files.role == "etcd" else files.authority
     return Found(
@@ -122,9 +130,9 @@ def _read_machine(host: HostView, place: str) -> Found | None:
 def read_api(api: ApiView, place: str, authority: bytes, named: Iterable[Named]) -> Found:
     """Read as much about the cluster as a comparison with these sources needs."""
     found = Found(place, cluster.read_identity(api), authority=authority)
-    if not any(each.name or each.endpoint or _find_difference(each, found) for each in named):
+    if not any(each.name or each.endpoint or find_difference(each, found) for each in named):
         return found
-    planes = (node for node in cluster.list_nodes(api) if node.control_plane)
+    planes = (node for node in cluster.read_nodes(api) if node.control_plane)
     names = frozenset(text for node in planes for text in (node.name, *node.addresses))
     return dataclasses.replace(found, spec=cluster.cluster_spec(api), control_planes=names)
 
@@ -141,14 +149,19 @@ def require_own_api(host: HostView, api: ApiView, kubeconfig: str) -> None:
                 require_same(own, found)
 
 
+def _own_vacancy() -> dict[str, succession.Vacancy | None]:
+    host = LocalView()
+    return {host.name: succession.read(host)}
+
+
 def require_configured(spec: ClusterSpec, found: Found | None) -> None:
     """Compare `clusterID` with the cluster of a command that sets up the local machine."""
     if not spec.cluster_id:
         return
     hint = "use that cluster's own file; for another cluster, copy this one without clusterID"
     if found:
-        require_same([Named("the configuration", hint, spec.cluster_id)], found)
-    elif not spec.cluster_state:
+        require_same([Named("the configuration", hint, spec.cluster_id, is_saved=True)], found)
+    elif not (spec.cluster_state or succession.find_vacancy(spec.cluster_id, _own_vacancy())):
         raise errors.Occupied(
             f"the configuration refers to the existing cluster {spec.cluster_id}, but this machine is not in "
             "it; no second cluster is created, and nothing was changed",

@@ -30,7 +30,7 @@ class Link:
     config: str = ""
     """The path of the Cluster file."""
     retired: bool = False
-    """Whether the cluster was removed or restored, so that its successor may take over the entry."""
+    """Whether the cluster was removed, so that its successor may take over the entry."""
 
 
 def read_link(entry: Mapping[str, Any]) -> Link:

@@ -4,28 +4,34 @@ The first cluster's machines would trust it, and their kubelets would stop all p
 The endpoint may be this machine itself. The other machines still reveal themselves, because their haproxy and
 etcd keep connecting to the lost control plane's address. A certificate from the same CA is the proof.
 A dedicated load balancer has none, but it can run only after it has joined a control plane at this address.
+A cluster whose machines are all switched off leaves no such evidence, so old user data creates no cluster.
 """
 
 from __future__ import annotations
 
 import contextlib
+import datetime
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot import errors, timeouts
+from kubeboot import errors, retries, timeouts, unknown
 from kubeboot.actions.options import InitOptions
 from kubeboot.components.kubelet import serving
+from kubeboot.components.node import first_boot
 from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.local import LocalView
+from kubeboot.kube.clients.api import ApiTimeout
 from kubeboot.kube.clients.http import Endpoint, Session
 from kubeboot.kube.etcd.etcd_api import PEER_PORT
-from kubeboot.pki import addresses, profiles
+from kubeboot.pki import addresses, build, pem, profiles
 
 _LISTEN_SECONDS = 4.0
 """haproxy checks a server that is down twice a second."""
-_TIMEOUT = 2.0
+_TIMEOUT = 4.0
+"""An unused address in the local network is reported after three seconds."""
 _PARALLEL = 32
+_USER_DATA_LIFETIME = datetime.timedelta(hours=24)
 
 
 def refuse(options: InitOptions, host: LocalView, address: str) -> None:
@@ -36,7 +42,7 @@ def refuse(options: InitOptions, host: LocalView, address: str) -> None:
     authority = host.read(f"{profiles.PKI_DIRECTORY}/ca.crt")
     if not (options.token and authority) or host.stat(f"{profiles.PKI_DIRECTORY}/sa.key"):
         return
-    if found := _find_evidence(options.spec, host, address, authority):
+    if found := _find_evidence(options.spec, host, address, authority) or _find_age(host, authority):
         raise errors.Occupied(
             f"{found}; no second cluster is created",
             hint="to replace a control plane, run `sudo kubeboot node remove NAME` on another one, and then "
@@ -46,17 +52,30 @@ def refuse(options: InitOptions, host: LocalView, address: str) -> None:
         )
 
 
+def _find_age(host: LocalView, authority: bytes) -> str | None:
+    if host.stat(first_boot.DIRECTORY) is None:
+        return None
+    with contextlib.suppress(ValueError):  # The step that reads the CA reports a damaged one.
+        created = pem.certificates(authority)[0].not_valid_before_utc + build.CLOCK_TOLERANCE
+        if build.utc_now() - created > _USER_DATA_LIFETIME:
+            return f"this user data is from {created:%Y-%m-%d %H:%M} UTC, so its cluster may already exist"
+    return None
+
+
 def _find_evidence(spec: ClusterSpec, host: LocalView, address: str, authority: bytes) -> str | None:
     port = spec.api_server.bind_port
 
     def is_api_server(server: str) -> bool:
         target = Endpoint(f"https://{server}", authority, tls_server_name=profiles.SERVER_NAME)
-        try:
-            with contextlib.closing(Session(target, host.dial)) as session:
-                session.request("GET", "/version", timeout=_TIMEOUT)  # It responds even without etcd.
-        except errors.KubebootError:
-            return False
-        return True
+
+        def responds() -> bool:
+            with contextlib.closing(Session(target, host.dial)) as session:  # /version needs no etcd.
+                answer = unknown.attempt(lambda: session.request("GET", "/version", timeout=_TIMEOUT))
+            if isinstance(answer, unknown.Unknown) and isinstance(answer.error, ApiTimeout):
+                raise answer.error  # A refusal is the expected answer; only silence must be confirmed.
+            return not isinstance(answer, unknown.Unknown)
+
+        return unknown.attempt(lambda: retries.call(responds, server), ApiTimeout) is True
 
     def is_member(caller: str) -> bool:
         servers = (addresses.join(caller, each) for each in (port, spec.load_balancer.port))

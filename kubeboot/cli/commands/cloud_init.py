@@ -162,6 +162,7 @@ def _notes(request: Request) -> Iterator[str]:
 
     spec, artifacts = request.spec, request.spec.artifacts
     lifetime = f"for {syntax.format_duration(request.token_ttl)}" if request.token_ttl else "at any time"
+    yield "first-control-plane.yaml creates a cluster only within the next 24h"
     yield f"after `init`, machines can join {lifetime} (--token-ttl), and control planes for at most 2h"
     if spec.load_balancer.virtual_ip is None:
         yield "if the endpoint is a single machine, kubectl and new machines fail while it is down"

@@ -71,8 +71,7 @@ def restore(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - clic
 
     # The restore itself refuses any machine that is neither empty nor part of the backup's cluster.
     selected = fleet_selection.select(ctx, only=lambda inventory: ())
-    fleet = dataclasses.replace(selected.options, before_changes=selected.files.begin_restore)
-    prompter, is_local = selected.prompter, selected.is_local
+    fleet, prompter, is_local = selected.options, selected.prompter, selected.is_local
     if is_local:
         fleet = _on_this_machine(fleet, install_packages=params["install_packages"])
     elif params["node_name"] or params["apiserver_advertise_address"]:
@@ -102,6 +101,7 @@ def restore(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - clic
             prompter,
         )
     if not dry_run and (result.endpoint or not result.fleet.failed):
+        selected.files.confirm()
         selected.files.renew_kubeconfigs(fleet.inventory, prompter)
     return _print_result(runtime, result)
 

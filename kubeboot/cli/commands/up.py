@@ -16,6 +16,13 @@ from kubeboot.cli.runtime import current_runtime
 if TYPE_CHECKING:
     from kubeboot.cli.fleet_selection import Fleet
 
+_new_cluster_option = click.option(
+    "--new-cluster",
+    is_flag=True,
+    allow_from_autoenv=False,
+    help="create an empty cluster if the one in clusterID is lost",
+)
+
 
 @click.command(
     cls=AddressCommand,
@@ -40,6 +47,7 @@ if TYPE_CHECKING:
 @options.open_firewall_option
 @options.install_packages_option
 @options.ignore_preflight_errors_option
+@_new_cluster_option
 @click.option(
     "-y", "--yes", is_flag=True, help="do not ask before removing machines or permanently adding IPv6"
 )
@@ -62,7 +70,7 @@ def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's p
     if fleet.options.from_addresses:
         from kubeboot.cli import address_run
 
-        return address_run.finish(ctx, fleet.options, fleet.prompter, result)
+        return address_run.finish(ctx, fleet, result)
     return fleet_options.print_result(current_runtime(ctx), "UpResult", result)
 
 
@@ -88,6 +96,7 @@ def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's p
 @options.open_firewall_option
 @options.install_packages_option
 @options.ignore_preflight_errors_option
+@_new_cluster_option
 @options.timeout_scale_option
 @click.pass_context
 def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
@@ -149,5 +158,5 @@ def down(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
         result = fleet_down.down(fleet.options, emit, fleet.prompter, dry_run=dry_run)
     if not (dry_run or result.failed):
-        fleet.files.retire()
+        fleet.files.retire_kubeconfigs()
     return fleet_options.print_result(runtime, "DownResult", result)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 
-from kubeboot import errors, render
+from kubeboot import render
 from kubeboot.components.control_plane import control_plane_pods, static_pod
 from kubeboot.components.control_plane.static_pod import PKI, EnsureStaticPod, StaticPod, Volume
 from kubeboot.components.etcd import etcd_machine, external_etcd
@@ -15,6 +15,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.clients.api import ApiError, ApiUnavailable
 from kubeboot.pki import addresses
 from kubeboot.steps import files, waits
 
@@ -147,6 +148,6 @@ class _ServesData(control_plane_pods.ApiServerReady):
     def lacks(self, view: View, values: Values) -> str | None:
         try:
             namespace = view.api.get("v1", "Namespace", KUBE_SYSTEM)
-        except errors.KubebootError as error:
+        except (ApiUnavailable, ApiError) as error:
             return error.message
         return None if namespace else f"Namespace {KUBE_SYSTEM} does not exist"

@@ -18,6 +18,7 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.host.model import EtcdRestore
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.etcd.etcd_api import NoEtcdMember
 from kubeboot.kube.etcd.lease import LEASE
 from kubeboot.kube.objects import configmaps
 from kubeboot.kube.objects.cluster import kubelet_version
@@ -89,7 +90,7 @@ class ExpireLeases(Step):
     def check(self, view: View, values: Values) -> Check:
         try:
             stale = self._stale(view)
-        except errors.Unreachable:
+        except NoEtcdMember:
             return Later("etcd")
         return Drift(f"delete {len(stale)} leases of the former control planes", "remove") if stale else Ok()
 

@@ -22,6 +22,7 @@ from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.run import FleetRun, Request
 from kubeboot.inventory.host_keys import KnownHostsLines
 from kubeboot.inventory.model import Machine
+from kubeboot.kube.objects.cluster import read_identity
 
 
 class Machines:
@@ -61,8 +62,10 @@ def begin(
     inventory, first, states = request.options.inventory, machines.first, machines.states
     etcd = fleet_etcd.discover(inventory, machines.connected)
     data = _find_data(backup, request.options.spec, machines, etcd, runner.emit)
-    backup, cluster_id = data.backup, identity.choose(first.host)
-    running = _find_original(request, data, machines, runner)
+    running = _find_original(request, data, machines)
+    # The files of a cluster that still runs must not stand for its copy, unless the user has given one.
+    saved_id = request.options.spec.cluster_id or (None if running.servers else read_identity(backup.api))
+    backup, cluster_id = data.backup, identity.choose(first.host, saved=saved_id)
     is_new = data.published_id != cluster_id
     if is_new and not running.shared:
         backup = _decide_uploads(backup, runner.emit, is_copy=bool(running.servers))
@@ -141,9 +144,7 @@ def _connect_etcd(backup: Backup, first: ConnectedMachine, etcd: EtcdMachines | 
     return etcd.access.etcd.read_values
 
 
-def _find_original(
-    request: Request, data: _Data, machines: Machines, runner: TaskRunner
-) -> original.Original:
+def _find_original(request: Request, data: _Data, machines: Machines) -> original.Original:
     search = original.Search(data.backup, data.api_servers, is_resumed=data.published_id is not None)
     survivors = (
         each
@@ -151,7 +152,7 @@ def _find_original(
         if each.role != "etcd" and not survey.has_other_ca(machines.states[each.name], data.backup)
     )
     spec = settings.resolve(request, data.backup, data.api_servers)
-    clients = search.find_etcd_clients(data.read_etcd, runner) if data.read_etcd else None
+    clients = search.find_etcd_clients(data.read_etcd) if data.read_etcd else None
     return search.find(machines.first, spec, survivors, clients)
 
 

@@ -108,7 +108,7 @@ def examine(content: Archive, open_key_copy: Callable[[bytes], Archive] | None =
     path = saved_files.encryption_config(_read_spec(StoredApi(values, stored.prefix, own_key), files))
     encryption = files.get(path, SavedFile(b"")).data
     api = StoredApi(values, stored.prefix, encryption)
-    spec, nodes = _read_spec(api, files), cluster.list_nodes(api)
+    spec, nodes = _read_spec(api, files), cluster.read_nodes(api)
     if spec.registry_credentials_file and KUBELET_CREDENTIALS in files:
         files.setdefault(spec.registry_credentials_file, files[KUBELET_CREDENTIALS])
     planes = {node.name for node in nodes if node.control_plane}

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 
-from kubeboot import errors
+from kubeboot import errors, retries, unknown
 from kubeboot.actions.etcd.snapshot import require_writable
 from kubeboot.actions.machine import cluster_access, membership
 from kubeboot.actions.setup import existing_settings
@@ -90,7 +90,8 @@ def create(options: CreateOptions, emit: Emit, opener: login.OpenHost = login.op
 
 
 def _report_unlisted(plane: ConnectedMachine, inventory: Inventory, emit: Emit) -> None:
-    if unlisted := left_out.ask((plane,), inventory, ClusterSpec()):
+    unlisted = unknown.attempt(lambda: left_out.read((plane,), inventory, ClusterSpec()))
+    if not isinstance(unlisted, unknown.Unknown) and unlisted:  # A backup needs no API server.
         text = "the backup covers the whole cluster, but a restore with this inventory would leave out"
         emit(Notice("info", f"{text} {members.describe(unlisted)}"))
 
@@ -111,21 +112,21 @@ def _find_source(inventory: Inventory, connector: Connector, emit: Emit) -> _Sou
     without_leader: list[_Source] = []
     failures: list[errors.KubebootError] = []
     for entry in inventory.with_role("control_plane"):
-        try:
-            for source in _sources(connector.connect(entry)):
-                if source.has_leader:
-                    return source
-                without_leader.append(source)
-        except errors.KubebootError as error:
-            failures.append(error)
+        found = unknown.attempt(lambda: _source_on(connector.connect(entry)))  # noqa: B023 - called at once
+        if isinstance(found, unknown.Unknown):
+            failures.append(found.error)
+        elif found.has_leader:
+            return found
+        else:
+            without_leader.append(found)
     if not without_leader:
         raise next((each for each in failures if isinstance(each, errors.Unreachable)), failures[0])
     emit(Notice("warning", "etcd has no leader, so the backup may lack the latest changes"))
     return without_leader[0]
 
 
-def _sources(machine: ConnectedMachine) -> Iterator[_Source]:
-    """Yield a source for each etcd member that responds. Raise if none does."""
+def _source_on(machine: ConnectedMachine) -> _Source:
+    """Return an etcd member that responds, preferably one with a leader. Raise if none responds."""
     require_root(machine)
     foreign_cluster.require_none(machine.view(), machine.name)
     spec = cluster_description.read_description(machine.host)
@@ -141,19 +142,24 @@ def _sources(machine: ConnectedMachine) -> Iterator[_Source]:
     )
     etcd = _connect(machine, spec, state.shared_files)
     servers = external_etcd.servers(spec) or etcd_client.client_urls((addresses.loopback(state.address),))
-    problems = []
-    for server in servers:
-        try:
-            leader = str(etcd.status(server).get("leader", "0"))
-        except errors.KubebootError as error:
-            problems.append(error.message)
-        else:
-            yield _Source(machine, spec, node, etcd, server, has_leader=leader != "0")
-    if len(problems) == len(servers):
-        raise EtcdUnavailable(
-            f"etcd does not respond on {machine.name}: {'; '.join(problems)}",
-            hint="run `sudo kubeboot doctor` on that machine to find the cause",
-        )
+    responding: list[str] = []
+
+    def problem_of(server: str) -> str | None:
+        status = unknown.attempt(lambda: etcd.status(server))
+        if isinstance(status, unknown.Unknown):
+            return status.why
+        responding.append(server)
+        return "it has no leader" if str(status.get("leader", "0")) == "0" else None
+
+    found = retries.first(servers, problem_of)
+    if not isinstance(found, unknown.Unknown):
+        return _Source(machine, spec, node, etcd, found, has_leader=True)
+    if responding:
+        return _Source(machine, spec, node, etcd, responding[-1], has_leader=False)
+    raise EtcdUnavailable(
+        f"etcd does not respond on {machine.name}: {found.why}",
+        hint="run `sudo kubeboot doctor` on that machine to find the cause",
+    )
 
 
 def _kubelet_flags(machine: ConnectedMachine) -> tuple[tuple[str, str], ...]:

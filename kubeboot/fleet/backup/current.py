@@ -52,11 +52,8 @@ def connect_external(host: HostView, spec: ClusterSpec, files: Mapping[str, byte
 
 def from_etcd(backup: Backup, read: ReadValues, emit: Emit) -> Backup:
     """Return the backup with the settings and Nodes of a surviving etcd. Raise if its keys do not fit."""
-    prefix, problem = external_etcd.prefix(backup.spec), "it has no readable settings"
-    try:
-        values = {key: value for start in _KEYS for key, value in read(prefix + start).items()}
-    except errors.KubebootError as error:
-        values, problem = {}, error.message
+    prefix = external_etcd.prefix(backup.spec)
+    values = {key: value for start in _KEYS for key, value in read(prefix + start).items()}
     api = StoredApi(values, prefix, backup.encryption)
     latest, saved = Rotation.read(api), Rotation.read(backup.api)
     rotation = None if latest == saved else latest
@@ -64,7 +61,7 @@ def from_etcd(backup: Backup, read: ReadValues, emit: Emit) -> Backup:
     text = "the external etcd keeps its own data; the backup's snapshot is not used"
     if api.get("v1", "ConfigMap", configmaps.KUBEBOOT, KUBE_SYSTEM) is None:
         unchecked = "the backup's version, settings and keys could not be compared with that data"
-        emit(Notice("warning", f"{text}, and {unchecked}: {problem}"))
+        emit(Notice("warning", f"{text}, and {unchecked}: it has no readable settings"))
         return backup
     newer = _with_objects(backup, api)
     emit(Notice("warning", f"{text}, and {newer.spec.kubernetes_version} and the settings come from etcd"))
@@ -106,7 +103,7 @@ def _with_objects(backup: Backup, api: ApiView) -> Backup:
     if api.get("v1", "Secret", environment.ENVIRONMENT_SECRET, KUBE_SYSTEM) is None:
         spec = environment.with_values_of(spec, backup.spec)
     return dataclasses.replace(
-        backup, spec=spec, api=api, nodes=cluster.list_nodes(api), changes=unfinished_changes.read(api)
+        backup, spec=spec, api=api, nodes=cluster.read_nodes(api), changes=unfinished_changes.read(api)
     )
 
 

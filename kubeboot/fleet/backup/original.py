@@ -4,30 +4,33 @@ from __future__ import annotations
 
 import dataclasses
 import socket
-import time
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
+from typing import TypeVar
 from urllib.parse import urlsplit
 
-from kubeboot import errors, timeouts
+from kubeboot import errors, unknown, waiting
 from kubeboot.actions.machine import cluster_access
 from kubeboot.components.kubelet import kubeconfig as kubelet_conf
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.events import Notice
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.backup.current import ReadValues
-from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients import client
+from kubeboot.kube.clients.api import ApiUnavailable
 from kubeboot.kube.clients.http import Endpoint
 from kubeboot.kube.objects import cluster
 from kubeboot.pki import addresses, kubeconfig, profiles
 from kubeboot.preflight import external_etcd
 
-_DIAL_TIMEOUT = 1.0
+T = TypeVar("T")
+R = TypeVar("R")
+
+_DIAL_TIMEOUT = 4.0
+"""An unused address in the local network is reported after three seconds."""
 _LEASE_SECONDS = 20.0
 """An API server renews its lease in etcd every 10 s, and the lease expires after 15 s."""
 
@@ -83,9 +86,7 @@ class Search:
             for each in (stored, spec)
         )
         ready = self._find_ready(first.host, self.backup.shared_files["ca.crt"], (*planes, former, wanted))
-        used, failed = connect.map_parallel({m.name: m.host for m in survivors}, self._find_used)
-        if failed:
-            raise next(iter(failed.values()))
+        used = _map_all({m.name: m.host for m in survivors}, self._find_used)
         urls = dict.fromkeys((*ready, *(url for each in used.values() for url in each)))
         servers = (*(planes.get(url, url) for url in urls), *(etcd_clients or ()))
         virtual_ip = endpoint.virtual_ip(spec)
@@ -106,23 +107,30 @@ class Search:
             return host.dial(address, port, min(timeout, _DIAL_TIMEOUT))
 
         def is_ready(url: str) -> bool:
+            try:
+                dial(*addresses.split(urlsplit(url).netloc, 443), _DIAL_TIMEOUT).close()
+            except OSError as error:  # A refusal is the expected answer; only silence must be confirmed.
+                if not isinstance(error, TimeoutError):
+                    return False
             server = Endpoint(url, authority, tls_server_name=profiles.SERVER_NAME)
             return client.readiness_problem(server, dial) is None and not self._is_restored(host, url)
 
         others = {url: url for url in urls if urlsplit(url).hostname not in self.own}
-        return tuple(url for url, ready in connect.map_parallel(others, is_ready)[0].items() if ready)
+        return tuple(url for url, ready in _map_all(others, is_ready).items() if ready)
 
     def _is_restored(self, host: HostView, url: str) -> bool:
         """Return whether a virtual IP or a load balancer leads to the API servers of an earlier run."""
         if not self.is_resumed:
             return False
-        try:
-            api = cluster_access.connect_with_ca_key(self.backup.shared_files, url, dialler=host.dial)
-            return any(address in self.own for address, _ in cluster.control_planes(api))
-        except errors.KubebootError:
-            return False
+        api = cluster_access.connect_with_ca_key(self.backup.shared_files, url, dialler=host.dial)
+        servers = unknown.attempt(lambda: cluster.control_planes(api), ApiUnavailable)
+        if not isinstance(servers, unknown.Unknown):
+            return any(address in self.own for address, _ in servers)
+        if servers.error.is_temporary:
+            raise servers.error
+        return False  # It has another CA.
 
-    def find_etcd_clients(self, read: ReadValues, runner: TaskRunner) -> tuple[str, ...]:
+    def find_etcd_clients(self, read: ReadValues) -> tuple[str, ...]:
         """Return the other API servers that renew their leases in etcd, even if they cannot be reached."""
         prefix = f"{external_etcd.prefix(self.backup.spec)}masterleases/"
 
@@ -130,18 +138,26 @@ class Search:
             by_address = {key.removeprefix(prefix): value for key, value in read(prefix).items()}
             return {address: value for address, value in by_address.items() if address not in self.own}
 
-        end = time.monotonic() + timeouts.scaled(_LEASE_SECONDS)
-        try:
-            before = now = leases()
-            while now and now.items() <= before.items() and time.monotonic() < end:
-                if runner.stop.wait(1.0):
-                    raise KeyboardInterrupt
-                now = leases()
-        except errors.KubebootError as error:
-            text = f"kubeboot could not check whether an API server still uses etcd: {error.message}"
-            runner.emit(Notice("warning", text))
-            return ()
-        return tuple(address for address in now if now[address] != before.get(address))
+        def renewed() -> tuple[str, ...] | waiting.NotYet:
+            now = leases()
+            if now and now.items() <= before.items():
+                return waiting.NotYet(f"{', '.join(now)} still have one")
+            return tuple(address for address in now if now[address] != before.get(address))
+
+        before = leases()
+        found = waiting.poll(
+            renewed, "the leases of former API servers to expire", _LEASE_SECONDS, interval=1.0
+        )
+        if isinstance(found, waiting.Expired) and found.error:
+            raise found.error
+        return () if isinstance(found, waiting.Expired) else found
+
+
+def _map_all(items: Mapping[str, T], read: Callable[[T], R]) -> dict[str, R]:
+    results, failed = connect.map_parallel(items, read)
+    if failed:
+        raise next(iter(failed.values()))
+    return results
 
 
 def _servers_of(host: HostView) -> tuple[str, ...]:

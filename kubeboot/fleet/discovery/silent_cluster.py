@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from kubeboot import errors
 from kubeboot.actions.machine import unfinished_repair
+from kubeboot.components.cluster import succession
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.etcd import etcd_machine
 from kubeboot.fleet.access.connect import ConnectedMachine
@@ -120,8 +121,17 @@ def require_no_other_control_plane(others: Mapping[Machine, str]) -> None:
         )
 
 
-def no_control_plane(nodes: Sequence[str]) -> errors.Unreachable:
+def no_control_plane(nodes: Sequence[str], planes: Iterable[ControlPlaneState] = ()) -> errors.Unreachable:
     """Return the error for a cluster's workers and load balancers in an inventory of empty control planes."""
+    vacancies = (succession.read(state.machine.view()) for state in planes)
+    if any(each and each.state == "removed" for each in vacancies):
+        return errors.Unreachable(
+            f"`down` has reset the control planes, but these machines are still set up for a cluster: "
+            f"{shortened(nodes)}; no new cluster is created, and nothing was changed",
+            hint="if they belonged to the removed cluster, run `sudo kubeboot reset` on them, and then this "
+            f"command again; to bring that cluster back instead, {_RESTORE}",
+            reason="KB_NO_CONTROL_PLANE",
+        )
     return errors.Unreachable(
         f"a cluster already exists ({shortened(nodes)}), but none of its control planes is listed with "
         "that role; no second cluster is created, and nothing was changed",

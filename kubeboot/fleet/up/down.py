@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from kubeboot import errors
 from kubeboot.actions.machine import affiliation
 from kubeboot.actions.machine.run_plan import interruptible
+from kubeboot.components.cluster.succession import Vacancy
 from kubeboot.components.node import first_boot
 from kubeboot.engine.events import Emit, HostFinished, Notice
 from kubeboot.fleet.access import connect, locks, login
@@ -18,6 +19,7 @@ from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.results import MachineResults, run_finished, run_started
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up import down_checks, leaving
+from kubeboot.host.api import CommandFailed
 from kubeboot.kube.clients.cached import ReadCache
 from kubeboot.plans import leave
 
@@ -26,7 +28,7 @@ def preview_down(options: FleetOptions, emit: Emit, opener: login.OpenHost = log
     """Report what `down` would leave on each machine, and return the cluster's name for the confirmation."""
     _require_no_limit(options)
     with Connector(emit, opener) as connector:
-        connected, cluster = _read_machines(options, connector, emit)
+        connected, _, cluster = _read_machines(options, connector, emit)
         machines = {machine.name: machine for machine in connected.machines}
         connect.map_parallel(machines, lambda machine: leaving.read_scope(machine, emit))
     return cluster
@@ -44,7 +46,7 @@ def down(
     results = MachineResults(emit)
     kept: dict[str, tuple[str, ...]] = {}
     with Connector(emit, opener) as connector, interruptible(emit) as stop:
-        connected, cluster = _read_machines(options, connector, emit)
+        connected, vacancies, cluster = _read_machines(options, connector, emit)
         results.fail(connected.failures)
         emit(Notice("info", f"{'would remove' if dry_run else 'removing'} {cluster}"))
         runner = TaskRunner(emit, stop)
@@ -55,18 +57,31 @@ def down(
                 kept[machine.name] = scope.kept
             return leaving.reset_task(machine, playbooks, scope)
 
+        def vacate(machine: ConnectedMachine) -> None:
+            try:
+                if machine.name in vacancies:
+                    vacancies[machine.name].write(machine.host)
+            except CommandFailed as error:  # A full disk must not prevent the removal.
+                text = f"the removal was not recorded, so `up` may need --new-cluster: {error.message}"
+                emit(Notice("warning", text, machine.name))
+
         def reset(machine: ConnectedMachine) -> HostFinished:
             with locks.locked(machine, "down"):
+                vacate(machine)
                 return runner.run(plan(machine), "resetting")
 
-        reached = _with_work(connected.machines, results)
+        reached, empty = _split_by_work(connected.machines, results)
         if dry_run:
             with ReadCache() as answers:
                 previews, failed = connect.map_parallel(reached, lambda m: execute.preview(plan(m), answers))
             finished = {name: _report(preview, emit) for name, preview in previews.items()}
         else:
+            if running := next((vacancies[name] for name in reached if name in vacancies), None):
+                options.before_changes(running.cluster_id)
             finished, failed = connect.map_parallel(reached, reset)
+            failed |= connect.map_parallel(empty, vacate)[1]
         results.fail(failed)
+        finished |= {name: HostFinished(name, "ok") for name in empty if name not in failed}
         for result in finished.values():
             results.add(result)
     total = FleetResult(
@@ -84,8 +99,10 @@ def _require_no_limit(options: FleetOptions) -> None:
         )
 
 
-def _read_machines(options: FleetOptions, connector: Connector, emit: Emit) -> tuple[ConnectResult, str]:
-    """Return the machines that may be reset, and their cluster's name. An unreadable machine fails alone."""
+def _read_machines(
+    options: FleetOptions, connector: Connector, emit: Emit
+) -> tuple[ConnectResult, dict[str, Vacancy], str]:
+    """Return the machines to reset, the records to leave, and the cluster's name. A machine fails alone."""
     connected = connector.connect_all(options.inventory.machines)
     files, unreadable = connect.map_parallel(
         {machine.name: machine for machine in connected.machines},
@@ -93,19 +110,23 @@ def _read_machines(options: FleetOptions, connector: Connector, emit: Emit) -> t
     )
     machines = tuple(machine for machine in connected.machines if machine.name in files)
     cluster = down_checks.identify_cluster(options, machines, files, emit)
-    return ConnectResult(machines, {**connected.failures, **unreadable}), cluster
+    planes = tuple(m.name for m in machines if m.role == "control_plane" and not files[m.name].is_drill)
+    cluster_id = next((files[name].id for name in planes if files[name].id), options.spec.cluster_id)
+    vacancies = dict.fromkeys(planes, Vacancy("removed", cluster_id, planes)) if cluster_id else {}
+    return ConnectResult(machines, {**connected.failures, **unreadable}), vacancies, cluster
 
 
-def _with_work(machines: Iterable[ConnectedMachine], results: MachineResults) -> dict[str, ConnectedMachine]:
-    """Return the machines with something to reset. Others, such as a user's etcd, get no lock and no hook."""
+def _split_by_work(
+    machines: Iterable[ConnectedMachine], results: MachineResults
+) -> tuple[dict[str, ConnectedMachine], dict[str, ConnectedMachine]]:
+    """Return the machines with something to reset, and the others, which get no lock and no hook."""
     by_name = {machine.name: machine for machine in machines}
     has_work, failed = connect.map_parallel(
         by_name, lambda each: leave.has_kubeboot_files(each.host) or bool(first_boot.read_undos(each.host))
     )
     results.fail(failed)
-    for name in (name for name, answer in has_work.items() if not answer):
-        results.add(HostFinished(name, "ok"))
-    return {name: machine for name, machine in by_name.items() if has_work.get(name)}
+    busy = {name: by_name[name] for name, answer in has_work.items() if answer}
+    return busy, {name: by_name[name] for name in has_work if name not in busy}
 
 
 def _report(preview: execute.Preview, emit: Emit) -> HostFinished:

@@ -7,13 +7,15 @@ import dataclasses
 import itertools
 import os
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from kubeboot import errors, render, user_files
 from kubeboot.actions.machine import endpoint_check
 from kubeboot.actions.machine.cluster_access import MAX_KUBECONFIG
+from kubeboot.actions.machine.user_kubeconfig import Link
+from kubeboot.components.cluster import succession
 from kubeboot.config import layers, loader, versions
 from kubeboot.config.schema import KIND
 from kubeboot.config.spec import API_VERSION, ClusterSpec, HostEntry
@@ -76,16 +78,15 @@ def document(spec: ClusterSpec) -> dict[str, Any]:
 
 def save_cluster_file(path: Path, spec: ClusterSpec, cluster_id: str) -> None:
     """Create the Cluster file of a cluster that may not exist yet."""
-    spec = spec.model_copy(update={"cluster_id": cluster_id, "cluster_state": "creating"})
+    spec = spec.model_copy(update={"cluster_id": cluster_id, "cluster_state": None})
     content, comment = document(spec), f"{saved_identity.HEADER}{path.name}`.\n"
     if "kubernetesVersion" in content:
         comment += "# When you upgrade the cluster, update or remove kubernetesVersion.\n"
     _create(path, comment + render.dump(content))
 
 
-def save_kubeconfig(cluster_file: Path, access: api_address.AdminAccess) -> Path:
+def save_kubeconfig(cluster_file: Path, access: api_address.AdminAccess, warn: Callable[[str], None]) -> Path:
     """Return a working kubeconfig next to the Cluster file: that of an earlier run, or else a new file."""
-    renew_kubeconfigs(cluster_file, access)
     names = itertools.chain(("kubeconfig",), (f"kubeconfig-{number}" for number in itertools.count(2)))
     paths = map(cluster_file.absolute().with_name, names)
     while os.path.lexists(path := next(paths)):
@@ -94,25 +95,50 @@ def save_kubeconfig(cluster_file: Path, access: api_address.AdminAccess) -> Path
     config, source = access.config, str(cluster_file.absolute())
     content = fleet_kubeconfig.with_context({}, config, config.cluster, str(path), access.cluster_id, source)
     _create(path, render.dump(content))
+    for saved, other in _read_entries(cluster_file):
+        if saved.link.id != access.cluster_id and saved_identity.is_linked(saved.link, cluster_file):
+            warn(f"{saved.path} leads to another cluster, at {other.server}; for this cluster, use {path}")
     return path
+
+
+def lacks_kubeconfig(cluster_file: Path, cluster_id: str) -> bool:
+    """Return whether kubeconfigs were saved for the file, but none for the cluster that it means now."""
+    links = [each.link for each in saved_identity.find_kubeconfigs(cluster_file)]
+    is_expected = any(
+        saved_identity.is_linked(link, cluster_file) or _is_replaced(link, cluster_file, cluster_id)
+        for link in links
+    )
+    return is_expected and not any(link.id == cluster_id and not link.retired for link in links)
+
+
+def _is_replaced(link: Link, cluster_file: Path, cluster_id: str) -> bool:
+    """Return whether this cluster has taken the place of the link's, which may still run elsewhere."""
+    is_own = saved_identity.is_linked(link, cluster_file)
+    return (is_own or link.retired) if succession.stands_for(link.id, cluster_id) else is_own and link.retired
+
+
+def _read_entries(
+    cluster_file: Path,
+) -> Iterator[tuple[saved_identity.SavedKubeconfig, kubeconfig.Kubeconfig]]:
+    for saved in saved_identity.find_kubeconfigs(cluster_file):
+        with contextlib.suppress(ValueError):  # The user has renamed the context or changed its credentials.
+            yield saved, kubeconfig.decode(render.dump({**saved.document, "current-context": saved.name}))
 
 
 def renew_kubeconfigs(cluster_file: Path, access: api_address.AdminAccess) -> list[Path]:
     """Replace the outdated entries in the kubeconfigs beside the Cluster file, and return their paths."""
     renewed: dict[Path, Mapping[str, Any]] = {}
-    for saved in saved_identity.find_kubeconfigs(cluster_file):
-        try:
-            former = kubeconfig.decode(render.dump({**saved.document, "current-context": saved.name}))
-        except ValueError:  # The user has renamed the context or changed its credentials.
-            continue
+    for saved, former in _read_entries(cluster_file):
         config, link = access.config, saved.link
         if link.id == access.cluster_id:
             is_outdated = link.retired or former.authority != config.authority
             is_outdated = is_outdated or fleet_kubeconfig.ask_for_id(_at(former, config)) is None
             config = _at(config, former)
         else:  # After the restore of a copy, the entry still leads to the original.
-            is_retired = link.retired and saved_identity.is_linked(link, cluster_file)
-            is_outdated = is_retired and fleet_kubeconfig.ask_for_id(former) != link.id
+            is_taken_over = former.server == config.server and not access.problems
+            is_outdated = _is_replaced(link, cluster_file, access.cluster_id) and (
+                is_taken_over or fleet_kubeconfig.ask_for_id(former) != link.id
+            )
         if is_outdated:
             document, source = renewed.get(saved.path, saved.document), str(cluster_file.absolute())
             merged = fleet_kubeconfig.with_context(

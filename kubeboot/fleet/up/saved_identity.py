@@ -1,4 +1,4 @@
-"""Keeps a Cluster file with `clusterID`, and the kubeconfigs beside it, in step with their cluster."""
+"""Reads and marks the kubeconfigs beside a Cluster file, and converts the files of earlier versions."""
 
 from __future__ import annotations
 
@@ -21,9 +21,8 @@ CLUSTER_FILE = "cluster.yaml"
 HEADER = "# To apply changes, run `kubeboot up --config "
 _EARLIER_HEADER = "# Apply changes with `kubeboot up --config "
 """How the files began that an earlier version saved without an ID."""
-_FIELDS = ("clusterID", "clusterState")
-_FIELD_LINES = re.compile(rf"(?m)^(?:{'|'.join(_FIELDS)})\s*:.*\n?")
-_KIND_LINE = re.compile(r"""(?m)^kind\s*:\s*["']?Cluster\b.*?(\r?\n)""")
+_STATE_LINE = re.compile(r"(?m)^clusterState: \w+ *(\r?\n|\Z)")
+_KIND_LINE = re.compile(r"(?m)^kind: Cluster\b.*?(\r?\n)")
 _ENCODINGS = {codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
 
 
@@ -63,34 +62,33 @@ def is_linked(link: Link, cluster_file: Path) -> bool:
     return Path(link.config).name == cluster_file.name
 
 
-def record(cluster_file: Path, cluster_id: str, state: str | None) -> None:
-    """Set `clusterID` and `clusterState`. Comments, line endings and the encoding are kept."""
-    fields = {name: value for name, value in zip(_FIELDS, (cluster_id, state), strict=True) if value}
-    lines = [f"{name}: {value}" for name, value in fields.items()]
-    try:
+def convert_earlier(cluster_file: Path, cluster_id: str) -> bool:
+    """Add a missing `clusterID`, and remove `clusterState`. Return False unless nothing else would change."""
+    with contextlib.suppress(OSError, ValueError, TypeError):
         text, encoding = _read(cluster_file)
-        edited, count = _KIND_LINE.subn(
-            lambda kind: kind[0] + "".join(line + kind[1] for line in lines), _FIELD_LINES.sub("", text), 1
-        )
-        if not count:
-            kept = {name: value for name, value in render.load_untrusted(text).items() if name not in _FIELDS}
-            edited = json.dumps(kept | fields, indent=2) + "\n"
-        if edited != text:
-            _replace(cluster_file, edited.replace(_EARLIER_HEADER, HEADER, 1).encode(encoding))
-    except (OSError, ValueError, TypeError) as error:
-        removal = "" if state else ", and remove clusterState"
-        raise _not_updated(cluster_file, error, f"set `{'` and `'.join(lines)}` in it{removal}") from None
+        saved = render.load_untrusted(text)
+        wanted = {**saved, "clusterID": saved.get("clusterID", cluster_id)}
+        wanted.pop("clusterState", None)
+        edited = _STATE_LINE.sub("", text).replace(_EARLIER_HEADER, HEADER, 1)
+        if text.startswith("{") and json.loads(text):
+            edited = json.dumps(wanted, indent=2) + "\n"
+        elif "clusterID" not in saved:
+            edited = _KIND_LINE.sub(lambda kind: f"{kind[0]}clusterID: {cluster_id}{kind[1]}", edited, 1)
+        if render.load_untrusted(edited) == wanted:
+            _replace(cluster_file, edited.encode(encoding))
+            return True
+    return False
 
 
 def retire_kubeconfigs(cluster_file: Path, cluster_id: str) -> None:
-    """Mark the cluster's entries as replaceable. Deleting one could make another context the current one."""
+    """Mark a removed cluster's entries, if they can be written, so that commands can say why they fail."""
     for each in find_kubeconfigs(cluster_file):
-        is_of_a_copy = not is_linked(each.link, cluster_file) and _mentions(each.link, cluster_file.parent)
-        if each.link.id == cluster_id and not is_of_a_copy:
-            link = Link(cluster_id, str(cluster_file.absolute()), retired=True)
+        if each.link.id == cluster_id:
             row = next(row for row in each.document["clusters"] if row["name"] == each.name)
+            link = dataclasses.replace(each.link, retired=True)
             row["cluster"] = user_kubeconfig.with_link(row["cluster"], link)
-            write_kubeconfig(each.path, each.document)
+            with contextlib.suppress(OSError):
+                _replace(each.path, render.dump(each.document).encode())
 
 
 def write_kubeconfig(path: Path, document: Mapping[str, Any]) -> None:
@@ -98,13 +96,11 @@ def write_kubeconfig(path: Path, document: Mapping[str, Any]) -> None:
     try:
         _replace(path, render.dump(document).encode())
     except OSError as error:
-        raise _not_updated(path, error, "`kubeboot kubeconfig --config FILE` prints a current one") from None
-
-
-def _mentions(link: Link, directory: Path) -> bool:
-    with contextlib.suppress(OSError, ValueError):
-        return link.id in _read(directory / Path(link.config).name)[0]
-    return False
+        raise errors.KubebootError(
+            f"{path} cannot be updated: {(error.strerror or str(error)).lower()}",
+            hint="`kubeboot kubeconfig --config FILE` prints a current one",
+            reason="KB_OUTPUT",
+        ) from None
 
 
 def _read(path: Path) -> tuple[str, str]:
@@ -117,8 +113,3 @@ def _read(path: Path) -> tuple[str, str]:
 def _replace(path: Path, data: bytes) -> None:
     with user_files.replacing(path, path.stat().st_mode & 0o777) as file:
         file.write(data)
-
-
-def _not_updated(path: Path, error: Exception, hint: str) -> errors.KubebootError:
-    cause = getattr(error, "strerror", None) or str(error)
-    return errors.KubebootError(f"{path} cannot be updated: {cause.lower()}", hint=hint, reason="KB_OUTPUT")

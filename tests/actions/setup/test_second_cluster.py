@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import datetime
 import functools
 from pathlib import Path
 
 import pytest
 
 from kubeboot import render
+from kubeboot.pki import build
 from tests.fakes.datacentre.centre import DataCentre, Result
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -54,6 +56,12 @@ def assert_refused(result: Result) -> None:
 @pytest.mark.parametrize("off", ["", "cp-2 cp-3", "cp-2 w-1"])
 def test_any_running_member_prevents_a_second_cluster(off: str) -> None:
     assert_refused(boot(reinstalled(*off.split()), "cp-1", FIRST))
+
+
+def test_old_user_data_creates_no_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+    centre, later = reinstalled(*OTHERS), build.utc_now() + datetime.timedelta(hours=25)
+    monkeypatch.setattr(build, "utc_now", lambda: later)
+    assert_refused(boot(centre, "cp-1", FIRST))
 
 
 def test_the_file_is_refused_at_another_address() -> None:
