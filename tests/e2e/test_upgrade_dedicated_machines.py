@@ -1,4 +1,7 @@
-"""Upgrade and roll back a cluster with dedicated etcd and load balancer machines."""
+"""Upgrade and roll back a cluster with dedicated etcd and load balancer machines.
+
+kubeboot's own connections to the API stall regularly, with the default timeouts.
+"""
 
 from __future__ import annotations
 
@@ -12,6 +15,7 @@ from tests.e2e.support.kube import (
     get,
     kubectl,
 )
+from tests.e2e.support.stalls import stalled_api
 from tests.e2e.support.upgrading import (
     NEW,
     OLD,
@@ -33,7 +37,8 @@ def etcd_version(lab: Lab) -> str:
 
 
 def test_up_creates_a_cluster_of_the_previous_minor_version(lab: Lab, cp: Machine, place: Path) -> None:
-    make_old_cluster(lab, place)
+    with stalled_api(lab):
+        make_old_cluster(lab, place)
     assert etcd_version(lab).startswith("3.6.")
     kubectl(cp, "create", "configmap", "kept", "--from-literal=a=b")
 
@@ -42,8 +47,16 @@ def test_up_creates_a_cluster_of_the_previous_minor_version(lab: Lab, cp: Machin
     ("command", "version", "etcd"), [("apply 1.37", NEW, "3.7."), ("abort", OLD, "3.6.")]
 )
 def test_every_machine_gets_the_version(lab: Lab, cp: Machine, command: str, version: str, etcd: str) -> None:
-    kubeboot(lab, "upgrade", *command.split())
+    with stalled_api(lab):
+        kubeboot(lab, "upgrade", *command.split())
     require_version(lab, version)
     assert etcd_version(lab).startswith(etcd)
     assert get(cp, "configmap", "kept")["data"] == {"a": "b"}
     await_health(lab["etcd-1"], lab["lb-1"])
+
+
+@pytest.mark.parametrize("command", ["verify", "doctor", "status"])
+def test_a_stall_is_not_reported_as_a_fault(lab: Lab, command: str) -> None:
+    for delay in (0.0, 6.0) if command != "status" else (0.0,):
+        with stalled_api(lab, delay, is_certain=not delay):
+            kubeboot(lab, command)

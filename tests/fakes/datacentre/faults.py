@@ -1,0 +1,150 @@
+"""Makes kubeboot's own requests to the API and to etcd, and its reads over SSH, fail temporarily.
+
+A `Call` is a kind of request together with the two functions that made it. A `Plan` decides which ones fail.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import enum
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import kubeboot
+from kubeboot import errors
+from kubeboot.kube.clients import http
+from tests.fakes.datacentre import boundary, threads
+
+_PACKAGE = f"{Path(kubeboot.__file__).parent}/"
+_PLUMBING = (
+    "kube/clients/", "kube/etcd/etcd_client", "host/", "read_only", "retries", "waiting", "unknown",
+)  # fmt: skip
+STALL, STALL_PERIOD = 12.0, 60.0
+
+
+class Fault(enum.Enum):
+    BEFORE = "times out before the server's work"
+    AFTER = "times out after the server's work"
+    BUSY = "is answered with an error of etcd"
+
+
+class Call(NamedTuple):
+    what: str
+    callers: tuple[str, ...]
+
+    def __str__(self) -> str:
+        return f"{self.what} of {' < '.join(self.callers)}"
+
+    @property
+    def faults(self) -> tuple[Fault, ...]:
+        """A read leaves no trace, so it does not matter when it times out."""
+        if self.what == "readiness check":
+            return Fault.BEFORE, Fault.BUSY
+        return (Fault.BEFORE,) if self.what in ("GET", "SSH read") else (Fault.BEFORE, Fault.AFTER)
+
+
+@dataclasses.dataclass
+class Plan:
+    """Fails the first request of each chosen call, or all of them. It records what happens."""
+
+    fault: Fault = Fault.BEFORE
+    chooses: Callable[[Call], bool] = lambda _: False
+    is_permanent: bool = False
+    longest_timeout: float = 60.0
+    stalls_from: float | None = None
+    """No request is answered for STALL seconds from this moment of the command, and so in every period."""
+    calls: dict[Call, None] = dataclasses.field(default_factory=dict)
+    failed: list[Call] = dataclasses.field(default_factory=list)
+    given_up: list[str] = dataclasses.field(default_factory=list)
+    """The errors of the requests that kubeboot has repeated in vain."""
+    _start: float = 0.0
+
+    def takes(self, what: str) -> bool:
+        """Return whether the calling thread's request fails."""
+        call = Call(what, _callers())
+        self.calls[call] = None
+        if not self.chooses(call) or (call in self.failed and not self.is_permanent):
+            return False
+        self.failed.append(call)
+        return True
+
+    def stall(self) -> float:
+        """Return the seconds until the current stall ends."""
+        since = -1.0 if self.stalls_from is None else threads.monotonic() - self._start - self.stalls_from
+        return max(STALL - since % STALL_PERIOD, 0.0) if since >= 0 else 0.0
+
+
+def _callers() -> tuple[str, ...]:
+    found: list[str] = []
+    frame: Any = sys._getframe(2)
+    while frame and len(found) < 2:
+        code, frame = frame.f_code, frame.f_back
+        path = code.co_filename.removeprefix(_PACKAGE)
+        if path != code.co_filename and not path.startswith(_PLUMBING) and not code.co_name.startswith("<"):
+            found.append(f"{path}:{code.co_qualname}")
+    return tuple(found)
+
+
+def _disturbed(request: Callable[..., http.Response], plan: Plan) -> Callable[..., http.Response]:
+    def send(
+        session: Any,
+        method: str,
+        path: str,
+        body: Any = None,
+        headers: Any = None,
+        timeout: float = http.ANSWER,
+        *_: object,
+        **__: object,
+    ) -> http.Response:
+        is_check, is_etcd = path.startswith("/readyz"), path.startswith("/v3/")
+        stall = 0.0 if is_etcd or session.endpoint.server.startswith("http:") else plan.stall()
+        if plan.takes("readiness check" if is_check else path if is_etcd else method):
+            if plan.fault is Fault.BUSY:
+                return http.Response(500, b"[-]etcd failed" if is_check else _LEADER_CHANGED)
+            if plan.fault is Fault.AFTER:
+                request(session, method, path, body, headers)
+        elif stall < timeout:
+            if stall:
+                threads.sleep(stall)
+            return request(session, method, path, body, headers)
+        _pass(min(timeout, plan.longest_timeout))
+        with session._named_errors():
+            raise TimeoutError
+
+    return send
+
+
+_LEADER_CHANGED = b'{"message": "etcdserver: leader changed"}'
+
+
+def _pass(seconds: float) -> None:
+    threads.Threads.active.note_progress()
+    threads.sleep(seconds)
+
+
+@contextlib.contextmanager
+def injected(plan: Plan) -> Iterator[Plan]:
+    """Apply the plan to the commands that a data centre runs within the block."""
+    connected, record_attempts = boundary.connected, errors.KubebootError.record_attempts
+
+    def give_up(error: errors.KubebootError, seconds: float) -> None:
+        record_attempts(error, seconds)
+        plan.given_up.append(f"{' < '.join(_callers())}: {error.message}")
+
+    @contextlib.contextmanager
+    def disturbed(centre: Any, here: Any) -> Iterator[None]:
+        plan._start = centre.now
+        with (
+            connected(centre, here),
+            boundary.replacing(
+                (http.Session, "request", _disturbed(http.Session.request, plan)),
+                (errors.KubebootError, "record_attempts", give_up),
+            ),
+        ):
+            yield
+
+    with boundary.replacing((boundary, "connected", disturbed)):
+        yield plan

@@ -1,0 +1,94 @@
+"""What a command has left behind, without the parts that differ between two undisturbed runs."""
+
+from __future__ import annotations
+
+import collections
+import dataclasses
+import json
+import re
+from collections.abc import Iterator
+from typing import Any
+
+from tests.fakes.datacentre.centre import DataCentre, Result
+
+_VARIABLE = re.compile(
+    r"(?<=bootstrap-token-)\w+|(?<=kubeboot-verify-)\w+|(?<=csr-)[\w-]+|\d{4}-?\d\d-?\d\d[T_-][\d:.-]+Z?|[0-9a-f]{8,}"
+)
+_BOOKKEEPING = frozenset({"uid", "resourceVersion", "managedFields", "generation", "observedGeneration"})
+
+
+def _plain(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {key: _plain(each) for key, each in value.items() if key not in _BOOKKEEPING}
+    return [_plain(each) for each in value] if isinstance(value, list) else value
+
+
+def _general(name: str) -> str:
+    return _VARIABLE.sub("*", name)
+
+
+def _state(centre: DataCentre) -> Iterator[tuple[str, object]]:
+    for name, machine in centre.machines.items():
+        yield from ((f"{name}: {path}", repr(entry)) for path, entry in machine.files.items())
+        for program in machine.programs.values():
+            yield f"{name}: a process of {program.command[:1]}", (program.image, program.command)
+    for number, store in enumerate(dict.fromkeys(centre.stores.values())):
+        yield f"etcd {number}", sorted(str(member["peerURLs"]) for member in store.members.values())
+        for resource, table in store.tables.items():
+            for name, entry in table.items():
+                obj = entry.obj
+                if resource == "pods":  # their names are generated
+                    yield f"{number}: pod {obj['metadata'].get('labels')}", obj["spec"]["containers"]
+                elif resource != "leases":
+                    yield f"{number}: {resource}/{name}", json.dumps(_plain(obj), sort_keys=True)
+
+
+@dataclasses.dataclass(frozen=True)
+class Outcome:
+    code: int
+    text: str
+    state: dict[str, list[str]]
+    changed: frozenset[str]
+    disrupted: collections.Counter[str]
+
+    @classmethod
+    def of(cls, centre: DataCentre, result: Result) -> Outcome:
+        centre.wait()
+        state = collections.defaultdict(list)
+        for name, value in _state(centre):
+            state[_general(name)].append(_general(str(value)))
+        changed = (
+            f"{getattr(each.where, 'name', 'cluster')}: {'pods' if each.subject.startswith('pods/') else each.subject}"
+            for each in result.changes
+            if not each.subject.startswith("leases/")
+        )
+        disrupted = (
+            f"{each.machine}: {each.op} {'' if each.op == 'evict' else each.subject}" for each in result.disruptions
+        )
+        return cls(
+            result.code,
+            result.text,
+            {name: sorted(values) for name, values in state.items()},
+            frozenset(map(_general, changed)),
+            collections.Counter(map(_general, disrupted)),
+        )
+
+    def differences(self, first: Outcome, second: Outcome) -> list[str]:
+        """Compare the exit code and the state with those of two undisturbed runs. Keys are always new."""
+        found = [f"exit code {self.code}:\n{self.text[-1500:]}"] if self.code != first.code else []
+        for name in sorted({*self.state, *first.state}):
+            own, expected, again = (each.state.get(name, []) for each in (self, first, second))
+            is_wrong = own != expected if expected == again else len(own) != len(expected) == len(again)
+            if is_wrong:
+                found.append(f"{name}: {_first_difference(str(expected), str(own))}")
+        return found + self.excesses(first)
+
+    def excesses(self, undisturbed: Outcome) -> list[str]:
+        """Return what was changed or disrupted although the undisturbed run leaves it alone."""
+        return sorted((*(self.changed - undisturbed.changed), *(self.disrupted.keys() - undisturbed.disrupted)))
+
+
+def _first_difference(expected: str, found: str) -> str:
+    at = next((i for i, pair in enumerate(zip(expected, found, strict=False)) if pair[0] != pair[1]), 0)
+    start = max(at - 60, 0)
+    return f"{found[start : at + 60]!r} instead of {expected[start : at + 60]!r}"

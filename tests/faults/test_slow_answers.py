@@ -1,0 +1,100 @@
+"""A request that fails once changes no command's result, and one that always fails causes no further change.
+
+The expectation is the same command's undisturbed run. By default, a seeded sample of the scenes runs.
+"""
+
+from __future__ import annotations
+
+import functools
+import random
+
+import pytest
+
+from kubeboot.cli.effects import EFFECTS, Effect
+from tests.every import every
+from tests.fakes.datacentre import faults
+from tests.fakes.datacentre.faults import Call, Fault, Plan
+from tests.faults.outcome import Outcome
+from tests.faults.scenes import SCENES
+
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
+
+SAMPLE = (
+    "up changes etcd",
+    "up refuses in a rotation",
+    "down refuses a part",
+    "doctor",
+    *random.Random(1).sample(sorted(SCENES), 4),
+)
+ALL = [pytest.param(name, marks=() if name in SAMPLE else pytest.mark.long) for name in SCENES]
+
+
+def run(name: str, plan: Plan) -> Outcome:
+    scene = SCENES[name]
+    assert scene.start
+    with faults.injected(plan):
+        return Outcome.of(*scene.run())
+
+
+@functools.cache
+def undisturbed(name: str) -> tuple[Plan, Outcome, Outcome]:
+    plan = Plan()
+    first = run(name, plan)
+    assert first.code == SCENES[name].code and plan.calls, first.text[-2000:]
+    return plan, first, run(name, Plan())
+
+
+def differences(name: str, plan: Plan) -> list[str]:
+    _, first, second = undisturbed(name)
+    outcome = run(name, plan)
+    return outcome.excesses(first) if plan.is_permanent else outcome.differences(first, second)
+
+
+def single_faults(name: str) -> list[tuple[Call, Fault, bool]]:
+    """Return each call with each of its faults, and whether that is permanent."""
+    calls = undisturbed(name)[0].calls
+    temporary = [(call, fault, False) for call in calls for fault in call.faults]
+    return temporary + [(call, Fault.BEFORE, True) for call in calls]
+
+
+def require_harmless(name: str, cases: list[tuple[Call, Fault, bool]]) -> None:
+    problems = {
+        f"{'every' if is_permanent else 'one'} {call} {fault.value}": found[:5]
+        for call, fault, is_permanent in cases
+        if (found := differences(name, Plan(fault, call.__eq__, is_permanent)))
+    }
+    assert not problems, "\n".join(f"{case}: {found}" for case, found in problems.items())
+
+
+@pytest.mark.parametrize("name", ALL)
+def test_the_first_request_of_every_caller_may_fail(name: str) -> None:
+    """One run has all of these faults, so its timeouts are shortened."""
+    assert name == "etcd recover" or not undisturbed(name)[0].given_up, "a healthy cluster is not waited for"
+    for fault in Fault:
+        plan = Plan(fault, lambda call, fault=fault: fault is not Fault.BUSY or call.what != "SSH read")
+        plan.longest_timeout = 0.5
+        assert not differences(name, plan), fault
+
+
+@pytest.mark.parametrize("name", SAMPLE)
+def test_a_sample_of_single_faults(name: str) -> None:
+    cases = single_faults(name)
+    require_harmless(name, random.Random(name).sample(cases, min(len(cases), 2)))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", SCENES)
+def test_every_single_fault(name: str) -> None:
+    require_harmless(name, single_faults(name))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", SCENES)
+def test_the_api_may_stall_for_twelve_seconds_in_every_minute(name: str) -> None:
+    for start in (0.0, 0.001, 3.0):
+        assert not differences(name, Plan(stalls_from=start)), start
+
+
+@every("command", [name for name, effect in EFFECTS.items() if effect is Effect.CLUSTER])
+def test_every_changing_command_has_a_scene(command: str) -> None:
+    assert command == "join" or any(f"{scene.line} ".startswith(f"{command} ") for scene in SCENES.values())
