@@ -80,28 +80,28 @@ def _without_quorum(cluster: Cluster) -> None:
 
 
 def _stopped_kubelet(cluster: Cluster) -> None:
-    cluster["w-1"].systemctl("stop", "kubelet.service")
+    cluster["w-1"].stop("kubelet.service")
     cluster.centre.wait()
 
 
 _ROTATING = _after("certs rotate-ca ca --until sign --yes")
 _ADDON = _after("addon enable local-path")
-_SNAPSHOT = "/var/backups/shop.db"
+_SNAPSHOT = "./shop.db"
 
 SCENES = {
     "up creates": Scene("up", create=_empty),
     "up creates three": Scene("up", HA, create=_empty),
     "up changes nothing": Scene("up"),
     "up changes kubelets": Scene("up", THREE, settings=FEWER_PODS),
-    "up changes etcd": Scene("up", HA, settings={"etcd": {"extraArgs": {"snapshot-count": "5000"}}}),
+    "up changes etcd": Scene("up", HA, settings={"etcd": {"extraArgs": [{"name": "snapshot-count", "value": "5000"}]}}),
     "up adds": Scene("up", listed="cp-1 cp-2 w-1 w-2"),
     "up removes": Scene("up --yes", HA, _with_pods, listed="cp-1 cp-2 w-1"),
     "up repairs": Scene("up", prepare=_stopped_kubelet),
     "up encrypts": Scene("up --network-encryption wireguard --yes"),
-    "up refuses in a rotation": Scene("up", prepare=_ROTATING, settings=FEWER_PODS, code=1),
+    "up refuses in a rotation": Scene("up", prepare=_ROTATING, settings=FEWER_PODS, code=7),
     "plan": Scene("plan"),
     "down": Scene("down --yes"),
-    "down refuses a part": Scene("down --yes", THREE, listed=SMALL, code=2),
+    "down refuses a part": Scene("down --yes", THREE, listed=SMALL, code=4),
     "init creates": Scene("init --single", "cp-1", create=_empty, on="cp-1"),
     "init again": Scene("init", on="cp-1"),
     "join": Scene("{prepared}", prepare=_invited, on="w-2"),
@@ -112,7 +112,7 @@ SCENES = {
     "upgrade apply": Scene(f"upgrade apply {NEW} --yes", THREE, _with_pods),
     "upgrade apply three": Scene(f"upgrade apply {NEW} --yes", HA),
     "upgrade abort": Scene("upgrade abort --yes", prepare=_after(f"upgrade apply {NEW} --yes")),
-    "upgrade refuses a part": Scene(f"upgrade apply {NEW} --yes", HA, listed="cp-1 cp-2 w-1", code=2),
+    "upgrade stops at a missing server": Scene(f"upgrade apply {NEW} --yes", HA, listed="cp-1 cp-2 w-1", code=1),
     "upgrade node": Scene("upgrade node", prepare=_after(f"upgrade apply {NEW} --yes", "cp-1"), on="w-1"),
     "os reboot": Scene("os reboot --yes", THREE, _with_pods),
     "os upgrade": Scene("os upgrade --yes"),
@@ -130,7 +130,7 @@ SCENES = {
         on="cp-1",
     ),
     "etcd recover": Scene("etcd recover --yes", HA, _without_quorum, on="cp-1"),
-    "etcd recover refuses": Scene("etcd recover --yes", HA, on="cp-1", code=1),
+    "etcd recover refuses": Scene("etcd recover --yes", HA, on="cp-1", code=7),
     "etcd init": Scene("etcd init", "e-1", create=_empty, on="e-1"),
     "etcd join": Scene("etcd join members.tar", "e-1", _exported, create=_empty, on="e-2"),
     "etcd remove": Scene("etcd remove e-3 --yes", "cp-1 e-1 e-2 e-3", on="e-1"),
@@ -145,7 +145,7 @@ SCENES = {
     "access revoke": Scene("access revoke ada --yes", prepare=_after("access issue ada --role edit")),
     "kubeconfig": Scene("kubeconfig"),
     "status": Scene("status"),
-    "doctor": Scene("doctor"),
-    "doctor on a worker": Scene("doctor", on="w-1"),
+    "doctor": Scene("doctor", prepare=_with_pods),
+    "doctor on a worker": Scene("doctor", prepare=_with_pods, on="w-1"),
     "verify": Scene("verify"),
 }

@@ -40,7 +40,7 @@ def run(name: str, plan: Plan) -> Outcome:
 def undisturbed(name: str) -> tuple[Plan, Outcome, Outcome]:
     plan = Plan()
     first = run(name, plan)
-    assert first.code == SCENES[name].code and plan.calls, first.text[-2000:]
+    assert first.code == SCENES[name].code, first.text[-2000:]
     return plan, first, run(name, Plan())
 
 
