@@ -11,7 +11,7 @@ import dataclasses
 import itertools
 import math
 from collections.abc import Callable, Hashable, Iterable, Iterator
-from typing import TypeVar
+from typing import Generic, TypeVar
 
 from kubeboot import errors, timeouts, waiting
 from kubeboot.unknown import Unknown
@@ -26,8 +26,8 @@ LONG = 150.0
 An API server has one etcd client for each resource, and another for /readyz. After an outage of etcd, each
 reconnects with its own backoff of up to two minutes, plus jitter. Until then, its requests hang.
 """
-_PAUSES = (0.1, 0.2, 0.5, 0.5, 0.5, 0.5)
-_LAST_PAUSE = 1.0
+_PAUSES = (0.1, 0.2, 0.5, 0.5, 0.5, 0.5, 1.0)
+"""Seconds before each repetition. The last value applies to all further ones."""
 
 CLOCK = waiting.CLOCK
 
@@ -37,6 +37,8 @@ class _Server:
     has_responded: bool = False
     failing_since: float = math.inf
     last_failure: float = -math.inf
+    final_error: errors.KubebootError | None = None
+    """Set when a brief command has given up this server."""
 
     def outage_start(self, now: float) -> float:
         """An outage that nobody has observed for a while may be over."""
@@ -48,6 +50,11 @@ class _Server:
 class _Command:
     is_brief: bool = False
     servers: dict[Hashable, _Server] = dataclasses.field(default_factory=dict)
+
+    def silence_start(self, now: float) -> float:
+        """Return since when the servers that have never responded have been failing."""
+        silent = (each for each in tuple(self.servers.values()) if not each.has_responded)
+        return min((each.outage_start(now) for each in silent), default=now)
 
 
 _commands = [_Command()]
@@ -68,6 +75,11 @@ def command(*, is_brief: bool = False) -> Iterator[None]:
         _commands.pop()
 
 
+def is_brief() -> bool:
+    """Return whether the command reports an outage instead of waiting for its end."""
+    return _commands[-1].is_brief
+
+
 def _server(key: Hashable) -> _Server:
     return _commands[-1].servers.setdefault(key, _Server())
 
@@ -86,47 +98,66 @@ def call(
     server and the route to it. Within a wait, there is one attempt if the request `is_check` of the server's
     health, or if the server has never responded. A request that `is_optional` gets only the SHORT period.
     """
-    current, state, is_probe = _commands[-1], _server(server), waiting.is_probing()
-    begun = CLOCK.now()
-    since, pauses = state.outage_start(begun), itertools.chain(_PAUSES, itertools.repeat(_LAST_PAUSE))
-    deadline = waiting.Deadline(0.0, clock=CLOCK)
-    failures: list[errors.KubebootError] = []
+    state = _server(server)
+    if state.final_error is not None and not state.has_responded:
+        state.last_failure = CLOCK.now()
+        raise state.final_error
+    return _Request(request, state, is_check, is_optional).repeat()
 
-    def period_end(error: errors.KubebootError) -> float:
-        start = since
-        if current.is_brief and not state.has_responded:
-            silent = [each for each in tuple(current.servers.values()) if not each.has_responded]
-            start = min(since, *(each.failing_since for each in silent))
-        is_long = state.has_responded and error.may_last and not (current.is_brief or is_optional)
-        return start + timeouts.extended(LONG if is_long else SHORT)
 
-    def attempt() -> tuple[T] | waiting.NotYet:
+class _Request(Generic[T]):
+    """The attempts of one request."""
+
+    def __init__(self, send: Callable[[], T], server: _Server, is_check: bool, is_optional: bool) -> None:
+        self._send, self._server, self._is_check, self._is_optional = send, server, is_check, is_optional
+        self._command, self._is_probe = _commands[-1], waiting.is_probing()
+        self._begun = CLOCK.now()
+        self._since = server.outage_start(self._begun)
+        self._deadline = waiting.Deadline(0.0, clock=CLOCK)
+        self._failures: list[errors.KubebootError] = []
+
+    def repeat(self) -> T:
+        report = waiting.silently if self._is_probe else None
+        outcome = waiting.poll(self._attempt, "an answer", self._deadline, report=report)
+        if not isinstance(outcome, waiting.Expired):
+            return outcome[0]
+        error, tried = self._failures[-1], CLOCK.now() - min(self._since, self._begun)
+        if not self._is_probe and tried >= 1.0:
+            error.record_attempts(tried)
+        raise error
+
+    def _attempt(self) -> tuple[T] | waiting.NotYet:
         try:
-            result = request()
+            result = self._send()
         except errors.KubebootError as error:
             if not error.is_temporary:
                 raise
-            failures.append(error)
-            now = CLOCK.now()
-            if state.last_failure < begun:
-                state.failing_since = since
-            state.failing_since, state.last_failure = min(state.failing_since, now), now
-            end = period_end(error)
-            if (ends := _period_ends.get()) is not None:
-                ends.append(end)
-            is_last = (is_probe and (is_check or not state.has_responded)) or now + error.retry_after > end
-            deadline.seconds = 0.0 if is_last else end - begun
-            return waiting.NotYet(error.message, error.retry_after or next(pauses))
-        state.has_responded, state.failing_since = True, math.inf
+            pause = error.retry_after or _PAUSES[min(len(self._failures), len(_PAUSES) - 1)]
+            self._record(error, CLOCK.now())
+            return waiting.NotYet(error.message, pause)
+        self._server.has_responded, self._server.failing_since = True, math.inf
         return (result,)
 
-    outcome = waiting.poll(attempt, "an answer", deadline, report=waiting.silently if is_probe else None)
-    if not isinstance(outcome, waiting.Expired):
-        return outcome[0]
-    error, tried = failures[-1], CLOCK.now() - since
-    if not is_probe and tried >= 1.0:
-        error.record_attempts(tried)
-    raise error
+    def _record(self, error: errors.KubebootError, now: float) -> None:
+        """Record a failure, and set the deadline to the end of its period."""
+        server, is_brief = self._server, self._command.is_brief
+        is_long = server.has_responded and error.may_last and not (is_brief or self._is_optional)
+        period = timeouts.extended(LONG if is_long else SHORT)
+        if is_brief and not server.has_responded:
+            self._since = min(self._since, self._command.silence_start(self._begun))
+        elif server.has_responded and not self._failures and self._since == self._begun <= now - period:
+            self._since = now  # One slow attempt is never the whole period.
+        if server.last_failure < self._begun:
+            server.failing_since = self._since
+        server.failing_since, server.last_failure = min(server.failing_since, now), now
+        self._failures.append(error)
+        end = self._since + period
+        if (ends := _period_ends.get()) is not None:
+            ends.append(end)
+        if is_brief and now >= end and not self._is_probe:
+            server.final_error = error
+        is_single = self._is_probe and (self._is_check or not server.has_responded)
+        self._deadline.seconds = 0.0 if is_single or now + error.retry_after > end else end - self._begun
 
 
 def first(candidates: Iterable[T], problem_of: Callable[[T], str | None]) -> T | Unknown:
@@ -136,19 +167,22 @@ def first(candidates: Iterable[T], problem_of: Callable[[T], str | None]) -> T |
     """
     is_probe, unchecked = waiting.is_probing(), iter(candidates)
     checked: list[T] = []
-    problems: list[str] = []
+    problems: dict[int, str] = {}
     deadline = waiting.Deadline(0.0, clock=CLOCK)
 
     def attempt() -> tuple[T] | waiting.NotYet:
-        problems.clear()
         with _collected_periods() as ends:
             for position, candidate in enumerate(itertools.chain(tuple(checked), unchecked)):
+                if position and position in problems and not deadline.remaining:
+                    break
                 checked[position : position + 1] = [candidate]
                 if (problem := problem_of(candidate)) is None:
                     return (candidate,)
-                problems.append(problem)
+                problems[position] = problem
         deadline.seconds = 0.0 if is_probe else deadline.elapsed + max(ends, default=-math.inf) - CLOCK.now()
-        return waiting.NotYet("; ".join(dict.fromkeys(problems)) or "no server is known", _LAST_PAUSE)
+        return waiting.NotYet(
+            "; ".join(dict.fromkeys(problems.values())) or "no server is known", _PAUSES[-1]
+        )
 
     outcome = waiting.poll(attempt, "a server that is ready", deadline)
     if not isinstance(outcome, waiting.Expired):

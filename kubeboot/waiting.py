@@ -165,7 +165,7 @@ def poll(
             return Expired(what, result.state, deadline.elapsed, error)
         if report is not None and result.state != reported:
             report(reported := result.state)
-        elif reported is None and deadline.elapsed >= QUIET_SECONDS:
+        elif reported is None and deadline.elapsed + (result.pause or 0.0) >= QUIET_SECONDS:
             reported = result.state
             _printers[-1](f"waiting up to {deadline.seconds:.0f}s for {what}: {reported}")
         pause = interval if result.pause is None else result.pause

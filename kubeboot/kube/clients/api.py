@@ -41,6 +41,8 @@ class ApiUnavailable(errors.Unreachable):
     """The API server does not answer, or refuses the credentials."""
 
     reason = "KB_API_UNAVAILABLE"
+    detail = ""
+    """Why the server does not answer, without its address."""
 
 
 class ApiConnectionError(ApiUnavailable):

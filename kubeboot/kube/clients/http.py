@@ -124,7 +124,7 @@ class UpgradeRefused(ApiUnavailable):
 
     def __init__(self, server: str, response: Response) -> None:
         why = response.body.decode(errors="replace").strip()
-        super().__init__(_no_answer(server, f"HTTP {response.status}: {why}"))
+        super().__init__(f"{server} does not answer: HTTP {response.status}: {why}")
         self.response = response
 
 
@@ -454,7 +454,7 @@ def request_error(server: str, error: Exception) -> Exception:
         if isinstance(cause, TooLarge):
             return AnswerTooLarge(f"{server} sent {cause} in one response", hint=_CHECK_ADDRESS)
         if isinstance(cause, TooSlow):
-            return ApiTimeout(_no_answer(server, f"it is too slow, {cause}"), hint=_CHECK_NETWORK)
+            return _no_answer(ApiTimeout, server, f"it is too slow, {cause}", hint=_CHECK_NETWORK)
         if isinstance(cause, ssl.SSLError) and not isinstance(cause, _CLOSED):
             wants_certificate = "ALERT" in (cause.reason or "") and "CERTIFICATE" in cause.reason
             why = (
@@ -462,9 +462,9 @@ def request_error(server: str, error: Exception) -> Exception:
                 if wants_certificate
                 else f"the TLS connection failed: {cause.reason or cause}"
             )
-            return ApiUnavailable(_no_answer(server, why), hint=_CHECK_ADDRESS, reason=TLS_FAILED)
+            return _no_answer(ApiUnavailable, server, why, hint=_CHECK_ADDRESS, reason=TLS_FAILED)
     if any(isinstance(c, TimeoutError | httpcore2.TimeoutException) for c in causes):
-        return ApiTimeout(_no_answer(server, "timed out"), hint=_CHECK_ROUTE_OR_LOAD)
+        return _no_answer(ApiTimeout, server, "timed out", hint=_CHECK_ROUTE_OR_LOAD)
     if isinstance(error, OSError | httpcore2.NetworkError | httpcore2.ProtocolError):
         return _network_error(server, error, causes)
     return error
@@ -482,12 +482,13 @@ def _network_error(server: str, error: Exception, causes: list[BaseException]) -
     ended = any(isinstance(c, _CLOSED) for c in causes)
     reasons = [c.strerror for c in causes if isinstance(c, OSError) and c.strerror]
     why = "connection closed" if ended else reasons[-1] if reasons else str(error) or "connection closed"
-    text = _no_answer(server, why.lower())
     if lookup := next((c for c in causes if isinstance(c, socket.gaierror)), None):
         kind = ApiConnectionError if lookup.errno == socket.EAI_AGAIN else ApiUnavailable
-        return kind(text, hint=_CHECK_NAME.format(urlsplit(server).hostname))
+        return _no_answer(kind, server, why.lower(), hint=_CHECK_NAME.format(urlsplit(server).hostname))
     is_forbidden = any(isinstance(c, PermissionError) for c in causes)
-    return (ApiUnavailable if is_forbidden else ApiConnectionError)(text, hint=_CHECK_ROUTE)
+    return _no_answer(
+        ApiUnavailable if is_forbidden else ApiConnectionError, server, why.lower(), _CHECK_ROUTE
+    )
 
 
 def _certificate_error(server: str, cause: ssl.SSLCertVerificationError) -> ApiUnavailable:
@@ -495,10 +496,14 @@ def _certificate_error(server: str, cause: ssl.SSLCertVerificationError) -> ApiU
     if cause.verify_code in _DATE_ERRORS:
         now = f"{datetime.datetime.now(datetime.UTC):%Y-%m-%d %H:%M} UTC"
         why = f"{cause.verify_message} according to this machine's clock, which shows {now}"
-        return ApiUnavailable(_no_answer(server, why), hint=_CHECK_CLOCK, reason=CERTIFICATE_DATES)
+        return _no_answer(ApiUnavailable, server, why, hint=_CHECK_CLOCK, reason=CERTIFICATE_DATES)
     why = f"its certificate is not trusted: {cause.verify_message}"
-    return ApiUnavailable(_no_answer(server, why), hint=_CHECK_ADDRESS, reason=UNTRUSTED_CERTIFICATE)
+    return _no_answer(ApiUnavailable, server, why, hint=_CHECK_ADDRESS, reason=UNTRUSTED_CERTIFICATE)
 
 
-def _no_answer(server: str, why: str) -> str:
-    return f"{server} does not answer: {why}"
+def _no_answer(
+    kind: type[ApiUnavailable], server: str, why: str, hint: str, reason: str | None = None
+) -> ApiUnavailable:
+    error = kind(f"{server} does not answer: {why}", hint=hint, reason=reason)
+    error.detail = why
+    return error

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any
 
-from kubeboot import errors, read_only, retries, unknown
+from kubeboot import read_only, retries, unknown
 from kubeboot.kube.clients import answers, http
 from kubeboot.kube.clients.api import ApiBusy, ApiTimeout, ApiUnavailable
 from kubeboot.kube.clients.http import Endpoint, Session
@@ -383,7 +383,6 @@ def _member(entry: Mapping[str, Any]) -> Member:
 # Version and health are plain HTTP and need a client certificate alone. The rest is etcd's JSON gateway,
 # which may be disabled, or need an etcd user.
 
-PROBE_TIMEOUT = 3.0
 CLUSTER_INFO = "configmaps/kube-public/cluster-info"
 _AUTHORITY = b"certificate-authority-data:"
 
@@ -411,29 +410,29 @@ def probe_member(
     credentials: ClientCredentials, server: str, dialler: http.Dialler = http.dial_directly
 ) -> ProbeResult:
     """Probe one member; errors are in the result."""
-    session = _session(credentials, server, dialler)
-    try:
-        version = str(_probe_get(session, "/version").get("etcdserver", ""))
-        health = _probe_get(session, "/health")
-    except errors.KubebootError as error:
-        return ProbeResult(server, error.message)
-    finally:
-        session.close()
+    with contextlib.closing(_session(credentials, server, dialler)) as session:
+        try:
+            version = str(_probe(session, "/version").get("etcdserver", ""))
+            health = _probe(session, "/health")
+        except (ApiUnavailable, EtcdRefused) as error:
+            return ProbeResult(server, error.message)
+        status = unknown.attempt(lambda: _probe(session, _STATUS, {}), EtcdRefused, ApiUnavailable)
+    cluster_id = "" if isinstance(status, unknown.Unknown) else status.get("header", {}).get("cluster_id", "")
     problem = "" if str(health.get("health")).lower() == "true" else f"is not healthy: {health.get('reason')}"
-    return ProbeResult(server, problem, version, _cluster_id(credentials, server, dialler))
+    return ProbeResult(server, problem, version, str(cluster_id))
 
 
 def read_stored_data(
     credentials: ClientCredentials, server: str, prefix: str, dialler: http.Dialler = http.dial_directly
 ) -> StoredData:
-    """Find out which cluster's data is stored under a prefix, as far as etcd allows reading it."""
+    """Find out which cluster's data is stored under a prefix, as far as etcd allows it. Silence raises."""
     session, key = _session(credentials, server, dialler), prefix.encode()
     try:
-        any_key = _probe_post(
+        any_key = _probe(
             session, "/v3/kv/range", {"key": _base64(key), "range_end": _base64(_end_of(key)), "limit": "1"}
         )
-        cluster_info = _probe_post(session, "/v3/kv/range", {"key": _base64(key + CLUSTER_INFO.encode())})
-    except errors.KubebootError:
+        cluster_info = _probe(session, "/v3/kv/range", {"key": _base64(key + CLUSTER_INFO.encode())})
+    except EtcdRefused:
         return StoredData()
     finally:
         session.close()
@@ -442,39 +441,26 @@ def read_stored_data(
     return StoredData(True, not any_key.get("kvs"), authorities[0] if authorities else b"")
 
 
-def _cluster_id(credentials: ClientCredentials, server: str, dialler: http.Dialler) -> str:
-    session = _session(credentials, server, dialler)
-    try:
-        return str(_probe_post(session, "/v3/maintenance/status", {}).get("header", {}).get("cluster_id", ""))
-    except errors.KubebootError:
-        return ""
-    finally:
-        session.close()
-
-
 def _session(credentials: ClientCredentials, server: str, dialler: http.Dialler) -> Session:
     return Session(Endpoint(server, credentials.authority, credentials.certificate, credentials.key), dialler)
 
 
-def _probe_get(session: Session, path: str) -> Mapping[str, Any]:
-    return _parse_answer(session, path, session.request("GET", path, timeout=PROBE_TIMEOUT).body)
+def _probe(session: Session, path: str, data: Mapping[str, Any] | None = None) -> Mapping[str, Any]:
+    """Send a GET, or a POST if there is `data`. An unhealthy member answers a GET with JSON and status 503."""
+    url, body = session.endpoint.server + path, None if data is None else json.dumps(data).encode()
 
+    def send() -> http.Response:
+        answer = session.request("GET" if body is None else "POST", path, body, timeout=REQUEST_TIMEOUT)
+        if body is not None and _is_unavailable(answer.status, answers.status_message(answer.body)):
+            raise ApiBusy(f"{url} responds with HTTP {answer.status}")
+        return answer
 
-def _probe_post(session: Session, path: str, data: Mapping[str, Any]) -> Mapping[str, Any]:
-    answer = session.request("POST", path, json.dumps(data).encode(), timeout=PROBE_TIMEOUT)
-    if answer.status != 200:
-        raise errors.KubebootError(f"{session.endpoint.server}{path} responds with HTTP {answer.status}")
-    return _parse_answer(session, path, answer.body)
-
-
-def _parse_answer(session: Session, path: str, body: bytes) -> Mapping[str, Any]:
-    try:
-        value = json.loads(body)
-    except ValueError:
-        value = None
-    if not isinstance(value, dict):
-        raise errors.KubebootError(f"the response from {session.endpoint.server}{path} is not from etcd")
-    return value
+    answer = retries.call(send, session.route, is_check=True, is_optional=True)
+    if body is not None and answer.status != 200:
+        raise EtcdRefused(f"{url} responds with HTTP {answer.status}")
+    if (fields := http.json_object(answer.body)) is None:
+        raise EtcdRefused(f"the response from {url} is not from etcd")
+    return fields
 
 
 def _end_of(prefix: bytes) -> bytes:
