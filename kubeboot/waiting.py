@@ -23,6 +23,8 @@ MAX_CPU_SHARE = 0.05
 """The share of one CPU that a wait may take, so slow machines are probed less often."""
 QUIET_SECONDS = 5.0
 """A wait that ends sooner has no progress line."""
+_TICK = 0.001
+"""The last pause ends this much after the deadline, whatever the rounding."""
 _RUN_AGAIN = "run the same command again; `kubeboot doctor` looks for the cause"
 
 Report = Callable[[str], None]
@@ -170,7 +172,7 @@ def poll(
             _printers[-1](f"waiting up to {deadline.seconds:.0f}s for {what}: {reported}")
         pause = interval if result.pause is None else result.pause
         pause = max(pause, (time.thread_time() - cpu_before) / MAX_CPU_SHARE)
-        if deadline.clock.pause(min(pause, deadline.remaining), stop or _stops[-1]):
+        if deadline.clock.pause(min(pause, deadline.remaining + _TICK), stop or _stops[-1]):
             raise errors.Interrupted(f"stopped while waiting for {what}")
 
 

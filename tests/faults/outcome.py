@@ -14,6 +14,11 @@ from tests.fakes.datacentre.centre import DataCentre, Result
 _VARIABLE = re.compile(
     r"(?<=bootstrap-token-)\w+|(?<=kubeboot-verify-)\w+|(?<=csr-)[\w-]+|\d{4}-?\d\d-?\d\d[T_-][\d:.-]+Z?|[0-9a-f]{8,}"
 )
+_BY_ORDER = re.compile(r"10\.244\.\d+\.\d+|(?<=--initial-cluster=)[\w=:/.,-]+")
+"""Depends on the order in which parallel machines and pods have started."""
+_HISTORY = ("/var/lib/kubeboot/journal", "/var/lib/etcd/member")
+_FLANNELS = re.compile(r"/etc/cni/net.d/10-flannel|/run/flannel/")
+"""kubeboot writes these files only if flannel has not been faster."""
 _BOOKKEEPING = frozenset({"uid", "resourceVersion", "managedFields", "generation", "observedGeneration"})
 
 
@@ -24,12 +29,13 @@ def _plain(value: Any) -> Any:
 
 
 def _general(name: str) -> str:
-    return _VARIABLE.sub("*", name)
+    return _VARIABLE.sub("*", _BY_ORDER.sub("*", name))
 
 
 def _state(centre: DataCentre) -> Iterator[tuple[str, object]]:
     for name, machine in centre.machines.items():
-        yield from ((f"{name}: {path}", repr(entry)) for path, entry in machine.files.items())
+        for path, entry in machine.files.items():
+            yield f"{name}: {path}", "" if path.startswith(_HISTORY) else repr(entry)
         for program in machine.programs.values():
             yield f"{name}: a process of {program.command[:1]}", (program.image, program.command)
     for number, store in enumerate(dict.fromkeys(centre.stores.values())):
@@ -60,10 +66,11 @@ class Outcome:
         changed = (
             f"{getattr(each.where, 'name', 'cluster')}: {'pods' if each.subject.startswith('pods/') else each.subject}"
             for each in result.changes
-            if not each.subject.startswith("leases/")
+            if not each.subject.startswith("leases/") and not _FLANNELS.match(each.subject)
         )
         disrupted = (
-            f"{each.machine}: {each.op} {'' if each.op == 'evict' else each.subject}" for each in result.disruptions
+            f"{each.machine}: {each.op} {'' if each.op == 'evict' else each.subject}"
+            for each in result.disruptions
         )
         return cls(
             result.code,
@@ -85,7 +92,9 @@ class Outcome:
 
     def excesses(self, undisturbed: Outcome) -> list[str]:
         """Return what was changed or disrupted although the undisturbed run leaves it alone."""
-        return sorted((*(self.changed - undisturbed.changed), *(self.disrupted.keys() - undisturbed.disrupted)))
+        return sorted(
+            (*(self.changed - undisturbed.changed), *(self.disrupted.keys() - undisturbed.disrupted))
+        )
 
 
 def _first_difference(expected: str, found: str) -> str:

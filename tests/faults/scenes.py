@@ -93,7 +93,9 @@ SCENES = {
     "up creates three": Scene("up", HA, create=_empty),
     "up changes nothing": Scene("up"),
     "up changes kubelets": Scene("up", THREE, settings=FEWER_PODS),
-    "up changes etcd": Scene("up", HA, settings={"etcd": {"extraArgs": [{"name": "snapshot-count", "value": "5000"}]}}),
+    "up changes etcd": Scene(
+        "up", HA, settings={"etcd": {"extraArgs": [{"name": "snapshot-count", "value": "5000"}]}}
+    ),
     "up adds": Scene("up", listed="cp-1 cp-2 w-1 w-2"),
     "up removes": Scene("up --yes", HA, _with_pods, listed="cp-1 cp-2 w-1"),
     "up repairs": Scene("up", prepare=_stopped_kubelet),
@@ -112,7 +114,9 @@ SCENES = {
     "upgrade apply": Scene(f"upgrade apply {NEW} --yes", THREE, _with_pods),
     "upgrade apply three": Scene(f"upgrade apply {NEW} --yes", HA),
     "upgrade abort": Scene("upgrade abort --yes", prepare=_after(f"upgrade apply {NEW} --yes")),
-    "upgrade stops at a missing server": Scene(f"upgrade apply {NEW} --yes", HA, listed="cp-1 cp-2 w-1", code=1),
+    "upgrade stops at a missing server": Scene(
+        f"upgrade apply {NEW} --yes", HA, listed="cp-1 cp-2 w-1", code=1
+    ),
     "upgrade node": Scene("upgrade node", prepare=_after(f"upgrade apply {NEW} --yes", "cp-1"), on="w-1"),
     "os reboot": Scene("os reboot --yes", THREE, _with_pods),
     "os upgrade": Scene("os upgrade --yes"),

@@ -446,7 +446,7 @@ def _session(credentials: ClientCredentials, server: str, dialler: http.Dialler)
 
 
 def _probe(session: Session, path: str, data: Mapping[str, Any] | None = None) -> Mapping[str, Any]:
-    """Send a GET, or a POST if there is `data`. An unhealthy member answers a GET with JSON and status 503."""
+    """Send a GET, or a POST if there is `data`. An unhealthy member answers a GET with JSON too."""
     url, body = session.endpoint.server + path, None if data is None else json.dumps(data).encode()
 
     def send() -> http.Response:
