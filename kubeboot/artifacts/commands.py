@@ -150,6 +150,6 @@ def push_bundle(
     bundle = sources.open_signed(path, sources.bundle_key(spec.artifacts))
     bundle.verify()
     settings = sources.upstream_settings(spec.artifacts, progress)
-    registries = Registries(settings.web, Mirrors(), settings.credentials, settings.retries)
+    registries = Registries(settings.web, Mirrors(), settings.credentials)
     with contextlib.closing(settings.web):
-        return push.Pusher(registries, prefix, progress, settings.retries, dry_run=dry_run).push(bundle)
+        return push.Pusher(registries, prefix, progress, dry_run=dry_run).push(bundle)

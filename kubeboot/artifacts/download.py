@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TypeVar
 from urllib.parse import urlsplit
 
-from kubeboot import errors
+from kubeboot import errors, retries
 from kubeboot.artifacts import http
 from kubeboot.artifacts.cache import Cache, PartialDownload
 from kubeboot.artifacts.http import (
@@ -23,12 +23,13 @@ from kubeboot.artifacts.http import (
     OpenUrl,
     Response,
     TooSlow,
-    download_failed,
     invalid_artifact,
 )
 
 MAX_SIZE = 8 << 30
 """Maximum bytes of a file whose size is unknown."""
+_MAX_PIECES = 200
+"""How often a download is resumed from one server."""
 _RANGE = re.compile(r"^bytes ([0-9]{1,18})-[0-9]+/([0-9]+|\*)\Z")
 _WHOLE = re.compile(r"^bytes \*/([0-9]{1,18})\Z")
 
@@ -55,13 +56,10 @@ class ProgressCallbacks:
 class Downloader:
     """Downloads files to a cache. Thread-safe."""
 
-    def __init__(
-        self, cache: Cache, opener: OpenUrl, progress: ProgressCallbacks, retries: RetryPolicy | None = None
-    ) -> None:
+    def __init__(self, cache: Cache, opener: OpenUrl, progress: ProgressCallbacks) -> None:
         self.cache = cache
         self._open = opener
         self._progress = progress
-        self._retries = retries or RetryPolicy()
 
     def fetch(self, download: DownloadRequest, opener: OpenUrl | None = None) -> Path:
         """Download a file, if it is not in the cache. The error has the reason of each server."""
@@ -69,11 +67,13 @@ class Downloader:
             if isinstance(part, Path):
                 return part
             self.cache.require_space(max(0, download.size - part.size))
+            resume = functools.partial(self._advance, download, part, opener or self._open)
             failures: list[tuple[str, DownloadError]] = []
             for url in download.urls:
                 try:
-                    self._download_from(url, download, part, opener or self._open)
-                    return part.finish()
+                    if any(ask(url, resume, is_last=url == download.urls[-1]) for _ in range(_MAX_PIECES)):
+                        return part.finish()
+                    failures.append((url, DownloadError("closed the connection too often")))
                 except DownloadError as failure:
                     failures.append((url, failure))
             raise unavailable(download.name, failures)
@@ -92,23 +92,16 @@ class Downloader:
                 pool.shutdown(wait=False, cancel_futures=True)
                 raise
 
-    def _download_from(
-        self, url: str, download: DownloadRequest, part: PartialDownload, opener: OpenUrl
-    ) -> None:
-        """Download from one server, with retries."""
-        attempts_without_progress = 0
-        for _ in range(self._retries.max_attempts):
-            size_before = part.size
-            try:
-                self._try_once(url, download, part, opener)
-                return
-            except DownloadError as failure:
-                advances = part.size > size_before and not isinstance(failure, TooSlow)
-                attempts_without_progress = 0 if advances else attempts_without_progress + 1
-                if not failure.retryable or attempts_without_progress >= self._retries.tries:
-                    raise
-                self._retries.wait(failure, max(0, attempts_without_progress - 1))
-        raise DownloadError("closed the connection too often")
+    def _advance(self, download: DownloadRequest, part: PartialDownload, opener: OpenUrl, url: str) -> bool:
+        """Return whether the file is complete. A connection that breaks after progress is no failure."""
+        size_before = part.size
+        try:
+            self._try_once(url, download, part, opener)
+        except DownloadError as failure:
+            if not failure.is_temporary or part.size <= size_before or isinstance(failure, TooSlow):
+                raise
+            return False
+        return True
 
     def _try_once(self, url: str, download: DownloadRequest, part: PartialDownload, opener: OpenUrl) -> None:
         may_retry = part.size > 0  # the earlier part may be of another version
@@ -215,45 +208,40 @@ def _require_not_stopped(stopped: threading.Event) -> None:
         raise DownloadError("was cancelled")
 
 
-# Retries.
+# Retries, and the fallback from one mirror to the next.
 
 T = TypeVar("T")
-_NOTIFY_AFTER = 10.0
-"""Seconds."""
 
 
-@dataclasses.dataclass(frozen=True)
-class RetryPolicy:
-    """When to retry requests to one server: `tries` attempts without progress, `max_attempts` in total.
+def ask(url: str, request: Callable[[str], T], *, is_last: bool = True) -> T:
+    """Send a request for a URL, with retries.
 
-    `on_message` is called before long pauses.
+    Unless the server `is_last`, it gets the long period only by a Retry-After, because another can be asked.
     """
+    server = http.origin(url)
 
-    tries: int = 4
-    pauses: tuple[float, ...] = (0.5, 2.0, 5.0)
-    max_attempts: int = 200
-    sleep: Callable[[float], None] = time.sleep
-    on_message: Callable[[str], None] = lambda text: None
+    def attempt() -> T:
+        try:
+            return request(url)
+        except DownloadError as failure:
+            retries.record_response(server)  # `may_last` alone chooses the period.
+            failure.may_last = bool(failure.retry_after) or (is_last and failure.may_last)
+            raise
 
-    def wait(self, failure: DownloadError, idle: int) -> None:
-        """Wait as long as the server asks for in Retry-After, else for the next pause."""
-        seconds = self.pauses[min(idle, len(self.pauses) - 1)]
-        if failure.retry_after is not None:
-            seconds = failure.retry_after
-        if seconds > _NOTIFY_AFTER:
-            self.on_message(f"waiting {seconds:.0f} s for a server that {failure.why}")
-        self.sleep(seconds)
+    return retries.call(attempt, server)
 
-    def __call__(self, ask: Callable[[], T]) -> T:
-        """Send a small request, with retries."""
-        for idle in range(1, self.tries):
-            try:
-                return ask()
-            except DownloadError as failure:
-                if not failure.retryable:
-                    raise
-                self.wait(failure, idle - 1)
-        return ask()
+
+def first_answer(
+    artifact: str, urls: Sequence[str], request: Callable[[str], T], prefix: str
+) -> tuple[T, str]:
+    """Return the first answer and its URL. In the error, `prefix` precedes the artifact's name."""
+    failures: list[tuple[str, DownloadError]] = []
+    for url in urls:
+        try:
+            return ask(url, request, is_last=url == urls[-1]), url
+        except DownloadError as failure:
+            failures.append((url, failure))
+    raise unavailable(artifact, failures, prefix=prefix)
 
 
 # The error when no server has an artifact.
@@ -262,15 +250,18 @@ _CHECK_NETWORK = "check the network, the proxy in the environment, and artifacts
 
 
 def unavailable(
-    name: str, failures: Sequence[tuple[str, DownloadError]], done: str = "downloaded"
+    artifact: str, failures: Sequence[tuple[str, DownloadError]], done: str = "downloaded", prefix: str = ""
 ) -> errors.KubebootError:
     """Return one error with the reasons of all servers, in the order of the requests. `done`: what failed."""
-    lines = [f"{_without_query(url)} {failure.why}" for url, failure in failures]
+    name = f"{prefix}{artifact}"
+    lines = [f"{_without_query(url)} {failure.message}" for url, failure in failures]
     hint = next((failure.hint for _, failure in failures if failure.hint), _CHECK_NETWORK)
     if any(isinstance(failure, ChecksumMismatch) for _, failure in failures):
         hint = "compare the checksum with the one that upstream publishes; avoid mirrors that change files"
         return invalid_artifact(f"{name} has a wrong checksum: {'; '.join(lines)}", hint)
-    return download_failed(f"{name} cannot be {done}: {'; '.join(lines)}", hint)
+    error = http.Unavailable(f"{name} cannot be {done}: {'; '.join(lines)}", hint=hint)
+    error.artifact = artifact
+    return error
 
 
 def _without_query(url: str) -> str:

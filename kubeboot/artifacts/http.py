@@ -20,7 +20,7 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING
 from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit
 
-from kubeboot import answer_limits, errors, system, tls
+from kubeboot import answer_limits, errors, retries, system, timeouts, tls, waiting
 from kubeboot.answer_limits import AnswerLimits
 
 if TYPE_CHECKING:
@@ -38,7 +38,6 @@ MIN_RATE = 1000
 _MAX_HEAD = 1 << 20
 _REDIRECTED_METHODS = ("GET", "HEAD")
 _REDIRECT_STATUSES = frozenset({301, 302, 303, 307, 308})
-_MAX_CONNECT_FAILURES = 4
 _MAX_DRAINED = 1 << 16
 _KEEP_ALIVE_SECONDS = 5.0
 _UNESCAPED = "!$%&'()*+,/:;=?@[\\]^`{|}"
@@ -75,7 +74,8 @@ class HttpClient:
         self._environ = environ
         self._lock = threading.Lock()
         self._pools: dict[str | None, httpcore2.ConnectionPool] = {}
-        self._connect_failures: dict[str, tuple[str, ...]] = {}
+        self._outages: dict[str, waiting.Deadline] = {}
+        self._unreachable: dict[str, str] = {}
 
     @contextlib.contextmanager
     def open(
@@ -107,16 +107,16 @@ class HttpClient:
         sent_headers = _encode_headers({**defaults, **headers, **url_headers})
         content = body() if callable(body) else body
         until_body = AnswerLimits(self._limits.read, _MAX_HEAD)
-        timeouts = {"connect": self._limits.connect, "read": until_body, "write": self._limits.read}
+        limits = {"connect": self._limits.connect, "read": until_body, "write": self._limits.read}
         with contextlib.ExitStack() as stack:
-            with _translate_errors(), self._count_connect_failures(url):
+            with _translate_errors(), self._skip_unreachable(url):
                 answer = stack.enter_context(
                     pool.stream(
                         method,
                         target,
                         headers=sent_headers,
                         content=content,
-                        extensions={"timeout": timeouts},
+                        extensions={"timeout": limits},
                     )
                 )
             until_body.lift()
@@ -126,20 +126,25 @@ class HttpClient:
             _drain(reply, method)
 
     @contextlib.contextmanager
-    def _count_connect_failures(self, url: str) -> Iterator[None]:
-        """Fail at once when a server could not be reached several times in a row."""
+    def _skip_unreachable(self, url: str) -> Iterator[None]:
+        """Fail at once if a server has accepted no connection for a whole period of retries.
+
+        Otherwise, each file would wait for a dead mirror before it comes from the next one.
+        """
         import httpcore2
 
         server = origin(url)
-        failures = self._connect_failures.get(server, ())
-        if len(failures) >= _MAX_CONNECT_FAILURES:
-            raise DownloadError(f"was unreachable on earlier attempts: {failures[-1]}")
+        if why := self._unreachable.get(server):
+            raise DownloadError(f"{why} (it was unreachable on earlier attempts)")
+        period = waiting.Deadline(timeouts.extended(retries.SHORT), is_exact=True, clock=retries.CLOCK)
         try:
             yield
         except (httpcore2.ConnectError, httpcore2.ConnectTimeout, httpcore2.ProxyError) as error:
-            self._connect_failures[server] = (*failures, _failure(error).why)
+            # The period of the retries has begun a moment earlier.
+            if self._outages.setdefault(server, period).remaining < 1.0:
+                self._unreachable[server] = _failure(error).message
             raise
-        self._connect_failures[server] = ()
+        self._outages.pop(server, None)
 
     def _pool(self, url: str) -> httpcore2.ConnectionPool:
         import httpcore2
@@ -267,7 +272,7 @@ def _chunks(answer: httpcore2.Response) -> Iterator[bytes]:
         try:
             yield from answer.iter_stream()
         except TimeoutError:  # a pause in the body, not a slow start
-            raise DownloadError("stopped responding", retryable=True) from None
+            raise DownloadError("stopped responding", retryable=True, may_last=True) from None
 
 
 def _require_rate(
@@ -296,7 +301,7 @@ def _translate_errors() -> Iterator[None]:
     try:
         yield
     except answer_limits.TooSlow:
-        raise TooSlow("took too long to start its response", retryable=True) from None
+        raise TooSlow("took too long to start its response", retryable=True, may_last=True) from None
     except answer_limits.TooLarge as error:
         raise DownloadError(f"sent {error} of headers") from None
     except (
@@ -322,7 +327,7 @@ def _failure(error: Exception) -> DownloadError:
     if isinstance(error, httpcore2.ConnectTimeout):
         return DownloadError("does not respond", retryable=True)
     if isinstance(error, TimeoutError):
-        return DownloadError("stopped responding", retryable=True)
+        return DownloadError("stopped responding", retryable=True, may_last=True)
     reasons = [cause.strerror for cause in causes if isinstance(cause, OSError) and cause.strerror]
     return DownloadError(
         (reasons[-1] if reasons else str(error) or "closed the connection").lower(), retryable=True
@@ -393,7 +398,8 @@ def status_failure(reply: Response) -> DownloadError | None:
     hint = _RATE_LIMIT_HINT if reply.status == HTTPStatus.TOO_MANY_REQUESTS else None
     if after is not None and after > LONGEST_WAIT:
         return DownloadError(f"{why}, and accepts no request before {_format_time(after)}", hint=hint)
-    return DownloadError(why, retryable=reply.status in _RETRYABLE_STATUSES, retry_after=after, hint=hint)
+    is_temporary, is_fault = reply.status in _RETRYABLE_STATUSES, reply.status >= 500
+    return DownloadError(why, retryable=is_temporary, may_last=is_fault, retry_after=after or 0.0, hint=hint)
 
 
 def _status(number: int) -> str:
@@ -433,25 +439,43 @@ def invalid_artifact(message: str, hint: str | None = None) -> errors.ConfigInva
     return errors.ConfigInvalid(message, hint=hint, reason=REASON)
 
 
-def download_failed(message: str, hint: str | None = None, output: str | None = None) -> errors.Unreachable:
-    """Return the error when no server has an artifact."""
-    return errors.Unreachable(message, hint=hint, reason="KB_DOWNLOAD", output=output)
+class Unavailable(errors.Unreachable):
+    """No server has delivered an artifact."""
+
+    reason = "KB_DOWNLOAD"
+    artifact = ""
+    """Its URL or name."""
 
 
-class DownloadError(Exception):
-    """One failed request. `retryable`: the same request may succeed later, after `retry_after` seconds.
+class DownloadError(errors.Unreachable):
+    """One failed request, whose message completes a sentence about its URL.
 
-    `hint`: what the user can do about it.
+    `retryable`: the same request may succeed later. `may_last`: that can take minutes.
     """
 
+    reason = Unavailable.reason
+
     def __init__(
-        self, why: str, *, retryable: bool = False, retry_after: float | None = None, hint: str | None = None
+        self,
+        why: str,
+        *,
+        retryable: bool = False,
+        may_last: bool = False,
+        retry_after: float = 0.0,
+        hint: str | None = None,
     ) -> None:
-        super().__init__(why)
-        self.why = why
-        self.retryable = retryable
-        self.retry_after = retry_after
-        self.hint = hint
+        super().__init__(why, hint=hint)
+        self.is_temporary, self.may_last, self.retry_after = retryable, may_last, retry_after
+
+    def reworded(self, why: str) -> DownloadError:
+        """Return the same failure with another message."""
+        return DownloadError(
+            why,
+            retryable=self.is_temporary,
+            may_last=self.may_last,
+            retry_after=self.retry_after,
+            hint=self.hint,
+        )
 
 
 class TooSlow(DownloadError):

@@ -15,7 +15,7 @@ from urllib.parse import urljoin
 from kubeboot.artifacts import http, oci
 from kubeboot.artifacts.api import Image
 from kubeboot.artifacts.bundle import Bundle
-from kubeboot.artifacts.download import ProgressCallbacks, RetryPolicy, unavailable
+from kubeboot.artifacts.download import ProgressCallbacks, ask, unavailable
 from kubeboot.artifacts.http import DownloadError, invalid_artifact
 from kubeboot.artifacts.mirrors import Mirrors, Reference
 from kubeboot.artifacts.oci import INDEXES
@@ -52,7 +52,6 @@ class Pusher:
         registries: Registries,
         prefix: str,
         progress: ProgressCallbacks,
-        retries: RetryPolicy | None = None,
         *,
         dry_run: bool = False,
     ) -> None:
@@ -60,7 +59,6 @@ class Pusher:
         self._registries = registries
         self._prefix = prefix
         self._progress = progress
-        self._retries = retries or RetryPolicy()
         self._pushed_to: dict[str, str] = {}
         self._uploaded = 0
 
@@ -106,7 +104,7 @@ class Pusher:
 
     def _with_retries(self, target: Repository, request: Callable[[], T]) -> T:
         try:
-            return self._retries(request)
+            return ask(target.base, lambda _: request())
         except DownloadError as failure:
             raise unavailable(target.name, [(target.base, failure)], done="pushed") from None
 

@@ -16,8 +16,8 @@ from typing import Any, TypeVar
 from urllib.parse import urlencode, urlsplit
 
 from kubeboot import errors, user_files
-from kubeboot.artifacts import http, oci
-from kubeboot.artifacts.download import DownloadRequest, RetryPolicy, unavailable
+from kubeboot.artifacts import download, http, oci
+from kubeboot.artifacts.download import DownloadRequest
 from kubeboot.artifacts.http import Body, ChecksumMismatch, DownloadError, HttpClient, Response
 from kubeboot.artifacts.mirrors import Mirrors, Reference
 from kubeboot.artifacts.oci import INDEXES, MANIFESTS, Manifest
@@ -29,11 +29,8 @@ T = TypeVar("T")
 class Registries:
     """The registries and mirrors of a run."""
 
-    def __init__(
-        self, web: HttpClient, mirrors: Mirrors, credentials: Credentials, retries: RetryPolicy | None = None
-    ) -> None:
+    def __init__(self, web: HttpClient, mirrors: Mirrors, credentials: Credentials) -> None:
         self._mirrors = mirrors
-        self._retries = retries or RetryPolicy()
         self._access = AuthenticatedClient(web, credentials)
         self.open = self._access.open
         self.public_url = self._access.public_url
@@ -45,15 +42,17 @@ class Registries:
         different index.
         """
 
-        def ask(base: str, reference: Reference) -> tuple[Manifest, str]:
-            is_mirror = base not in Mirrors().repositories(reference)
-            return self._resolve(base, reference.tag, arch, "" if is_mirror else index), base
+        reference = Reference.parse(name)
 
-        return self._from_first_registry(name, ask)
+        def resolve_at(base: str) -> Manifest:
+            is_mirror = base not in Mirrors().repositories(reference)
+            return self._resolve(base, reference.tag, arch, "" if is_mirror else index)
+
+        return self._from_first_registry(name, resolve_at)
 
     def manifest(self, name: str, digest: str) -> Manifest:
         """Return a platform's manifest, by digest."""
-        return self._from_first_registry(name, lambda base, _: self._by_digest(base, digest))
+        return self._from_first_registry(name, lambda base: self._by_digest(base, digest))[0]
 
     def blob(self, name: str, blob: oci.Descriptor) -> DownloadRequest:
         """Return the download of a layer or config."""
@@ -61,16 +60,11 @@ class Registries:
         urls = tuple(f"{base}/blobs/{blob.digest}" for base in bases)
         return DownloadRequest(f"a layer of {name}", blob.sha256, urls, blob.size)
 
-    def _from_first_registry(self, name: str, ask: Callable[[str, Reference], T]) -> T:
-        """Return the answer of the first registry that has the image."""
-        reference = Reference.parse(name)
-        failures: list[tuple[str, DownloadError]] = []
-        for base in self._mirrors.repositories(reference):
-            try:
-                return self._retries(functools.partial(ask, base, reference))
-            except DownloadError as failure:
-                failures.append((base, failure))
-        raise unavailable(f"image {name}", failures)
+    def _from_first_registry(self, name: str, request: Callable[[str], T]) -> tuple[T, str]:
+        """Return the answer of the first registry that has the image, and its repository URL."""
+        return download.first_answer(
+            name, self._mirrors.repositories(Reference.parse(name)), request, "image "
+        )
 
     def _resolve(self, base: str, tag: str, arch: str, index: str) -> Manifest:
         if not base.startswith("https://"):
@@ -116,7 +110,7 @@ def status_failure(reply: Response) -> DownloadError | None:
     """Return the DownloadError for an unsuccessful status, including the registry's own messages."""
     failure = http.status_failure(reply)
     if failure is not None and (words := _error_messages(reply)):
-        failure.why = f"{failure.why}: {words}"
+        return failure.reworded(f"{failure.message}: {words}")
     return failure
 
 
@@ -158,6 +152,10 @@ def challenges(header: str) -> tuple[Challenge, ...]:
         elif parsed:
             parsed[-1][1][name] = unquoted if quoted is None else re.sub(r"\\(.)", r"\1", quoted)
     return tuple(Challenge(*challenge) for challenge in parsed)
+
+
+class LoginRequired(DownloadError):
+    """The registry requires a login, and none is configured."""
 
 
 class AuthenticatedClient:
@@ -225,7 +223,7 @@ class AuthenticatedClient:
         login = self._configured_login(url)
         if login is None:
             hint = f"set artifacts.credentialsFile to a file with the registry's login: {PODMAN_LOGIN}"
-            return DownloadError("requires credentials, but none are configured for it", hint=hint)
+            return LoginRequired("requires credentials, but none are configured for it", hint=hint)
         if login.store:
             why = f"requires credentials that are kept in the credential store `{login.store}`"
             return DownloadError(f"{why}, which kubeboot does not support", hint=PODMAN_LOGIN)
@@ -254,11 +252,7 @@ class AuthenticatedClient:
             if reply.status == 401:
                 raise self._login_failure(url)
             if failure := http.status_failure(reply):
-                raise DownloadError(
-                    f"returns no token: {failure.why}",
-                    retryable=failure.retryable,
-                    retry_after=failure.retry_after,
-                )
+                raise failure.reworded(f"returns no token: {failure.message}")
             with decoding_errors():
                 answer = oci.parse_object(reply.read(MAX_DOCUMENT_SIZE))
                 return str(answer.get("token") or answer["access_token"])
@@ -268,19 +262,23 @@ class AuthenticatedClient:
 
         The redirect after a login is secret: for some minutes its signature gives access to everybody. The
         request is therefore sent without any login. It asks only for the last of the file's `size` bytes.
+        Any other failure raises DownloadError.
         """
-        client = self._anonymous
+        return download.ask(url, lambda _: self._public_url_once(url, size), is_last=False)
+
+    def _public_url_once(self, url: str, size: int) -> str | None:
+        client, scope = self._anonymous, _scope(url, "GET")
         try:
             with client.open(url, {"Range": f"bytes={size - 1}-"} if size else {}) as reply:
-                scope = _scope(url, "GET")
-                first, last = (
-                    (http.origin(each), scope) in client._authorizations for each in (url, reply.url)
-                )
-                needs_login = last or (first and self._login(url) != Login())
-                is_public = not needs_login and "@" not in urlsplit(reply.url).netloc
-                return reply.url if reply.status in (200, 206) and is_public else None
-        except DownloadError:
+                if reply.status == 403:
+                    return None
+                if failure := status_failure(reply):
+                    raise failure
+        except LoginRequired:
             return None
+        first, last = ((http.origin(each), scope) in client._authorizations for each in (url, reply.url))
+        needs_login = last or (first and self._login(url) != Login())
+        return None if needs_login or "@" in urlsplit(reply.url).netloc else reply.url
 
     @functools.cached_property
     def _anonymous(self) -> AuthenticatedClient:

@@ -14,10 +14,11 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Protocol, TypeVar, runtime_checkable
 
+from kubeboot import unknown
 from kubeboot.artifacts import api, cache, oci
 from kubeboot.artifacts.api import CHUNK
 from kubeboot.artifacts.bundle import COMPONENT, CONTAINERD_NAME, REFERENCE_NAME
-from kubeboot.artifacts.http import invalid_artifact
+from kubeboot.artifacts.http import Unavailable, invalid_artifact
 from kubeboot.artifacts.lock import Entry, LockData
 from kubeboot.artifacts.oci import Manifest
 from kubeboot.artifacts.releases import Executable, ImageRef, Release
@@ -75,6 +76,8 @@ class RemoteFile:
     urls: tuple[str, ...]
     sha256: str
     size: int = 0
+    problem: str = ""
+    """Why the search for its URLs has failed."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -267,7 +270,10 @@ def remote_blobs(storage: Storage, name: str, blobs: Sequence[oci.Descriptor]) -
     """Return where other machines can download these blobs of an image."""
 
     def locate(blob: oci.Descriptor) -> RemoteFile:
-        return RemoteFile(storage.blob_urls(name, blob), blob.sha256, blob.size)
+        urls = unknown.attempt(lambda: storage.blob_urls(name, blob), Unavailable)
+        if isinstance(urls, unknown.Unknown):
+            return RemoteFile((), blob.sha256, blob.size, urls.why)
+        return RemoteFile(urls, blob.sha256, blob.size)
 
     with ThreadPoolExecutor(_CONCURRENT_LOOKUPS, thread_name_prefix="locate") as pool:
         return tuple(pool.map(locate, blobs))

@@ -11,7 +11,7 @@ from kubeboot import errors
 from kubeboot.artifacts import cache, directory, recorded, registry, releases, signatures
 from kubeboot.artifacts.api import LATER_IMAGES, Catalog
 from kubeboot.artifacts.bundle import Bundle
-from kubeboot.artifacts.download import ProgressCallbacks, RetryPolicy
+from kubeboot.artifacts.download import ProgressCallbacks
 from kubeboot.artifacts.http import HttpClient, invalid_artifact
 from kubeboot.artifacts.lock import LockData, UserLock
 from kubeboot.artifacts.mirrors import Mirrors
@@ -70,7 +70,7 @@ def available_patch(settings: Artifacts, minor: str) -> str:
     newest = versions.normalize(minor)
     try:
         held = _kubernetes_versions(settings)
-    except errors.KubebootError:  # reported later, when the source is opened
+    except errors.ConfigInvalid:  # reported later, when the source is opened
         return newest
     patches = filter(
         None, (versions.parse(each) for each in held if not versions.is_other_minor(each, newest))
@@ -257,7 +257,6 @@ def upstream_settings(settings: Artifacts, progress: ProgressCallbacks) -> Upstr
         mirrors=Mirrors(settings.mirrors),
         credentials=registry.read(settings.credentials_file) if settings.credentials_file else Credentials(),
         progress=progress,
-        retries=RetryPolicy(on_message=progress.on_message),
     )
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-import itertools
 import posixpath
 import re
 import threading
@@ -22,7 +21,7 @@ from kubeboot.artifacts.download import (
     Downloader,
     DownloadRequest,
     ProgressCallbacks,
-    RetryPolicy,
+    first_answer,
     unavailable,
 )
 from kubeboot.artifacts.http import DownloadError, HttpClient, invalid_artifact
@@ -46,14 +45,11 @@ class Upstream:
         self._settings = settings
         self._locked = locked
         self._offline = offline
-        self._registries = Registries(settings.web, settings.mirrors, settings.credentials, settings.retries)
+        self._registries = Registries(settings.web, settings.mirrors, settings.credentials)
         self._redirects: dict[tuple[str, ...], tuple[float, tuple[str, ...]]] = {}
         self._redirect_locks: dict[tuple[str, ...], threading.Lock] = {}
         self._downloader = Downloader(
-            settings.cache,
-            lambda url, headers: settings.web.open(url, headers),
-            settings.progress,
-            settings.retries,
+            settings.cache, lambda url, headers: settings.web.open(url, headers), settings.progress
         )
 
     def close(self) -> None:
@@ -70,15 +66,15 @@ class Upstream:
         """
         try:
             locked = self.lock_data(release).files
-        except errors.Unreachable as error:
-            message = error.message
-            rest = release.without_optional(lambda executable: executable.url in message)
+        except http.Unavailable as error:
+            failed = error.artifact
+            rest = release.without_optional(lambda executable: bool(failed) and executable.url == failed)
             known = self._settings.shipped.merge(self._settings.lock.read())
             if rest == release or (
                 not self._settings.mirrors.table and missing_entries(rest, known.with_reported())
             ):
                 raise
-            self._settings.progress.on_message(f"skipping an optional tool: {message}")
+            self._settings.progress.on_message(f"skipping an optional tool: {error.message}")
             return rest
         rest = release.without_optional(lambda executable: executable.url not in locked)
         return rest if self._settings.mirrors.table and locked.keys() >= set(rest.urls()) else release
@@ -128,10 +124,22 @@ class Upstream:
         urls = self._registries.blob(name, blob).urls
         with self._redirect_locks.setdefault(urls, threading.Lock()):
             if urls not in self._redirects or self._redirects[urls][0] < time.monotonic():
-                public_urls = filter(None, (self._registries.public_url(url, blob.size) for url in urls))
-                found = tuple(itertools.islice(public_urls, 1))
+                found = self._first_public_url(name, urls, blob.size)
                 self._redirects[urls] = (time.monotonic() + _REDIRECT_SECONDS, found)
             return self._redirects[urls][1]
+
+    def _first_public_url(self, name: str, urls: Sequence[str], size: int) -> tuple[str, ...]:
+        """Return none if all registries require a login. Other failures are raised, and so not cached."""
+        failures: list[tuple[str, DownloadError]] = []
+        for url in urls:
+            try:
+                if public_url := self._registries.public_url(url, size):
+                    return (public_url,)
+            except DownloadError as failure:
+                failures.append((url, failure))
+        if failures:
+            raise unavailable(name, failures, "located", "a layer of ")
+        return ()
 
     def verify(self, release: Release, lock_data: LockData) -> None:
         """Download everything to the cache, and replace damaged files there."""
@@ -209,17 +217,13 @@ class LockUpdater:
         return LockData(checksums)
 
     def _published_checksum(self, url: str, published_url: str) -> Entry:
-        failures: list[tuple[str, DownloadError]] = []
-        for checksum_url in self._settings.mirrors.urls(published_url):
-            try:
-                sha256 = self._settings.retries(functools.partial(self._read_checksum, checksum_url, url))
-            except DownloadError as failure:
-                failures.append((checksum_url, failure))
-            else:
-                self._settings.progress.on_message(f"{url}: sha256 {sha256} from {checksum_url}")
-                mirror = self._settings.publishers.mirror_of_checksum(published_url, checksum_url)
-                return Entry(sha256, mirror=mirror)
-        raise unavailable(f"the checksum of {url}", failures)
+        urls, read = (
+            self._settings.mirrors.urls(published_url),
+            functools.partial(self._read_checksum, url=url),
+        )
+        sha256, checksum_url = first_answer(url, urls, read, "the checksum of ")
+        self._settings.progress.on_message(f"{url}: sha256 {sha256} from {checksum_url}")
+        return Entry(sha256, mirror=self._settings.publishers.mirror_of_checksum(published_url, checksum_url))
 
     def _read_checksum(self, checksum_url: str, url: str) -> str:
         if not checksum_url.startswith("https://"):
@@ -354,7 +358,6 @@ class UpstreamSettings:
     mirrors: Mirrors = dataclasses.field(default_factory=Mirrors)
     credentials: Credentials = dataclasses.field(default_factory=Credentials)
     progress: ProgressCallbacks = dataclasses.field(default_factory=ProgressCallbacks)
-    retries: RetryPolicy = dataclasses.field(default_factory=RetryPolicy)
     publishers: provenance.Publishers = dataclasses.field(default_factory=provenance.Publishers)
     inspect: Inspect | None = None
     """With it, a machine's report of an archive's members is accepted, which saves the download."""

@@ -15,6 +15,8 @@ from kubeboot.host.commands import sh
 DIRECTORY = "/var/lib/kubeboot/fetched"
 """Downloads stay here until they are installed. A reset removes it with the journal's directory."""
 _SHA256 = re.compile("[0-9a-f]{64}")
+_REFUSAL = re.compile(r"(error:?|HTTP/\S+) 4(?!08|25|29)\d\d\b", re.IGNORECASE)
+"""How curl and wget report a status that does not change by itself."""
 _MAX_SIZE = 1 << 30
 """The limit in bytes for a file whose size is unknown."""
 
@@ -61,6 +63,11 @@ class Failure:
     cause: Cause
     why: str
     url: str = ""
+
+    @property
+    def is_temporary(self) -> bool:
+        """Whether the same request may succeed soon."""
+        return self.cause == "silent" or (self.cause == "request" and not _REFUSAL.search(self.why))
 
 
 OnProgress = Callable[[int, int], None]

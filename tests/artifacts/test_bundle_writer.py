@@ -189,8 +189,8 @@ def test_the_registry_error_message_is_shown_when_a_push_is_refused(
 
 def _push(user: User, bundle: Path, prefix: str) -> push.Pushed:
     ways = user.ways()
-    registries = Registries(ways.web, Mirrors(), user.credentials, ways.retries)
-    return push.Pusher(registries, prefix, ProgressCallbacks(), ways.retries).push(Bundle(bundle))
+    registries = Registries(ways.web, Mirrors(), user.credentials)
+    return push.Pusher(registries, prefix, ProgressCallbacks()).push(Bundle(bundle))
 
 
 def test_a_tag_lists_every_architecture_that_was_pushed(user: User, tmp_path: Path, authority: str) -> None:
@@ -234,7 +234,7 @@ def test_an_image_pinned_by_a_multi_architecture_digest_is_not_pushed(user: User
     image = Image("addon-mine-web", f"quay.io/team/web@sha256:{'0' * 64}", f"sha256:{'1' * 64}")
     bundle = mock.Mock(spec=Bundle, catalog=lambda: Catalog("v1.37.3", "amd64", (), (image,)))
     ways = user.ways()
-    registries = Registries(ways.web, Mirrors(), user.credentials, ways.retries)
+    registries = Registries(ways.web, Mirrors(), user.credentials)
     with pytest.raises(errors.ConfigInvalid, match="cannot be pushed: its digest covers all"):
         push.Pusher(registries, "127.0.0.1:1/k8s", ProgressCallbacks()).push(bundle)
 

@@ -84,11 +84,19 @@ def test_a_shorter_file_of_unknown_size_is_refused(scene: Scene) -> None:
 
 
 def test_a_download_that_keeps_failing_stops_at_the_retry_limit(scene: Scene) -> None:
-    found = refusal(scene, *[fake.answer(503)] * 9)
-    assert len(scene.site.asked) == 3
-    assert scene.slept == [0.1, 0.2]
+    found = refusal(scene, *[fake.answer(503, Retry_After="40")] * 9)
+    assert scene.slept == [40.0] * 3
     assert (found.exit_code, found.reason) == (5, "KB_DOWNLOAD")
     assert "returned 503 Service Unavailable" in found.message
+
+
+def test_only_the_last_server_is_waited_for_during_a_long_outage(scene: Scene) -> None:
+    mirror = fake.Site()
+    mirror.put(PATH, DATA, *[fake.answer(503)] * 99)
+    with fake.serving(mirror) as url:
+        path = scene.fetch(*[fake.answer(503)] * 25, urls=(url + PATH, scene.url + PATH))
+    assert path.read_bytes() == DATA
+    assert len(mirror.asked) < 25
 
 
 def test_a_download_completes_over_a_connection_that_breaks_often(scene: Scene) -> None:

@@ -44,9 +44,9 @@ def test_a_very_slow_server_is_abandoned_for_the_next_mirror(
     scene: Scene, authority: str, slow: fake.Fault
 ) -> None:
     scene.web = HttpClient(authority, Timeouts(connect=30, read=0.3, slow=0.3), environ={})
-    scene.site.put("/slow/kubelet", DATA, *[slow] * 9)
+    scene.site.put("/slow/kubelet", DATA, *[slow] * 99)
     assert scene.fetch(urls=(f"{scene.url}/slow/kubelet", scene.url + PATH)).read_bytes() == DATA
-    assert len(scene.site.of("/slow/kubelet")) == 3
+    assert len(scene.site.of("/slow/kubelet")) > 1 and sum(scene.slept) < 20
     scene.web.close()
 
 
@@ -66,7 +66,7 @@ def test_bytes_that_were_already_received_are_not_requested_again(scene: Scene) 
 
 
 def test_an_aborted_download_is_resumed_by_the_next_run(scene: Scene) -> None:
-    refusal(scene, fake.cut(100_000), *[fake.hang_up] * 3)
+    refusal(scene, fake.cut(100_000), fake.answer(404))
     assert scene.left() == [f"{SUM}.from", f"{SUM}.part"]
     scene.site.asked.clear()
     assert scene.fetch().read_bytes() == DATA
@@ -76,7 +76,7 @@ def test_an_aborted_download_is_resumed_by_the_next_run(scene: Scene) -> None:
 
 
 def test_a_file_that_changed_on_the_server_is_downloaded_in_full(scene: Scene) -> None:
-    refusal(scene, fake.cut(100_000), *[fake.hang_up] * 3)
+    refusal(scene, fake.cut(100_000), fake.answer(404))
     scene.site.etag = '"v2"'
     scene.site.asked.clear()
     assert scene.fetch().read_bytes() == DATA

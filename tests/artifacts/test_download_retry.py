@@ -1,4 +1,4 @@
-"""The retry policy for downloads, and the messages about progress and delays."""
+"""Which statuses are retried, and the messages about progress and delays."""
 
 from __future__ import annotations
 
@@ -8,8 +8,6 @@ import re
 import pytest
 
 from kubeboot.artifacts import download, http
-from kubeboot.artifacts.download import RetryPolicy
-from kubeboot.artifacts.http import DownloadError
 
 
 def test_progress_is_reported_periodically_for_all_downloads_together() -> None:
@@ -33,35 +31,6 @@ def test_progress_is_reported_periodically_for_all_downloads_together() -> None:
     assert said[-1] == "found"
 
 
-def test_a_retryable_error_is_retried_up_to_the_limit() -> None:
-    slept: list[float] = []
-    asked: list[int] = []
-
-    def ask() -> str:
-        asked.append(1)
-        if len(asked) < 3:
-            raise DownloadError("no", retryable=True, retry_after=9.0 if len(asked) == 2 else None)
-        return "yes"
-
-    assert RetryPolicy(tries=3, pauses=(1.0, 2.0), sleep=slept.append)(ask) == "yes"
-    assert slept == [1.0, 9.0]
-    asked.clear()
-    with pytest.raises(DownloadError):
-        RetryPolicy(tries=2, pauses=(1.0,), sleep=slept.append)(ask)
-
-
-def test_a_permanent_error_is_not_retried() -> None:
-    asked: list[int] = []
-
-    def ask() -> None:
-        asked.append(1)
-        raise DownloadError("never")
-
-    with pytest.raises(DownloadError):
-        RetryPolicy(sleep=lambda seconds: None)(ask)
-    assert len(asked) == 1
-
-
 @pytest.mark.parametrize(
     ("status", "said", "again", "after"),
     [
@@ -79,8 +48,8 @@ def test_the_status_and_retry_after_header_decide_whether_and_when_to_retry(
     reply = http.Response(status, {"retry-after": said}, "https://h/", iter(()))
     failure = http.status_failure(reply)
     assert failure is not None
-    assert (failure.retryable, failure.retry_after) == (again, after)
-    assert str(status) in failure.why
+    assert (failure.is_temporary, failure.retry_after) == (again, after or 0.0)
+    assert str(status) in failure.message
 
 
 @pytest.mark.parametrize(
@@ -94,17 +63,13 @@ def test_a_retry_after_of_hours_is_not_retried_and_its_end_time_is_reported() ->
     now = datetime.datetime.now(datetime.UTC)
     failure = http.status_failure(http.Response(429, {"retry-after": "21600"}, "https://h/", iter(())))
     assert (
-        failure is not None and not failure.retryable and "log in for a higher limit" in (failure.hint or "")
+        failure is not None
+        and not failure.is_temporary
+        and "log in for a higher limit" in (failure.hint or "")
     )
-    found = re.search(r"returned 429 Too Many Requests, and accepts no request before (.*) UTC", failure.why)
+    found = re.search(
+        r"returned 429 Too Many Requests, and accepts no request before (.*) UTC", failure.message
+    )
     assert found is not None
     until = datetime.datetime.strptime(found[1], "%Y-%m-%d %H:%M").replace(tzinfo=datetime.UTC)
     assert abs(until - now - datetime.timedelta(hours=6)) < datetime.timedelta(minutes=2)
-
-
-def test_a_long_retry_delay_is_reported() -> None:
-    said: list[str] = []
-    patience = RetryPolicy(sleep=lambda seconds: None, on_message=said.append)
-    patience.wait(DownloadError("returned 503", retry_after=90.0), 0)
-    patience.wait(DownloadError("hung up"), 0)
-    assert said == ["waiting 90 s for a server that returned 503"]

@@ -76,7 +76,7 @@ def test_an_unreachable_server_is_not_retried_for_every_file(scene: Scene) -> No
         with pytest.raises(errors.Unreachable) as caught:
             scene.downloader().fetch(DownloadRequest("kubelet", f"{n}" * 64, ("https://127.0.0.1:1/b",)))
     assert "was unreachable on earlier attempts" in caught.value.message
-    assert len(scene.slept) == 3
+    assert sum(scene.slept) <= 15
 
 
 def test_a_certificate_from_an_unknown_ca_is_refused(scene: Scene) -> None:

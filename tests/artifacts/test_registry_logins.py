@@ -176,7 +176,7 @@ def test_a_login_that_fails_is_explained(url: str, login: Login | None, why: str
     servers = Servers(lambda asked: (401, {"www-authenticate": challenge}, b"", ""))
     with pytest.raises(DownloadError, match=why) as caught:
         get(access(servers, **({"a": login} if login else {})), url)
-    assert caught.value.hint and not caught.value.retryable
+    assert caught.value.hint and not caught.value.is_temporary
     if url == HTTP:
         assert {each.authorization for each in servers.asked} == {""}
 

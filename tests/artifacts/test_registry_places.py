@@ -54,6 +54,12 @@ def test_a_redirect_url_obtained_with_credentials_is_not_shared(wants: str) -> N
     assert place(wants, {HOST: "user:hunter2"}) is None
 
 
+def test_a_temporary_error_is_retried() -> None:
+    replies = [contextlib.nullcontext(Response(status, {}, SIGNED, iter(()))) for status in (503, 429, 200)]
+    web = mock.Mock(open=mock.Mock(side_effect=replies))
+    assert Registries(web, Mirrors(), Credentials()).public_url(BLOB) == SIGNED
+
+
 def test_the_login_of_a_registry_behind_a_redirect_is_not_used_for_a_shared_url() -> None:
     def open_url(url: str, headers: Mapping[str, str], *_: object) -> Any:
         return Leads('Basic realm="x"').open(BLOB, headers)

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors
+from kubeboot import errors, retries
 from kubeboot.artifacts.cache import Cache
-from kubeboot.artifacts.download import Downloader, DownloadRequest, ProgressCallbacks, RetryPolicy
+from kubeboot.artifacts.download import Downloader, DownloadRequest, ProgressCallbacks
 from kubeboot.artifacts.http import HttpClient, Timeouts
 from tests.fakes import downloads as fake
 
@@ -30,14 +30,20 @@ class Scene:
     slept: list[float]
     moved: list[tuple[int, int]]
 
+    def __post_init__(self) -> None:
+        """Record the pauses on the test's own clock, which skips them."""
+        pause = retries.CLOCK.pause
+        vars(retries.CLOCK)["pause"] = lambda seconds, stop: (
+            self.slept.append(seconds) or pause(seconds, stop)
+        )
+
     def fetch(self, *faults: fake.Fault, size: int = len(DATA), urls: tuple[str, ...] = ()) -> Path:
         self.site.put(PATH, DATA, *faults)
         return self.downloader().fetch(DownloadRequest("kubelet", SUM, urls or (self.url + PATH,), size))
 
     def downloader(self) -> Downloader:
-        patience = RetryPolicy(tries=3, pauses=(0.1, 0.2), sleep=self.slept.append)
         watch = ProgressCallbacks(on_progress=lambda name, done, total: self.moved.append((done, total)))
-        return Downloader(self.cache, lambda url, headers: self.web.open(url, headers), watch, patience)
+        return Downloader(self.cache, lambda url, headers: self.web.open(url, headers), watch)
 
     def ranges(self) -> list[str | None]:
         return [each.headers.get("range") for each in self.site.of(PATH)]

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from kubeboot.artifacts import releases
 from kubeboot.artifacts.cache import Cache
-from kubeboot.artifacts.download import ProgressCallbacks, RetryPolicy
+from kubeboot.artifacts.download import ProgressCallbacks
 from kubeboot.artifacts.http import HttpClient, Timeouts
 from kubeboot.artifacts.lock import LockData, UserLock
 from kubeboot.artifacts.mirrors import Mirrors, Reference
@@ -110,7 +110,6 @@ class User:
     authority: str
     credentials: Credentials = dataclasses.field(default_factory=Credentials)
     said: list[str] = dataclasses.field(default_factory=list)
-    slept: list[float] = dataclasses.field(default_factory=list)
     web: HttpClient = dataclasses.field(init=False)
 
     def __post_init__(self) -> None:
@@ -133,7 +132,6 @@ class User:
             mirrors=mirrors or self.internet.mirrors(),
             credentials=self.credentials,
             progress=ProgressCallbacks(on_message=self.said.append),
-            retries=RetryPolicy(tries=2, pauses=(0.1,), sleep=self.slept.append),
         )
 
     def stock(

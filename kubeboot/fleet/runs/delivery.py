@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
 
-from kubeboot import errors
+from kubeboot import errors, unknown
 from kubeboot.actions.machine import artifact_source
 from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Binary, Catalog, Image, Source
@@ -228,10 +228,10 @@ class ArtifactSources:
         machine = self._control_plane
         if machine is None or not isinstance(machine.host, SshHost):
             return {}
-        try:
-            return self._downloads_of(machine).inspect(name, places, machine.host.download)
-        except errors.Unreachable:  # the machine's own task reconnects, or reports it
-            return {}
+        inspect = functools.partial(self._downloads_of(machine).inspect, name, places, machine.host.download)
+        found = unknown.attempt(inspect, errors.Unreachable)
+        # The workstation then reads the archive, and the machine's own task reconnects or reports the error.
+        return {} if isinstance(found, unknown.Unknown) else found
 
     def _find_source(self, arch: str) -> Source:
         catalog = self._stored_catalogs.get(arch)
@@ -248,18 +248,21 @@ class ArtifactSources:
         missing = sources.missing_images(self._spec, known.stored)
         if not missing:
             return known
-        try:
+
+        def extend() -> Source:
             more = artifact_source.open_source(self._spec, arch, self._emit, dry=self._dry_run)
             if isinstance(more, ReleaseSource):
                 more = more.only(missing)
             images = tuple(image for image in more.catalog().images if image.component in missing)
             if not (self._dry_run or self._machines_download):
                 more.verify()
-        except errors.KubebootError as error:
-            names = ", ".join(sorted(missing))
-            self._emit(Notice("warning", f"{names} is not installed: {error.message}"))
+            return Extended(known, images, more)
+
+        extended = unknown.attempt(extend)
+        if isinstance(extended, unknown.Unknown):
+            self._emit(Notice("warning", f"{', '.join(sorted(missing))} is not installed: {extended.why}"))
             return known
-        return Extended(known, images, more)
+        return extended
 
     def _is_complete(self, catalog: Catalog) -> bool:
         """Return whether a stored catalog has this version and the images of all enabled addons."""

@@ -9,7 +9,7 @@ import threading
 from collections import Counter
 from collections.abc import Callable
 
-from kubeboot import errors, timeouts
+from kubeboot import errors, retries, timeouts
 from kubeboot.artifacts import http
 from kubeboot.artifacts.lock import Entry
 from kubeboot.artifacts.source import Places, RemoteFile
@@ -56,7 +56,10 @@ class MachineDownloads:
             return ()
         places = locate()
         if not all(file.urls for file in places.files):
-            self._explain(f"the registry gave no URL for {name} that works without a login or token")
+            problem = next((file.problem for file in places.files if file.problem), "")
+            self._explain(
+                problem or f"the registry gave no URL for {name} that works without a login or token"
+            )
             return ()
         identity = " ".join((*(places.members or (name,)), *(file.sha256 for file in places.files)))
         folder = hashlib.sha256(identity.encode()).hexdigest()[:16]
@@ -88,6 +91,24 @@ class MachineDownloads:
         return {member: Entry(*found[member]) for member in places.members if member in found}
 
     def _download(self, name: str, folder: str, places: Places, download: Download) -> Failure | Members:
+        """Download the files. If the workstation cannot step in, a temporary failure is repeated."""
+        if self._falls_back:
+            return self._try_urls(name, folder, places, download)
+        key = (self._transfers.host, name)
+        retries.record_response(key)  # A stalled download lasts longer than the period for an unknown server.
+
+        def attempt() -> Members:
+            result = self._try_urls(name, folder, places, download)
+            if isinstance(result, Failure):
+                hint = "set artifacts.delivery to `auto`, so that the workstation sends such files"
+                error = CommandFailed(_problem(name, result), hint=hint, host=self._transfers.host)
+                error.is_temporary = result.is_temporary
+                raise error
+            return result
+
+        return retries.call(attempt, key, is_optional=True)
+
+    def _try_urls(self, name: str, folder: str, places: Places, download: Download) -> Failure | Members:
         """Try the URLs of each file in order. Return the last failure of a file that has none left."""
         failed: dict[str, Failure] = {}
         while True:
@@ -100,7 +121,8 @@ class MachineDownloads:
             try:
                 with self._transfers.track(name, "site") as on_progress:
                     result = download(request, on_progress)
-            except errors.TimedOut:
+            except errors.TimedOut as error:
+                _log.debug("%s: %s", self._transfers.host, error.message)
                 result = Failure("silent", "the download took too long", files[0].url)
             except CommandFailed as error:  # an inspection precedes the preflight checks for tools
                 if not self._falls_back:
@@ -126,15 +148,10 @@ class MachineDownloads:
                 self._abandoned_sites[site] = failure
 
     def _fall_back(self, name: str, failure: Failure) -> None:
-        site = f" from {http.origin(failure.url)}" if failure.url else ""
-        problem = f"cannot download {name}{site}: {failure.why}"
-        if not self._falls_back:
-            hint = "set artifacts.delivery to `auto`, so that the workstation sends such files"
-            raise CommandFailed(problem, hint=hint, host=self._transfers.host)
         with self._lock:
             is_cut_off = failure.cause == "silent" and len(self._silent_sites) >= _MAX_SILENT_SITES
             self._has_stopped |= failure.cause == "no-client" or is_cut_off
-        self._explain(f"it {problem}", is_suspicious=failure.cause == "content")
+        self._explain(f"it {_problem(name, failure)}", is_suspicious=failure.cause == "content")
 
     def _explain(self, why: str, *, is_suspicious: bool = False) -> None:
         """Print the first reason, and only log the others."""
@@ -145,3 +162,8 @@ class MachineDownloads:
             self._transfers.emit(Notice("warning" if is_suspicious else "info", message, host))
         else:
             _log.debug("%s: %s", host, message)
+
+
+def _problem(name: str, failure: Failure) -> str:
+    site = f" from {http.origin(failure.url)}" if failure.url else ""
+    return f"cannot download {name}{site}: {failure.why}"

@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+from kubeboot.artifacts.http import Response
 from kubeboot.artifacts.mirrors import Mirrors
 from kubeboot.artifacts.source import ReleaseSource
 from kubeboot.artifacts.upstream import Upstream
@@ -44,9 +45,10 @@ class Sites(internet.Internet):
 
     trouble: tls.Reply | None = None
     refused = 0
+    most_refusals = 999
 
     def answer(self, request: tls.Request) -> tls.Reply:
-        if self.trouble and "kubeboot" not in request.headers.values():
+        if self.trouble and self.refused < self.most_refusals and "kubeboot" not in request.headers.values():
             self.refused += 1
             return self.trouble
         return super().answer(request)
@@ -225,6 +227,37 @@ def test_fetch_fails_on_a_wrong_checksum_and_leaves_no_files(scene: Scene) -> No
     with pytest.raises(CommandFailed, match="the checksum is wrong"):
         scene.install(scene.source("fetch"), "kubelet")
     assert not [*scene.folder.glob("*kubelet*"), *(scene.folder / "fetched").iterdir()]
+
+
+def test_fetch_repeats_a_temporary_failure_but_not_a_refusal(scene: Scene, client: None) -> None:
+    scene.sites.trouble = tls.Reply(404, b"")
+    with pytest.raises(CommandFailed, match="404"):
+        scene.install(scene.source("fetch"), "runc")
+    assert scene.sites.refused == 1
+    scene.sites.trouble, scene.sites.most_refusals = tls.Reply(503, b""), 3
+    scene.install(scene.source("fetch"), "runc")
+    assert scene.sites.refused == 3
+
+
+def test_an_outage_of_a_registry_is_named_and_not_cached(
+    scene: Scene, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    source = scene.source()
+    image, failures = source.catalog().image("etcd"), [503] * 999
+    monkeypatch.setattr(
+        scene.user.web,
+        "open",
+        lambda url, headers=None, *more, real=scene.user.web.open: (
+            contextlib.nullcontext(Response(failures.pop(), {}, url, iter(())))
+            if failures and "Range" in (headers or {})
+            else real(url, headers, *more)
+        ),
+    )
+    scene.install_image(source)
+    (line,) = scene.lines()
+    assert "returned 503 Service Unavailable (tried for" in line and "login" not in line
+    failures.clear()
+    assert all(file.urls for file in source.source.places(image).files)
 
 
 def test_an_image_that_requires_a_token_is_sent(scene: Scene) -> None:
