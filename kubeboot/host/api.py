@@ -2,7 +2,8 @@
 
 Reads are typed, and no method takes a command line: whoever holds a HostView cannot change anything, and mypy
 checks it. What does not exist is None or empty, never an error. A command that fails for another reason
-raises CommandFailed; a machine that does not answer raises errors.Unreachable.
+raises CommandFailed. A read that stays too slow raises errors.TimedOut, and a machine that does not answer
+raises errors.Unreachable, both only after the read was repeated (host.repeats).
 """
 
 from __future__ import annotations
@@ -185,7 +186,7 @@ class HostView(Protocol):
         ...
 
     def dial(self, address: str, port: int, timeout: float = 5.0) -> socket.socket:
-        """A TCP connection made from the machine; OSError as from socket.create_connection."""
+        """A TCP connection made from the machine. OSError is about the address, not about the machine."""
         ...
 
 

@@ -18,12 +18,13 @@ from kubeboot.host import (
     os_updates,
     packages,
     pod_probe,
+    repeats,
     routing,
     scripts,
     selinux,
     sshd,
 )
-from kubeboot.host.command import Command, Query, Result, Runner
+from kubeboot.host.command import Command, Query, Result, Runner, require_answer
 from kubeboot.host.cri import commands as cri_commands
 from kubeboot.host.cri import logs
 from kubeboot.host.cri.client import Client
@@ -79,7 +80,13 @@ class CommandView(abc.ABC):
         return query.parse_result(self._run_query(query), self._name)
 
     def _run_query(self, query: Query[T]) -> Result:
-        return self._runner(query.argv, (query.stdin,), query.deadline)
+        def run() -> Result:
+            result = self._runner(query.argv, (query.stdin,), query.deadline)
+            return require_answer(query.argv, result, self._name)
+
+        if query.is_change:
+            return repeats.write(self._identity, run, is_repeatable=False)
+        return repeats.read(self._identity, run)
 
     def unit(self, name: str) -> Unit:
         """Return a systemd unit, and the environment of its main process.

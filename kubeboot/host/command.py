@@ -44,6 +44,8 @@ class Query(Generic[T]):
     """Messages on stderr that mean "does not exist"."""
     stdin: bytes = b""
     deadline: float = 30.0
+    is_change: bool = False
+    """Whether it has an effect besides its output, so that it must not be repeated like a read."""
 
     def parse_result(self, result: Result, host: str) -> T:
         """Return the parsed output. Raises CommandFailed if the command failed for another reason."""
@@ -72,7 +74,7 @@ class Command:
     """Exit statuses of a command that had nothing to do."""
     deadline: float = 120.0
     repeatable: bool = True
-    """Whether it may run again after a lost connection, when it is not known whether it ran."""
+    """Whether a second run changes nothing more, so that it may follow a lost connection without a check."""
 
     def verify(self, result: Result, host: str) -> None:
         """Raise CommandFailed unless it succeeded, or had nothing to do."""
@@ -93,6 +95,8 @@ class Runner(Protocol):
 
 
 DISK_FULL = "free up space on that file system (see `df -h`), then run the same command again"
+_CHECK_LOAD = "check the machine's load and its disk"
+_SYSTEMD_TIMEOUT = re.compile(r"Failed to (get properties|list units|connect to .*bus).*timed out")
 _NO_SPACE = re.compile(r"^(?!.*watch).*no space left on device", re.IGNORECASE)
 """inotify reports its limit on watches with the same error number."""
 NFT_CRASH_FIX = (
@@ -121,7 +125,15 @@ def command_error(argv: tuple[str, ...], result: Result, host: str) -> CommandFa
 def timeout_error(argv: tuple[str, ...], deadline: float, host: str) -> errors.TimedOut:
     """Return the error for a command that did not finish in time."""
     message = f"`{describe(argv)}` did not finish within {deadline:g} s"
-    return errors.TimedOut(message, host=host, hint="check the machine's load and its disk")
+    return errors.TimedOut(message, host=host, hint=_CHECK_LOAD)
+
+
+def require_answer(argv: tuple[str, ...], result: Result, host: str) -> Result:
+    """Return the result, or raise TimedOut if it only says that systemd has not answered in time."""
+    if result.status and (line := _SYSTEMD_TIMEOUT.search(result.err.decode(errors="replace"))):
+        message = f"`{describe(argv)}` got no answer from systemd: {line[0]}"
+        raise errors.TimedOut(message, host=host, hint=_CHECK_LOAD)
+    return result
 
 
 def describe(argv: tuple[str, ...]) -> str:

@@ -105,11 +105,14 @@ def _systemctl(verb: str, done_messages: tuple[bytes, ...], name: str) -> Comman
 
 
 start = functools.partial(_systemctl, "start", ())
-restart = functools.partial(_systemctl, "restart", ())
 reload_or_restart = functools.partial(_systemctl, "reload-or-restart", ())
 stop = functools.partial(_systemctl, "stop", _WITHOUT_UNIT)
 disable = functools.partial(_systemctl, "disable", _WITHOUT_UNIT)
 reset_failed = functools.partial(_systemctl, "reset-failed", _WITHOUT_UNIT)
+
+
+def restart(name: str) -> Command:
+    return Command(("systemctl", "restart", "--", name), repeatable=False)
 
 
 def enable(*names: str, reload: bool = True) -> Command:
@@ -223,7 +226,13 @@ def is_low_on_inodes(space: FileSystemSpace) -> bool:
 def active_units() -> Query[frozenset[str]]:
     """Query the names of the active systemd units."""
     argv = ("systemctl", "list-units", "--state=active,activating", "--no-legend", "--plain", "--no-pager")
-    return Query(argv, _first_words, if_absent=(frozenset(),), absent_statuses=(1, NOT_FOUND_STATUS))
+    return Query(
+        argv,
+        _first_words,
+        if_absent=(frozenset(),),
+        absent_statuses=(NOT_FOUND_STATUS,),
+        absent_messages=(b"not been booted with systemd", b"Failed to connect to"),
+    )
 
 
 def _first_words(out: bytes) -> frozenset[str]:

@@ -6,11 +6,10 @@ import contextlib
 import fcntl
 import os
 import threading
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from kubeboot import errors
+from kubeboot import errors, waiting
 from kubeboot.host import files
 
 HOLDER_TIMEOUT = 2.0
@@ -85,7 +84,11 @@ def _write_line(fd: int, text: str) -> None:
 
 def _read_holder(fd: int) -> bytes:
     """Return the holder's description, which follows a moment after the lock is taken."""
-    end = time.monotonic() + HOLDER_TIMEOUT
-    while not (holder := os.pread(fd, 4096, 0).strip()) and time.monotonic() < end:
-        time.sleep(0.005)
-    return holder
+    holder = waiting.poll(
+        lambda: os.pread(fd, 4096, 0).strip() or waiting.NotYet("the file is empty"),
+        "the lock's holder",
+        HOLDER_TIMEOUT,
+        interval=0.005,
+        stop=threading.Event(),  # The caller must close the file, even after Ctrl-C.
+    )
+    return b"" if isinstance(holder, waiting.Expired) else holder

@@ -190,7 +190,7 @@ def copy_file(path: str, to: str, checksum: str, mode: int) -> Command:
 
 def copy_tree(path: str, to: str) -> Command:
     """Copy a directory with modes, owners and links, and sync it."""
-    return Command(sh("copy", write.COPY_TREE, path, to), deadline=1800.0)
+    return Command(sh("copy", write.COPY_TREE, path, to), deadline=1800.0, repeatable=False)
 
 
 def remove_cgroup(path: str) -> Command:

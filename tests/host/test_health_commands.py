@@ -20,7 +20,7 @@ def answer(ask: Query, out: bytes, status: int = 0) -> object:  # type: ignore[t
 def test_unit_names_are_read_from_the_first_column() -> None:
     out = b"ssh.service loaded active running Secure Shell\ndev-vda2.swap loaded active active /dev/vda2\n\n"
     assert answer(commands.active_units(), out) == {"ssh.service", "dev-vda2.swap"}
-    assert answer(commands.active_units(), b"", 1) == frozenset(), "a machine without systemd has none"
+    assert answer(commands.active_units(), b"", 127) == frozenset(), "a machine without systemd has none"
 
 
 def test_space_counts_bytes_and_inodes() -> None:

@@ -6,9 +6,9 @@ import contextlib
 import dataclasses
 import posixpath
 import re
-import time
 from collections.abc import Callable, Iterable, Iterator
 
+from kubeboot import errors, waiting
 from kubeboot.config import cri
 from kubeboot.host.command import Query
 from kubeboot.host.cri import grpc
@@ -21,7 +21,7 @@ _SANDBOX_IMAGE = re.compile(r'"sandboxImage":\s*"([^"]+)"')
 _CONTAINER_CGROUP = re.compile(r"(?<!conmon)[-/:]([0-9a-f]{64})\b")
 """CRI-O has a second cgroup for each container, which holds its monitor conmon."""
 _PULL_SECONDS = 3600
-_POLL_SECONDS = 0.2
+_RUN_SECONDS = 1800.0
 
 
 def full_image_name(reference: str) -> str:
@@ -61,6 +61,8 @@ class Client:
             verbose = self._call("Status", {1: True})
         except grpc.CallFailed as error:
             return RuntimeStatus(problem=error.description, lacks_v1=error.code == grpc.UNIMPLEMENTED)
+        except errors.TimedOut as error:
+            return RuntimeStatus(problem=error.message)
         unmet = {
             condition.text(1): condition.text(4) or "it is not ready"
             for condition in verbose.message(1).messages(1)
@@ -159,13 +161,19 @@ class Client:
                 1
             )
             self._call("StartContainer", {1: id})
-            while (status := self._call("ContainerStatus", {1: id}).message(1)).integer(
-                3
-            ) == _CONTAINER_RUNNING:
-                time.sleep(_POLL_SECONDS)
-            yield status.integer(7)
+            yield waiting.until(
+                lambda: self._exit_code(id),
+                f"the container {container.id} to end",
+                _RUN_SECONDS,
+                hint="check the machine's load and its disk, then run the same command again",
+            )
         finally:
             self.remove(sandbox)
+
+    def _exit_code(self, id: str) -> int | waiting.NotYet:
+        status = self._call("ContainerStatus", {1: id}).message(1)
+        is_running = status.integer(3) == _CONTAINER_RUNNING
+        return waiting.NotYet("it is still running") if is_running else status.integer(7)
 
 
 def _sandbox_config(container: StandaloneContainer) -> Fields:

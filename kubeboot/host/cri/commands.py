@@ -29,7 +29,7 @@ etcd_tool() { # DATABASE PROGRAM ARGUMENT...
 def run_etcd_tool(database: str, argv: tuple[str, ...]) -> Query[str]:
     """Query the output of etcdctl or etcdutl, also if it fails."""
     script = sh("etcd tool", f'{ETCD_TOOL}etcd_tool "$@" 2>&1 || :\n', database, *argv)
-    return Query(script, lambda out: out.decode(errors="replace"), deadline=3600.0)
+    return Query(script, lambda out: out.decode(errors="replace"), deadline=3600.0, is_change=True)
 
 
 def load_into_docker() -> Command:

@@ -6,9 +6,11 @@ there before kubeboot has installed anything and after it has removed everything
 
 from __future__ import annotations
 
+import math
 import re
 import urllib.parse
 
+from kubeboot import timeouts
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.command import NOT_FOUND_STATUS, Query
 from kubeboot.host.commands import sh
@@ -17,6 +19,7 @@ from kubeboot.host.cri.protobuf import Fields, Message, encode
 UNKNOWN, UNIMPLEMENTED, UNAVAILABLE = 2, 12, 14
 """Status codes of gRPC."""
 _CURL_CANNOT_CONNECT = 7
+_READS = re.compile(r"List|Version|RuntimeConfig|\w*Status")
 _PREFIX_SIZE = 5
 """Each message follows a byte that says whether it is compressed, and four with its length."""
 _CALL = """\
@@ -39,13 +42,18 @@ class CallFailed(CommandFailed):
 
 
 def call(socket: str, method: str, request: Fields, seconds: int) -> Query[Message]:
-    """One call. The request may contain a password, so it is passed on stdin."""
-    body = encode(request)
+    """One call. The request may contain a password, so it is passed on stdin.
+
+    A slow read reaches the query's deadline before curl's, so it is repeated like any other read.
+    """
+    body, is_change = encode(request), not _READS.match(method.rpartition("/")[2])
+    curl_seconds = seconds if is_change else math.ceil(timeouts.extended(seconds)) + 30
     return Query(
-        sh("grpc", _CALL, socket, method, str(seconds)),
+        sh("grpc", _CALL, socket, method, str(curl_seconds)),
         lambda out: _parse_response(out, socket, method),
         stdin=len(body).to_bytes(_PREFIX_SIZE, "big") + body,
-        deadline=seconds + 30.0,
+        deadline=seconds + 30.0 if is_change else seconds,
+        is_change=is_change,
     )
 
 

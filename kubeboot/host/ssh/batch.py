@@ -8,10 +8,11 @@ of it, and so on until nothing is unknown: a plan of a hundred steps takes five 
 from __future__ import annotations
 
 import contextlib
+import functools
 from typing import Any, TypeVar
 
 from kubeboot import read_only
-from kubeboot.host import batch_reads
+from kubeboot.host import batch_reads, repeats
 from kubeboot.host.api import NotFetchedYet
 from kubeboot.host.command import Query, Result
 from kubeboot.host.model import Process
@@ -76,7 +77,8 @@ class BatchView(SshView):
         with contextlib.ExitStack() as stack:
             claims = {argv: stack.enter_context(scope.claim((self.connection, argv))) for argv in batch}
             own = [argv for argv, (_, is_own) in claims.items() if is_own]
-            for argv, result in (many.run_merged(self.connection, own) if own else {}).items():
+            fetch = functools.partial(many.run_merged, self.connection, own)
+            for argv, result in (repeats.read(self.connection, fetch) if own else {}).items():
                 claims[argv][0].set_result(self._with_messages(self.pending[argv], result))
         for argv, (future, _) in claims.items():
             del self.pending[argv]

@@ -11,7 +11,8 @@ from typing import BinaryIO
 
 import paramiko
 
-from kubeboot import timeouts
+from kubeboot import timeouts, waiting
+from kubeboot.host import repeats
 from kubeboot.host.api import ConnectionLost
 from kubeboot.host.command import Result
 from kubeboot.host.ssh import exec
@@ -220,9 +221,16 @@ class Connection:
         return output
 
     def dial(self, address: str, port: int, timeout: float) -> socket.socket:
-        """A TCP connection made from the machine; OSError if that fails."""
+        """A TCP connection made from the machine; OSError if that fails.
+
+        A probe or a request is repeated by its caller. For others, the failure may be a finding, so it must
+        not come from the SSH connection.
+        """
         self._channels.keep_open()
-        return self._forwarder.dial(address, port, timeouts.scaled(timeout))
+        timeout = timeouts.scaled(timeout)
+        if waiting.is_probing():
+            return self._forwarder.dial(address, port, timeout)
+        return repeats.read(self, lambda: self._forwarder.dial_and_confirm(address, port, timeout))
 
 
 def _writer(file: BinaryIO) -> Callable[[bytes], None]:

@@ -31,7 +31,7 @@ def explain(err: BaseException, name: str, connection: Hop) -> errors.Unreachabl
         return _proxy_error(complaint, name, address)
     for failure_type, (reason, message, hint) in _FAILURES.items():
         if issubclass(error_type, failure_type):
-            text = message.format(at=address, err=_describe(err))
+            text = message.format(at=address, err=describe(err))
             return errors.Unreachable(f"{name}: {text}", hint=hint, reason=reason, host=name)
     raise err
 
@@ -42,10 +42,10 @@ def address_of(connection: Hop) -> str:
     return f"{connection.user}@{host}:{connection.port}"
 
 
-def _describe(err: BaseException) -> str:
+def describe(err: BaseException) -> str:
     """Return an error's message, or one message per address if several addresses were tried."""
     if isinstance(err, paramiko.ssh_exception.NoValidConnectionsError):
-        return ", ".join(dict.fromkeys(_describe(error) for error in err.errors.values()))
+        return ", ".join(dict.fromkeys(describe(error) for error in err.errors.values()))
     if isinstance(err, OSError) and err.strerror:
         return err.strerror.lower()
     return str(err) or type(err).__name__
@@ -65,6 +65,11 @@ def is_temporary(err: BaseException, *, was_reached: bool) -> bool:
     if was_reached:
         return True
     return not issubclass(_actual_type(err), _PERMANENT) and issubclass(_actual_type(err), _TEMPORARY)
+
+
+def is_silence(err: BaseException) -> bool:
+    """Return whether nothing has answered, as happens with a machine that is switched off."""
+    return issubclass(_actual_type(err), TimeoutError)
 
 
 def _revoked_key_error(err: host_keys.RevokedKey, name: str, connection: Hop) -> errors.Unreachable:
@@ -123,7 +128,7 @@ _MISCLASSIFIED: dict[str, type[BaseException]] = {
 """Messages of paramiko for another type of failure than their class."""
 
 _KEYS = (host_keys.UnknownKey, host_keys.RevokedKey, host_keys.ChangedKey, paramiko.BadHostKeyException)
-_TEMPORARY = (paramiko.SSHException, EOFError, ConnectionResetError, BrokenPipeError)
+_TEMPORARY = (paramiko.SSHException, EOFError, ConnectionResetError, BrokenPipeError, TimeoutError)
 _PERMANENT = (paramiko.AuthenticationException, paramiko.ChannelException)
 
 _NETWORK_HINT = "check the address, the port and the firewalls, and that sshd is running on the machine"

@@ -9,6 +9,7 @@ import re
 import secrets
 import select
 import shlex
+import signal
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
@@ -387,8 +388,8 @@ def _mention(lines: list[str], patterns: tuple[str, ...]) -> bool:
 ROOT_SHELL = sh("standing", run.ROOT_SHELL)
 _MAX_LINE = 60_000
 """The longest command with its input, in bytes; with what surrounds it, it is still sent without a thread."""
-_SIGNALLED = 128
-"""The exit status of a command that was killed by a signal is higher."""
+_KILLED = tuple(128 + each for each in (signal.SIGHUP, signal.SIGKILL, signal.SIGPIPE, signal.SIGTERM))
+"""The exit statuses that the end of a session can cause. A crash has another signal."""
 
 
 def shell_line(argv: tuple[str, ...], stdin: tuple[bytes, ...]) -> bytes | None:
@@ -414,7 +415,7 @@ class Reply:
 
     def result(self, status: int) -> Result:
         """Return the command's result. EOFError if it was killed, which a lost connection may cause."""
-        if status > _SIGNALLED:
+        if status in _KILLED:
             raise EOFError("it was closed while a command was running")
         return Result(status, *(bytes(stream.partition(self.mark)[0]) for stream in (self.out, self.err)))
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 
 import paramiko
 
-from kubeboot import errors
+from kubeboot import errors, waiting
 from kubeboot.host import scripts
 from kubeboot.host.api import ConnectionLost
 from kubeboot.host.commands import ABSENT_STATUS
@@ -18,6 +18,7 @@ from kubeboot.host.ssh.login import Login
 from kubeboot.host.ssh.transport import CONNECTION_ERRORS, ReconnectingTransport
 
 _CONNECTED = b"open\n"
+_PROMPT_SECONDS = 1.0
 _LOST_ERRORS = (*ssh_transport.CONNECTION_ERRORS, ConnectionLost)
 _FORWARDING_HINT = "set AllowTcpForwarding to local in the machine's sshd_config, or install bash"
 
@@ -51,6 +52,21 @@ class PortForwarder:
         except (EOFError, paramiko.SSHException) as err:
             raise self._timeout_error(address, port, err) from err
         return as_socket(ssh_transport.ordered(channel))
+
+    def dial_and_confirm(self, address: str, port: int, timeout: float) -> socket.socket:
+        """Like `dial`, but a timeout counts only if the machine itself answers promptly.
+
+        Raise ConnectionLost if it does not answer at all, and dial once more if it was slow.
+        """
+        transport = self._transport.open()
+        try:
+            return self.dial(address, port, timeout)
+        except TimeoutError:
+            prompt = waiting.Deadline(_PROMPT_SECONDS)
+            self._transport.require_answer(transport)
+            if prompt.remaining:
+                raise
+        return self.dial(address, port, timeout)
 
     def _relayed(self, address: str, port: int, timeout: float) -> socket.socket:
         try:

@@ -24,6 +24,7 @@ from kubeboot.host import (
     packages,
     parse,
     proc,
+    repeats,
     scripts,
     transfer,
 )
@@ -41,20 +42,17 @@ from kubeboot.host.ssh.transport import CONNECTION_ERRORS
 from kubeboot.host.transfer import AssembledOnMachine, DownloadedFile, partial_name
 
 T = TypeVar("T")
-ATTEMPTS = 5
-"""How often a command is run whose connection is lost, each time over a new one."""
 
 
 class SshView(CommandView):
-    """A remote machine, read-only. A read that lost its connection is repeated over a new one."""
+    """A remote machine, read-only."""
 
     def __init__(self, connection: Connection) -> None:
         super().__init__(connection.name, connection.run)
         self.connection = self._identity = connection
 
     def _run_query(self, query: Query[T]) -> Result:
-        run = super()._run_query
-        return self._copied(query.argv) or retry_lost(lambda: run(query), lambda lost: True)
+        return self._copied(query.argv) or super()._run_query(query)
 
     def _copied(self, argv: tuple[str, ...]) -> Result | None:
         scope = read_only.Scope.current
@@ -71,8 +69,8 @@ class SshView(CommandView):
             *directories.commands(paths, with_keys=scope.is_thorough),
             commands.sh("facts", probe.stdin.decode()),
         ]
-        listing, contents, facts = retry_lost(
-            lambda: many.run_each(self.connection, batch, probe.deadline), lambda lost: True
+        listing, contents, facts = repeats.read(
+            self.connection, lambda: many.run_each(self.connection, batch, probe.deadline)
         )
         read_only.once(key, lambda: directories.parse(paths, listing, contents))
         return super().facts() if facts.status else probe.parse_result(facts, self.name)
@@ -138,20 +136,6 @@ class SshView(CommandView):
         return self.connection.dial(address, port, timeout)
 
 
-def retry_lost(action: Callable[[], T], is_safe: Callable[[ConnectionLost], bool]) -> T:
-    """Run the action, and again after a lost connection, if that is safe.
-
-    The connection itself waits for a machine that reboots.
-    """
-    for _ in range(ATTEMPTS - 1):
-        try:
-            return action()
-        except ConnectionLost as lost:
-            if not is_safe(lost):
-                raise
-    return action()
-
-
 _ASSEMBLY_TIMEOUT = 3600.0
 """Seconds for a command whose input the machine assembles."""
 
@@ -203,7 +187,7 @@ class SshHost(SshView, CommandTarget):
             result = self.connection.run(command.argv, chunks, command.deadline, self._require_locks)
             command.verify(result, self.name)
 
-        retry_lost(run, lambda lost: repeatable or not lost.command_sent)
+        repeats.write(self.connection, run, is_repeatable=repeatable)
 
     def download(
         self, request: downloads.Request, on_progress: downloads.OnProgress
@@ -236,15 +220,26 @@ class SshHost(SshView, CommandTarget):
 
     def append(self, path: str, data: bytes, mode: int = 0o600) -> None:
         """Append durably, all or nothing, and only once: after a lost connection it checks the file first."""
-        for attempts_left in reversed(range(ATTEMPTS)):
-            try:
-                return self._execute(scripts.append(path, data, mode), (data,))
-            except ConnectionLost:
-                if (self.read(path) or b"").endswith(data):
-                    return None
-                if not attempts_left:
-                    raise
-        return None
+        self._execute_once(
+            scripts.append(path, data, mode), (data,), lambda: (self.read(path) or b"").endswith(data)
+        )
+
+    def restart(self, unit: str) -> None:
+        """Stop and start a unit. After a lost connection, a new process shows that this has happened."""
+        before = self._read_unit(unit).pid
+        self._execute_once(commands.restart(unit), (), lambda: self._read_unit(unit).pid not in (0, before))
+
+    def _execute_once(self, command: Command, chunks: tuple[bytes, ...], is_done: Callable[[], bool]) -> None:
+        """Run a command that is not repeatable. After a lost connection, repeat it unless it `is_done`."""
+        was_sent = False
+
+        def run() -> None:
+            nonlocal was_sent
+            if not (was_sent and is_done()):
+                was_sent = True
+                self._execute(command, chunks)
+
+        repeats.write(self.connection, run, is_repeatable=True)
 
     def put(self, path: str, chunks: Iterable[bytes], sha256: str, mode: int = 0o755) -> None:
         """Upload a file, which appears only if its SHA-256 matches. Resumes an interrupted upload.
@@ -430,7 +425,7 @@ class RemoteLock:
         self._released = threading.Event()
 
     def __enter__(self) -> RemoteLock:
-        self.ensure()
+        repeats.write(self._connection, self.ensure, is_repeatable=True)
         threading.Thread(target=self._send_heartbeats, daemon=True).start()
         return self
 

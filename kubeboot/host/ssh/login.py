@@ -29,11 +29,11 @@ class Deadlines:
     """Timeouts in seconds.
 
     After `idle` seconds without data the other side must reply within `answer`. A refused handshake is
-    repeated for `handshake`, and a lost machine may return within `absence`. `scale` multiplies the timeouts
-    that callers pass, for commands and connections.
+    repeated for `handshake`, and a lost machine may return within `absence`. Two attempts to `connect` fill
+    the short period of retries. `scale` multiplies the timeouts that callers pass.
     """
 
-    connect: float = 10.0
+    connect: float = 8.0
     banner: float = 15.0
     auth: float = 20.0
     idle: float = 20.0

@@ -5,8 +5,8 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from kubeboot import errors
 from kubeboot.host import scripts
+from kubeboot.host.api import ConnectionLost
 from kubeboot.host.command import Result
 from kubeboot.host.commands import ABSENT_STATUS, sh
 from kubeboot.host.shell import read, run
@@ -29,7 +29,7 @@ def run_each(connection: Connection, commands: Sequence[Argv], timeout: float = 
     results = list(_split_results(result.out, mark.encode()))
     if result.status != 0 or len(results) != len(commands):
         name = connection.name
-        raise errors.Unreachable(f"{name}: a batch of commands was interrupted", host=name)
+        raise ConnectionLost(f"{name}: a batch of commands was interrupted", host=name)
     return results
 
 

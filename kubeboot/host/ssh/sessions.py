@@ -6,7 +6,6 @@ import contextlib
 import heapq
 import itertools
 import threading
-import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import AbstractContextManager
@@ -14,7 +13,7 @@ from typing import Protocol
 
 import paramiko
 
-from kubeboot import errors
+from kubeboot import errors, timeouts, waiting
 from kubeboot.host.api import PRIORITY, ConnectionLost
 from kubeboot.host.ssh import exec
 from kubeboot.host.ssh import transport as ssh_transport
@@ -126,7 +125,6 @@ class ChannelPool:
 
 # The sessions of one connection: sshd allows a few, and counts an ended one for a moment longer.
 
-_RETRY_DELAY = 0.1
 _MAX_SESSIONS_HINT = "raise MaxSessions in the machine's sshd_config"
 
 
@@ -147,26 +145,34 @@ class SessionTracker:
     def open(self) -> paramiko.Channel:
         """Open a session; waits until sshd has noticed that others have ended. Raises NoSessionLeft."""
         answer, opened = self._login.deadlines.answer, self._opened
-        end = time.monotonic() + answer
-        while True:
+        deadline = waiting.Deadline(answer, is_exact=True)
+
+        def attempt() -> paramiko.Channel | waiting.NotYet:
+            nonlocal opened
             transport = self._transport.open()
             try:
                 with ssh_transport.close_after(transport, 2 * answer):
-                    session = ssh_transport.ordered(transport.open_session(timeout=answer))
-                self._open.add(session)
-                self._opened += 1
-                return session
+                    return ssh_transport.ordered(transport.open_session(timeout=answer))
             except ssh_transport.CONNECTION_ERRORS as err:
                 if not ssh_transport.refused(err, transport):
                     raise self._lost_unsent(transport, err) from err
                 self._forget_closed()
                 if self._close_idle_shell() or self._open or opened != self._opened:  # others make progress
-                    end, opened = time.monotonic() + answer, self._opened
+                    deadline.seconds, opened = deadline.elapsed + answer, self._opened
                 elif self._permanent:
                     raise NoSessionLeft from err
-                elif time.monotonic() > end:
-                    raise self._no_session(err) from err
-            time.sleep(_RETRY_DELAY)
+                return waiting.NotYet(str(err))
+
+        # Ctrl-C lets the running steps finish, and they need sessions for that.
+        session = waiting.poll(
+            attempt, "a session", deadline, report=waiting.silently, stop=threading.Event()
+        )
+        if isinstance(session, waiting.Expired):
+            message = f"{self._login.name}: sshd refuses another session: {session.state}"
+            raise errors.Unreachable(message, hint=_MAX_SESSIONS_HINT, host=self._login.name)
+        self._open.add(session)
+        self._opened += 1
+        return session
 
     def mark_permanent(self, session: paramiko.Channel) -> None:
         """Mark a session that does not end soon."""
@@ -201,10 +207,6 @@ class SessionTracker:
 
     def _forget_closed(self) -> None:
         self._permanent = {session for session in tuple(self._permanent) if not session.closed}
-
-    def _no_session(self, err: Exception) -> errors.Unreachable:
-        message = f"{self._login.name}: sshd refuses another session: {err}"
-        return errors.Unreachable(message, hint=_MAX_SESSIONS_HINT, host=self._login.name)
 
     def _lost_unsent(self, transport: paramiko.Transport, err: Exception) -> ConnectionLost:
         silent = transport.is_active()
@@ -275,7 +277,7 @@ class Pool:
                     victim, _ = self._idle.popitem()
                     self._closing.add(victim)
                     return victim
-                if not self._changed.wait(ROOM_TIMEOUT):
+                if not self._changed.wait(timeouts.scaled(ROOM_TIMEOUT)):
                     raise _no_room_error(self._size)
             self._idle.pop(member, None)
             self._busy[member] += 1
@@ -291,7 +293,7 @@ class Pool:
 
 def _no_room_error(size: int) -> errors.TimedOut:
     return errors.TimedOut(
-        f"all {size} SSH connections were in use for {ROOM_TIMEOUT:g} s",
+        f"all {size} SSH connections were in use for {timeouts.scaled(ROOM_TIMEOUT):g} s",
         hint="run the same command again; completed steps are not repeated",
     )
 

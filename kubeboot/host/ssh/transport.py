@@ -12,7 +12,7 @@ from typing import Any
 
 import paramiko
 
-from kubeboot import errors
+from kubeboot import errors, retries, timeouts, waiting
 from kubeboot.host.api import ConnectionLost
 from kubeboot.host.ssh import errors as ssh_errors
 from kubeboot.host.ssh import host_keys
@@ -83,16 +83,21 @@ class ReconnectingTransport:
 
     def check_alive(self, session: paramiko.Channel) -> None:
         """Raise the error for a lost connection unless the other side sends any answer in time."""
-        transport, deadlines = session.get_transport(), self._login.deadlines
+        self.require_answer(session.get_transport(), self._login.deadlines.idle)
+
+    def require_answer(self, transport: paramiko.Transport, silent_for: float = 0.0) -> None:
+        """Like `check_alive`, for a connection that has been silent for so many seconds."""
+        deadlines = self._login.deadlines
         try:
             with close_after(transport, deadlines.answer):
                 transport.open_session(timeout=deadlines.answer).close()
         except CONNECTION_ERRORS as err:
             if refused(err, transport):
                 return
+            silence = TimeoutError(f"no response for {silent_for + deadlines.answer:g} s")
+            cause = silence if silent_for or transport.is_active() else err
             hang_up(transport)
-            silence = deadlines.idle + deadlines.answer
-            raise self.lost(TimeoutError(f"no response for {silence:g} s")) from None
+            raise self.lost(cause) from None
 
     def lost(self, err: Exception) -> ConnectionLost:
         """Return the error for a lost connection."""
@@ -153,17 +158,32 @@ def connect(login: Login, hop: Hop, seconds_left: float | None) -> paramiko.Tran
     `seconds_left`: how long a machine that was reached before may take to return; None on the first
     connection.
     """
-    end = time.monotonic() + (login.deadlines.handshake if seconds_left is None else seconds_left)
     was_reached, delays = seconds_left is not None, _retry_delays()
-    while True:
+    deadline = waiting.Deadline(
+        login.deadlines.handshake if seconds_left is None else seconds_left, is_exact=True
+    )
+    failures: list[Exception] = []
+
+    def attempt() -> paramiko.Transport | waiting.NotYet:
         try:
             return _log_in(login, hop)
         except Exception as err:
             close_hops(hop)
-            delay = next(delays)
-            if time.monotonic() + delay > end or not ssh_errors.is_temporary(err, was_reached=was_reached):
-                raise ssh_errors.explain(err, login.name, hop) from err
-        time.sleep(delay)
+            failures.append(err)
+            if not ssh_errors.is_temporary(err, was_reached=was_reached):
+                deadline.seconds = 0.0
+            elif retries.is_brief() or (not was_reached and ssh_errors.is_silence(err)):
+                deadline.seconds = min(deadline.seconds, timeouts.extended(retries.SHORT))
+            return waiting.NotYet(ssh_errors.describe(err), next(delays))
+
+    report = None if was_reached else waiting.silently
+    transport = waiting.poll(attempt, f"{login.name} to accept SSH again", deadline, report=report)
+    if not isinstance(transport, waiting.Expired):
+        return transport
+    error = ssh_errors.explain(failures[-1], login.name, hop)
+    if deadline.seconds and transport.waited >= 1.0:
+        error.record_attempts(transport.waited)
+    raise error from failures[-1]
 
 
 def close_hops(last: Hop) -> None:

@@ -181,6 +181,18 @@ def test_a_command_that_is_killed_has_no_status(sshd: Sshd) -> None:
         host.connection.run(("sh", "-c", "kill -9 $$"), (), 60.0)
 
 
+def test_a_crash_is_not_taken_for_a_lost_connection(sshd: Sshd) -> None:
+    with reached(sshd) as host:
+        assert host.connection.run(("sh", "-c", "ulimit -c 0; kill -SEGV $$"), (), 60.0).status == 139
+
+
+def test_a_port_is_dialled_again_over_a_new_connection(sshd: Sshd) -> None:
+    with reached(sshd, QUICK) as host, socket.create_server(("127.0.0.1", 0)) as server:
+        assert host.read("/etc/hostname")
+        sshd.freeze()
+        host.dial("127.0.0.1", server.getsockname()[1], 0.5).close()
+
+
 def test_one_session_is_enough(tmp_path: Path) -> None:
     """A lock occupies the only session, so other commands take turns on a second connection."""
     with servers.running(tmp_path / "sshd", more="MaxSessions 1") as sshd, reached(sshd) as host:
