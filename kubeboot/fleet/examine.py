@@ -5,14 +5,13 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import datetime
-import functools
-import math
 import re
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
-from kubeboot import errors, log, read_only
-from kubeboot.actions.doctor import examination, second_opinion
+from kubeboot import errors, log, read_only, unknown
+from kubeboot.actions.doctor import examination
 from kubeboot.actions.doctor.causes import NeverCause
 from kubeboot.actions.doctor.context import RERUN_COMMANDS, MachineAccess
 from kubeboot.actions.doctor.examination import Diagnosis
@@ -31,13 +30,14 @@ from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects import cluster
 from kubeboot.preflight.model import Finding
+from kubeboot.unknown import Unknown
 
 T = TypeVar("T")
 
 _PARALLEL = 16
 """The number of machines that are read at once. Each examination has about twenty threads."""
-_ROUNDS = 5
-"""Second examinations are spread over this many rounds, so that few of them load the cluster at once."""
+_Stored = tuple[Mapping[str, Catalog], Sequence[Object]]
+"""The installed artifacts, and the Nodes."""
 _UP = "kubeboot up --config FILE (or -i INVENTORY)"
 _LOCAL_RERUN = re.compile(f"(?:{'|'.join(map(re.escape, RERUN_COMMANDS.values()))})(?! -)")
 """The commands that repair a machine on which kubeboot is installed. From a workstation, `up` does that."""
@@ -50,20 +50,20 @@ def diagnose(
     machines = inventory.select(limit)
     # Each machine has recorded its own `node` section.
     spec = spec.model_copy(update={"node": NodeOptions()})
-    with connect.Connector(lambda event: None, opener) as connector:
+    with connect.Connector(lambda event: None, opener) as connector, ThreadPoolExecutor(1) as pool:
+        control_planes = inventory.with_role("control_plane")
         connector.connect_early(machines)
-        catalogs, nodes = _read_cluster(connector, inventory)
-        probe = functools.partial(_diagnose, requested=spec, catalogs=catalogs, nodes=nodes)
-        done, failed = _read_all(connector, machines, probe)
-        repeated = _choose_to_repeat(machines, done, failed)
-        with second_opinion.longer_timeouts():
-            confirmed, lost = _read_all(connector, repeated, probe, math.ceil(len(repeated) / _ROUNDS))
-        done, failed = done | confirmed, failed | lost
+        connector.connect_early(control_planes)  # a failed login is then not repeated
+        # During an outage, this waits for the same retry period as the machines' probes.
+        stored = pool.submit(_read_cluster, connector, control_planes)
+        done, failed = _read_all(connector, machines, lambda machine: _diagnose(machine, spec, stored.result))
+        stored.result()
         completed, lost = _read_all(
             connector, _choose_for_addons(machines, done), lambda each: done[each.entry.name].completed()
         )
         done, failed = done | completed, failed | lost
-        unlisted = () if limit else _find_unlisted(connector, inventory, done, spec)
+        reaches_api = any(diagnosis.reaches_api for diagnosis in done.values())
+        unlisted = _find_unlisted(connector, inventory, done, spec) if reaches_api and not limit else ()
     return _combine(machines, done, failed, unlisted)
 
 
@@ -71,7 +71,7 @@ def _combine(
     machines: Iterable[Machine],
     done: Mapping[str, Diagnosis],
     failed: Mapping[str, errors.KubebootError],
-    unlisted: Iterable[Member] = (),
+    unlisted: Iterable[Member] | Unknown,
 ) -> Diagnosis:
     findings = [
         dataclasses.replace(finding, hint=_LOCAL_RERUN.sub(_UP, finding.hint))
@@ -84,17 +84,15 @@ def _combine(
         kind = Finding if error.reason == errors.Unreachable.reason else NeverCause
         findings.append(kind("NotExamined", message, hint, host=name))
     examined = tuple(name for diagnosis in done.values() for name in diagnosis.machines)
-    findings += map(_not_examined, unlisted)
+    if isinstance(unlisted, Unknown):
+        message = f"it is unknown whether the inventory has all members: {unlisted.why}"
+        hint = unlisted.error.hint or "run the same command again"
+        findings.append(Finding("Unchecked-members", message, hint, "warning"))
+    else:
+        findings += map(_not_examined, unlisted)
     checks = sum(diagnosis.checks for diagnosis in done.values())
     reaches_api = any(diagnosis.reaches_api for diagnosis in done.values())
     return Diagnosis(tuple(findings), checks, examined, _names(machines, done.values()), reaches_api)
-
-
-def _choose_to_repeat(
-    machines: Sequence[Machine], done: Mapping[str, Diagnosis], failed: Mapping[str, errors.KubebootError]
-) -> Sequence[Machine]:
-    hosts = _combine(machines, done, failed).unconfirmed
-    return [each for each in machines if each.name in done and hosts.intersection(done[each.name].machines)]
 
 
 def _choose_for_addons(machines: Iterable[Machine], done: Mapping[str, Diagnosis]) -> Sequence[Machine]:
@@ -116,47 +114,51 @@ def _names(machines: Iterable[Machine], diagnoses: Iterable[Diagnosis]) -> dict[
     return names
 
 
-def _read_cluster(
-    connector: connect.Connector, inventory: Inventory
-) -> tuple[Mapping[str, Catalog], Sequence[Object]]:
-    """Return the installed artifacts and the Nodes. The checks report an API that is unavailable."""
-    control_planes = inventory.with_role("control_plane")
-    connector.connect_early(control_planes)  # a failed login is then not repeated
-    try:
+def _read_cluster(connector: connect.Connector, control_planes: Sequence[Machine]) -> _Stored | Unknown:
+    """Return what the cluster has stored. The checks report an API that is unavailable."""
+
+    def read() -> _Stored:
         _, api = admin_api.choose(connector.connect_all(control_planes).machines)
         with contextlib.closing(api):
             read_ahead.start(api)
             read_only.finish_reads()
             return record.read_record(api).catalogs, api.list("v1", "Node", keep=cluster.without_images)
-    except errors.Occupied:
-        raise
-    except errors.KubebootError:
-        return {}, ()
+
+    found = unknown.attempt(read)
+    if isinstance(found, Unknown) and isinstance(found.error, errors.Occupied):
+        raise found.error
+    return found
 
 
 def _diagnose(
     machine: ConnectedMachine,
     requested: ClusterSpec,
-    catalogs: Mapping[str, Catalog],
-    nodes: Sequence[Object],
+    read_stored: Callable[[], _Stored | Unknown],
 ) -> Diagnosis:
     if not affiliation.has_cluster_files(machine.host):
         raise errors.KubebootError("it has not joined a cluster", hint=_UP)
 
+    def read_nodes() -> Sequence[Object]:
+        return () if isinstance(stored := read_stored(), Unknown) else stored[1]
+
     def source(spec: ClusterSpec) -> Source:
+        stored = read_stored()
+        if isinstance(stored, Unknown) and stored.error.is_temporary and machine.role != "etcd":
+            raise stored.error  # Other artifacts than the installed ones would show as drift.
+        catalogs = {} if isinstance(stored, Unknown) else stored[0]
         sources = ArtifactSources(spec, lambda event: None, dry_run=True, stored_catalogs=catalogs)
         return sources.source(machine.facts.arch)
 
-    access = MachineAccess(machine.host, machine.view, source, machine.clock_offset, nodes)
+    access = MachineAccess(machine.host, machine.view, source, machine.clock_offset, read_nodes)
     return examination.probe(requested, ADMIN_CONF, access)
 
 
 def _find_unlisted(
     connector: connect.Connector, inventory: Inventory, read: Container[str], spec: ClusterSpec
-) -> tuple[Member, ...]:
+) -> tuple[Member, ...] | Unknown:
     """Return the members that the inventory lacks, as a control plane that has been `read` lists them."""
     reached = [connector.reuse(machine) for machine in inventory.machines if machine.name in read]
-    return left_out.ask(reached, inventory, spec)
+    return unknown.attempt(lambda: left_out.read(reached, inventory, spec))
 
 
 def _not_examined(member: Member) -> Finding:
@@ -182,7 +184,10 @@ def collect_parts(
     parts = {f"{name}/{part}": text for name, (own, _) in done.items() for part, text in own.items()}
     problems = [f"{name}: {problem}" for name, (_, missed) in done.items() for problem in missed]
     problems += (f"{name}: {error.message.removeprefix(f'{name}: ')}" for name, error in failed.items())
-    problems += (f"{member.label}: not in the inventory" for member in unlisted)
+    if isinstance(unlisted, Unknown):
+        problems.append(f"the list of members: {unlisted.why}")
+    else:
+        problems += (f"{member.label}: not in the inventory" for member in unlisted)
     return parts, problems
 
 
@@ -190,13 +195,10 @@ def _read_all(
     connector: connect.Connector,
     machines: Iterable[Machine],
     read: Callable[[ConnectedMachine], T],
-    limit: int = _PARALLEL,
 ) -> tuple[dict[str, T], dict[str, errors.KubebootError]]:
     def read_one(entry: Machine) -> T:
         machine = connector.reuse(entry)
         with machine.keep_connected():
             return read(machine)
 
-    return connect.map_parallel(
-        {machine.name: machine for machine in machines}, read_one, min(limit, _PARALLEL)
-    )
+    return connect.map_parallel({machine.name: machine for machine in machines}, read_one, _PARALLEL)

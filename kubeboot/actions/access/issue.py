@@ -13,7 +13,7 @@ import secrets
 from collections.abc import Callable, Iterator
 from urllib.parse import urlsplit
 
-from kubeboot import errors, render
+from kubeboot import errors, render, unknown
 from kubeboot.actions.access import signing
 from kubeboot.components.rotation import rotation_steps
 from kubeboot.config import syntax
@@ -161,19 +161,19 @@ def _tested(config: Kubeconfig, warn: Warn) -> Kubeconfig:
 
 def _log_in(config: Kubeconfig) -> str | None:
     """Return why the server cannot be reached, or None. Raise if it rejects the certificate."""
-    try:
-        with contextlib.closing(client.from_kubeconfig(kubeconfig.encode(config))) as api:
-            api.ask("/apis")
-    except ApiAccessDenied as error:
-        if error.status == 401:
-            raise errors.KubebootError(
-                f"{config.server} does not accept the new certificate, so no access was granted",
-                hint="check that the API server's client-ca-file has the signer's CA, that the clocks agree, "
-                "and that no proxy terminates TLS at this address",
-                reason="KB_CSR",
-            ) from None
-    except errors.KubebootError as error:
-        return error.message
+    with contextlib.closing(client.from_kubeconfig(kubeconfig.encode(config))) as api:
+        answer = unknown.attempt(lambda: api.ask("/apis"))
+    if not isinstance(answer, unknown.Unknown):
+        return None
+    if not isinstance(answer.error, ApiAccessDenied):
+        return answer.why
+    if answer.error.status == 401:
+        raise errors.KubebootError(
+            f"{config.server} does not accept the new certificate, so no access was granted",
+            hint="check that the API server's client-ca-file has the signer's CA, that the clocks agree, "
+            "and that no proxy terminates TLS at this address",
+            reason="KB_CSR",
+        )
     return None
 
 

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import contextlib
 import datetime
-import time
 from pathlib import Path
 
-from kubeboot import errors, timeouts, user_files
+from kubeboot import errors, unknown, user_files, waiting
 from kubeboot.components.kubelet import certificate as requests
 from kubeboot.kube.clients.client import Client
 from kubeboot.pki import build, inspect, pem
@@ -28,32 +26,28 @@ def by_cluster(api: Client, user: str, key: pem.PrivateKey, ttl: datetime.timede
     api.create(request)
     try:
         api.patch_merge(*requests.API, user, {"status": {"conditions": [approved]}}, subresource="approval")
-        return _wait_for_certificate(api, user)
+        signed = waiting.poll(lambda: _read_certificate(api, user), "the certificate", _TIMEOUT)
     finally:
-        with contextlib.suppress(errors.KubebootError):  # the controller manager also deletes old requests
-            api.delete(*requests.API, user)
-
-
-def _wait_for_certificate(api: Client, name: str) -> bytes:
-    limit = timeouts.extended(_TIMEOUT)
-    end = time.monotonic() + limit
-    while time.monotonic() < end:
-        request = api.get(*requests.API, name) or {}
-        if certificate := requests.issued_certificate(request):
-            return certificate
-        if reason := requests.refusal_reason(request):
-            raise errors.KubebootError(
-                f"the cluster refused to sign the certificate, so no access was granted: {reason}",
-                hint=f"check the signer {_SIGNER}, or sign with the CA's key by passing --ca-keys DIR",
-                reason="KB_CSR_REFUSED",
-            )
-        time.sleep(0.1)
-    raise errors.TimedOut(
-        f"the cluster did not sign the certificate within {limit:.0f}s, so no access was granted",
+        unknown.attempt(lambda: api.delete(*requests.API, user))  # The controller manager also deletes it.
+    if not isinstance(signed, waiting.Expired):
+        return signed
+    raise signed.error or errors.TimedOut(
+        f"the cluster did not sign the certificate within {signed.waited:.0f}s, so no access was granted",
         hint="check kube-controller-manager with `kubeboot doctor`; if you keep ca.key outside the cluster, "
         "pass its directory with --ca-keys DIR",
         reason="KB_CSR",
     )
+
+
+def _read_certificate(api: Client, name: str) -> bytes | waiting.NotYet:
+    request = api.get(*requests.API, name) or {}
+    if reason := requests.refusal_reason(request):
+        raise errors.KubebootError(
+            f"the cluster refused to sign the certificate, so no access was granted: {reason}",
+            hint=f"check the signer {_SIGNER}, or sign with the CA's key by passing --ca-keys DIR",
+            reason="KB_CSR_REFUSED",
+        )
+    return requests.issued_certificate(request) or waiting.NotYet("it is not signed yet")
 
 
 def read_signer(directory: str, authorities: bytes) -> build.KeyPair:

@@ -42,7 +42,7 @@ def require_none(
 
 
 def _pool(options: Options, former: Options, spec: ClusterSpec, view: View) -> Iterator[Finding]:
-    nodes, facts = cluster.list_nodes(view.api), None if view.host is NO_MACHINE else view.host.facts()
+    nodes, facts = cluster.read_nodes(view.api), None if view.host is NO_MACHINE else view.host.facts()
     findings = addon_addresses.pool_conflicts(options, spec, nodes, facts, is_alone=len(nodes) == 1)
     return addon_addresses.tolerate_existing(findings, former, spec, nodes)
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import http.server
+import logging
 import secrets
 import socket
 import socketserver
@@ -19,7 +20,7 @@ from http.cookies import CookieError, SimpleCookie
 from typing import Protocol
 from urllib.parse import unquote
 
-from kubeboot import errors
+from kubeboot import errors, unknown
 from kubeboot.config import addons
 from kubeboot.config.addons import Addon
 from kubeboot.config.spec import ClusterSpec
@@ -46,6 +47,7 @@ _RETURNED = (
     "vary",
 )
 _WITHOUT_BODY = (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
+_LOG = logging.getLogger(__name__)
 _MAX_BODY = 16 << 20
 
 
@@ -186,7 +188,8 @@ class _Handler(http.server.BaseHTTPRequestHandler):
                 self.wfile.write(b"%x\r\n%b\r\n" % (len(part), part) if chunked else part)
             if chunked:
                 self.wfile.write(b"0\r\n\r\n")
-        except (errors.KubebootError, OSError):
+        except (errors.KubebootError, OSError) as error:
+            _LOG.debug("a response was truncated: %s", error)
             self.close_connection = True
 
     def _send(self, status: int, body: bytes, headers: Mapping[str, str] | None = None) -> None:
@@ -262,11 +265,10 @@ def _find_in_cluster(name: str, spec: ClusterSpec, api: Client) -> Addon:
 
 def _require_permission(api: Client, path: str) -> None:
     """Raise ApiAccessDenied if the user may not open the page. The browser shows any other problem."""
-    try:
-        api.ask(path)
-    except errors.KubebootError as error:
-        if isinstance(error, ApiAccessDenied) and error.is_personal:
-            raise
+    answer = unknown.attempt(lambda: api.ask(path))
+    error = answer.error if isinstance(answer, unknown.Unknown) else None
+    if isinstance(error, ApiAccessDenied) and error.is_personal:
+        raise error
 
 
 def _new_token(api: Api, account: str) -> str:

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import socket
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import urlsplit
 
-from kubeboot.actions.doctor import network
+from kubeboot import read_only
+from kubeboot.actions.doctor import probes
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.host.api import HostView
+from kubeboot.kube.clients.api import Api, ApiUnavailable, ForwardingApi
 from kubeboot.kube.clients.client import Client
 from kubeboot.pki import addresses
 from kubeboot.preflight.model import CONNECT_TIMEOUT, Finding
@@ -30,18 +33,37 @@ class ApiPath:
     ready_server: str = ""
     """The URL of a server that is ready nevertheless."""
 
+    @property
+    def is_down(self) -> bool:
+        """Whether no server was ready for the whole retry period."""
+        return bool(self.problem) and not self.ready_server
+
+
+class DownApi(ForwardingApi):
+    """Fails at once with a problem that is already known, so that no check waits for it again."""
+
+    def __init__(self, problem: str) -> None:
+        self._problem = problem
+
+    def resolve(self) -> Api:
+        raise ApiUnavailable(self._problem)
+
 
 def find(host: HostView, api: Client, connect: Callable[[str], Client]) -> ApiPath:
-    """Bypass a failed endpoint if possible, so that it does not hide the cluster's other faults."""
-    if api.readiness_problem() is None:
+    """Bypass a failed endpoint if possible, so that it does not hide the cluster's other faults.
+
+    The servers behind the endpoint are asked at the same time, so that their retry periods overlap.
+    """
+    read_only.ahead(functools.partial(probes.ready_servers, host))
+    problem = api.readiness_problem()
+    if problem is None:
         return ApiPath(api)
     backends = (addresses.url(*server) for server in haproxy.read_api_servers(host))
     servers = dict.fromkeys(filter(None, (existing_settings.local_api_server(host), *backends, api.server)))
     with ThreadPoolExecutor(8) as pool:
-        problems = pool.map(lambda server: network.readiness_problem(host, server), servers)
+        problems = pool.map(lambda server: probes.readiness_problem(host, server), servers)
         ready = next((server for server, problem in zip(servers, problems, strict=True) if not problem), "")
-    problem = api.readiness_problem()  # The API may have started in the meantime.
-    if problem is None:
+    if ready and api.readiness_problem() is None:  # The API has started in the meantime.
         return ApiPath(api)
     return ApiPath(connect(ready) if ready else api, api.server, problem, ready)
 
@@ -95,7 +117,7 @@ def api_server(context: DoctorContext) -> Iterable[Finding]:
         return
     default = addresses.url(context.address, context.spec.api_server.bind_port)
     server = existing_settings.local_api_server(context.host) or default
-    if problem := network.readiness_problem(context.host, server):
+    if problem := probes.readiness_problem(context.host, server):
         yield Finding(
             "APIServer",
             f"the API server on this machine is not ready: {problem}",

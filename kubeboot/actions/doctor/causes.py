@@ -144,9 +144,9 @@ RULES = (
     Rule("BalancerToken", "Endpoints"),
     # The control plane
     *_static_pod("etcd", "etcd/manifest", "23[78][09]", "Etcd", _ETCD_WAITS),
-    Rule("Etcd EtcdData", "Pod-etcd-* PeerUnreachable-23* ExternalEtcd-*"),
+    Rule("Etcd EtcdData", "Pod-etcd-* PeerUnreachable-23* ExternalEtcd-* Check-encryption"),
     Rule("Etcd EtcdData", "EtcdLeader", "outage"),
-    Rule("Etcd EtcdData EtcdLeader", f"APIServer EtcdDefragmentation {_ETCD_WAITS}"),
+    Rule("Etcd EtcdData EtcdLeader", f"APIServer EtcdDefragmentation Check-encryption {_ETCD_WAITS}"),
     Rule("ExternalEtcd-*", "APIServer ExternalEtcdUnseen", "observer"),
     *_static_pod("kube-apiserver", "control-plane/kube-apiserver", "6443", "APIServer", _API_WAITS),
     *_controller("controller-manager", "10257"),

@@ -20,6 +20,7 @@ from kubeboot.actions.doctor import (
     packet_sockets,
     packets,
     pod_paths,
+    probes,
     resolver,
     stale_inputs,
     tunnel,
@@ -285,7 +286,7 @@ def names(context: DoctorContext) -> Iterable[Finding]:
     expected = addresses.first_addresses(spec.service_subnet)[0]
     query = coredns.DnsAnswers(server, f"kubernetes.default.svc.{spec.dns_domain}", expected)
     view = View(context.host, context.api)
-    problem = query.unmet_reason(view, Values())
+    problem = probes.confirmed(lambda: query.unmet_reason(view, Values()))
     if problem is not None:
         pods = context.list_objects("Pod", "kube-system", "k8s-app=kube-dns")
         details = "".join(f"; {coredns.describe_pod(pod)}" for pod in pods)

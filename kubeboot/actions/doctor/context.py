@@ -46,8 +46,8 @@ class MachineAccess:
     """Returns the artifacts that the machine should have; by default, those in the configuration."""
     clock_offset: float = 0.0
     """The seconds by which the machine's clock is ahead of this computer's."""
-    fleet_nodes: Sequence[Object] = ()
-    """All Nodes, as the workstation has read them. A worker may read only its own."""
+    read_fleet_nodes: Callable[[], Sequence[Object]] = tuple
+    """Returns all Nodes, as the workstation has read them. A worker may read only its own."""
     api: Client | None = None
     """The user's own client, which replaces a kubeconfig on the machine."""
 

@@ -7,16 +7,19 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from kubeboot import errors
+from kubeboot import errors, unknown
+from kubeboot.actions.doctor import probes
 from kubeboot.actions.doctor.context import DoctorContext
+from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.etcd import space
 from kubeboot.actions.etcd.space import RoomAdvice
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.components.credentials.shared_certs import ENCRYPTION_CONFIG
-from kubeboot.components.etcd import defragmentation
+from kubeboot.components.etcd import defragmentation, local_member
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
-from kubeboot.components.load_balancer import haproxy
+from kubeboot.host.api import HostView
 from kubeboot.kube.clients import client
+from kubeboot.kube.clients.api import if_permitted
 from kubeboot.kube.etcd import etcd_usage
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, Alarm, Member
 from kubeboot.kube.etcd.etcd_client import ClientCredentials, MemberClient
@@ -25,9 +28,12 @@ from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.preflight import external_etcd
 from kubeboot.preflight.model import Finding
+from kubeboot.unknown import Unknown
 
 ERROR_SIZE = 0.9
 """The fraction of the quota above which the size of etcd's database is an error."""
+_ELECTION = 3.0
+"""Seconds. With the default timeout, etcd elects a leader within two."""
 
 
 def etcd(context: DoctorContext) -> Iterable[Finding]:
@@ -38,7 +44,7 @@ def etcd(context: DoctorContext) -> Iterable[Finding]:
         yield Finding("EtcdData", missing.message, missing.hint)
         return
     try:
-        with contextlib.closing(connect_member(context)) as local:
+        with contextlib.closing(connect_member(context.host, context.address)) as local:
             members = local.stored_members()
             advice = space.advise(context.host, context.address, len(members))
             yield from etcd_findings(local, members, advice, context.remove_command)
@@ -48,6 +54,13 @@ def etcd(context: DoctorContext) -> Iterable[Finding]:
             f"the etcd member on this machine does not respond: {error.message}",
             f"see /var/log/pods/kube-system_etcd-*; curl http://{loopback(context.address)}:{METRICS_PORT}/readyz",
         )
+
+
+def request_members(host: HostView) -> None:
+    """Ask the local member early, so that its retry period overlaps with that of the API."""
+    if (member := local_member.find_member(host)) is not None:
+        with contextlib.closing(connect_member(host, member.address)) as local:
+            local.stored_members()
 
 
 def snapshots(context: DoctorContext) -> Iterable[Finding]:
@@ -77,7 +90,7 @@ def etcd_findings(
     local: MemberClient, members: Sequence[Member], advice: RoomAdvice, remove_command: str
 ) -> Iterable[Finding]:
     """Yield the findings that follow from a member's responses."""
-    status = local.own_status()
+    status = etcd_local.after_election(local.own_status, _ELECTION)
     if leaderless := tuple(_leader(status)):
         yield from leaderless
         return  # Reading the alarms needs a quorum.
@@ -145,17 +158,16 @@ def _learner(member: Member, remove_command: str) -> Iterable[Finding]:
         )
 
 
-def connect_member(context: DoctorContext) -> MemberClient:
+def connect_member(host: HostView, address: str) -> MemberClient:
     """Return a client for the local etcd member. Raise KubebootError if there are no credentials for it."""
-    read = context.host.read
     identity = f"{space.PKI}/healthcheck-client"
     authority, certificate, key = (
-        read(path) or b"" for path in (f"{space.PKI}/ca.crt", f"{identity}.crt", f"{identity}.key")
+        host.read(path) or b"" for path in (f"{space.PKI}/ca.crt", f"{identity}.crt", f"{identity}.key")
     )
     if not key:
         raise errors.KubebootError(f"there is no {identity}.key on this machine")
-    server = addresses.url(loopback(context.address), CLIENT_PORT)
-    return MemberClient(ClientCredentials(authority, certificate, key), server, context.host.dial)
+    server = addresses.url(loopback(address), CLIENT_PORT)
+    return MemberClient(ClientCredentials(authority, certificate, key), server, host.dial)
 
 
 # Encryption of Secrets in etcd
@@ -174,14 +186,14 @@ def encryption(context: DoctorContext) -> Iterable[Finding]:
     """
     if not (context.control_plane and context.spec.api_server.encrypt_secrets):
         return
-    if context.spec.etcd.external is None:
-        with contextlib.suppress(errors.KubebootError), contextlib.closing(connect_member(context)) as local:
-            yield from unencrypted_secrets(local, f"{external_etcd.prefix(context.spec)}secrets/")
-    admin = context.host.read(ADMIN_CONF)
-    servers = [addresses.join(*server) for server in haproxy.read_api_servers(context.host)] if admin else []
+    admin = context.host.read(ADMIN_CONF) or b""
+    servers = probes.ready_servers(context.host) if admin else []
     with ThreadPoolExecutor(8, thread_name_prefix="api") as pool:
-        results = pool.map(lambda server: tuple(_unreadable_secrets(context, admin or b"", server)), servers)
+        results = pool.map(lambda server: tuple(_unreadable_secrets(context, admin, server)), servers)
     yield from (finding for findings in results for finding in findings)
+    if context.spec.etcd.external is None:
+        with contextlib.closing(connect_member(context.host, context.address)) as local:
+            yield from unencrypted_secrets(local, f"{external_etcd.prefix(context.spec)}secrets/")
 
 
 def unencrypted_secrets(local: MemberClient, directory: str) -> Iterable[Finding]:
@@ -201,16 +213,13 @@ def unencrypted_secrets(local: MemberClient, directory: str) -> Iterable[Finding
 def _unreadable_secrets(context: DoctorContext, admin: bytes, server: str) -> Iterable[Finding]:
     """Report an API server that can read other objects from etcd, but cannot decrypt Secrets."""
     api = client.from_kubeconfig(admin, context.host.dial, server=f"https://{server}")
-    try:
-        api.get("v1", "Namespace", "kube-system")
-    except errors.KubebootError:
-        return
-    try:
-        api.list("v1", "Secret", "kube-system")
-    except errors.KubebootError as error:
+    if isinstance(if_permitted(lambda: api.get("v1", "Namespace", "kube-system")), Unknown):
+        return  # The drift check reports an admin.conf without permissions.
+    secrets = unknown.attempt(lambda: api.list("v1", "Secret", "kube-system"))
+    if isinstance(secrets, Unknown):
         yield Finding(
             f"Encryption-{server}",
-            f"the API server at {server} cannot read Secrets: {error.message}",
+            f"the API server at {server} cannot read Secrets: {secrets.why}",
             f"compare {ENCRYPTION_CONFIG} on all control planes (sha256sum) and copy it from one that can "
             "read them, then repeat the command that set that machine up",
         )
@@ -236,13 +245,10 @@ def signing(context: DoctorContext) -> Iterable[Finding]:
 
 
 def _keys(context: DoctorContext, admin: bytes) -> Iterator[tuple[str, frozenset[str]]]:
-    def read(server: str) -> tuple[str, frozenset[str]] | None:
+    def read(server: str) -> tuple[str, frozenset[str] | Unknown]:
         api = client.from_kubeconfig(admin, context.host.dial, server=f"https://{server}")
-        with contextlib.suppress(errors.KubebootError):
-            if api.readiness_problem() is None:
-                return server, api.service_account_key_ids()
-        return None
+        return server, if_permitted(api.service_account_key_ids)
 
-    servers = (addresses.join(*server) for server in haproxy.read_api_servers(context.host))
     with ThreadPoolExecutor(8, thread_name_prefix="api") as pool:
-        return filter(None, pool.map(read, servers))
+        found = pool.map(read, probes.ready_servers(context.host))
+    return ((server, keys) for server, keys in found if not isinstance(keys, Unknown))

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 from collections.abc import Iterable, Iterator
 
-from kubeboot import errors
+from kubeboot import unknown
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.engine import diagnosis
 from kubeboot.engine.diagnosis import LikelyCause, LogLine
 from kubeboot.host import pod_logs
 from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
-from kubeboot.kube.clients.api import Object
+from kubeboot.kube.clients.api import ApiAccessDenied, Object
 from kubeboot.kube.clients.client import READYZ_TIMEOUT, Client
 from kubeboot.kube.clients.pod_exec import Container
 from kubeboot.preflight.model import Finding
@@ -32,14 +33,15 @@ def with_causes(context: DoctorContext, findings: Iterable[Finding]) -> Iterator
     pods = [pod for pod in context.status.unready_pods if not pod.starting]
     remote = [pod for pod in pods if pod.node in ready][:_REMOTE_PODS]
     examined = {f"Pod-{pod.name}": pod for pod in pods if pod.node == context.name or pod in remote}
+
+    def cause_of(name: str) -> LikelyCause | None:
+        if pod := examined.get(name):
+            return _cause_of_pod(context, pod.namespace, pod.name)
+        return _cause_of_static_pod(context, _PROBED[name]) if name in _PROBED else None
+
     for finding in findings:
-        found = None
-        with contextlib.suppress(errors.KubebootError):
-            if pod := examined.get(finding.name):
-                found = _cause_of_pod(context, pod.namespace, pod.name)
-            elif finding.name in _PROBED:
-                found = _cause_of_static_pod(context, _PROBED[finding.name])
-        yield _explained(finding, found) if found else finding
+        found = unknown.attempt(functools.partial(cause_of, finding.name))
+        yield _explained(finding, found) if isinstance(found, LikelyCause) else finding
 
 
 def own_pods(context: DoctorContext) -> Iterable[Finding]:
@@ -47,7 +49,7 @@ def own_pods(context: DoctorContext) -> Iterable[Finding]:
     if context.status.pods or not context.api_ready:
         return
     for namespace, name in sorted({(pod.namespace, pod.name) for pod in pod_logs.list_pods(context.host)}):
-        with contextlib.suppress(errors.KubebootError):
+        with contextlib.suppress(ApiAccessDenied):  # A kubelet may not read a pod that was deleted.
             if namespace in SYSTEM_NAMESPACES and (found := _cause_of_pod(context, namespace, name)):
                 message = f"{namespace}/{name} on {context.name} is not ready"
                 yield _explained(Finding(f"Pod-{name}", message, ""), found)
@@ -95,10 +97,11 @@ def _evidence(context: DoctorContext, pod: Object) -> Iterator[LogLine]:
         if pod["spec"].get("nodeName") == context.name:
             yield from _local_log(context, meta["name"], name)
         elif isinstance(context.api, Client):
-            with contextlib.suppress(errors.KubebootError):
-                place = Container(meta["namespace"], meta["name"], name)
-                lines = context.api.log_tail(place, _LAST_LINES, READYZ_TIMEOUT)
-                yield from (LogLine(name, text) for text in lines)
+            place = Container(meta["namespace"], meta["name"], name)
+            lines = unknown.attempt(
+                functools.partial(context.api.log_tail, place, _LAST_LINES, READYZ_TIMEOUT)
+            )
+            yield from () if isinstance(lines, unknown.Unknown) else (LogLine(name, text) for text in lines)
 
 
 def _local_log(context: DoctorContext, pod: str, container: str) -> Iterator[LogLine]:

@@ -9,17 +9,17 @@ import functools
 from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot import errors, read_only
+from kubeboot import errors, read_only, unknown
 from kubeboot.actions.doctor import (
     api_path,
     cluster_checks,
+    control_plane,
     crashes,
     drift,
     dropped_packets,
     etcd_machine,
     explanation,
     load_balancer_machine,
-    second_opinion,
 )
 from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext, MachineAccess
 from kubeboot.actions.health import status
@@ -41,7 +41,7 @@ from kubeboot.host.local import LocalView
 from kubeboot.host.model import Facts
 from kubeboot.kube.clients import client
 from kubeboot.kube.clients import kubeconfig as kube_kubeconfig
-from kubeboot.kube.clients.api import ApiAccessDenied
+from kubeboot.kube.clients.api import Api, ApiAccessDenied, ApiUnavailable
 from kubeboot.kube.clients.client import Client
 from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.kube.objects.cluster import ClusterFacts
@@ -49,6 +49,7 @@ from kubeboot.pki import addresses, profiles
 from kubeboot.plans import init, join, settings
 from kubeboot.preflight import checks
 from kubeboot.preflight.model import ClusterToJoin, Finding
+from kubeboot.unknown import Unknown
 
 _API_SERVER_FILES = (f"{profiles.PKI_DIRECTORY}/apiserver.crt", f"{profiles.PKI_DIRECTORY}/apiserver.key")
 _DEFAULT_HINT = "see `kubectl get nodes,pods -A -o wide`; `kubeboot support` collects the logs"
@@ -93,11 +94,6 @@ class Diagnosis:
         return explanation.explain(self.findings, self.names, reaches_api=self.reaches_api)
 
     @property
-    def unconfirmed(self) -> frozenset[str]:
-        """Return the machines to examine again. In an outage of the API, an early result matters more."""
-        return second_opinion.find_hosts(self.causes) if self.reaches_api else frozenset()
-
-    @property
     def healthy(self) -> bool:
         """Return whether there are no errors."""
         return all(finding.level != "error" for finding in self.findings)
@@ -116,10 +112,9 @@ class _Machine:
     command: str
     access: MachineAccess
     has_configuration: bool
-
-    @property
-    def api(self) -> Client:
-        return self.path.api
+    api: Api
+    unread: tuple[Finding, ...] = ()
+    """Reports that a ready API has not returned the cluster's settings."""
 
     @property
     def rerun_command(self) -> str:
@@ -130,21 +125,16 @@ class _Machine:
     @functools.cached_property
     def surroundings(self) -> ClusterToJoin | None:
         """The cluster's Nodes and clock, read once; None if the API does not respond."""
-        return preflight.load_join_context(self.api, self.cluster) if self.cluster else None
+        return preflight.load_join_context(self.path.api, self.cluster) if self.cluster else None
 
 
 def examine(spec: ClusterSpec, kubeconfig: str, access: MachineAccess | None = None) -> Diagnosis:
     """Run all checks on a machine, by default this one, and its cluster. `spec` has the artifact sources."""
-    access = access or MachineAccess(LocalView())
-    diagnosis = probe(spec, kubeconfig, access)
-    if diagnosis.unconfirmed:
-        with second_opinion.longer_timeouts():
-            diagnosis = probe(spec, kubeconfig, access)
-    return diagnosis.completed()
+    return probe(spec, kubeconfig, access or MachineAccess(LocalView())).completed()
 
 
 def probe(spec: ClusterSpec, kubeconfig: str, access: MachineAccess) -> Diagnosis:
-    """Like `examine`, but leave the diagnosis to be confirmed and completed by the caller."""
+    """Like `examine`, but leave the diagnosis to be completed by the caller."""
     repair = None
     with contextlib.suppress(CommandFailed):  # Only root can read the records.
         repair = unfinished_repair.find(access.host)
@@ -169,6 +159,7 @@ def _examine(spec: ClusterSpec, kubeconfig: str, access: MachineAccess) -> Diagn
         return _diagnosis(load_balancer_machine.examine(access.view(), access.clock_offset), host.name, count)
     if etcd_machine.is_etcd_machine(host):
         return _diagnosis(etcd_machine.examine(spec, access), host.name, etcd_machine.CHECK_COUNT)
+    read_only.ahead(lambda: control_plane.request_members(host))
     machine = _read_machine(spec, host, kubeconfig, access)
     postponed: list[_Postponed] = []
     groups = (_preflight, _check_cluster, functools.partial(_drift, postpone=postponed.append))
@@ -176,7 +167,11 @@ def _examine(spec: ClusterSpec, kubeconfig: str, access: MachineAccess) -> Diagn
         results = [
             finding for found in pool.map(lambda check: tuple(check(machine)), groups) for finding in found
         ]
-    known = (each for each in results if machine.has_configuration or each.name not in _NEED_CONFIGURATION)
+    known = (
+        each
+        for each in (*machine.unread, *results)
+        if machine.has_configuration or each.name not in _NEED_CONFIGURATION
+    )
     count = len(checks.CHECKS) + len(cluster_checks.CHECKS) + 2
     peers = machine.surroundings.peers if machine.surroundings else ()
     names = {address: peer.name for peer in peers for address in peer.addresses}
@@ -211,19 +206,12 @@ def _read_machine(
     path = api_path.ApiPath(access.api or _api(host, kubeconfig))
     if kubeconfig == ADMIN_CONF and not access.api:  # Any other may belong to a different cluster.
         path = api_path.find(host, path.api, functools.partial(_api, host, kubeconfig))
-    api = path.api
-    if not path.problem or path.ready_server:
-        kube_cluster.request_facts(api)
-        preflight.request_join_context(api)
-        read_only.ahead(lambda: kube_cluster.clock_skew(api))
-    facts = host.facts()
-    authority = host.read(f"{profiles.PKI_DIRECTORY}/ca.crt") or b""
-    try:
-        cluster = kube_cluster.read_facts(api, authority)
-    except errors.KubebootError as error:
-        if isinstance(error, ApiAccessDenied) and error.is_personal:
-            raise
-        cluster = None
+    elif problem := path.api.readiness_problem():
+        path = api_path.ApiPath(path.api, problem=problem)
+    api = api_path.DownApi(path.problem) if path.is_down else path.api
+    found = None if path.is_down else _read_cluster(host, path.api)
+    facts, cluster = host.facts(), None if isinstance(found, Unknown) else found
+    unread = (_unchecked("settings", found.error),) if isinstance(found, Unknown) else ()
     member = membership.find(host) if facts.uid == 0 else None
     has_api_server = any(map(host.stat, _API_SERVER_FILES))
     role: Role = "control_plane" if has_api_server else member.role if member else "worker"
@@ -241,7 +229,23 @@ def _read_machine(
     spec, node = settings.resolve_machine(spec, machine)
     runs = {entry.get("run") for entry in journal.read_entries(host)}
     command = next((name for name in ("init", "join") if name in runs), "")
-    return _Machine(host, facts, path, spec, node, cluster, command, access, existing is not None)
+    return _Machine(
+        host, facts, path, spec, node, cluster, command, access, existing is not None, api, unread
+    )
+
+
+def _read_cluster(host: HostView, api: Client) -> ClusterFacts | Unknown | None:
+    """Return None if the settings are missing or refused, which other checks report."""
+    kube_cluster.request_facts(api)
+    preflight.request_join_context(api)
+    read_only.ahead(lambda: kube_cluster.clock_skew(api))
+    authority = host.read(f"{profiles.PKI_DIRECTORY}/ca.crt") or b""
+    found = unknown.attempt(lambda: kube_cluster.read_facts(api, authority))
+    if not isinstance(found, Unknown) or found.error.is_temporary:
+        return found
+    if isinstance(found.error, ApiAccessDenied) and found.error.is_personal:
+        raise found.error
+    return None
 
 
 def _with_endpoint(spec: ClusterSpec, endpoint: str) -> ClusterSpec:
@@ -253,11 +257,12 @@ def _with_endpoint(spec: ClusterSpec, endpoint: str) -> ClusterSpec:
     return spec.model_copy(update={"load_balancer": external, "control_plane_endpoint": endpoint})
 
 
-def _recorded_spec(host: HostView, api: Client) -> ClusterSpec | None:
+def _recorded_spec(host: HostView, api: Api) -> ClusterSpec | None:
     """Return the cluster's configuration, or else this control plane's copy; None if that is damaged."""
     for apis in ((api,), ()):
-        with contextlib.suppress(errors.ConfigInvalid, errors.Unreachable):
-            return existing_settings.read_cluster_spec(host, apis)
+        read = functools.partial(existing_settings.read_cluster_spec, host, apis)
+        if not isinstance(spec := unknown.attempt(read, errors.ConfigInvalid, errors.Unreachable), Unknown):
+            return spec
     return None
 
 
@@ -305,7 +310,7 @@ def _check_cluster(machine: _Machine) -> Iterable[Finding]:
         status.read_status(machine.access.view(), machine.api, datetime.datetime.now(datetime.UTC)),
         machine.node.role == "control_plane",
         machine.rerun_command,
-        fleet_nodes=machine.access.fleet_nodes,
+        fleet_nodes=machine.access.read_fleet_nodes(),
     )
     with ThreadPoolExecutor(16, thread_name_prefix="checkup") as pool:
         results = pool.map(lambda check: _run_check(check, context), cluster_checks.CHECKS)
@@ -317,13 +322,15 @@ def _run_check(
     check: Callable[[DoctorContext], Iterable[Finding]], context: DoctorContext
 ) -> tuple[Finding, ...]:
     """Run a check. An error becomes a finding, unless the API is down, which is reported already."""
-    try:
-        return tuple(check(context))
-    except errors.KubebootError as error:
-        if not context.api_ready:
-            return ()
-        name, hint = check.__name__, error.hint or _DEFAULT_HINT
-        return (Finding(f"Check-{name}", f"{name} cannot be checked: {error.message}", hint),)
+    findings: list[Finding] = []
+    result = unknown.attempt(lambda: findings.extend(check(context)))
+    if isinstance(result, Unknown) and (context.api_ready or not isinstance(result.error, ApiUnavailable)):
+        findings.append(_unchecked(check.__name__, result.error))
+    return tuple(findings)
+
+
+def _unchecked(name: str, error: errors.KubebootError) -> Finding:
+    return Finding(f"Check-{name}", f"{name} cannot be checked: {error.message}", error.hint or _DEFAULT_HINT)
 
 
 def _drift(machine: _Machine, postpone: Callable[[_Postponed], object]) -> Iterable[Finding]:
@@ -377,4 +384,4 @@ def _plan(machine: _Machine) -> tuple[Plan, ClusterAccess]:
         return init.plan(spec, node, source, ()), ClusterAccess()
     if node.role == "worker" and machine.cluster:
         return join.plan_worker(spec, node, source, machine.cluster), ClusterAccess()
-    return joined_control_plane.plan(spec, node, source, machine.host, machine.api)
+    return joined_control_plane.plan(spec, node, source, machine.host, machine.path.api)

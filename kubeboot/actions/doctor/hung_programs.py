@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable
 
 from kubeboot import timeouts
+from kubeboot.actions.doctor import probes
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.components.network import flannel, network_policies
 from kubeboot.components.network.restricted_ports import PROXY_HEALTH_PORT
@@ -33,7 +34,7 @@ def hung_programs(context: DoctorContext) -> Iterable[Finding]:
         if _STOPPED.search(context.host.read(f"/proc/{process.pid}/status") or b""):
             message = f"{name} (pid {process.pid}) was stopped by a signal, so {effect}"
             yield Finding(f"Hung-{name}", message, f"sudo kill -CONT {process.pid}")
-        elif name == _PROXY and _is_proxy_silent(context):
+        elif name == _PROXY and probes.confirmed(lambda: _is_proxy_silent(context)):
             yield Finding(
                 f"Hung-{name}",
                 f"{name} does not answer its health check on port {PROXY_HEALTH_PORT}; "

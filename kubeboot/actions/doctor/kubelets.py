@@ -11,6 +11,7 @@ from kubeboot.components.effective import static_pods as effective_pods
 from kubeboot.components.kubelet import serving
 from kubeboot.components.kubelet.config import ADDRESS
 from kubeboot.config import derived
+from kubeboot.kube.clients.api import if_permitted
 from kubeboot.kube.objects import cluster
 from kubeboot.pki import profiles
 from kubeboot.preflight.model import Finding
@@ -45,7 +46,8 @@ def certificates(context: DoctorContext) -> Iterable[Finding]:
     if not context.control_plane or authority is None or not derived.kubelets_are_signed(context.spec):
         return
     ready = {node["metadata"]["name"] for node in context.nodes if waits.is_ready(node)}
-    nodes = [node for node in cluster.list_nodes(context.api) if node.name in ready] if ready else []
+    found = if_permitted(lambda: cluster.read_nodes(context.api)) if ready else ()
+    nodes = [node for node in found if node.name in ready] if isinstance(found, tuple) else []
     problems = serving.problems(context.host, nodes, authority)
     flags = effective_pods.read_flags(context.host, "kube-apiserver") if problems else {}
     if flags.get("kubelet-certificate-authority") if flags else context.spec.api_server.verify_kubelets:

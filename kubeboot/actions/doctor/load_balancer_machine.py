@@ -5,8 +5,8 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable
 
-from kubeboot import errors
-from kubeboot.actions.doctor import cluster_checks, drift, mixed_clusters, network
+from kubeboot import errors, read_only, unknown
+from kubeboot.actions.doctor import cluster_checks, drift, mixed_clusters, network, probes
 from kubeboot.actions.doctor.context import RERUN_COMMANDS
 from kubeboot.actions.setup import preflight
 from kubeboot.components.load_balancer import haproxy, haproxy_machine
@@ -35,6 +35,7 @@ def examine(host: HostView, clock_offset: float = 0.0) -> tuple[Finding, ...]:
         api = client.from_kubeconfig(data, host.dial, read=host.read)
     _, port = addresses.split(pki_kubeconfig.decode(data).server.removeprefix("https://"), 8443)
     spec = ClusterSpec(load_balancer=LoadBalancer(mode="machines", port=port))
+    read_only.ahead(lambda: probes.ready_servers(host))
     findings = (finding for check in CHECKS for finding in check(host, spec, api))
     return (*_preflight(host, spec, api, clock_offset), *findings)
 
@@ -43,17 +44,11 @@ def _preflight(host: HostView, spec: ClusterSpec, api: Client, clock_offset: flo
     facts, servers = host.facts(), haproxy.read_api_servers(host)
     address = host.route_source(servers[0][0]) if servers else None
     node = node_settings.derive(spec, facts, "load_balancer", address)
-    surroundings = ClusterToJoin((), servers, "", _clock_skew(api))
+    skew = unknown.attempt(lambda: cluster.clock_skew(api))  # `_current` reports a silent API.
+    surroundings = ClusterToJoin((), servers, "", None if isinstance(skew, unknown.Unknown) else skew)
     return preflight.check_running_machine(
         spec, node, facts, host, surroundings, clock_offset, has_settings=False
     )
-
-
-def _clock_skew(api: Client) -> float | None:
-    try:
-        return cluster.clock_skew(api)
-    except errors.KubebootError:
-        return None
 
 
 def _units(host: HostView, spec: ClusterSpec, api: Client) -> Iterable[Finding]:

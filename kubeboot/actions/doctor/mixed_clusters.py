@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot import errors
+from kubeboot.actions.doctor import probes
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.actions.machine import cluster_access
 from kubeboot.components.cluster import identity
@@ -14,10 +15,11 @@ from kubeboot.components.kubelet import kubeconfig
 from kubeboot.components.load_balancer import haproxy, haproxy_machine
 from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC
+from kubeboot.kube.clients.api import ApiAccessDenied, NoApiServer
 from kubeboot.kube.clients.client import Client
 from kubeboot.kube.clients.http import Endpoint, Session
 from kubeboot.kube.objects import cluster, configmaps
-from kubeboot.pki import addresses, profiles
+from kubeboot.pki import profiles
 from kubeboot.preflight.model import Finding
 from kubeboot.steps import restarts
 
@@ -54,15 +56,14 @@ def check(host: HostView) -> Iterable[Finding]:
 
 
 def _servers_by_cluster(host: HostView, *, is_node: bool) -> dict[str, list[str]]:
-    servers = [addresses.join(*server) for server in haproxy.read_api_servers(host)]
-    authority = host.read(haproxy.CA) or b""
+    servers, authority = probes.ready_servers(host), host.read(haproxy.CA) or b""
 
     def read(server: str) -> str:
         url = f"https://{server}"
         try:
             return _read_id(host, url) if is_node else _read_public_id(host, url, authority)
-        except errors.KubebootError:
-            return ""  # Other checks report that.
+        except (ApiAccessDenied, NoApiServer, errors.ConfigInvalid):
+            return ""  # Other checks report this machine's credentials.
 
     clusters: dict[str, list[str]] = {}
     with ThreadPoolExecutor(8) as pool:
@@ -74,14 +75,12 @@ def _servers_by_cluster(host: HostView, *, is_node: bool) -> dict[str, list[str]
 
 def _read_id(host: HostView, url: str) -> str:
     api = cluster_access.lazy_api(host, (kubeconfig.PATH,), url, dialler=host.dial)
-    return "" if api.readiness_problem() else cluster.read_identity(api)
+    return cluster.read_identity(api)
 
 
 def _read_public_id(host: HostView, url: str, authority: bytes) -> str:
     """Return the UID of cluster-info, because a load balancer's token cannot read the cluster ID."""
     anonymous = Endpoint(url, authority, tls_server_name=profiles.SERVER_NAME)
     with contextlib.closing(Client(Session(anonymous, host.dial))) as api:
-        if api.readiness_problem():
-            return ""
         found = api.get("v1", "ConfigMap", configmaps.CLUSTER_INFO, KUBE_PUBLIC)
     return str(found["metadata"].get("uid", "")) if found else ""

@@ -8,9 +8,10 @@ import re
 from collections.abc import Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 
+from kubeboot.actions.doctor import probes
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.components.effective import kubelet as effective_kubelet
-from kubeboot.components.load_balancer.haproxy import CONFIG, UNNAMED_SERVERS, health_port
+from kubeboot.components.load_balancer.haproxy import CONFIG, health_port
 from kubeboot.components.network import (
     flannel_backends,
     flannel_routes,
@@ -23,11 +24,9 @@ from kubeboot.components.network.flannel_backends import VXLAN
 from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostView
-from kubeboot.kube.clients import client
 from kubeboot.kube.clients.api import Object
-from kubeboot.kube.clients.http import Endpoint
 from kubeboot.kube.objects.names import shortened
-from kubeboot.pki import addresses, profiles
+from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.preflight.model import Finding
 
@@ -108,16 +107,13 @@ def across(context: DoctorContext) -> Iterable[Finding]:
     pods = context.list_objects("Pod", "kube-system", "k8s-app=kube-dns")
     for pod in pods:
         node, ip = pod.get("spec", {}).get("nodeName", ""), pod.get("status", {}).get("podIP", "")
-        if ip and node not in ("", context.name):
-            try:
-                context.host.dial(ip, 53, 2.0).close()
-            except OSError as error:
-                yield Finding(
-                    f"PodUnreachable-{node}",
-                    f"the pod {pod['metadata']['name']} at {ip} on {node} does not respond: {error}",
-                    f"{hint} between the machines in both directions; run kubeboot doctor there too",
-                    about=node,
-                )
+        if ip and node not in ("", context.name) and (error := probes.connection_error(context.host, ip, 53)):
+            yield Finding(
+                f"PodUnreachable-{node}",
+                f"the pod {pod['metadata']['name']} at {ip} on {node} does not respond: {error}",
+                f"{hint} between the machines in both directions; run kubeboot doctor there too",
+                about=node,
+            )
 
 
 def overlay(context: DoctorContext) -> Iterable[Finding]:
@@ -271,7 +267,7 @@ def virtual_address(context: DoctorContext) -> Iterable[Finding]:
     address, port = endpoint.virtual_ip(context.spec), context.spec.load_balancer.port
     if not address:
         return
-    problem = readiness_problem(context.host, addresses.url(address, port))
+    problem = probes.readiness_problem(context.host, addresses.url(address, port))
     if problem:
         yield Finding(
             "VirtualIP",
@@ -283,23 +279,17 @@ def virtual_address(context: DoctorContext) -> Iterable[Finding]:
 
 
 def haproxy(host: HostView, address: str, port: int) -> Iterable[Finding]:
-    """Check that haproxy responds and that each of its API servers passes the health check.
-
-    A server that the cluster no longer lists, such as a machine's former address, is kept for an hour.
-    """
-    try:
-        host.dial(address, port, 1.0).close()
-    except OSError as error:
+    """Check that haproxy responds and that each of its API servers passes the health check."""
+    if error := probes.connection_error(host, address, port):
         yield Finding(
             "LoadBalancer",
             f"haproxy does not respond on port {port}: {error}",
             "see /var/log/pods/kube-system_haproxy-*; if it has no recent log: journalctl -u kubelet",
         )
-    config, gone = ((host.read(path) or b"").decode(errors="replace") for path in (CONFIG, UNNAMED_SERVERS))
-    unnamed = {line.split()[0] for line in gone.splitlines() if line}
-    servers = [(name, server) for name, server in _SERVER.findall(config) if server not in unnamed]
+    config, former = (host.read(CONFIG) or b"").decode(errors="replace"), probes.former_servers(host)
+    servers = [(name, server) for name, server in _SERVER.findall(config) if server not in former]
     with ThreadPoolExecutor(8, thread_name_prefix="api") as pool:
-        problems = pool.map(lambda server: readiness_problem(host, f"https://{server[1]}"), servers)
+        problems = pool.map(lambda server: probes.readiness_problem(host, f"https://{server[1]}"), servers)
     for (name, address), problem in zip(servers, problems, strict=True):
         if problem:
             machine = addresses.host_of(address)
@@ -309,15 +299,3 @@ def haproxy(host: HostView, address: str, port: int) -> Iterable[Finding]:
                 f"run `sudo kubeboot doctor` on {machine}; if its API server is ready, open TCP {address}",
                 about=machine,
             )
-
-
-def readiness_problem(host: HostView, server: str) -> str | None:
-    """Return why an API server fails haproxy's health check request, or None if it is ready.
-
-    As for haproxy, one failure is not enough: the request competes with all the other checks.
-    """
-    authority = host.read(f"{profiles.PKI_DIRECTORY}/ca.crt") or b""
-    endpoint = Endpoint(server, authority, tls_server_name=profiles.SERVER_NAME)
-    if client.readiness_problem(endpoint, host.dial) is None:
-        return None
-    return client.readiness_problem(endpoint, host.dial)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot.actions.doctor import network
+from kubeboot.actions.doctor import network, probes
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.actions.doctor.peers import Peer, find_peers, names, unreachable
 from kubeboot.components.kubelet import serving
@@ -54,11 +54,8 @@ def _without_reply(host: SendsDatagrams, peers: Sequence[Peer], size: int = 0) -
 
 def _connects(host: HostView, peer: Peer) -> bool:
     """Return whether TCP packets reach the peer. A refused connection also proves that they do."""
-    try:
-        host.dial(peer.address, serving.PORT, 2.0).close()
-    except OSError as error:
-        return isinstance(error, ConnectionRefusedError)
-    return True
+    error = probes.connection_error(host, peer.address, serving.PORT)
+    return error is None or isinstance(error, ConnectionRefusedError)
 
 
 def _too_large(host: SendsDatagrams, peers: Sequence[Peer]) -> Iterator[Finding]:

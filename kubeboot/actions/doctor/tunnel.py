@@ -10,16 +10,15 @@ import ipaddress
 from collections.abc import Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot.actions.doctor import network, peers
+from kubeboot.actions.doctor import network, peers, probes
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.components.kubelet import serving
 from kubeboot.components.network import flannel_backends
 from kubeboot.components.network.flannel_backends import VXLAN, WIREGUARD
 from kubeboot.host import routes
-from kubeboot.host.api import HostView
 from kubeboot.host.datagrams import SendsDatagrams
 from kubeboot.kube.objects.names import shortened
-from kubeboot.preflight.model import CONNECT_TIMEOUT, Finding
+from kubeboot.preflight.model import Finding
 
 MAX_PEERS_OVER_SSH = 32
 """Testing all pairs of a large cluster from one workstation would take too long."""
@@ -123,7 +122,10 @@ def _check_connections(context: DoctorContext) -> Iterator[Finding]:
     others = sorted(peers.find_peers(context), key=lambda peer: (peer.name < context.name, peer.name))
     tested = others[:MAX_PEERS_OVER_SSH]
     with ThreadPoolExecutor(MAX_PEERS_OVER_SSH) as pool:
-        errors = dict(zip(tested, pool.map(lambda peer: _connect(context.host, peer), tested), strict=True))
+        found = pool.map(
+            lambda peer: probes.connection_error(context.host, peer.address, serving.PORT), tested
+        )
+    errors = dict(zip(tested, found, strict=True))
     # sshd reports a closed port and a Node that WireGuard does not know as the same error.
     refused = [peer for peer in tested if isinstance(errors[peer], ConnectionRefusedError)]
     if silent := [peer for peer in tested if errors[peer] and peer not in refused]:
@@ -136,11 +138,3 @@ def _check_connections(context: DoctorContext) -> Iterator[Finding]:
             f"if `ping {refused[0].address}` also fails on this machine: {_restart_flannel(context)}",
             "warning",
         )
-
-
-def _connect(host: HostView, peer: peers.Peer) -> OSError | None:
-    try:
-        host.dial(peer.address, serving.PORT, CONNECT_TIMEOUT).close()
-    except OSError as error:
-        return error
-    return None

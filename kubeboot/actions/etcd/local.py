@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import Any
 
-from kubeboot import errors
+from kubeboot import errors, retries, unknown, waiting
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.components.etcd import data, etcd_machine, external_etcd, local_member
@@ -22,11 +23,14 @@ from kubeboot.kube.etcd.etcd_client import Client
 from kubeboot.kube.etcd.stored_objects import StoredCluster
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
+from kubeboot.unknown import Unknown
 
 OTHERS_ETCD = (
     "for an etcd that is not managed by kubeboot, follow https://etcd.io/docs/latest/op-guide/recovery/"
 )
 _DIAL_TIMEOUT = 2.0
+_CONFIRMATION = 5.0
+"""Seconds for each machine, which are enough to try both of its ports again."""
 
 
 def find_local_member(host: HostView) -> LocalMember:
@@ -85,27 +89,30 @@ def local_api(host: HostView, member: LocalMember) -> LazyApi | None:
 
 def known_members(member: LocalMember, etcd: Client) -> tuple[Member, ...]:
     """Return the members from etcd, or else from the local database file; none if neither can be read."""
-    try:
-        return etcd.stored_members()
-    except errors.KubebootError:
-        pass
+    if not isinstance(members := unknown.attempt(etcd.stored_members), Unknown):
+        return members
     try:
         return etcd_snapshot.read(member.database).members
     except (OSError, etcd_snapshot.InvalidDatabase):
         return ()
 
 
-def read_cluster(member: LocalMember, etcd: Client, unfinished: Note | None, prefix: str) -> StoredCluster:
+def read_cluster(
+    member: LocalMember, etcd: Client | None, unfinished: Note | None, prefix: str
+) -> StoredCluster:
     """Return the cluster's UID, Nodes and protections; nothing if neither etcd nor its files can be read.
 
-    `unfinished` is a restore that may have moved the data. `prefix` is the key prefix of all objects.
+    `etcd` is None without a quorum. `unfinished` is a restore that may have moved the data.
+    `prefix` is the key prefix of all objects.
     """
     database = unfinished.kept_database if unfinished else ""
     if not Path(database).is_file():
         database = member.database
-        with contextlib.suppress(errors.KubebootError):
+        if etcd is not None:
             found = (etcd.read_values(f"{prefix}{name}") for name in stored_objects.KEYS)
-            return stored_objects.read_cluster(value for values in found for value in values.items())
+            values = (value for each in found for value in each.items())
+            if not isinstance(live := unknown.attempt(lambda: stored_objects.read_cluster(values)), Unknown):
+                return live
     try:
         return stored_objects.read_cluster(etcd_snapshot.read_values(database))
     except (OSError, ValueError):
@@ -135,7 +142,14 @@ def other_members(host: HostView, own_member: LocalMember, members: Iterable[Mem
 
 def answering_machines(host: HostView, others: Mapping[str, str]) -> str:
     """List the machines in `others` that accept connections on etcd's ports; empty if none does."""
-    return ", ".join(f"{name} ({address})" for address, name in others.items() if _listens(host, address))
+
+    def probe() -> str | waiting.NotYet:
+        names = (f"{name} ({address})" for address, name in others.items() if _listens(host, address))
+        return ", ".join(names) or waiting.NotYet("none responds")
+
+    limit = waiting.Deadline(len(others) * _CONFIRMATION, clock=retries.CLOCK)
+    found = waiting.poll(probe, "the other etcd machines", limit, interval=1.0)
+    return "" if isinstance(found, waiting.Expired) else found
 
 
 def _listens(host: HostView, address: str) -> bool:
@@ -146,13 +160,28 @@ def _listens(host: HostView, address: str) -> bool:
     return False
 
 
-def has_leader(etcd: Client, member: LocalMember) -> bool | None:
-    """Return whether the local member has a leader; None if it does not respond."""
+def has_leader(etcd: Client, member: LocalMember) -> bool | Unknown:
+    """Return whether the local member has a leader, or gets one within the retry period."""
     server = addresses.url(loopback(member.address), CLIENT_PORT)
-    try:
-        return str(etcd.status(server).get("leader", "0")) != "0"
-    except errors.KubebootError:
-        return None
+    return unknown.attempt(lambda: _is_led(after_election(lambda: etcd.status(server), retries.SHORT)))
+
+
+def after_election(read_status: Callable[[], Mapping[str, Any]], seconds: float) -> Mapping[str, Any]:
+    """Return a member's status. It lacks a leader only if none was elected within this time."""
+    if _is_led(first := read_status()):
+        return first
+
+    def probe() -> Mapping[str, Any] | waiting.NotYet:
+        return status if _is_led(status := read_status()) else waiting.NotYet("the member has none")
+
+    later = waiting.poll(
+        probe, "a leader of etcd", waiting.Deadline(seconds, clock=retries.CLOCK), interval=0.5
+    )
+    return first if isinstance(later, waiting.Expired) else later
+
+
+def _is_led(status: Mapping[str, Any]) -> bool:
+    return str(status.get("leader", "0")) != "0"
 
 
 def unfinished_repair(host: HostView, verb: str = "", source: str = "") -> Note | None:

@@ -5,24 +5,25 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterable, Iterator
 
-from kubeboot import errors
+from kubeboot import errors, unknown
 from kubeboot.components.credentials.shared_certs import ENCRYPTION_CONFIG
-from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC
 from kubeboot.kube.etcd.etcd_api import EtcdView
-from kubeboot.kube.etcd.stored_objects import NAMESPACE, StoredCluster, read_cluster
+from kubeboot.kube.etcd.stored_objects import StoredCluster
 from kubeboot.pki import pem
 
 
-def check(snapshot: StoredCluster, current: StoredCluster, etcd: EtcdView) -> Iterator[str]:
-    """Refuse another cluster's snapshot, and warn about each encryption key that is not in use now."""
+def check(snapshot: StoredCluster, current: StoredCluster, etcd: EtcdView | None) -> Iterator[str]:
+    """Refuse another cluster's snapshot, and warn about each encryption key that is not in use now.
+
+    `etcd` is None without a quorum.
+    """
     is_same = snapshot.uid == current.uid
     if current.uid and not is_same:
-        _require_same_authority(snapshot, etcd)
+        _require_same_authority(snapshot, current)
     unproven = _key_names(snapshot.encrypted)
-    with contextlib.suppress(errors.KubebootError):
-        unproven -= _key_names(
-            etcd.value_heads(f"{snapshot.prefix}secrets/").values() if unproven and is_same else ()
-        )
+    if etcd is not None and unproven and is_same:
+        heads = unknown.attempt(lambda: etcd.value_heads(f"{snapshot.prefix}secrets/"))
+        unproven -= set() if isinstance(heads, unknown.Unknown) else _key_names(heads.values())
     for name in sorted(unproven):
         yield (
             f"the snapshot's Secrets need the encryption key {name}, and this machine cannot check that the "
@@ -31,12 +32,10 @@ def check(snapshot: StoredCluster, current: StoredCluster, etcd: EtcdView) -> It
         )
 
 
-def _require_same_authority(snapshot: StoredCluster, etcd: EtcdView) -> None:
+def _require_same_authority(snapshot: StoredCluster, current: StoredCluster) -> None:
     """Compare the CAs in the data, because this machine does not have the cluster's CA."""
-    keys = (f"{snapshot.prefix}{key}" for key in (NAMESPACE, f"configmaps/{KUBE_PUBLIC}/"))
-    with contextlib.suppress(errors.Unreachable, ValueError):
-        live = read_cluster(value for key in keys for value in etcd.read_values(key).items())
-        if set(pem.certificates(live.authorities)).isdisjoint(pem.certificates(snapshot.authorities)):
+    with contextlib.suppress(ValueError):  # The data has no readable CA.
+        if set(pem.certificates(current.authorities)).isdisjoint(pem.certificates(snapshot.authorities)):
             raise errors.KubebootError(
                 "the snapshot is from another cluster than the one that uses this etcd; nothing was changed",
                 hint="choose a snapshot of this cluster, or restore this one on a new etcd machine",

@@ -67,7 +67,7 @@ def _require_lost_quorum(host: HostView, member: LocalMember, etcd: Client, othe
             reason="KB_NO_ETCD",
         )
     command = "node remove" if member.control_plane else "etcd remove"
-    if local.has_leader(etcd, member):
+    if local.has_leader(etcd, member) is True:
         raise errors.Occupied(
             "etcd has quorum: there is nothing to recover",
             hint=f"see `kubeboot etcd status`; `kubeboot {command} NAME` removes a machine that is lost",

@@ -65,13 +65,13 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
     api = local.local_api(host, member)
     etcd = local.connect(host, api)
     unfinished = local.unfinished_repair(host, RESTORE, path)
-    current = local.read_cluster(member, etcd, unfinished, stored.prefix)
+    has_leader = local.has_leader(etcd, member) is True
+    current = local.read_cluster(member, etcd if has_leader else None, unfinished, stored.prefix)
     require_same_cluster(host, stored, current)
     others = local.other_members(host, member, local.known_members(member, etcd))
     former = local.other_members(host, member, members)
     is_new = bool(members) and not _was_member(host, members, member)
     _require_image(host, member)
-    has_leader = bool(local.has_leader(etcd, member))
     if unfinished is None and not has_leader:
         require_silent_members(host, others)
     record = unfinished or local.new_repair_note(host, RESTORE, path, member)
@@ -88,8 +88,9 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
         publish = identity.publish_step(cluster_id, {f"{host.name}:restore/finished"})
         publish = dataclasses.replace(publish, after=frozenset({f"{CLUSTER}:restore/"}))  # the same ConfigMap
         plan = dataclasses.replace(plan, steps=(*plan.steps, publish))
-    for warning in () if member.control_plane else remote_control_planes.check(stored, current, etcd):
-        emit(Notice("warning", warning))
+    if not member.control_plane:
+        for warning in remote_control_planes.check(stored, current, etcd if has_leader else None):
+            emit(Notice("warning", warning))
     # Without a leader, this member may have missed a revocation, or even be behind the snapshot.
     is_complete = has_leader and unfinished is None
     is_newer = current.uid == stored.uid and (is_complete or revision >= snapshot.revision)
@@ -146,7 +147,7 @@ def _was_member(host: HostView, members: Iterable[Member], own: LocalMember) -> 
 
 def _stranded_nodes(api: ApiView, own_name: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the other control planes and the workers, none of which knows this machine's address."""
-    others = [node for node in kube_cluster.list_nodes(api) if node.name != own_name]
+    others = [node for node in kube_cluster.read_nodes(api) if node.name != own_name]
     return (
         tuple(node.name for node in others if node.control_plane),
         tuple(node.name for node in others if not node.control_plane),

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 import datetime
 import os
-import time
 from pathlib import Path
 
-from kubeboot import errors
+from kubeboot import errors, unknown, waiting
 from kubeboot.actions.etcd import local
 from kubeboot.components.etcd import snapshots
 from kubeboot.config import cron
@@ -22,6 +20,8 @@ from kubeboot.kube.etcd import etcd_snapshot
 LATEST = "latest"
 _TOLERANCE = datetime.timedelta(hours=1)
 """How late the newest snapshot may be: a large database takes a while."""
+_LONGEST_RUN = 3 * 3600.0 + 120.0
+"""Seconds. systemd stops the service after three hours."""
 _ERROR = "error: "
 """The prefix of the snapshot script's error messages."""
 
@@ -111,10 +111,17 @@ def save_now(host: HostTarget | None = None) -> str:
     _require_timer(host)
     directory = _settings(host).directory
     before = snapshots.list_snapshots(host, directory)
-    with contextlib.suppress(errors.TimedOut, CommandFailed):  # the unit's state gives more detail
-        host.start(snapshots.SERVICE)
-    while host.unit(snapshots.SERVICE).active == "activating":
-        time.sleep(1)
+    # The unit's state gives more detail than these errors.
+    unknown.attempt(lambda: host.start(snapshots.SERVICE), errors.TimedOut, CommandFailed)
+    waiting.until(
+        lambda: (
+            waiting.NotYet("it is running") if host.unit(snapshots.SERVICE).active == "activating" else None
+        ),
+        snapshots.SERVICE,
+        _LONGEST_RUN,
+        hint=f"see `journalctl -u {snapshots.SERVICE}`",
+        interval=1.0,
+    )
     new = (each for each in snapshots.list_snapshots(host, directory) if each not in before)
     path, problem = next((f"{directory}/{each.name}" for each in new), None), _failure(host)
     if path and not problem:

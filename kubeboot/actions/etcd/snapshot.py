@@ -6,10 +6,11 @@ import errno
 import hashlib
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
+from typing import Any
 
-from kubeboot import errors, user_files
+from kubeboot import errors, retries, unknown, user_files
 from kubeboot.actions.etcd import local
 from kubeboot.actions.options import EtcdSnapshot, EtcdSnapshotSaveOptions
 from kubeboot.engine.events import Emit, Notice
@@ -31,9 +32,14 @@ def save(options: EtcdSnapshotSaveOptions, emit: Emit) -> EtcdSnapshot:
     The file is only created when the snapshot is complete.
     """
     path, etcd, server = _prepare(options, emit)
-    try:
+
+    def download() -> None:
         with etcd.snapshot(server) as chunks:
             files.replace(path, verified_chunks(chunks), _MODE, None)
+
+    try:
+        retries.record_response(server)
+        retries.call(download, server)
     except CommandFailed as error:
         raise _write_error(path, error) from error
     return status(path, server)
@@ -112,16 +118,19 @@ def verified_chunks(chunks: Iterator[bytes]) -> Iterator[bytes]:
 
 def _server(etcd: Client, own_url: str, emit: Emit) -> str:
     """Return the URL of the first member that responds. One without a leader has older, but valid, data."""
-    try:
-        urls = [url for member in etcd.stored_members() for url in member.client_urls[:1]]
-    except EtcdUnavailable:
-        urls = []
-    for url in dict.fromkeys((own_url, *urls)):
-        try:
-            answer = etcd.status(url)
-        except errors.KubebootError:
-            continue
-        if str(answer.get("leader", "0")) == "0":
+    members = unknown.attempt(etcd.stored_members, EtcdUnavailable)
+    urls = () if isinstance(members, unknown.Unknown) else (url for m in members for url in m.client_urls[:1])
+    answers: dict[str, Mapping[str, Any]] = {}
+
+    def problem_of(url: str) -> str | None:
+        answer = unknown.attempt(lambda: etcd.status(url))
+        if isinstance(answer, unknown.Unknown):
+            return answer.why
+        answers[url] = answer
+        return None
+
+    if isinstance(url := retries.first(dict.fromkeys((own_url, *urls)), problem_of), str):
+        if str(answers[url].get("leader", "0")) == "0":
             emit(Notice("warning", f"{url} has no leader: the snapshot may lack the latest changes"))
         return url
     raise EtcdUnavailable(

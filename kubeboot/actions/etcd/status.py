@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from kubeboot import errors
+from kubeboot import unknown
 from kubeboot.actions.etcd import local, space
 from kubeboot.components.etcd import data
 from kubeboot.host.api import HostView
@@ -128,10 +128,8 @@ def _member(etcd: Client, member: Member) -> MemberStatus:
     status = MemberStatus(member.label, _hex(member.id), endpoint, member.learner)
     if not endpoint:
         return dataclasses.replace(status, problem="the member was never started")
-    try:
-        answer = etcd.status_of(member)
-    except errors.KubebootError as error:
-        return dataclasses.replace(status, problem=error.message)
+    if isinstance(answer := unknown.attempt(lambda: etcd.status_of(member)), unknown.Unknown):
+        return dataclasses.replace(status, problem=answer.why)
     return _with_answer(status, member, answer)
 
 

@@ -8,7 +8,7 @@ import functools
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from kubeboot import errors, read_only
+from kubeboot import errors, read_only, waiting
 from kubeboot.actions.etcd import scheduled
 from kubeboot.actions.etcd.scheduled import SnapshotStatus
 from kubeboot.actions.health import missing_parts
@@ -187,7 +187,9 @@ def read_status(host: HostView | None, api: ApiView, at: datetime.datetime) -> S
 
 
 def _request_cluster(api: ApiView) -> None:
-    if api.readiness_problem() is None:
+    with waiting.probing():  # `_read_cluster` confirms a failure.
+        problem = api.readiness_problem()
+    if problem is None:
         missing_parts.request(api)
         read_only.ahead(
             lambda: api.list("v1", "Node", keep=bool),
@@ -215,7 +217,7 @@ def _read_cluster(host: HostView | None, api: ApiView, at: datetime.datetime) ->
         drill_machine.refuse_early(host)
         snapshot = scheduled.read_status(host, at)
         return Status(certificates=certificates, problem=problem, snapshot=snapshot)
-    settings = _read_settings(api)
+    settings = _read_config_map(api, configmaps.KUBEBOOT)
     try:
         nodes = tuple(api.list("v1", "Node", keep=_node))
         read_pod = functools.partial(_replica, at=at)
@@ -229,7 +231,8 @@ def _read_cluster(host: HostView | None, api: ApiView, at: datetime.datetime) ->
         own_node = api.get("v1", "Node", inspect.node_name(host.read(_KUBELET) or b"") or host.name)
         own = (_node(own_node),) if own_node else ()
         return Status(_compare_versions(own, settings), (), certificates)
-    change, is_by_kubeadm = _read_change(settings), settings is None and _is_by_kubeadm(api)
+    change = _read_change(settings)
+    is_by_kubeadm = settings is None and configmaps.is_by_kubeadm(_read_config_map(api, configmaps.KUBEADM))
     return Status(
         _compare_versions(nodes, settings),
         pods,
@@ -257,18 +260,12 @@ def _read_uid(api: ApiView) -> str:
     return str(namespace["metadata"].get("uid", "")) if namespace else ""
 
 
-def _read_settings(api: ApiView) -> Object | None:
+def _read_config_map(api: ApiView, name: str) -> Object | None:
+    """Return None if it does not exist, or is not for these credentials."""
     try:
-        return api.get("v1", "ConfigMap", configmaps.KUBEBOOT, KUBE_SYSTEM)
-    except errors.KubebootError:
+        return api.get("v1", "ConfigMap", name, KUBE_SYSTEM)
+    except ApiAccessDenied:
         return None
-
-
-def _is_by_kubeadm(api: ApiView) -> bool:
-    try:
-        return configmaps.is_by_kubeadm(api.get("v1", "ConfigMap", configmaps.KUBEADM, KUBE_SYSTEM))
-    except errors.KubebootError:
-        return False
 
 
 def _compare_versions(nodes: Iterable[NodeStatus], settings: Object | None) -> tuple[NodeStatus, ...]:
@@ -294,11 +291,8 @@ def _read_maintenance(settings: Object | None) -> UnfinishedChange | None:
 
 
 def read_requests(api: ApiView) -> tuple[ServingRequest, ...]:
-    """Return the kubelets that have no serving certificate yet; none if the API is unreachable."""
-    try:
-        return serving_requests.read(api, {node.name for node in api.list("v1", "Node", keep=_node)})
-    except errors.Unreachable:
-        return ()
+    """Return the kubelets that have no serving certificate yet."""
+    return serving_requests.read(api, {node.name for node in api.list("v1", "Node", keep=_node)})
 
 
 def _node(node: Object) -> NodeStatus:

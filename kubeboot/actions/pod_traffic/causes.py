@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterable, Iterator
 
-from kubeboot import errors
+from kubeboot import errors, unknown
 from kubeboot.actions.pod_traffic.hops import Hop, Problem
 from kubeboot.actions.pod_traffic.targets import Node, Survey
 from kubeboot.components.effective import packet_filter
@@ -36,16 +35,19 @@ def error(
         ports=" and ".join(map(str, flannel_backends.of(spec).ports(spec))),
     )
     node = survey.nodes[name]
-    with contextlib.suppress(errors.KubebootError):
+
+    def diagnose() -> str:
         if problem.hop is Hop.BRIDGE:
-            advice = next(_dropping_rules(host, _packets(spec, node, None)), advice)
-        elif problem.hop is Hop.TUNNEL:
-            packets = _packets(spec, node, survey.nodes[problem.peers[0]])
-            advice = next(_dropping_rules(host, packets), advice)
-            advice = "; ".join((advice, *_other_network(host, name, survey, problem.peers[0])))
+            return next(_dropping_rules(host, _packets(spec, node, None)), advice)
+        if problem.hop is not Hop.TUNNEL:
+            return advice
+        rule = next(_dropping_rules(host, _packets(spec, node, survey.nodes[problem.peers[0]])), advice)
+        return "; ".join((rule, *_other_network(host, name, survey, problem.peers[0])))
+
+    found = unknown.attempt(diagnose)
     return errors.KubebootError(
         f"the pod network does not work on {name}: {problem.text}",
-        hint=f"{advice}; `kubeboot verify` tests every hop",
+        hint=f"{found if isinstance(found, str) else advice}; `kubeboot verify` tests every hop",
         reason="KB_POD_TRAFFIC",
     )
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import dataclasses
+import itertools
 import threading
-import time
 from collections.abc import Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot import errors, timeouts
+from kubeboot import errors, retries, timeouts, unknown, waiting
 from kubeboot.actions.pod_traffic import causes, hops
 from kubeboot.actions.pod_traffic.hops import Problem
 from kubeboot.actions.pod_traffic.targets import Survey
@@ -24,7 +24,8 @@ _NEEDED_PHASES = frozenset(
 _PARALLEL = 32
 _QUICK_ROUNDS = 3
 _PAUSE = 1.0
-_ERROR_PATIENCE = 10.0
+_LIMIT = 600.0
+"""Seconds for all rounds. A Node is normally judged when the patience of its problem has ended."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -45,7 +46,7 @@ class TrafficCheck:
     skip: Collection[str] = ()
     kubelet: ApiView | None = None
     absent: Collection[str] = ()
-    stop: threading.Event = dataclasses.field(default_factory=threading.Event)
+    stop: threading.Event | None = None
 
     def require(self, node: str, host: HostTarget) -> str:
         """Raise if this Node is broken. Return why it is unchecked, or "" if it has passed."""
@@ -70,12 +71,15 @@ class TrafficCheck:
         return verdict
 
     def _wait(self, pending: dict[str, HostTarget]) -> Verdict:
-        verdict, rounds = Verdict(), 0
+        verdict, rounds, limit = Verdict(), itertools.count(), waiting.Deadline(_LIMIT)
         first_seen: dict[tuple[object, ...], float] = {}
-        while pending:
-            began, quick = time.monotonic(), rounds < _QUICK_ROUNDS
+
+        def probe() -> waiting.NotYet | None:
+            began, number = limit.elapsed, next(rounds)
+            quick = number < _QUICK_ROUNDS
             survey, problems = self._round(pending, quick=quick)
-            pending = {name: pending[name] for name in problems}
+            for name in pending.keys() - problems.keys():
+                del pending[name]
             for name, problem in problems.items():
                 age = began - first_seen.setdefault((name, problem.hop, problem.patience), began)
                 if problem.patience and (quick or age < timeouts.scaled(problem.patience)):
@@ -85,27 +89,30 @@ class TrafficCheck:
                     verdict.failures[name] = causes.error(host, name, self.spec, survey, problem)
                 else:
                     verdict.unchecked[name] = problem.text
-            if pending and rounds == _QUICK_ROUNDS:
+            if pending and number == _QUICK_ROUNDS:
                 self.emit(Notice("info", f"waiting for the pod network on {shortened(pending)}"))
-            if pending and self.stop.wait(0.0 if quick else _PAUSE):
-                raise errors.Interrupted("stopped while waiting for the pod network")
-            rounds += 1
+            state = next((problems[name].text for name in pending), None)
+            return None if state is None else waiting.NotYet(state, 0.0 if quick else _PAUSE)
+
+        if pending:
+            end = waiting.poll(probe, "the pod network", limit, report=waiting.silently, stop=self.stop)
+            verdict.unchecked.update(dict.fromkeys(pending, end.message) if end is not None else {})
         return verdict
 
     def _round(
         self, hosts: Mapping[str, HostTarget], *, quick: bool
     ) -> tuple[Survey | None, dict[str, Problem]]:
         """Read the targets again each time, because CoreDNS moves after a join or a drain."""
-        try:
-            survey = Survey(self.api, self.kubelet, hosts, self.absent)
-        except errors.KubebootError as error:
-            return None, dict.fromkeys(hosts, Problem(error.message, _ERROR_PATIENCE))
+        survey = unknown.attempt(lambda: Survey(self.api, self.kubelet, hosts, self.absent))
+        if isinstance(survey, unknown.Unknown):
+            return None, dict.fromkeys(hosts, Problem(survey.why, retries.SHORT))
 
         def examine(name: str) -> Problem | None:
-            try:
-                return hops.examine(hosts[name], name, self.spec, survey, quick=quick)
-            except errors.KubebootError as error:
-                return Problem(error.message, _ERROR_PATIENCE if isinstance(error, ApiUnavailable) else 0.0)
+            found = unknown.attempt(lambda: hops.examine(hosts[name], name, self.spec, survey, quick=quick))
+            if not isinstance(found, unknown.Unknown):
+                return found
+            may_pass = found.error.is_temporary or isinstance(found.error, ApiUnavailable | errors.TimedOut)
+            return Problem(found.why, retries.SHORT if may_pass else 0.0)
 
         with ThreadPoolExecutor(_PARALLEL, thread_name_prefix="machine") as pool:
             running = {name: pool.submit(examine, name) for name in hosts}

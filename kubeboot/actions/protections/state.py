@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 import functools
 from collections.abc import Callable, Iterable, Mapping, Set
 from typing import Any, TypeVar
 
-from kubeboot import errors
+from kubeboot import unknown
 from kubeboot.config import existing_cluster
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap import bootstrap_tokens
@@ -37,8 +36,8 @@ class State:
             for key, value in self._values.items():
                 self._values[key] = stored_secret.decrypt(file, value, key) or value
         self.api = StoredApi(self._values, stored.prefix)
-        with contextlib.suppress(errors.KubebootError):  # kubeadm's data, or encrypted ConfigMaps
-            spec = spec or cluster.cluster_spec(self.api)
+        found = spec or unknown.attempt(lambda: cluster.cluster_spec(self.api))
+        spec = found if isinstance(found, ClusterSpec) else None  # kubeadm's data, or encrypted ConfigMaps
         switch = NetworkSwitch.read(self.api)
         self.is_switching = switch is not None and not switch.finished
         if spec and switch and self.is_switching:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import datetime
 import json
@@ -23,7 +24,7 @@ from kubeboot.config import containerd, cri, versions
 from kubeboot.engine import journal
 from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
-from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.clients.api import ApiView, NoApiServer, Object
 
 
 @dataclasses.dataclass(frozen=True)
@@ -244,13 +245,9 @@ def _cluster(context: SupportContext) -> Iterator[Part]:
 
 
 def _events(context: SupportContext) -> Iterator[Part]:
-    if context.api.readiness_problem() is None:
-        events = [
-            event
-            for namespace in SYSTEM_NAMESPACES
-            for event in context.api.list("v1", "Event", namespace, keep=_event)
-        ]
-        yield "cluster/events.json", _json(events)
+    with contextlib.suppress(NoApiServer):  # The machine has not joined a cluster.
+        lists = (context.api.list("v1", "Event", namespace, keep=_event) for namespace in SYSTEM_NAMESPACES)
+        yield "cluster/events.json", _json([event for events in lists for event in events])
 
 
 def _event(event: Object) -> Object:

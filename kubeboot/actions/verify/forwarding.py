@@ -6,7 +6,10 @@ network, so they can read the setting first.
 
 from __future__ import annotations
 
-from kubeboot import errors, timeouts
+from collections.abc import Callable
+
+from kubeboot import timeouts
+from kubeboot.actions.verify import prober
 from kubeboot.actions.verify.model import Check, Outcome, Result
 from kubeboot.actions.verify.survey import Survey
 from kubeboot.actions.verify.workspace import in_parallel
@@ -15,6 +18,7 @@ from kubeboot.kube.clients.api import Object
 from kubeboot.kube.clients.client import Client
 from kubeboot.kube.clients.http import ANSWER
 from kubeboot.kube.clients.pod_exec import Container
+from kubeboot.unknown import Unknown
 
 _KEYS = {4: "net.ipv4.ip_forward", 6: "net.ipv6.conf.all.forwarding"}
 _HINT = (
@@ -23,7 +27,7 @@ _HINT = (
 )
 
 
-def find_failures(api: Client, cluster: Survey) -> list[Outcome]:
+def find_failures(api: Client, cluster: Survey, say: Callable[[str], None]) -> list[Outcome]:
     if not cluster.spec.networking.has_flannel:
         return []
     keys = [_KEYS[family] for family in cluster.families]
@@ -31,10 +35,11 @@ def find_failures(api: Client, cluster: Survey) -> list[Outcome]:
     pods = dict(api.list("v1", "Pod", flannel.NAMESPACE, "app=flannel", keep=_node_and_container))
 
     def check(node: str) -> Outcome | None:
-        try:
-            values = api.execute(pods[node], command, timeouts.extended(ANSWER)).split()
-        except errors.KubebootError:
-            return None  # The check `exec` reports a kubelet that does not respond.
+        output = prober.ask_kubelet(api, lambda: api.execute(pods[node], command, timeouts.extended(ANSWER)))
+        if isinstance(output, Unknown):
+            say(f"note: it is unknown whether {node} forwarded packets before the test: {output.why}")
+            return None
+        values = output.split()
         if "0" not in values:
             return None
         message = f"from its pods to other Nodes: {keys[values.index('0')]} was 0 when the test began"

@@ -11,8 +11,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from kubeboot.actions.verify import objects
 from kubeboot.actions.verify.model import Check, Endpoint, Outcome, Result
 from kubeboot.actions.verify.survey import Node, Perl, Survey
-from kubeboot.actions.verify.workspace import Workspace, in_parallel, polling
+from kubeboot.actions.verify.workspace import Workspace, in_parallel, poll
 from kubeboot.kube.clients.api import Object
+from kubeboot.waiting import NotYet
 
 _START = 45.0
 """Seconds. The kubelet retries a failed sandbox after up to 15."""
@@ -95,11 +96,14 @@ def _start_pairs(workspace: Workspace, nodes: Mapping[int, Node]) -> dict[Node, 
         (objects.pod(name, role, node.perls[0], [node.name]) for name, (role, node) in pods.items()),
     )
     states: dict[str, PodState] = {}
-    for _ in polling(_START):
+
+    def read() -> NotYet | None:
         found = {each.name: each for each in workspace.api.list("v1", "Pod", workspace.name, keep=read_state)}
-        states = {name: found.get(name, PodState(name)) for name in pods}
-        if all(each.phase != "Pending" or each.lacks_perl for each in states.values()):
-            break
+        states.update({name: found.get(name, PodState(name)) for name in pods})
+        is_pending = any(each.phase == "Pending" and not each.lacks_perl for each in states.values())
+        return NotYet("some are pending") if is_pending else None
+
+    poll(read, "the test pods", _START)
     return {node: [states[f"{role}-{number}"] for role in _ROLES] for number, node in nodes.items()}
 
 

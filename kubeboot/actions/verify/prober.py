@@ -4,13 +4,20 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Sequence
+from typing import TypeVar
 
-from kubeboot import errors, timeouts
+from kubeboot import errors, timeouts, unknown
 from kubeboot.actions.verify import objects
 from kubeboot.actions.verify.model import Check, Endpoint, Outcome, Probe, Result
-from kubeboot.actions.verify.workspace import Workspace, in_parallel, polling
+from kubeboot.actions.verify.workspace import Workspace, in_parallel, poll
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiTimeout
+from kubeboot.kube.clients.client import Client
 from kubeboot.kube.clients.pod_exec import Container
+from kubeboot.unknown import Unknown
+from kubeboot.waiting import NotYet
+
+T = TypeVar("T")
 
 PATIENCE = 8.0
 """Seconds in which a new pod, Service or policy must take effect."""
@@ -23,11 +30,11 @@ def check_logs(workspace: Workspace, pod: Endpoint) -> Outcome:
         if objects.GREETING not in workspace.api.log_tail(_container(workspace, pod), 10):
             raise errors.KubebootError("the log lacks what the pod has printed")
 
-    return _through_kubelet(Check.LOGS, pod, read)
+    return _through_kubelet(workspace, Check.LOGS, pod, read)
 
 
 def check_exec(workspace: Workspace, pod: Endpoint) -> Outcome:
-    return _through_kubelet(Check.EXEC, pod, lambda: _execute(workspace, pod, (), 0.0))
+    return _through_kubelet(workspace, Check.EXEC, pod, lambda: _execute(workspace, pod, (), 0.0))
 
 
 def run(
@@ -38,11 +45,8 @@ def run(
     for probe in probes:
         by_pod.setdefault(probe.source, []).append(probe)
 
-    def attempt(pod: Endpoint) -> dict[Probe, str] | errors.KubebootError:
-        try:
-            return _execute(workspace, pod, by_pod[pod], patience)
-        except errors.KubebootError as error:
-            return error
+    def attempt(pod: Endpoint) -> dict[Probe, str] | Unknown:
+        return ask_kubelet(workspace.api, lambda: _execute(workspace, pod, by_pod[pod], patience))
 
     problems: dict[Probe, str] = {}
     outcomes: list[Outcome] = []
@@ -50,34 +54,49 @@ def run(
         if isinstance(result, dict):
             problems |= result
         else:
-            outcomes.append(_failure(Check.EXEC, pod, result))
+            outcomes.append(Outcome(Check.EXEC, pod.node, Result.FAILED, _describe(pod, result)))
             outcomes += (
                 Outcome(each.check, pod.node, Result.SKIPPED, "it needs exec") for each in by_pod[pod]
             )
     return problems, outcomes
 
 
+def ask_kubelet(api: Client, request: Callable[[], T]) -> T | Unknown:
+    """Send a request that only reads. Return Unknown if it fails although the API server responds.
+
+    A failure does not show which of the two has caused it, so it is repeated once the API server responds.
+    """
+    result = unknown.attempt(request)
+    if not isinstance(result, Unknown):
+        return result
+    if isinstance(result.error, ApiAccessDenied) and result.error.is_personal:
+        raise result.error
+    api.get("v1", "Namespace", KUBE_SYSTEM)
+    return unknown.attempt(request)
+
+
 def _container(workspace: Workspace, pod: Endpoint) -> Container:
     return Container(workspace.name, pod.name, objects.CONTAINER)
 
 
-def _through_kubelet(check: Check, pod: Endpoint, request: Callable[[], object]) -> Outcome:
-    """The request is repeated, because a new kubelet may still wait for its serving certificate."""
-    for _ in polling(PATIENCE):
-        try:
-            request()
-        except errors.KubebootError as error:
-            if isinstance(error, ApiAccessDenied) and error.is_personal:
-                raise
-            failure = _failure(check, pod, error)
-        else:
-            return Outcome(check, pod.node, Result.PASSED)
-    return failure
+def _through_kubelet(
+    workspace: Workspace, check: Check, pod: Endpoint, request: Callable[[], object]
+) -> Outcome:
+    """A new kubelet may still wait for its serving certificate."""
+
+    def probe() -> NotYet | None:
+        result = ask_kubelet(workspace.api, request)
+        return NotYet(_describe(pod, result)) if isinstance(result, Unknown) else None
+
+    failure = poll(probe, "the kubelet", PATIENCE)
+    if failure is None:
+        return Outcome(check, pod.node, Result.PASSED)
+    return Outcome(check, pod.node, Result.FAILED, failure.state)
 
 
-def _failure(check: Check, pod: Endpoint, error: errors.KubebootError) -> Outcome:
-    why = "no response" if isinstance(error, ApiTimeout) else error.message
-    return Outcome(check, pod.node, Result.FAILED, f"from the API server to the kubelet on {pod.node}: {why}")
+def _describe(pod: Endpoint, failure: Unknown) -> str:
+    why = "no response" if isinstance(failure.error, ApiTimeout) else failure.why
+    return f"from the API server to the kubelet on {pod.node}: {why}"
 
 
 def _execute(

@@ -61,7 +61,7 @@ class _Run:
     def check_all(self) -> tuple[Outcome, ...]:
         self._say(f"starting two test pods on each Node, in the namespace {self._workspace.name}")
         service, *_ = in_parallel(self._workspace.create, (objects.local_service(), *objects.pod_inputs()))
-        were_not_forwarding = forwarding.find_failures(self._workspace.api, self._cluster)
+        were_not_forwarding = forwarding.find_failures(self._workspace.api, self._cluster, self._say)
         pairs = self._start_pods()
         without_volume = volume.start(self._workspace, pairs)
         self._say("testing the network")

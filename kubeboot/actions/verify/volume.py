@@ -7,9 +7,10 @@ from collections.abc import Sequence
 from kubeboot.actions.verify import objects
 from kubeboot.actions.verify.model import Check, Outcome, Result
 from kubeboot.actions.verify.pods import Pair, PodState, read_state
-from kubeboot.actions.verify.workspace import Workspace, polling
+from kubeboot.actions.verify.workspace import Workspace, poll
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects import storage_classes
+from kubeboot.waiting import NotYet
 
 _POD = "volume"
 _PROVISIONING = 120.0
@@ -30,15 +31,21 @@ def start(workspace: Workspace, pairs: Sequence[Pair]) -> Outcome | None:
 
 def finish(workspace: Workspace) -> Outcome:
     """Wait until the pod has written its file."""
-    for _ in polling(_PROVISIONING):
+
+    def read() -> PodState:
         found = workspace.api.get("v1", "Pod", _POD, workspace.name)
-        pod = read_state(found) if found else PodState(_POD)
-        if pod.phase == "Succeeded":
-            return Outcome(Check.VOLUME, pod.node, Result.PASSED)
-        if pod.phase == "Failed":
-            return Outcome(
-                Check.VOLUME, pod.node, Result.FAILED, f"a pod cannot use its volume: {pod.problem}"
-            )
+        return read_state(found) if found else PodState(_POD)
+
+    poll(
+        lambda: None if read().phase in ("Succeeded", "Failed") else NotYet("pending"),
+        "the volume",
+        _PROVISIONING,
+    )
+    pod = read()
+    if pod.phase == "Succeeded":
+        return Outcome(Check.VOLUME, pod.node, Result.PASSED)
+    if pod.phase == "Failed":
+        return Outcome(Check.VOLUME, pod.node, Result.FAILED, f"a pod cannot use its volume: {pod.problem}")
     events = (workspace.last_event("Pod", _POD), workspace.last_event("PersistentVolumeClaim", objects.CLAIM))
     why = "; ".join(filter(None, events[:1] if pod.node else events)) or "it has no Events"
     return Outcome(Check.VOLUME, pod.node, Result.FAILED, f"a pod gets no volume: {why}")

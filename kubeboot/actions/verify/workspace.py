@@ -8,17 +8,18 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import itertools
 import secrets
 import threading
-import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
-from kubeboot import errors, timeouts
+from kubeboot import errors, timeouts, unknown, waiting
 from kubeboot.kube.clients.api import ApiError, Object
 from kubeboot.kube.clients.client import Client
+from kubeboot.waiting import Expired, NotYet
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -26,8 +27,8 @@ R = TypeVar("R")
 PREFIX = "kubeboot-verify-"
 LABEL = "kubeboot.io/verify"
 _HEARTBEAT = "kubeboot.io/heartbeat"
-_SILENCE = 5.0
-"""Seconds without a heartbeat after which a run counts as killed."""
+_SILENCE = 30.0
+"""Seconds without a heartbeat after which a run counts as killed. Two of its requests may time out."""
 _REMOVAL = 45.0
 _PARALLEL = 32
 
@@ -65,13 +66,12 @@ def in_parallel(work: Callable[[T], R], items: Iterable[T]) -> list[R]:
         pool.shutdown(wait=False, cancel_futures=True)
 
 
-def polling(seconds: float) -> Iterator[None]:
-    """Yield at once, and then repeatedly until the timeout. A slow server is asked less often."""
-    deadline = time.monotonic() + timeouts.scaled(seconds)
-    yield
-    while time.monotonic() < deadline:
-        time.sleep(timeouts.extended(0.25))
-        yield
+def poll(probe: Callable[[], T | NotYet], what: str, limit: float | waiting.Deadline) -> T | Expired:
+    """Like `waiting.poll`, but raise the error of an API that does not respond, which is no test result."""
+    result = waiting.poll(probe, what, limit, interval=timeouts.extended(0.25), report=waiting.silently)
+    if isinstance(result, Expired) and result.error:
+        raise result.error
+    return result
 
 
 def list_runs(api: Client) -> dict[str, str]:
@@ -87,7 +87,7 @@ def list_runs(api: Client) -> dict[str, str]:
 @contextlib.contextmanager
 def opened(api: Client, say: Callable[[str], None]) -> Iterator[Workspace]:
     """Create a namespace. However the block ends, remove it together with those of killed runs."""
-    others, judged_at = list_runs(api), time.monotonic() + timeouts.extended(_SILENCE)
+    others, silence = list_runs(api), waiting.Deadline(timeouts.extended(_SILENCE), is_exact=True)
     name, has_ended = PREFIX + secrets.token_hex(3), threading.Event()
     try:
         meta = {"name": name, "labels": {LABEL: "true"}}
@@ -96,29 +96,39 @@ def opened(api: Client, say: Callable[[str], None]) -> Iterator[Workspace]:
         yield Workspace(api, name)
     finally:
         has_ended.set()
-        try:
-            own = [name] if name in list_runs(api) else []
-            _delete(api, own, say)
-            killed = _find_killed(api, others, judged_at)
-            _delete(api, killed, say)
-            _await_removal(api, [*own, *killed])
-        except errors.KubebootError as error:
-            say(f"warning: {error.message}; the next `kubeboot verify` removes what is left")
+        if isinstance(
+            left := unknown.attempt(lambda: _remove(api, name, others, silence, say)), unknown.Unknown
+        ):
+            say(f"warning: {left.why}; the next `kubeboot verify` removes what is left")
 
 
 def _beat(api: Client, name: str, has_ended: threading.Event) -> None:
     for count in itertools.count():
         if has_ended.wait(1.0):
             return
-        with contextlib.suppress(errors.KubebootError):
-            api.patch_merge("v1", "Namespace", name, {"metadata": {"annotations": {_HEARTBEAT: str(count)}}})
+        patch = {"metadata": {"annotations": {_HEARTBEAT: str(count)}}}
+        with waiting.probing():  # The run's own requests show the progress of an outage.
+            unknown.attempt(functools.partial(api.patch_merge, "v1", "Namespace", name, patch))
 
 
-def _find_killed(api: Client, before: Mapping[str, str], judged_at: float) -> list[str]:
-    if not before:
-        return []
-    time.sleep(max(judged_at - time.monotonic(), 0.0))
-    return [name for name, heartbeat in list_runs(api).items() if before.get(name) == heartbeat]
+def _remove(
+    api: Client, name: str, others: Mapping[str, str], silence: waiting.Deadline, say: Callable[[str], None]
+) -> None:
+    """Remove this run's namespace, and those of the `others` whose heartbeat has not changed."""
+    own, killed = [name] if name in list_runs(api) else [], list(others)
+    _delete(api, own, say)
+
+    def find_silent() -> NotYet | None:
+        killed[:] = (other for other, heartbeat in list_runs(api).items() if others.get(other) == heartbeat)
+        return NotYet("they are silent") if killed else None
+
+    if others:
+        poll(find_silent, "the heartbeats of other runs", silence)
+    _delete(api, killed, say)
+    if own or killed:
+        left = poll(lambda: _find_left(api, [*own, *killed]), "the removal", _REMOVAL)
+        if left is not None:
+            raise errors.TimedOut(f"Kubernetes is still deleting {left.state}")
 
 
 def _delete(api: Client, names: Iterable[str], say: Callable[[str], None]) -> None:
@@ -134,17 +144,12 @@ def _delete(api: Client, names: Iterable[str], say: Callable[[str], None]) -> No
         api.delete_all("v1", "PersistentVolumeClaim", name)
 
 
-def _await_removal(api: Client, names: Collection[str]) -> None:
-    """Wait until the namespaces are gone, and the volumes of all finished runs."""
-    left: list[str] = []
-    for _ in polling(_REMOVAL) if names else ():
-        runs = list_runs(api)
-        left = [f"the namespace {name}" for name in names if name in runs]
-        left = left or [f"the PersistentVolume {name}" for name in _release_volumes(api, runs)]
-        if not left:
-            return
-    if left:
-        raise errors.TimedOut(f"Kubernetes is still deleting {' and '.join(left)}")
+def _find_left(api: Client, names: Collection[str]) -> NotYet | None:
+    """Return the namespaces that are not gone yet, or else the volumes of finished runs."""
+    runs = list_runs(api)
+    left = [f"the namespace {name}" for name in names if name in runs]
+    left = left or [f"the PersistentVolume {name}" for name in _release_volumes(api, runs)]
+    return waiting.unless(" and ".join(left) or None)
 
 
 def _release_volumes(api: Client, running: Collection[str]) -> Iterator[str]:

@@ -170,10 +170,8 @@ def restore(ctx: click.Context, /, file: str, yes: bool, dry_run: bool, **_: flo
     from kubeboot.actions.options import EtcdRestoreOptions
 
     preview = EtcdRestoreOptions(file, dry_run=True)
-    if not (dry_run or yes) and not _confirm(
-        ctx, _RESTORE_LOSES, lambda emit: etcd_restore.restore(preview, emit)
-    ):
-        return 0
+    if not (dry_run or yes):
+        _confirm(ctx, _RESTORE_LOSES, lambda emit: etcd_restore.restore(preview, emit))
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
         result = etcd_restore.restore(EtcdRestoreOptions(file, dry_run), emit)
     if not dry_run:
@@ -198,8 +196,8 @@ def recover(ctx: click.Context, /, yes: bool, dry_run: bool, **_: float) -> int:
     from kubeboot.actions.options import EtcdRecoverOptions
 
     preview = EtcdRecoverOptions(dry_run=True)
-    if not (dry_run or yes) and not _confirm(ctx, _RECOVER_LOSES, lambda emit: repair.recover(preview, emit)):
-        return 0
+    if not (dry_run or yes):
+        _confirm(ctx, _RECOVER_LOSES, lambda emit: repair.recover(preview, emit))
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
         result = repair.recover(EtcdRecoverOptions(dry_run), emit)
     if not dry_run:
@@ -209,12 +207,12 @@ def recover(ctx: click.Context, /, yes: bool, dry_run: bool, **_: float) -> int:
     return 0
 
 
-def _confirm(ctx: click.Context, loss: str, show_plan: Callable[[Emit], object]) -> bool:
+def _confirm(ctx: click.Context, loss: str, show_plan: Callable[[Emit], object]) -> None:
     """Ask to confirm a loss of data. `loss` has a placeholder for the cluster."""
     from kubeboot.actions.removal import reset
 
     consequence = loss.format(reset.describe_cluster())
-    return prompt.confirm_data_loss(current_runtime(ctx), consequence, f"{consequence}; continue?", show_plan)
+    prompt.confirm_data_loss(current_runtime(ctx), consequence, f"{consequence}; continue?", show_plan)
 
 
 # etcd members and snapshots as text and as JSON.

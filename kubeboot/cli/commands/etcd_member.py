@@ -208,8 +208,8 @@ def remove(ctx: click.Context, name: str, yes: bool, dry_run: bool) -> int:
     from kubeboot.actions.removal import reset
 
     action = f"remove the member {name} from {reset.describe_cluster()}"
-    if not (dry_run or prompt.confirm_at_terminal(current_runtime(ctx), action, yes=yes)):
-        return 0
+    if not dry_run:
+        prompt.confirm_at_terminal(current_runtime(ctx), action, yes=yes)
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
         result = member.remove(EtcdRemoveOptions(name, dry_run), emit)
     if not dry_run:

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors
 from kubeboot.cli import options
 from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Command
@@ -41,7 +40,7 @@ _MAX_EXAMINED = 8
 @click.pass_context
 def verify(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print the result of each check. The exit code is 1 if any has failed."""
-    from kubeboot import read_only
+    from kubeboot import read_only, retries, unknown
     from kubeboot.actions.verify import verification
     from kubeboot.cli.cluster_selection import Selection
     from kubeboot.cli.output.verify_report import Presentation
@@ -57,11 +56,12 @@ def verify(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
     diagnosis = None
     if report.failures:
         runtime.say("looking for the cause")
-        try:
-            with read_only.scope(is_thorough=True):
-                diagnosis = _diagnose(selection, {each.node for each in report.failures})
-        except errors.KubebootError as error:
-            runtime.say(f"note: the machines cannot be examined: {error.message}")
+        with retries.command(is_brief=True), read_only.scope(is_thorough=True):
+            found = unknown.attempt(lambda: _diagnose(selection, {each.node for each in report.failures}))
+        if isinstance(found, unknown.Unknown):
+            runtime.say(f"note: the machines cannot be examined: {found.why}")
+        else:
+            diagnosis = found
     shown = Presentation(report, diagnosis, time.monotonic() - started, runtime.advice.adapt)
     command_output.print_output(runtime, "Verification", shown.data(), shown.text)
     return 0 if report.has_passed else 1

@@ -23,7 +23,7 @@ from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config.spec import ClusterSpec, LoadBalancer, VirtualIp
 from kubeboot.host.model import DamagedImage, Link, Process, Unit
-from kubeboot.kube.clients.api import ApiAccessDenied
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiUnavailable
 from kubeboot.kube.records.addon_records import Record
 from kubeboot.kube.records.upgrade_record import CORDONED as BY_UPGRADE
 from kubeboot.preflight.model import Finding
@@ -198,7 +198,7 @@ def test_checks_that_need_the_api_are_silent_without_it() -> None:
 
 def test_a_check_that_raises_an_error_is_a_finding_unless_the_api_is_down() -> None:
     def broken(patient: DoctorContext) -> tuple[Finding, ...]:
-        raise errors.KubebootError("no way")
+        raise ApiUnavailable("no way")
 
     (finding,) = examination._run_check(broken, well())
     assert finding.name == "Check-broken" and "no way" in finding.message

@@ -59,7 +59,7 @@ def test_an_unencrypted_secret_is_found_among_the_oldest_and_the_newest() -> Non
 
 def test_secrets_are_read_under_the_etcd_prefix_of_the_api_server(monkeypatch: pytest.MonkeyPatch) -> None:
     context = encrypted()
-    monkeypatch.setattr(control_plane, "connect_member", lambda _: _stored(b"k8s\x00"))
+    monkeypatch.setattr(control_plane, "connect_member", lambda *_: _stored(b"k8s\x00"))
     monkeypatch.setattr(haproxy, "read_api_servers", lambda _: ())
     assert [said.name for said in control_plane.encryption(context)] == ["SecretsInClear"]
     elsewhere = (Argument(name="etcd-prefix", value="/prod"),)
@@ -82,6 +82,8 @@ def test_an_api_server_that_cannot_read_secrets_is_reported(monkeypatch: pytest.
         if "192.0.2.12" in self.server:
             raise ApiError("unable to transform key: no matching prefix found", status=500)
 
+    monkeypatch.setattr(control_plane, "connect_member", lambda *_: _stored())
+    monkeypatch.setattr(client.Client, "readiness_problem", lambda *_: None)
     monkeypatch.setattr(client.Client, "get", lambda self, *what: {})
     monkeypatch.setattr(client.Client, "list", listed)
     [said] = control_plane.encryption(encrypted())
@@ -94,7 +96,8 @@ def test_an_api_server_without_etcd_is_not_blamed_on_encryption(monkeypatch: pyt
     def time_out(self: client.Client, *what: object) -> None:
         raise ApiUnavailable("timed out")
 
-    monkeypatch.setattr(client.Client, "version", lambda self: "v1.37.3")
+    monkeypatch.setattr(control_plane, "connect_member", lambda *_: _stored())
+    monkeypatch.setattr(client.Client, "readiness_problem", lambda *_: "etcd failed")
     monkeypatch.setattr(client.Client, "get", time_out)
     monkeypatch.setattr(client.Client, "list", time_out)
     assert list(control_plane.encryption(encrypted())) == []
@@ -117,7 +120,7 @@ def test_an_api_server_with_a_different_service_account_key_is_reported(
         found = keys["192.0.2.12" in self.server]
         return Response(200, json.dumps({"keys": [{"kid": kid} for kid in found or ()]}).encode())
 
-    def ready(self: client.Client) -> str | None:
+    def ready(self: client.Client, *_: object) -> str | None:
         return "connection refused" if keys["192.0.2.12" in self.server] is None else None
 
     monkeypatch.setattr(client.Client, "_request", ask)

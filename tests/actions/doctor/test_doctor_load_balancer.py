@@ -7,6 +7,7 @@ import json
 import socket
 import time
 from collections.abc import Callable
+from unittest import mock
 
 import pytest
 
@@ -106,8 +107,7 @@ def test_an_unreachable_server_that_the_cluster_no_longer_lists_is_not_a_finding
     assert len(tuple(network.haproxy(host, "127.0.0.1", 8444))) == count
 
 
-@pytest.mark.parametrize("second", [None, "refused"])
-def test_a_failed_health_check_is_repeated(second: str | None, monkeypatch: pytest.MonkeyPatch) -> None:
-    answers = iter(("timed out", second))
-    monkeypatch.setattr("kubeboot.kube.clients.client.readiness_problem", lambda *_: next(answers))
-    assert network.readiness_problem(FakeHost(), "https://192.0.2.11:6443") == second
+def test_one_failed_connection_to_haproxy_is_not_reported() -> None:
+    host = FakeHost()
+    host.dialers["127.0.0.1", 8444] = mock.Mock(side_effect=[TimeoutError(), mock.Mock()])
+    assert list(network.haproxy(host, "127.0.0.1", 8444)) == []

@@ -17,8 +17,6 @@ from kubeboot.actions.doctor import drift, examination
 from kubeboot.components.etcd import data
 from kubeboot.components.optional_addons.apply import EnsureStorageClass
 from kubeboot.engine import journal
-from kubeboot.kube.clients.api import ApiTimeout
-from kubeboot.kube.etcd import etcd_client
 from tests.fakes.datacentre.centre import KILLED, DataCentre, Disruptions
 from tests.fakes.datacentre.machine import Machine
 
@@ -175,32 +173,6 @@ def _with_edited_addon() -> DataCentre:
     store = centre.cluster_of("cp-1")
     store.put("storageclasses", store.get("storageclasses", "local-path") | {"provisioner": "another"})
     return centre
-
-
-@pytest.mark.parametrize("on", ["workstation", "cp-1"])
-@pytest.mark.parametrize(("seconds", "expected"), [(5, []), (60, ["cp-1:Etcd"])])
-def test_a_timeout_is_reported_only_if_a_longer_wait_confirms_it(
-    monkeypatch: pytest.MonkeyPatch, on: str, seconds: int, expected: list[str]
-) -> None:
-    centre, post = broken(SMALL), etcd_client.Client._post
-
-    def slow(client: etcd_client.Client, server: str, path: str, body: Any, timeout: float) -> object:
-        if timeouts.extended(timeout) < seconds:
-            raise ApiTimeout(f"{server} does not answer: timed out")
-        return post(client, server, path, body, timeout)
-
-    monkeypatch.setattr(etcd_client.Client, "_post", slow)
-    assert list(errors(centre, on)) == expected
-
-
-@pytest.mark.parametrize("faults", ["", "cp-2:NotExamined", "w-1:Unit-kubelet"])
-def test_a_machine_is_examined_once_if_all_timeouts_have_a_cause(
-    monkeypatch: pytest.MonkeyPatch, faults: str
-) -> None:
-    centre, probe, names = broken(LARGE, faults), examination.probe, []
-    monkeypatch.setattr(examination, "probe", lambda *a: names.append(a[-1].host.name) or probe(*a))
-    errors(centre, "workstation")
-    assert len(names) == len(set(names)) >= 3
 
 
 @pytest.mark.parametrize("machines", [LARGE, DEDICATED])

@@ -121,7 +121,7 @@ def test_a_repair_requires_confirmation(command: tuple[str, ...]) -> None:
     with replaced(f"etcd {name}", mock.Mock(return_value=done)) as action:
         refused = run("etcd", *command)
         no = run("etcd", *command, stdin="no\n", tty=True)
-        assert (refused.code, no.code) == (2, 0) and "no terminal to confirm this on" in refused.err
+        assert (refused.code, no.code) == (2, 1) and "no terminal to confirm this on" in refused.err
         assert "is lost" in no.err or "are lost" in no.err
         assert all(call.args[0].dry_run for call in action.call_args_list)
         yes = run("etcd", *command, "--yes")

@@ -70,6 +70,8 @@ class Scene:
         machine = self.centre[self.etcd]
         if self.way in ("stopped etcd", "lost data") and "etcd" in machine.programs:
             machine.kill(machine.programs["etcd"].pid, signal.SIGKILL)
+        if self.way in ("stopped etcd", "lost data"):
+            machine._backoff["etcd"] = self.centre.now + 60  # longer than the restore waits for it
         if self.way == "lost data":
             machine.files.pop("/var/lib/etcd/member/snap/db", None)
 

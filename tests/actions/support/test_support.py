@@ -181,7 +181,8 @@ def test_the_bundle_is_collected_even_if_the_api_is_unavailable() -> None:
     api = _api()
     api.unavailable = "connection refused"
     parts, problems = archive.collect_parts(machine(), api, AT)
-    assert problems == []
+    (problem,) = problems
+    assert problem.startswith("events: ") and problem.endswith("connection refused")
     assert json.loads(parts["cluster/status.json"])["problem"] == "connection refused"
     assert "cluster/events.json" not in parts
 
