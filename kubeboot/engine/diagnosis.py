@@ -14,7 +14,7 @@ import re
 import time
 from collections.abc import Iterable, Iterator
 
-from kubeboot import errors, timeouts
+from kubeboot import timeouts, unknown
 from kubeboot.engine.known_causes import CAUSES, Cause
 from kubeboot.host import pod_logs
 from kubeboot.host.api import HostView
@@ -29,7 +29,7 @@ RECENT = 30.0
 BEFORE_WAIT = 15.0
 """Unscaled seconds by which a stopped component's error may precede the start of the wait."""
 
-_API = r"\bAPI\b|does not (answer|respond)"
+_API = r"\bAPI\b"
 _NETWORK = r"pod network|\bcni\b|(?<! in kube-)flannel|\bDNS\b"
 """An object does not depend on flannel merely because it is in flannel's namespace."""
 COMPONENTS = {
@@ -37,7 +37,7 @@ COMPONENTS = {
     "kube-apiserver": rf"{_API}|kube-apiserver",
     "kube-controller-manager": r"kube-controller-manager|pod network",
     "kube-scheduler": r"kube-scheduler|\bDNS\b",
-    "haproxy": r"haproxy|does not (answer|respond)",
+    "haproxy": r"haproxy|the API to",
     "keepalived": r"keepalived",
     "kube-proxy": r"kube-proxy|\bDNS\b",
     "kube-flannel": _NETWORK,
@@ -45,6 +45,7 @@ COMPONENTS = {
     "kube-network-policies": r"kube-network-policies",
 }
 """The cluster's containers, each with a pattern for the descriptions of waits that concern it."""
+_API_PATH = frozenset({"etcd", "kube-apiserver", "haproxy"})
 
 _PROGRESS = frozenset({"SuccessfulCreate", "Scheduled", "Pulled", "Created", "Started"})
 """Event reasons which show that earlier failures of the same object are resolved."""
@@ -64,6 +65,8 @@ class FailedWait:
     last: str
     explanation: str = ""
     seconds: float = 0.0
+    is_unanswered: bool = False
+    """Whether the last request to the API or etcd got no answer."""
 
     @property
     def messages(self) -> tuple[str, ...]:
@@ -76,6 +79,8 @@ class FailedWait:
 
     def concerns(self, component: str) -> bool:
         """Return whether the wait concerns a component or its function."""
+        if self.is_unanswered and component in _API_PATH:
+            return True
         pattern = COMPONENTS.get(component)
         return pattern is not None and re.search(pattern, self.text, re.IGNORECASE) is not None
 
@@ -109,14 +114,18 @@ class LikelyCause:
 def diagnose(host: HostView, wait: FailedWait, api: ApiView | None = None) -> LikelyCause | None:
     """Return the most specific known cause of a failed wait, if there is evidence of one."""
     messages = [LogLine("the failed condition", text) for text in wait.messages]
-    try:
+
+    def examine() -> LikelyCause | None:
         if host is NO_MACHINE:
             return find_cause([*_read_events(api or NoApi(), wait, time.time()), *messages])
         events = _read_events(api or NoApi(), wait, host.facts().clock)
         return find_cause([*_read_logs(host, wait), *events, *messages], host)
-    except errors.KubebootError:  # the machine cannot be reached
+
+    found = unknown.attempt(examine)
+    if isinstance(found, unknown.Unknown):  # the machine cannot be reached
         quoted = [LogLine("the failed condition", text) for text in wait.explanation.splitlines()]
         return find_cause([*messages, *quoted])
+    return found
 
 
 def find_cause(lines: Iterable[LogLine], host: HostView | None = None) -> LikelyCause | None:
@@ -159,9 +168,8 @@ def _read_logs(host: HostView, wait: FailedWait) -> Iterator[LogLine]:
 
 def _read_events(api: ApiView, wait: FailedWait, now: float) -> Iterator[LogLine]:
     """Yield the messages of the cluster's events for the objects that the wait concerns."""
-    try:
-        failures = read_failures(api, now - wait.seconds - timeouts.scaled(BEFORE_WAIT))
-    except errors.KubebootError:  # there is no API server, or it denies the request
+    failures = unknown.attempt(lambda: read_failures(api, now - wait.seconds - timeouts.scaled(BEFORE_WAIT)))
+    if isinstance(failures, unknown.Unknown):  # there is no API server, or it denies the request
         return
     for failure in failures:
         if wait.concerns_object(failure.namespace, failure.name):
@@ -220,12 +228,10 @@ def _component_of(pod: str) -> str:
 
 
 def _running_containers(host: HostView) -> frozenset[str]:
-    try:
-        return frozenset(
-            container.name for container in host.containers() if container.pid and not container.sandbox
-        )
-    except errors.KubebootError:  # containerd does not answer
+    containers = unknown.attempt(host.containers)
+    if isinstance(containers, unknown.Unknown):  # containerd does not answer
         return frozenset()
+    return frozenset(container.name for container in containers if container.pid and not container.sandbox)
 
 
 def read_pod_logs(host: HostView, directory: str, since: float, newest: int = 2) -> Iterator[LogLine]:

@@ -6,7 +6,7 @@ import dataclasses
 import time
 from collections.abc import Callable, Mapping
 
-from kubeboot import errors
+from kubeboot import errors, unknown
 from kubeboot.engine import journal
 from kubeboot.engine.edits import detect
 from kubeboot.engine.events import Emit, RunFinished, RunStarted, State, StepFinished
@@ -97,11 +97,14 @@ class _Checks:
     def _with_edits(self, step: Step, drift: Drift) -> Drift:
         """Add the manual edits that the step would overwrite to the drift, if the journal can be read."""
         view = self._views[step.on]
-        try:
+
+        def find_edits() -> tuple[detect.Edit, ...]:
             if step.on not in self._written:
                 self._written[step.on] = journal.read_written(view.host)
-            edits = tuple(detect.in_step(step, drift, view, self._written[step.on]))
-        except errors.KubebootError:
+            return tuple(detect.in_step(step, drift, view, self._written[step.on]))
+
+        edits = unknown.attempt(find_edits)
+        if isinstance(edits, unknown.Unknown):
             edits = tuple(detect.in_step(step, drift, view, {}))
         remarks = (f"; {edit.description}; {edit.advice}" for edit in edits)
         return dataclasses.replace(drift, summary=drift.summary + "".join(remarks))
@@ -121,12 +124,15 @@ class _Checks:
 
 
 def _assess(step: Step, view: View, drift: Drift) -> Check:
-    if step.operation is None or not disrupts(drift):
+    operation = step.operation
+    if operation is None or not disrupts(drift):
         return drift
-    try:
-        return step.operation.assess(view, drift, dry_run=True)
-    except errors.KubebootError as error:
-        return dataclasses.replace(drift, outage=f"it could not be determined: {error.message}")
+    result = unknown.attempt(lambda: operation.assess(view, drift, dry_run=True))
+    if not isinstance(result, unknown.Unknown):
+        return result
+    if operation.can_refuse:
+        return Blocked(result.why, result.error.hint, result.error.reason)
+    return dataclasses.replace(drift, outage=f"it could not be determined: {result.why}")
 
 
 def _event(step: Step, result: Check, start: float, began: float) -> StepFinished:
@@ -154,6 +160,8 @@ def _check(step: Step, view: View, values: Values) -> Check:
         if isinstance(result, Ok) or (isinstance(result, Drift) and result.no_impact):
             for key in step.produces:
                 values.put(key, step.read(view, key))
+    except errors.Interrupted:
+        raise
     except errors.KubebootError as error:
         return Blocked(error.message, error.hint, error.reason)
     return result

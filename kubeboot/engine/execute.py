@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import dataclasses
 import threading
-import time
 from collections.abc import Callable, Mapping
 from pathlib import PurePosixPath
 from typing import Any, Protocol, cast
 
-from kubeboot import errors, timeouts
+from kubeboot import errors, unknown, waiting
 from kubeboot.engine.edits.guard import EditGuard
 from kubeboot.engine.events import Event, Notice, StepWaiting
 from kubeboot.engine.failpoints import NO_FAILPOINTS, FailpointHook
@@ -34,19 +33,19 @@ from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HOST_WRITES, ConnectionLost, HostTarget, HostView
 from kubeboot.host.model import Stat
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiUnavailable, NoApi
+from kubeboot.kube.etcd.etcd_api import EtcdRefused, EtcdUnavailable
 
 MAX_ATTEMPTS = 5
 """Attempts for a step whose connection is lost. An upload resumes where it was interrupted."""
-POLL_SECONDS = 0.1
-"""Seconds between two polls of a condition. Polling a local API server takes about 3 ms."""
-BACKGROUND_POLL_FACTOR = 5
-"""The interval is this many times longer for a step that is not urgent."""
-MAX_CPU_SHARE = 0.05
-"""Maximum share of one CPU that polling may take: slow machines are polled less often."""
+BACKGROUND_INTERVAL = 0.5
+"""Seconds between two polls for a step that is not urgent."""
 FAILURE_CHECK_INTERVAL = 5.0
 """Unscaled seconds between two checks of whether the condition can still be met."""
 GRACE = 15.0
 """Unscaled seconds for which a wait continues after another step, possibly its cause, has failed."""
+_SERVER_ERRORS = (ApiUnavailable, EtcdUnavailable, EtcdRefused)
+"""A server that is starting may also refuse valid credentials, or still have its previous certificate."""
 
 
 class StepJournal(Protocol):
@@ -100,7 +99,7 @@ def execute_step(step: Step, target: Target, journal: StepJournal, run: RunConte
     """Apply a step if its check finds a difference, and return that difference."""
     cache = ReadCache(target.host)
     view = dataclasses.replace(target.view, host=cache.view())
-    result = step.check(view, run.values)
+    result = _check(step, view, run)
     require_allowed(step, view, run, result)
     guard = edit_guard(step, target, journal, run)
     if guard and isinstance(result, Ok) and (path := step.exact_file()):
@@ -129,6 +128,16 @@ def execute_step(step: Step, target: Target, journal: StepJournal, run: RunConte
     return result if isinstance(result, Drift) else None
 
 
+def _check(step: Step, view: View, run: RunContext) -> Check:
+    """The check of a wait asks only once, because the wait itself follows."""
+    if not step.is_wait or step.settle is None:
+        return step.check(view, run.values)
+    with waiting.probing():
+        result = unknown.attempt(lambda: step.check(view, run.values), *_SERVER_ERRORS)
+    is_unread = isinstance(result, unknown.Unknown | Later)
+    return Drift(f"wait for {step.settle.sentence}") if is_unread else cast(Check, result)
+
+
 def edit_guard(step: Step, target: Target, journal: StepJournal, run: RunContext) -> EditGuard | None:
     """Return the guard that protects manual edits from a step, or None if the run leaves no journal."""
     if not (isinstance(journal, Journal) and journal.outlasts_run):
@@ -152,13 +161,11 @@ def _apply(step: Step, target: Target, cache: ReadCache, guard: EditGuard | None
             return
         except errors.KubebootError as error:
             cache.clear()
-            try:
-                result = step.check(target.view, run.values)
-            except errors.KubebootError:
-                raise error from None
+            result = unknown.attempt(lambda: step.check(target.view, run.values))
             if isinstance(result, Ok):
                 return
-            if not attempts_left or not isinstance(error, ConnectionLost) or run.stop.is_set():
+            is_repeatable = isinstance(error, ConnectionLost) and not isinstance(result, unknown.Unknown)
+            if not attempts_left or not is_repeatable or run.stop.is_set():
                 raise
 
 
@@ -180,7 +187,7 @@ def _verify(step: Step, target: Target, run: RunContext) -> None:
 def _cannot_apply(step: Step, result: Later | Blocked) -> errors.KubebootError:
     if isinstance(result, Blocked):
         return errors.KubebootError(result.message, hint=result.hint, reason=result.reason)
-    return errors.KubebootError(
+    return result.error or errors.KubebootError(
         f"{step.title}: {result.prerequisite} is not available yet",
         hint="run the same command again; finished steps are kept",
         reason="KB_NOT_READY",
@@ -194,40 +201,55 @@ def wait_for(
 
     With `may_give_up`, the wait ends as soon as the condition reports that it can never be met.
     """
-    timeout = timeouts.scaled(condition.deadline)
-    check_interval = timeouts.scaled(FAILURE_CHECK_INTERVAL)
-    start = time.monotonic()
-    end, next_check = start + timeout, start + check_interval
-    interval = POLL_SECONDS * (1 if step.is_urgent else BACKGROUND_POLL_FACTOR)
-    reported, shortened = "", False
-    while True:
-        cpu_before = time.thread_time()
-        state = condition.unmet_reason(target.view, run.values)
+    deadline, next_check = waiting.Deadline(condition.deadline), waiting.Deadline(FAILURE_CHECK_INTERVAL)
+    timeout = deadline.seconds
+    unread: errors.KubebootError | None = None
+
+    def probe() -> errors.KubebootError | waiting.NotYet | None:
+        nonlocal next_check, unread
+        try:
+            state, unread = condition.unmet_reason(target.view, run.values), None
+        except _SERVER_ERRORS as error:
+            state, unread = error.message, error
+        except ConnectionLost as error:  # the connection has already waited for the machine
+            return error
         if state is None:
-            return
-        if state != reported:
-            run.emit(StepWaiting(step.id, step.on, condition.sentence, timeout, state))
-            reported = state
-        if run.failed.is_set() and not shortened:
-            end, shortened = min(end, time.monotonic() + timeouts.scaled(GRACE)), True
-        if may_give_up and isinstance(condition, GivesUp) and time.monotonic() > next_check:
-            next_check = time.monotonic() + check_interval
-            if (error := condition.give_up(target.view)) is not None:
-                raise error
-        if time.monotonic() > end:
-            raise _timed_out(condition, target, state, time.monotonic() - start)
-        if run.stop.wait(max(interval, (time.thread_time() - cpu_before) / MAX_CPU_SHARE)):
-            raise errors.Interrupted(f"stopped while waiting for {condition.sentence}")
+            return None
+        if run.failed.is_set():
+            deadline.shorten(GRACE)
+        if may_give_up and isinstance(condition, GivesUp) and not next_check.remaining:
+            next_check = waiting.Deadline(FAILURE_CHECK_INTERVAL)
+            return condition.give_up(target.view) or waiting.NotYet(state)
+        return waiting.NotYet(state)
+
+    def report(state: str) -> None:
+        run.emit(StepWaiting(step.id, step.on, condition.sentence, timeout, state))
+
+    interval = waiting.INTERVAL if step.is_urgent else BACKGROUND_INTERVAL
+    result = waiting.poll(
+        probe, condition.sentence, deadline, interval=interval, report=report, stop=run.stop
+    )
+    if isinstance(result, waiting.Expired):
+        raise _timed_out(condition, target.view, result, unread)
+    if result is not None:
+        raise result
 
 
-def _timed_out(condition: Condition, target: Target, state: str, waited: float) -> errors.TimedOut:
+def _timed_out(
+    condition: Condition, view: View, expired: waiting.Expired, unread: errors.KubebootError | None
+) -> errors.TimedOut:
     from kubeboot.engine import diagnosis  # a hundred patterns, only needed after a failure
 
-    logs = condition.explain(target.view)
-    wait = diagnosis.FailedWait(condition.sentence, state, logs, waited)
-    found = diagnosis.diagnose(target.host, wait, target.api)
+    with waiting.probing():
+        if view.api.readiness_problem():  # otherwise each read would wait for the retry period
+            view = dataclasses.replace(view, api=NoApi())
+        explained = unknown.attempt(lambda: condition.explain(view))
+    logs = "" if isinstance(explained, unknown.Unknown) else explained
+    is_silent = unread is not None and not isinstance(unread, ApiAccessDenied | EtcdRefused)
+    wait = diagnosis.FailedWait(condition.sentence, expired.state, logs, expired.waited, is_silent)
+    found = diagnosis.diagnose(view.host, wait, view.api)
     return errors.TimedOut(
-        f"waited {waited:.0f}s for {condition.sentence}: {state}",
+        expired.message,
         hint=found.cause.hint
         if found
         else "see the lines above for the cause, fix it, then run the same command again",

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 import graphlib
 import heapq
@@ -13,7 +12,7 @@ from collections import Counter
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot import errors
+from kubeboot import errors, unknown
 from kubeboot.engine.events import Emit, Notice, RunFinished, RunStarted, State, StepFinished, StepStarted
 from kubeboot.engine.execute import (
     RunContext,
@@ -115,8 +114,7 @@ class _Run:
         """Flush the journals. A failure loses only records of written files, which the next run recreates."""
         for host in self._hosts.values():
             if isinstance(host.journal, Journal) and not self._stats.has_lost_connection:
-                with contextlib.suppress(errors.KubebootError):
-                    host.journal.flush()
+                unknown.attempt(host.journal.flush)
 
     def _roll_back(self, step: Step, error: errors.KubebootError) -> None:
         """Restore the configuration that worked before this run, and add the result to the step's error."""

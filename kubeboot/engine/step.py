@@ -87,6 +87,8 @@ class Later:
     """The state cannot be read until a prerequisite exists: `Later("the API server")`."""
 
     prerequisite: str
+    error: errors.KubebootError | None = dataclasses.field(default=None, compare=False)
+    """The failure of the read, which a run raises. A dry run continues: an earlier step may repair it."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -147,7 +149,10 @@ class Condition(Protocol):
         ...
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        """Return None if the condition holds, or else the current state in one line."""
+        """Return None if the condition holds, or else the current state in one line.
+
+        An error of the API or etcd is raised. A wait reports it as the state, and continues.
+        """
         ...
 
     def explain(self, view: View) -> str:
@@ -181,7 +186,7 @@ class Operation(Protocol):
         ...
 
     def assess(self, view: View, drift: Drift, *, dry_run: bool) -> Drift | Blocked:
-        """Return the step's drift with its outage, or a refusal. What cannot be checked is a warning."""
+        """Return the step's drift with its outage, or a refusal. Raise if it cannot be checked."""
         ...
 
 
@@ -227,6 +232,8 @@ class Step:
     converges: ClassVar[bool] = True
     """Whether the check must find nothing to do after `apply`. False for a wait, and for a step to which
     others may have added work in the meantime."""
+    is_wait: ClassVar[bool] = False
+    """Whether the check observes `settle`, so that a server that is still starting is no error."""
 
     def needed_semaphores(self) -> frozenset[Semaphore]:
         """Return the semaphores that the step holds while it runs."""

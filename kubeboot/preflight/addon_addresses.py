@@ -19,7 +19,7 @@ from kubeboot.config.addon_addresses import (
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.model import Facts, Listener
 from kubeboot.kube.clients.api import ApiView, Object
-from kubeboot.kube.objects.cluster import NodeInfo, list_nodes
+from kubeboot.kube.objects.cluster import NodeInfo, read_nodes
 from kubeboot.kube.objects.names import full_name, shortened
 from kubeboot.preflight.address_ranges import SERVICE_LINKS
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
@@ -116,7 +116,7 @@ def _is_loopback(address: str) -> bool:
 
 def gateway_nodes(options: Options, api: ApiView) -> frozenset[str]:
     """Return the names of the Nodes on which the gateway takes over its ports."""
-    return frozenset(node.name for node in list_nodes(api) if takes_ports(options, node.labels))
+    return frozenset(node.name for node in read_nodes(api) if takes_ports(options, node.labels))
 
 
 def host_port_conflicts(api: ApiView, nodes: frozenset[str]) -> Iterator[Finding]:

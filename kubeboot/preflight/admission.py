@@ -11,8 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from kubeboot import errors
-from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiError, ApiView, Object
 from kubeboot.kube.objects.selectors import selects_labels
 from kubeboot.preflight.model import Finding
 from kubeboot.preflight.upgrade_context import PodState, UpgradeContext
@@ -126,7 +125,7 @@ def _try_copy(api: ApiView, pod: PodState) -> _Refusal | None:
     try:
         if live is not None:
             api.dry_run(_copy(live))
-    except errors.KubebootError as error:
+    except (ApiError, ApiAccessDenied) as error:
         for pattern, is_down in ((_FAILED, True), (_DENIED, False)):
             if match := pattern.search(error.message):
                 return _Refusal(match[1], match[2].strip() or "no reason given", pod.full_name, is_down)

@@ -42,7 +42,7 @@ from kubeboot.preflight import (
     swap,
     sysctls,
 )
-from kubeboot.preflight.model import Check, Finding, MachineInUse, Missing, PreflightContext
+from kubeboot.preflight.model import Check, Finding, Level, MachineInUse, Missing, PreflightContext
 from kubeboot.steps.packages import USE_FLAG
 
 CHECKS: tuple[Check, ...] = (
@@ -97,6 +97,8 @@ CHECKS_WITHOUT_SETTINGS = tuple(check for check in CHECKS if check not in _NEED_
 """For a member that cannot read the cluster's settings. With the defaults, its network would look foreign."""
 PROBES = (joining.reachable, load_balancer.leads)
 """The checks that wait for other machines, and read nothing from this one."""
+_GUARDS = frozenset({network.ports, *other_clusters.INSTALLER_CHECKS})
+"""The checks that protect other software on a machine that kubeboot has not set up yet."""
 
 
 def run_checks(
@@ -138,13 +140,15 @@ def _run_batched(
 
 
 def _run(check: Check, context: PreflightContext) -> tuple[Finding, ...]:
-    """Run one check. Unreadable data results in a warning, and an unreachable machine in an error."""
+    """Run one check. An unreachable machine is an error, and so is a guard that cannot run even as root."""
     try:
         return tuple(_as_declared(check, context))
     except CommandFailed as error:
         hint = error.hint or "run the same command with sudo"
         message = f"the check `{check.name}` could not run: {error.message}"
-        return (Finding(f"Unchecked-{check.name}", message, hint, "warning"),)
+        is_setup = context.facts.uid == 0 and not (context.is_managed or context.is_diagnosis)
+        level: Level = "error" if is_setup and check in _GUARDS else "warning"
+        return (Finding(f"Unchecked-{check.name}", message, hint, level),)
 
 
 def _as_declared(check: Check, context: PreflightContext) -> Iterator[Finding]:

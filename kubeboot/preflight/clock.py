@@ -10,7 +10,7 @@ import datetime
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot import errors
+from kubeboot import unknown
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.host import model
 from kubeboot.host.api import HostView
@@ -77,12 +77,9 @@ def _read_peer_clocks(host: HostView, servers: Sequence[tuple[str, int]]) -> dic
 
     def ask(server: tuple[str, int]) -> float | None:
         session = Session(Endpoint(addresses.url(*server), b"", insecure=True), host.dial)
-        try:
-            return session.request("GET", "/version", timeout=CONNECT_TIMEOUT).date
-        except errors.KubebootError:
-            return None
-        finally:
-            session.close()
+        with contextlib.closing(session):
+            answer = unknown.attempt(lambda: session.request("GET", "/version", timeout=CONNECT_TIMEOUT))
+        return None if isinstance(answer, unknown.Unknown) else answer.date
 
     with ThreadPoolExecutor(8) as pool:
         answers = zip(servers, pool.map(ask, servers), strict=True)

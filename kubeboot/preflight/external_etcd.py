@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import base64
 import datetime
+import functools
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from urllib.parse import urlsplit
 
+from kubeboot import errors, unknown
 from kubeboot.components.etcd import external_etcd
 from kubeboot.config import versions
 from kubeboot.config.spec import ClusterSpec, ExternalEtcd
 from kubeboot.kube.etcd import etcd_client
-from kubeboot.kube.etcd.etcd_client import ClientCredentials, ProbeResult
+from kubeboot.kube.etcd.etcd_client import ClientCredentials, ProbeResult, StoredData
 from kubeboot.pki import inspect, profiles
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 from kubeboot.steps import restarts
@@ -114,11 +116,14 @@ def data(context: PreflightContext) -> Iterable[Finding]:
     identity = None if context.cluster else _identity(context)
     if identity is None:
         return
-    contents = (_read_content(context, identity, server) for server in servers(context.spec))
-    content = next((content for content in contents if content.readable), None)
+    content = _read_content(context, identity)
+    if isinstance(content, unknown.Unknown):
+        message = f"kubeboot cannot tell whether another cluster uses this etcd: {content.why}"
+        yield Finding("Unchecked-data", message, "run the same command again when etcd responds")
+        return
     ca = base64.b64encode(context.file(f"{profiles.PKI_DIRECTORY}/ca.crt") or b"-")
     uses_this_etcd = context.is_managed and external_etcd.read_manifest(context.host) is not None
-    if content is None:
+    if not content.readable:
         yield Finding(
             "ExternalEtcdUnseen",
             "the data in etcd cannot be read, so kubeboot cannot tell whether another cluster uses this etcd",
@@ -176,10 +181,16 @@ def _probe_members(context: PreflightContext, identity: ClientCredentials) -> Se
         return tuple(pool.map(probe, servers(context.spec)))
 
 
-def _read_content(
-    context: PreflightContext, identity: ClientCredentials, server: str
-) -> etcd_client.StoredData:
-    return etcd_client.read_stored_data(identity, server, prefix(context.spec), context.host.dial)
+def _read_content(context: PreflightContext, identity: ClientCredentials) -> StoredData | unknown.Unknown:
+    """Return the data from the first member that shows it, or Unknown if no member responds."""
+    read = functools.partial(etcd_client.read_stored_data, identity, dialler=context.host.dial)
+    result: StoredData | unknown.Unknown | None = None
+    for server in servers(context.spec):
+        found = unknown.attempt(functools.partial(read, server, prefix(context.spec)), errors.Unreachable)
+        if isinstance(found, StoredData) and found.readable:
+            return found
+        result = result if isinstance(result, StoredData) else found
+    return StoredData() if result is None else result
 
 
 def _host(member: ProbeResult) -> str:

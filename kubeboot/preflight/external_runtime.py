@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterable
 
-from kubeboot import errors
+from kubeboot import unknown
 from kubeboot.artifacts import releases, sources
 from kubeboot.components.runtime.external_runtime import advice
 from kubeboot.config import cri, node_cidrs
@@ -66,8 +65,11 @@ def _sandbox_image(context: PreflightContext, status: RuntimeStatus) -> Iterable
 def _pause_image(context: PreflightContext) -> str:
     """Return the pause image. A bundle may contain another version than this kubeboot release pins."""
     spec = context.spec
-    with contextlib.suppress(errors.KubebootError):  # the command itself reports a source that it cannot use
-        return sources.select_source(spec, context.facts.arch, offline=True).catalog().image("pause").name
+    image = unknown.attempt(
+        lambda: sources.select_source(spec, context.facts.arch, offline=True).catalog().image("pause")
+    )
+    if not isinstance(image, unknown.Unknown):  # the command itself reports a source that it cannot use
+        return image.name
     release = releases.find_release(spec.kubernetes_version, "amd64", spec.artifacts.image_repository)
     return next(image.name for image in release.images if image.component == "pause")
 

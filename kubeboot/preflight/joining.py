@@ -14,6 +14,7 @@ from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.kube.objects.names import shortened
 from kubeboot.pki import addresses as pki_addresses
 from kubeboot.preflight.model import CONNECT_TIMEOUT, Check, Finding, PreflightContext, on_member
+from kubeboot.steps import connections
 
 WARN_SKEW, MAX_SKEW = 2.5, 30.0
 """In seconds. The cluster's time is known with a precision of one second only."""
@@ -65,7 +66,7 @@ def reachable(context: PreflightContext) -> Iterable[Finding]:
 def _connect_problem(context: PreflightContext, host: str, port: int) -> str:
     """Return why the connection fails, or an empty string if it succeeds."""
     try:
-        context.host.dial(host, port, CONNECT_TIMEOUT).close()
+        connections.require_open(context.host, host, port, CONNECT_TIMEOUT)
     except TimeoutError:
         return "timed out, probably filtered"
     except OSError as error:

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from kubeboot.config import endpoint
 from kubeboot.pki import addresses
 from kubeboot.preflight.model import CONNECT_TIMEOUT, Check, Finding, Level, PreflightContext, on_member
+from kubeboot.steps import connections
 
 _ARP_TIMEOUT = 1.0
 """Seconds; long enough for an ARP reply."""
@@ -43,7 +44,7 @@ def leads(context: PreflightContext) -> Iterable[Finding]:
 def _connect_problem(context: PreflightContext, host: str, port: int, timeout: float) -> tuple[str, bool]:
     """Return the problem (empty if the connection succeeds), and whether name resolution failed."""
     try:
-        context.host.dial(host, port, timeout).close()
+        connections.require_open(context.host, host, port, timeout)
     except socket.gaierror:
         return "cannot be resolved on this machine", True
     except TimeoutError:

@@ -41,6 +41,8 @@ def find_drain_problems(context: UpgradeContext) -> Iterator[Finding]:
 def _run(check: Check, context: UpgradeContext) -> Iterator[Finding]:
     try:
         yield from check(context)
+    except errors.Interrupted:
+        raise
     except errors.KubebootError as error:
         name = check.__name__.strip("_").replace("_", " ")
         hint = error.hint or "run `kubeboot doctor` on a control plane to find the cause"

@@ -6,16 +6,16 @@ import dataclasses
 import difflib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import MappingProxyType
-from typing import Any
+from typing import Any, TypeVar
 
-from kubeboot import render
+from kubeboot import render, unknown
 from kubeboot.engine.step import CLUSTER, Check, Drift, Later, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.kube.clients.api import ApiError, ApiUnavailable, Object, describe_object
+from kubeboot.kube.clients.api import ApiError, ApiUnavailable, ApiView, Object, describe_object
 from kubeboot.steps import files as file_steps
 from kubeboot.steps import former_wording
 
-WAITS_FOR_API_SERVER = Later("the API server")
+T = TypeVar("T")
 
 MAX_READS = 5
 """How often an object is read if others keep changing it between the read and the dry run."""
@@ -97,14 +97,21 @@ def _with_live_wording(obj: Object, live: Object) -> Object:
     return {**obj, "data": {**obj["data"], **same}}
 
 
+def unless_down(api: ApiView, read: Callable[[], T]) -> T | unknown.Unknown:
+    """Return the value, or Unknown if there is no API server, or it was unusable for the whole retry period.
+
+    The error of a server that is ready is raised.
+    """
+    result = unknown.attempt(read, ApiUnavailable)
+    if isinstance(result, unknown.Unknown) and api.readiness_problem() is None:
+        raise result.error
+    return result
+
+
 def check_api(view: View, check: Callable[[], Check]) -> Check:
-    """Run a check that reads from the API; Later if the API server is not ready."""
-    try:
-        return check()
-    except ApiUnavailable:
-        if view.api.readiness_problem() is None:
-            raise
-        return WAITS_FOR_API_SERVER
+    """Run a check that reads from the API. Without a usable API server, only a dry run continues."""
+    result = unless_down(view.api, check)
+    return Later("the API server", result.error) if isinstance(result, unknown.Unknown) else result
 
 
 def ensure_object(

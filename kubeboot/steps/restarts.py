@@ -15,7 +15,7 @@ from kubeboot.engine.step import View
 from kubeboot.engine.values import Values
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
-from kubeboot.kube.clients.api import ApiAccessDenied, ApiUnavailable, Object
+from kubeboot.kube.clients.api import Object
 from kubeboot.steps import pod_logs
 
 MANIFEST_DIR = "/etc/kubernetes/manifests"
@@ -180,10 +180,7 @@ class StaticPodReady:
         manifest = view.host.read(f"{MANIFEST_DIR}/{self.component}.yaml")
         if manifest is None:
             return "its manifest does not exist yet"
-        try:
-            pod = view.api.get("v1", "Pod", f"{self.component}-{self.node}", "kube-system")
-        except (ApiUnavailable, ApiAccessDenied) as error:
-            return error.message
+        pod = view.api.get("v1", "Pod", f"{self.component}-{self.node}", "kube-system")
         if pod is None:
             return "the kubelet has not reported it yet"
         if is_outdated(pod, manifest):

@@ -8,9 +8,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, ClassVar
 
 from kubeboot import errors
-from kubeboot.engine.step import Check, Condition, Drift, Ok, Step, Target, View
+from kubeboot.engine.step import Check, Condition, Drift, Later, Ok, Step, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
+from kubeboot.kube.clients.api import ApiUnavailable, ApiView, NoApiServer, Object
+from kubeboot.kube.etcd.etcd_api import EtcdUnavailable, NoEtcdMember
 from kubeboot.steps import restarts
 
 
@@ -20,6 +21,7 @@ class Await(Step):
 
     condition: Condition
     converges: ClassVar[bool] = False
+    is_wait: ClassVar[bool] = True
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "settle", self.condition)
@@ -30,14 +32,16 @@ class Await(Step):
             return waiting
         try:
             return Ok() if self.condition.unmet_reason(view, values) is None else waiting
-        except errors.Unreachable:
+        except (NoApiServer, NoEtcdMember):
             return waiting
+        except (ApiUnavailable, EtcdUnavailable) as error:
+            return Later("etcd" if isinstance(error, EtcdUnavailable) else "the API server", error)
 
     def apply(self, target: Target, values: Values) -> None:
         """Nothing to change: the engine waits for the condition."""
 
 
-# Conditions on API objects. An API server that does not answer is reported as the current state.
+# Conditions on API objects.
 
 _LINES = 15
 _NO_NETWORK = re.compile(r"NetworkPluginNotReady|cni plugin not initialized")
@@ -52,10 +56,7 @@ class _NodeCondition:
     deadline: float = 120.0
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        try:
-            node = view.api.get("v1", "Node", self.name)
-        except ApiUnavailable as error:
-            return error.message
+        node = view.api.get("v1", "Node", self.name)
         return f"Node {self.name} does not exist yet" if node is None else self.check_node(node, view)
 
     def check_node(self, node: Object, view: View) -> str | None:
@@ -129,10 +130,7 @@ class NodeReadyOrWithoutNetwork(NodeReady):
             return stale
         start = restarts.start_time(view.host, restarts.KUBELET_UNIT)
         is_new = start is not None and restarts.now(view.host) - start < self.patience
-        try:
-            return reason if is_new and any(view.api.list("v1", "Node", keep=is_ready)) else None
-        except ApiUnavailable as error:
-            return error.message
+        return reason if is_new and any(view.api.list("v1", "Node", keep=is_ready)) else None
 
 
 @dataclasses.dataclass(frozen=True)
@@ -151,10 +149,7 @@ class ObjectExists:
         return f"{self.kind} {self.name}{where}"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        try:
-            obj = view.api.get(self.api_version, self.kind, self.name, self.namespace)
-        except ApiUnavailable as error:
-            return error.message
+        obj = view.api.get(self.api_version, self.kind, self.name, self.namespace)
         return None if obj is not None else "it does not exist yet"
 
     def explain(self, view: View) -> str:
@@ -181,11 +176,8 @@ class PodReadyOn:
         return f"a pod {self.namespace}/{self.labels}{where} to be Ready"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        try:
-            pods = view.api.list("v1", "Pod", self.namespace, self.labels)
-            current = [pod for pod in pods if is_current(view, pod)]
-        except ApiUnavailable as error:
-            return error.message
+        pods = view.api.list("v1", "Pod", self.namespace, self.labels)
+        current = [pod for pod in pods if is_current(view, pod)]
         on_node = self._on_node(pods)
         if any(map(is_ready, on_node)) and any(map(is_ready, current)):
             return None
@@ -201,10 +193,7 @@ class PodReadyOn:
         )
 
     def explain(self, view: View) -> str:
-        try:
-            pods = self._on_node(view.api.list("v1", "Pod", self.namespace, self.labels))
-        except ApiUnavailable as error:
-            return error.message
+        pods = self._on_node(view.api.list("v1", "Pod", self.namespace, self.labels))
         conditions = (condition for pod in pods for condition in _conditions(pod))
         return "\n".join(f"{condition['type']}: {condition.get('message', '')}" for condition in conditions)
 

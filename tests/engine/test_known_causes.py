@@ -387,7 +387,6 @@ def test_a_fix_names_the_package_of_the_machines_distribution(id: str, fix: str)
     assert found is not None and found.cause.hint.startswith(f"zypper install {fix}; ")
 
 
-@pytest.mark.parametrize("state", ["it does not answer", "it does not respond"])
-def test_a_server_without_a_response_concerns_the_path_to_the_api(state: str) -> None:
-    wait = FailedWait("the Node to register", state)
+def test_a_server_without_a_response_concerns_the_path_to_the_api() -> None:
+    wait = FailedWait("the Node to register", "timed out", is_unanswered=True)
     assert all(wait.concerns(component) for component in ("etcd", "kube-apiserver", "haproxy"))

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from kubeboot import errors
+from kubeboot import errors, waiting
 from kubeboot.actions.machine.run_plan import run_and_report
 from kubeboot.engine import execute, journal
 from kubeboot.engine.events import Event, StepFinished, StepStarted, StepWaiting
@@ -141,7 +141,7 @@ def test_a_wait_limits_the_cpu_share_of_its_polling() -> None:
     began = time.monotonic()
     go(FakeHost(), dataclasses.replace(put("a"), settle=Laborious(looks)))
     waits = len(looks) - 1
-    assert time.monotonic() - began >= waits * 0.02 / execute.MAX_CPU_SHARE > waits * execute.POLL_SECONDS
+    assert time.monotonic() - began >= waits * 0.02 / waiting.MAX_CPU_SHARE > waits * waiting.INTERVAL
 
 
 def test_a_timeout_reports_the_last_observation_and_the_explanation() -> None:

@@ -111,7 +111,7 @@ def test_outdated_unhealthy_and_unreachable_members_are_reported(server: Server)
     assert "NO LEADER" in findings(server.url)[f"error:ExternalEtcd-{server.address}"]
     server.answer = lambda request: tls.Reply(200, b"<html>")
     assert "is not from etcd" in findings(server.url)[f"error:ExternalEtcd-{server.address}"]
-    assert list(findings(DEAD)) == ["error:ExternalEtcd-127.0.0.1:1", "warning:ExternalEtcdUnseen"]
+    assert list(findings(DEAD)) == ["error:ExternalEtcd-127.0.0.1:1", "error:Unchecked-data"]
 
 
 def test_one_unreachable_endpoint_of_three_is_only_a_warning(server: Server) -> None:

@@ -322,7 +322,7 @@ def test_a_check_that_cannot_run_does_not_hide_other_findings() -> None:
     stage.host.__dict__ = {**seeds.fit().__dict__}
     seeds.link("cni0")(stage)
     assert "error:Link-cni0" in names(stage)
-    assert "warning:Unchecked-ports" in names(stage)
+    assert {"error:Unchecked-ports", "warning:Unchecked-vxlan_port"} <= {*names(stage)}
 
 
 def test_an_unreachable_machine_raises_an_error_instead_of_a_finding() -> None:

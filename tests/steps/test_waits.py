@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from kubeboot.engine.values import Values
-from kubeboot.kube.clients.api import Object
+from kubeboot.kube.clients.api import ApiUnavailable, Object
 from kubeboot.steps import waits
 from tests.fakes.api import FakeApi
 from tests.fakes.cluster import a_node, on
@@ -63,7 +63,8 @@ def test_conditions_are_met_only_in_the_expected_state(
     api.put(after)
     assert condition.unmet_reason(on(api).view, Values()) is None
     api.unavailable = "refused"
-    assert "refused" in condition.unmet_reason(on(api).view, Values())
+    with pytest.raises(ApiUnavailable, match="refused"):
+        condition.unmet_reason(on(api).view, Values())
     assert condition.deadline > 0 and condition.sentence
 
 

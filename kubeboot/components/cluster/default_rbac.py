@@ -2,23 +2,28 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import functools
 import signal
 from collections.abc import Mapping, Sequence
+from typing import ClassVar
 
+from kubeboot import timeouts, unknown, waiting
 from kubeboot.components.control_plane import static_pod
 from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host import batch_reads
 from kubeboot.kube.bootstrap import rbac
-from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
+from kubeboot.kube.clients.api import ApiView, Object, if_permitted
 from kubeboot.kube.objects.names import shortened
-from kubeboot.steps import pod_logs, restarts
+from kubeboot.steps import objects, pod_logs, restarts
 
 STEP = "control-plane/default-rbac"
 LABEL = "kubernetes.io/bootstrapping"
 _API_SERVER = "kube-apiserver"
+_START_SECONDS = 60.0
+"""A younger API server is not expected to be ready, and has just created the defaults."""
 
 _CONTROLLERS = (
     "attachdetach-controller", "certificate-controller", "clusterrole-aggregation-controller",
@@ -88,17 +93,23 @@ def _exists(api: ApiView, kind: str, full_name: str) -> bool:
 
 def _missing_if_ready(view: View) -> tuple[str, ...]:
     """Return the missing defaults, unless the API server is still starting and about to create them."""
-    if not _api_server_pids(view) or view.api.readiness_problem() is not None:
+    pids = _api_server_pids(view)
+    if not pids:
         return ()
-    try:
-        return find_missing(view.api)
-    except ApiUnavailable:
-        return ()
+    start = restarts.process_start_time(view.host, pids[0])
+    is_starting = start is not None and restarts.now(view.host) - start < timeouts.extended(_START_SECONDS)
+    with waiting.probing() if is_starting else contextlib.nullcontext():
+        if view.api.readiness_problem() is not None:
+            return ()
+    missing = objects.unless_down(view.api, lambda: if_permitted(lambda: find_missing(view.api)))
+    return () if isinstance(missing, unknown.Unknown) else missing
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RestoreDefaults(Step):
     """Restarts this machine's API server if a default is missing. Later steps wait until it is ready."""
+
+    converges: ClassVar[bool] = False
 
     def check(self, view: View, values: Values) -> Check:
         missing = _missing_if_ready(view)

@@ -9,10 +9,10 @@ from __future__ import annotations
 import dataclasses
 import re
 import signal
-import time
 from collections.abc import Callable, Sequence, Set
 from typing import Protocol
 
+from kubeboot import waiting
 from kubeboot.components.control_plane.static_pod import RUNS
 from kubeboot.engine import journal
 from kubeboot.engine.step import Check, ConfiguredUnit, Drift, Impact, Ok, Step, Target, View
@@ -106,8 +106,6 @@ class EndApiServer(Step):
     address: str
     kubelet_stays: bool = True
     """The same kubelet starts the next API server, 10 to 15 s late if it still tracks the old pod."""
-    pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
-    clock: Callable[[], float] = dataclasses.field(default=time.monotonic, repr=False)
 
     def check(self, view: View, values: Values) -> Check:
         if view.host.stat(MANIFEST) is not None or not static_pod_pids(view.host, {NAME}):
@@ -115,21 +113,23 @@ class EndApiServer(Step):
         return Drift("close the API server's open watches", "change")
 
     def apply(self, target: Target, values: Values) -> None:
-        started, silent_since = self.clock(), 0.0
-        while pids := static_pod_pids(target.host, {NAME}):
-            now = self.clock()
-            silent_since = (silent_since or now) if self._is_silent(target.host) else 0.0
-            has_answered = silent_since and now - silent_since >= _REQUESTS
-            if has_answered or (now - started > _SHUTDOWN and not _kubelet_runs(target.host)):
+        host, deadline = target.host, waiting.Deadline(_LONGEST)
+        shutdown = waiting.Deadline(_SHUTDOWN)
+        requests: waiting.Deadline | None = None
+
+        def has_exited() -> bool:
+            nonlocal requests
+            if not (pids := static_pod_pids(host, {NAME})):
+                return True
+            requests = (requests or waiting.Deadline(_REQUESTS)) if self._is_silent(host) else None
+            if (requests and not requests.remaining) or not (shutdown.remaining or _kubelet_runs(host)):
                 for pid in pids:
-                    target.host.kill(pid, signal.SIGTERM)
-            if now - started > _LONGEST:
-                return
-            self.pause(_INTERVAL)
-        if self.kubelet_stays:
-            while _has_directory(target.host) and self.clock() - started <= _LONGEST:
-                self.pause(_INTERVAL)
-            self.pause(_FORGOTTEN)
+                    host.kill(pid, signal.SIGTERM)
+            return False
+
+        if _await(has_exited, "the API server to exit", deadline) and self.kubelet_stays:
+            _await(lambda: not _has_directory(host), "the kubelet to remove the API server's files", deadline)
+            _await(lambda: False, "the kubelet to forget the pod", _FORGOTTEN)
 
     def _is_silent(self, host: HostView) -> bool:
         """Return whether the API server has stopped accepting connections."""
@@ -154,7 +154,6 @@ class EndStaticPods(Step):
     marks_pause: bool = False
     impact: Impact = Impact.RESTART
     configures: ConfiguredUnit | None = RUNS
-    pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
 
     def check(self, view: View, values: Values) -> Check:
         if self.replaced.is_current(view.host) or not static_pod_pids(view.host, self.names):
@@ -183,7 +182,7 @@ class EndStaticPods(Step):
             for number in (signal.SIGTERM, signal.SIGKILL):
                 for pid in static_pod_pids(host, programs):
                     host.kill(pid, number)
-                wait_for_exit(host, programs, grace, self.pause)
+                wait_for_exit(host, programs, grace)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -215,12 +214,15 @@ def static_pod_pids(host: HostView, programs: Set[str]) -> tuple[int, ...]:
     )
 
 
-def wait_for_exit(host: HostView, programs: Set[str], seconds: float, pause: Callable[[float], None]) -> None:
+def wait_for_exit(host: HostView, programs: Set[str], seconds: float) -> None:
     """Wait until no static pod runs these programs, or until the time is up."""
-    for _ in range(int(seconds / _INTERVAL)):
-        if not static_pod_pids(host, programs):
-            return
-        pause(_INTERVAL)
+    _await(lambda: not static_pod_pids(host, programs), "the static pods to exit", seconds)
+
+
+def _await(holds: Callable[[], bool], what: str, limit: float | waiting.Deadline) -> bool:
+    """Return whether the condition holds before the limit."""
+    pending = waiting.NotYet("not yet", _INTERVAL)
+    return waiting.poll(lambda: None if holds() else pending, what, limit, report=waiting.silently) is None
 
 
 def _kubelet_runs(host: HostView) -> bool:

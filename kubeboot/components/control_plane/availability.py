@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from typing import ClassVar
 
-from kubeboot import errors
+from kubeboot import errors, unknown
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.etcd import local_member
 from kubeboot.engine.step import Blocked, Drift, View
@@ -32,13 +32,10 @@ class StopMember:
     can_refuse: ClassVar[bool] = True
 
     def assess(self, view: View, drift: Drift, *, dry_run: bool) -> Drift | Blocked:
-        try:
-            voters = [member for member in view.etcd.members() if not member.learner]
-        except errors.KubebootError as error:
-            if not api_server_pause.static_pod_pids(view.host, api_server_pause.ETCD):
-                return drift
-            unknown = f"etcd on {self.node} restarts, and its quorum could not be checked: {error.message}"
-            return dataclasses.replace(drift, warning=unknown, outage=unknown)
+        members = unknown.attempt(view.etcd.members)
+        if isinstance(members, unknown.Unknown):
+            return self._assess_unread(view, drift, members.error)
+        voters = [member for member in members if not member.learner]
         own = local_member.identify(view.host, self.node).find_member(voters)
         if own is None:
             return drift
@@ -54,6 +51,27 @@ class StopMember:
             " then run the same command again",
             "KB_ETCD_QUORUM",
         )
+
+    def _assess_unread(self, view: View, drift: Drift, error: errors.KubebootError) -> Drift | Blocked:
+        """Allow the repair of an etcd that is unusable, as it is without a quorum or valid certificates."""
+        if not api_server_pause.static_pod_pids(view.host, api_server_pause.ETCD):
+            return drift
+        unchecked = f"its quorum could not be checked: {error.message}"
+        if error.is_temporary and _is_working(view):
+            hint = (
+                "etcd is working; check that this machine can reach its port 2379, and run the command again"
+            )
+            return Blocked(f"etcd on {self.node} is not restarted, because {unchecked}", hint, error.reason)
+        warning = f"etcd on {self.node} restarts, and {unchecked}"
+        return dataclasses.replace(drift, warning=warning, outage=warning)
+
+
+def _is_working(view: View) -> bool:
+    """Return whether the member's metrics port or the API shows that etcd has a quorum."""
+    member = local_member.find_member(view.host)
+    if member is not None and local_member.readiness_problem(view.host, member.address) is None:
+        return True
+    return view.api.readiness_problem() is None
 
 
 @dataclasses.dataclass(frozen=True)

@@ -30,7 +30,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Impact, Part, Step, StepRef, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
-from kubeboot.kube.clients.api import ApiAccessDenied, ApiUnavailable, Object
+from kubeboot.kube.clients.api import ApiAccessDenied, Object
 from kubeboot.pki import addresses, profiles
 from kubeboot.steps import files, pod_logs, restarts, waits
 from kubeboot.steps.restarts import INPUTS_ANNOTATION, MANIFEST_DIR
@@ -358,10 +358,7 @@ class ApiServerReady:
         problem = self.lacks(view, values)
         if problem is not None or self.was_stopped:
             return problem
-        try:
-            pod = self._mirror_pod(view)
-        except ApiUnavailable as error:
-            return error.message
+        pod = self._mirror_pod(view)
         return None if self._is_current(view.host, pod) else "the API server still runs with its old manifest"
 
     def lacks(self, view: View, values: Values) -> str | None:

@@ -11,7 +11,7 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Key, Secret, Values
 from kubeboot.kube.bootstrap import bootstrap_tokens
-from kubeboot.kube.clients.api import ApiUnavailable, ApiView
+from kubeboot.kube.clients.api import ApiView
 from kubeboot.pki import tokens
 from kubeboot.steps import objects, pod_logs
 
@@ -55,15 +55,12 @@ class ClusterInfoSigned:
     sentence: str = "cluster-info to be signed with the token"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        try:
-            token = self.init_token.find(view.api)
-            return (
-                bootstrap_tokens.signature_problem(view.api, token.token)
-                if token
-                else "the bootstrap token no longer exists"
-            )
-        except ApiUnavailable as error:
-            return error.message
+        token = self.init_token.find(view.api)
+        return (
+            bootstrap_tokens.signature_problem(view.api, token.token)
+            if token
+            else "the bootstrap token no longer exists"
+        )
 
     def explain(self, view: View) -> str:
         return pod_logs.last_log_lines(view.host, self.node, ("kube-controller-manager",))
@@ -77,13 +74,8 @@ class EnsureToken(Step):
     ttl: datetime.timedelta
 
     def check(self, view: View, values: Values) -> Check:
-        try:
-            token = self.init_token.find(view.api)
-        except ApiUnavailable:
-            if view.api.readiness_problem() is None:
-                raise
-            return objects.WAITS_FOR_API_SERVER
-        return Ok() if token else Drift("create a bootstrap token")
+        drift = Drift("create a bootstrap token")
+        return objects.check_api(view, lambda: Ok() if self.init_token.find(view.api) else drift)
 
     def apply(self, target: Target, values: Values) -> None:
         requested = self.init_token.requested

@@ -7,7 +7,7 @@ import dataclasses
 from kubeboot import render
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.credentials import certificates, shared_certs
-from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
+from kubeboot.components.etcd import local_member
 from kubeboot.config import etcd_access
 from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.node import NodeSettings
@@ -15,11 +15,8 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
-from kubeboot.kube.clients import client
-from kubeboot.kube.clients.http import Endpoint
 from kubeboot.kube.etcd.etcd_api import PEER_PORT
 from kubeboot.pki import addresses, build, profiles
-from kubeboot.pki.addresses import loopback
 from kubeboot.steps import files, pod_logs, waits
 from kubeboot.steps.restarts import MANIFEST_DIR
 
@@ -82,8 +79,9 @@ class MemberReady:
     sentence: str = "etcd to respond"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        metrics = f"http://{addresses.join(loopback(self.address), METRICS_PORT)}"
-        return client.readiness_problem(Endpoint(metrics), view.host.dial)
+        if view.host.stat(local_member.manifest_path(local_member.ETCD)) is None:
+            return "its manifest does not exist yet"
+        return local_member.readiness_problem(view.host, self.address)
 
     def explain(self, view: View) -> str:
         return pod_logs.last_log_lines(view.host, self.node, ("etcd",))

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
+import functools
 
-from kubeboot import errors, render
+from kubeboot import render, retries, unknown
 from kubeboot.components.control_plane.api_server_pause import Replaced
 from kubeboot.components.etcd import local_member
 from kubeboot.components.etcd.learner import own_member
@@ -53,7 +53,8 @@ class MoveLeader(Step):
         others = [member for member in members if member != own and not member.learner]
         if own is None or not others or not etcd.member_status(own).leads:
             return None
-        return next((member for member in others if etcd.health_problem(member) is None), None)
+        healthy = retries.first(others, etcd.health_problem)
+        return None if isinstance(healthy, unknown.Unknown) else healthy
 
 
 @dataclasses.dataclass(frozen=True)
@@ -68,13 +69,10 @@ class MemberRuns:
         manifest = local_member.find_member(view.host)
         if manifest is None:
             return "the etcd manifest does not exist yet"
-        try:
-            member = own_member(view, self.node)
-            if member is None:
-                return "etcd no longer has a member for this machine"
-            status = view.etcd.member_status(member)
-        except errors.KubebootError as error:
-            return error.message
+        member = own_member(view, self.node)
+        if member is None:
+            return "etcd no longer has a member for this machine"
+        status = view.etcd.member_status(member)
         if status.version != version_of_image(manifest.image):
             return f"etcd is still running version {status.version}"
         return view.etcd.health_problem(member)
@@ -105,18 +103,23 @@ class DataFitEarlierEtcd:
         return f"etcd stays at version {running}, because {before} can no longer start with its data"
 
     def _is_final(self, view: View, member: LocalMember, new: tuple[int, ...]) -> bool:
-        answers = _answers(view.etcd)
+        read = unknown.attempt(lambda: _answers(view.etcd))
+        answers = {} if isinstance(read, unknown.Unknown) else read
         if any(minor(status.version) < new for status in answers.values()):
             return False
         if answers:
             own_answers = local_member.identify(view.host, member.name).find_member(answers) is not None
             return own_answers or any(minor(status.storage_version) >= new for status in answers.values())
         try:
-            file = open_file(view.host, member.database)
-            agreed = etcd_snapshot.read_cluster_version(file, member.database) if file else ""
-        except (errors.KubebootError, etcd_snapshot.InvalidDatabase):
+            agreed = unknown.attempt(lambda: _stored_version(view, member))
+        except etcd_snapshot.InvalidDatabase:
             return True
-        return minor(agreed) >= new
+        return isinstance(agreed, unknown.Unknown) or minor(agreed) >= new
+
+
+def _stored_version(view: View, member: LocalMember) -> str:
+    file = open_file(view.host, member.database)
+    return etcd_snapshot.read_cluster_version(file, member.database) if file else ""
 
 
 def running_versions(etcd: EtcdView) -> frozenset[str]:
@@ -126,12 +129,8 @@ def running_versions(etcd: EtcdView) -> frozenset[str]:
 
 def _answers(etcd: EtcdView) -> dict[Member, MemberStatus]:
     """Return the status of each member that responds."""
-    answers = {}
-    with contextlib.suppress(errors.KubebootError):
-        for member in etcd.members():
-            with contextlib.suppress(errors.KubebootError):
-                answers[member] = etcd.member_status(member)
-    return answers
+    answers = {each: unknown.attempt(functools.partial(etcd.member_status, each)) for each in etcd.members()}
+    return {member: status for member, status in answers.items() if not isinstance(status, unknown.Unknown)}
 
 
 @dataclasses.dataclass(frozen=True)

@@ -17,7 +17,6 @@ from kubeboot.components.etcd import data, stacked_etcd
 from kubeboot.components.etcd.learner import (
     MEMBERS,
     AddLearner,
-    AwaitTurn,
     LearnerStarted,
     MemberServes,
     NoOtherLearner,
@@ -133,13 +132,12 @@ def steps(
 
 
 def _wait_for_turn(node: NodeSettings, requires: frozenset[StepRef]) -> Step:
-    return AwaitTurn(
+    return waits.Await(
         id=TURN,
         title="Wait until no other machine is joining etcd",
         on=node.name,
         requires=requires,
-        address=node.address,
-        settle=NoOtherLearner(node.address),
+        condition=NoOtherLearner(node.address),
     )
 
 

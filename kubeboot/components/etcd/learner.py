@@ -2,26 +2,22 @@
 
 from __future__ import annotations
 
+import contextvars
 import dataclasses
 import functools
-import time
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
-from kubeboot import errors, read_only
+from kubeboot import errors, read_only, unknown, waiting
 from kubeboot.components.etcd import local_member
-from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
 from kubeboot.engine.step import Blocked, Check, Drift, Later, Ok, Step, Target, View
 from kubeboot.engine.values import Key, Values
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.host.model import machine_addresses
-from kubeboot.kube.clients import client
-from kubeboot.kube.clients.http import Endpoint
 from kubeboot.kube.etcd import etcd_api
 from kubeboot.kube.etcd.etcd_api import Etcd, EtcdView, Member, retry_until_applied
 from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.pki import addresses
-from kubeboot.pki.addresses import loopback
 from kubeboot.steps import pod_logs
 
 MEMBERS: Key[tuple[Member, ...]] = Key("etcd/members")
@@ -82,10 +78,7 @@ class NoOtherLearner:
     sentence: str = "etcd to accept this machine as a learner"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        try:
-            members = view.etcd.members()
-        except errors.Unreachable as error:
-            return error.message
+        members = view.etcd.members()
         other = self._other(members)
         is_listed = any(member.has_peer(self.address) for member in members)
         return None if other is None or is_listed else f"{other.label} is joining"
@@ -97,10 +90,8 @@ class NoOtherLearner:
         )
 
     def _joining(self, view: View) -> Member | None:
-        try:
-            return self._other(view.etcd.members())
-        except errors.KubebootError:
-            return None
+        members = unknown.attempt(view.etcd.members)
+        return None if isinstance(members, unknown.Unknown) else self._other(members)
 
     def _other(self, members: Iterable[Member]) -> Member | None:
         return next(
@@ -109,26 +100,11 @@ class NoOtherLearner:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class AwaitTurn(Step):
-    """Waits until no other machine is an etcd learner."""
-
-    address: str
-
-    def check(self, view: View, values: Values) -> Check:
-        problem = NoOtherLearner(self.address).unmet_reason(view, values)
-        return Ok() if problem is None else Drift(f"wait: {problem}")
-
-    def apply(self, target: Target, values: Values) -> None:
-        """`settle` does the waiting."""
-
-
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class AddLearner(Step):
     """etcd has a member for this machine at its current address: a new learner or the existing member."""
 
     address: str
     data_dir: str
-    pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
 
     def check(self, view: View, values: Values) -> Check:
         members = view.etcd.members()
@@ -193,14 +169,16 @@ class AddLearner(Step):
 
     def apply(self, target: Target, values: Values) -> None:
         """Add the learner. The lock is held per attempt, because another learner needs it for promotion."""
-        end = time.monotonic() + TURN_SECONDS
-        while not self._add(target):
-            if time.monotonic() > end:
-                raise errors.TimedOut(
-                    f"etcd has not accepted another learner within {TURN_SECONDS:.0f}s",
-                    hint="run the same command again when the other machines have joined",
-                )
-            self.pause(0.2)
+        # An attempt changes the membership, so its health checks must confirm failures as outside a wait.
+        outside = contextvars.copy_context()
+        waiting.until(
+            lambda: outside.run(self._add, target) or waiting.NotYet("another machine is joining"),
+            "etcd to accept another learner",
+            TURN_SECONDS,
+            hint="run the same command again when the other machines have joined",
+            interval=0.2,
+            report=waiting.silently,
+        )
 
     def _add(self, target: Target) -> bool:
         with target.etcd.exclusively():
@@ -268,10 +246,8 @@ _QUORUM_READ = "/readyz?exclude=non_learner"
 
 def quorum_read_problem(view: View, address: str) -> str | None:
     """Return why this machine's etcd cannot read with a quorum, or None if it can."""
-    metrics = f"http://{addresses.join(loopback(address), METRICS_PORT)}"
-    return batch_reads.beside_batch(
-        view.host, metrics, lambda: client.readiness_problem(Endpoint(metrics), view.host.dial, _QUORUM_READ)
-    )
+    problem = functools.partial(local_member.readiness_problem, view.host, address, _QUORUM_READ)
+    return batch_reads.beside_batch(view.host, (address, _QUORUM_READ), problem)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -313,11 +289,7 @@ class MemberServes(LearnerStarted):
 
 
 def _own_member_or_problem(view: View, node: str, address: str) -> Member | str:
-    try:
-        member = own_member(view, node, address)
-    except errors.Unreachable as error:
-        return error.message
-    return member or "etcd no longer has a member for this machine"
+    return own_member(view, node, address) or "etcd no longer has a member for this machine"
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -355,8 +327,8 @@ class CorrectAddress(Step):
     def check(self, view: View, values: Values) -> Check:
         try:
             members = view.etcd.members()
-        except errors.Unreachable:
-            return Later("etcd")
+        except etcd_api.EtcdUnavailable as error:
+            return Later("etcd", error)
         member = local_member.identify(view.host, self.on).find_member(members)
         if member is None or self.peer_url in member.peer_urls:
             return Ok()

@@ -11,6 +11,8 @@ from kubeboot import render
 from kubeboot.components.control_plane import static_pod
 from kubeboot.engine import journal
 from kubeboot.host.api import HostView
+from kubeboot.kube.clients import client
+from kubeboot.kube.clients.http import Endpoint
 from kubeboot.kube.etcd import etcd_log
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, PEER_PORT
 from kubeboot.kube.objects.machine_identity import MachineIdentity
@@ -23,6 +25,7 @@ PARKED_MANIFESTS = f"{REPAIR_DIR}/manifests"
 NOTE_FILE = f"{REPAIR_DIR}/note.json"
 FORCE_FLAG = "--force-new-cluster=true"
 ETCD = "etcd"
+METRICS_PORT = 2381
 PODS = ("kube-scheduler", "kube-controller-manager", "kube-apiserver", ETCD)
 """The static pods that a repair stops, in this order; it starts them in reverse."""
 
@@ -160,3 +163,9 @@ def read_note(view: HostView) -> Note | None:
     """Return the unfinished repair on this machine, if there is one."""
     data = view.read(NOTE_FILE)
     return Note(**json.loads(data)) if data is not None else None
+
+
+def readiness_problem(host: HostView, address: str, path: str = "/readyz") -> str | None:
+    """Return why the member with this address is not ready. Its metrics port needs no certificate."""
+    metrics = f"http://{addresses.join(addresses.loopback(address), METRICS_PORT)}"
+    return client.readiness_problem(Endpoint(metrics), host.dial, path)

@@ -7,12 +7,12 @@ except for the address of a machine that has moved.
 from __future__ import annotations
 
 import dataclasses
+import functools
 import posixpath
 import signal
-import time
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Container, Sequence
 
-from kubeboot import errors
+from kubeboot import errors, unknown, waiting
 from kubeboot.components.etcd.data import waiting_manifest
 from kubeboot.components.etcd.local_member import (
     ETCD,
@@ -34,7 +34,7 @@ from kubeboot.host.api import HostView
 from kubeboot.host.model import EtcdRestore
 from kubeboot.kube.etcd import etcd_api
 from kubeboot.kube.etcd.etcd_api import Member
-from kubeboot.steps import files, pod_logs
+from kubeboot.steps import files, objects, pod_logs
 from kubeboot.steps.restarts import KUBELET_UNIT
 
 _MODE = 0o600
@@ -63,12 +63,14 @@ def _running(host: HostView, names: Container[str]) -> frozenset[int]:
     return frozenset(c.pid for c in host.containers() if c.pid and c.name in names)
 
 
-def _require_end(target: Target, pids: frozenset[int], pause: Callable[[float], None]) -> None:
+def _require_end(target: Target, pids: frozenset[int]) -> None:
     """Stop these containers if the kubelet does not. A new kubelet stops none until it reaches the API."""
-    end = time.monotonic() + PATIENCE
-    while (kept := pids & _running(target.host, PODS)) and time.monotonic() < end:
-        pause(0.5)
-    if kept:
+
+    def ended() -> waiting.NotYet | None:
+        return waiting.NotYet("they are still running") if pids & _running(target.host, PODS) else None
+
+    expired = waiting.poll(ended, PodsEnded.sentence, PATIENCE, interval=0.5, report=waiting.silently)
+    if expired is not None and (kept := pids & _running(target.host, PODS)):
         target.host.stop(KUBELET_UNIT)
         for pid in kept:
             target.host.kill(pid, signal.SIGTERM)
@@ -83,7 +85,6 @@ class StopStaticPods(Step):
     """
 
     moved: tuple[str, str] | None = None
-    pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
     impact: Impact = Impact.API_GAP
 
     def check(self, view: View, values: Values) -> Check:
@@ -106,7 +107,7 @@ class StopStaticPods(Step):
                 target.host.write(parked_path(name), self._with_current_address(data), _MODE)
             target.host.remove(manifest_path(name))
         target.host.remove(waiting)
-        _require_end(target, running, self.pause)
+        _require_end(target, running)
 
     def _with_current_address(self, manifest: bytes) -> bytes:
         return manifest if self.moved is None else replace_address(manifest, *self.moved)
@@ -126,10 +127,7 @@ class SingleMember:
     sentence: str = "etcd to run on this machine as the only member"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        try:
-            members = view.etcd.members()
-        except errors.KubebootError as error:
-            return error.message
+        members = view.etcd.members()
         others = [member.label for member in members if member.name != self.member]
         if others:
             return f"etcd still has the members {', '.join(others)}"
@@ -148,8 +146,11 @@ class ForceSingleMember(Step):
     impact: Impact = Impact.API_GAP
 
     def check(self, view: View, values: Values) -> Check:
-        problem = self.condition.unmet_reason(view, values)
-        return Ok() if problem is None else Drift("run etcd once with --force-new-cluster", "change")
+        drift = Drift("run etcd once with --force-new-cluster", "change")
+        if view.host.stat(manifest_path(ETCD)) is None:
+            return drift
+        # An etcd without a quorum does not list its members.
+        return Ok() if unknown.attempt(lambda: self.condition.unmet_reason(view, values)) is None else drift
 
     def undo(self, view: View) -> Sequence[Undo]:
         return files.undo_path(view, manifest_path(ETCD))
@@ -170,7 +171,6 @@ class StartStaticPods(Step):
     """Moves the manifests back into place."""
 
     names: tuple[str, ...]
-    pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
 
     def check(self, view: View, values: Values) -> Check:
         if view.host.stat(PARKED_MANIFESTS) is None:
@@ -191,7 +191,7 @@ class StartStaticPods(Step):
         running = _running(target.host, changed)
         for name, data in originals:
             target.host.write(manifest_path(name), data, _MODE)
-        _require_end(target, running, self.pause)
+        _require_end(target, running)
 
     def _originals(self, view: HostView) -> list[tuple[str, bytes]]:
         manifests = ((name, view.read(parked_path(name))) for name in self.names)
@@ -203,11 +203,7 @@ class MoveEndpointHere(leave.MoveEndpoint):
     """The cluster's endpoint is this machine, once its API server is ready."""
 
     def check(self, view: View, values: Values) -> Check:
-        return (
-            Later("the API server")
-            if view.api.readiness_problem() is not None
-            else super().check(view, values)
-        )
+        return objects.check_api(view, functools.partial(super().check, view, values))
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -222,12 +218,7 @@ class RemoveOtherMembers(Step):
     had_leader: bool
 
     def check(self, view: View, values: Values) -> Check:
-        try:
-            names = [member.label for member in self._others(view.etcd.members())]
-        except errors.KubebootError:
-            if self.had_leader:
-                raise
-            return Ok()
+        names = [member.label for member in self._others(view.etcd.members())] if self.had_leader else []
         return Drift(f"remove {', '.join(names)} from etcd", "remove") if names else Ok()
 
     def apply(self, target: Target, values: Values) -> None:

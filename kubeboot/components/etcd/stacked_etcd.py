@@ -24,7 +24,7 @@ from kubeboot.pki.addresses import loopback
 from kubeboot.steps import files
 from kubeboot.steps.restarts import INPUTS_ANNOTATION
 
-METRICS_PORT = 2381
+METRICS_PORT = local_member.METRICS_PORT
 MANIFEST = "etcd/manifest"
 CERTIFICATES = f"{PKI}/etcd"
 ADVERTISED = "kubeadm.kubernetes.io/etcd.advertise-client-urls"

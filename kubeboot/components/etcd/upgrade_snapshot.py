@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import dataclasses
-import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import ClassVar
 
-from kubeboot import errors
+from kubeboot import errors, waiting
 from kubeboot.components.etcd import own_snapshots
 from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.components.etcd.stacked_etcd import CERTIFICATES
@@ -26,7 +25,8 @@ _MOUNTED = "/snapshots"
 _CREDENTIALS = ("ca.crt", "healthcheck-client.crt", "healthcheck-client.key")
 _TIMEOUT = "30m"
 """For a large database on a slow disk."""
-_INTERVAL = 0.5
+_LONGEST = 35 * 60.0
+"""Seconds for a program, which should report its own timeout first."""
 
 
 def needed_bytes(host: HostView, member: LocalMember) -> int:
@@ -59,7 +59,6 @@ class SaveData(Step):
     """The target Kubernetes version of the upgrade."""
     goal: str = ""
     """The last version of a multi-minor upgrade."""
-    pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
     converges: ClassVar[bool] = False
 
     def check(self, view: View, values: Values) -> Check:
@@ -108,7 +107,7 @@ class SaveData(Step):
         credentials = ((f"{CERTIFICATES}/{name}", f"/{name}", "ro") for name in _CREDENTIALS)
         mounts = ((self.directory, _MOUNTED, "rw"), *credentials)
         container = StandaloneContainer(_CONTAINER, self.member.image, command, mounts)
-        return run_to_end(host, self.member, container, self.pause)
+        return run_to_end(host, self.member, container)
 
     def _error(self, message: str, log: str) -> errors.KubebootError:
         return errors.KubebootError(
@@ -119,12 +118,7 @@ class SaveData(Step):
         )
 
 
-def run_to_end(
-    host: HostTarget,
-    member: LocalMember,
-    container: StandaloneContainer,
-    pause: Callable[[float], None] = time.sleep,
-) -> str:
+def run_to_end(host: HostTarget, member: LocalMember, container: StandaloneContainer) -> str:
     """Run a container of the member's image to completion, remove it, and return its output.
 
     With an external runtime, the program runs without a container.
@@ -134,9 +128,18 @@ def run_to_end(
         return host.run_etcd_tool(member.database, argv)
     host.remove(container.log)
     host.start_container(container)
-    while any(container.contains(process) for process in host.processes()):
-        pause(_INTERVAL)
-    log = (host.read(container.log) or b"").decode(errors="replace")
-    host.remove_container(container.id)
+
+    def ended() -> waiting.NotYet | None:
+        return (
+            waiting.NotYet("it is still running") if any(map(container.contains, host.processes())) else None
+        )
+
+    try:
+        waiting.until(
+            ended, f"{container.command[0]} to finish", _LONGEST, interval=0.5, report=waiting.silently
+        )
+        log = (host.read(container.log) or b"").decode(errors="replace")
+    finally:
+        host.remove_container(container.id)
     host.remove(container.log)
     return log

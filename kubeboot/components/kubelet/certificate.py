@@ -21,7 +21,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Later, Ok, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
-from kubeboot.kube.clients.api import ApiUnavailable, Object
+from kubeboot.kube.clients.api import Object
 from kubeboot.pki import build, inspect, pem, profiles
 from kubeboot.steps import files
 from kubeboot.steps.restarts import KUBELET_UNIT
@@ -232,10 +232,7 @@ class Issued:
     def unmet_reason(self, view: View, values: Values) -> str | None:
         if self.identity.find_certificate(view):
             return None
-        try:
-            csr = _pending(self.identity.profile, view)
-        except ApiUnavailable as problem:
-            return problem.message
+        csr = _pending(self.identity.profile, view)
         if csr is None:
             return "the certificate signing request no longer exists"
         if refused := refusal_reason(csr):

@@ -20,6 +20,7 @@ from kubeboot.host.api import HostView
 from kubeboot.kube.clients.http import Endpoint, tls_context
 from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.pki import addresses
+from kubeboot.steps import connections
 from kubeboot.steps.restarts import KUBELET_UNIT
 
 PORT = 10250
@@ -30,17 +31,21 @@ _TIMEOUT = 3.0
 def problem(host: HostView, address: str, authority: bytes) -> str | None:
     """Return why the kubelet at this address cannot be verified with the CA (PEM), or None if it can."""
     context = tls_context(Endpoint(addresses.url(address, PORT), authority))
-    try:
+
+    def shake_hands() -> None:
         with contextlib.closing(host.dial(address, PORT, _TIMEOUT)) as connection:
             connection.settimeout(timeouts.extended(_TIMEOUT))
-            with context.wrap_socket(connection, server_hostname=address):
-                return None
+            context.wrap_socket(connection, server_hostname=address).close()
+
+    try:
+        connections.repeat_timeouts(host, address, PORT, shake_hands)
     except ssl.SSLCertVerificationError as error:
         return f"its certificate is not trusted: {error.verify_message}"
     except ssl.SSLError:
         return "it has no certificate yet"
     except (OSError, errors.Unreachable) as error:
         return f"it does not respond: {getattr(error, 'strerror', None) or error}"
+    return None
 
 
 def problems(host: HostView, nodes: Iterable[NodeInfo], authority: bytes) -> dict[str, str]:

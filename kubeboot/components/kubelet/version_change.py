@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 from typing import ClassVar
 
-from kubeboot import errors
+from kubeboot import unknown
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.node import placement
 from kubeboot.config import versions
@@ -16,7 +15,7 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects.cluster import kubelet_version
-from kubeboot.steps import restarts, waits
+from kubeboot.steps import objects, restarts, waits
 
 
 @dataclasses.dataclass(frozen=True)
@@ -35,14 +34,14 @@ class ReplaceKubelet:
         running = view.host.kubelet_version()
         if running and not versions.is_other_minor(running, self.version):
             return drift
-        with contextlib.suppress(errors.KubebootError):  # the Node is then assumed to exist
-            node = view.api.get("v1", "Node", self.node)
-            if node is None:
-                return drift  # the cluster has no pods on this machine
+        node = objects.unless_down(view.api, lambda: view.api.get("v1", "Node", self.node))
+        if node is None:
+            return drift  # the cluster has no pods on this machine
+        if not isinstance(node, unknown.Unknown):
             running = running or kubelet_version(node)
         if not running:
-            unknown = "the running kubelet's version is unknown, so it is replaced without a drain"
-            return dataclasses.replace(drift, warning=unknown)
+            warning = "the running kubelet's version is unknown, so it is replaced without a drain"
+            return dataclasses.replace(drift, warning=warning)
         if not versions.is_other_minor(running, self.version):
             return drift
         if dry_run and self.is_worker:

@@ -452,7 +452,9 @@ class ApiServerAnswers:
     sentence: str = "an API server to respond through haproxy"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        url, ca_certificate = addresses.url(self.address, self.port), view.host.read(CA) or b""
+        url, ca_certificate = addresses.url(self.address, self.port), view.host.read(CA)
+        if not ca_certificate:
+            return f"{CA} does not exist yet"
         api_server = Endpoint(url, ca_certificate, tls_server_name=SERVER_NAME)
         return client.readiness_problem(api_server, view.host.dial)
 

@@ -10,16 +10,17 @@ The stand-in has the pod's configuration and user, so both can listen on one por
 from __future__ import annotations
 
 import dataclasses
+import functools
 from typing import ClassVar
 
-from kubeboot import errors
+from kubeboot import errors, unknown
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.engine.step import Check, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.model import CONTAINER_PREFIX, StandaloneContainer, container_log
-from kubeboot.kube.clients.api import ApiAccessDenied, ApiUnavailable
+from kubeboot.kube.clients.api import ApiAccessDenied, NoApiServer
 from kubeboot.steps import containers, pod_logs, restarts, waits
 
 START = "load-balancer/stand-in"
@@ -131,8 +132,8 @@ def _expects_pod(host: HostView) -> bool:
 
 def _runs_old_manifest(view: View, node: str) -> bool:
     """Return whether the mirror pod is outdated. It is replaced only after the old container has exited."""
-    try:
-        pod = view.api.get("v1", "Pod", f"haproxy-{node}", "kube-system")
-    except (ApiUnavailable, ApiAccessDenied):  # a kubelet may not ask for a pod that does not exist
+    read = functools.partial(view.api.get, "v1", "Pod", f"haproxy-{node}", "kube-system")
+    pod = unknown.attempt(read, ApiAccessDenied, NoApiServer)
+    if isinstance(pod, unknown.Unknown):  # a kubelet may not ask for a pod that does not exist
         return False
     return pod is not None and restarts.is_outdated(pod, view.host.read(_MANIFEST) or b"")

@@ -14,7 +14,7 @@ from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host import batch_reads
 from kubeboot.kube.clients import dns
-from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
 from kubeboot.kube.objects.cluster import without_images
 from kubeboot.pki import addresses as pki_addresses
 from kubeboot.steps import waits as step_waits
@@ -47,17 +47,14 @@ class DnsAnswers:
             with view.host.dial(self.server, _PORT, _TIMEOUT) as connection:
                 connection.settimeout(timeouts.extended(_TIMEOUT))
                 addresses = dns.query_dns(connection, self.name, ipv6=":" in self.expected)
-        except (OSError, dns.BadAnswer, errors.KubebootError) as error:
+        except (OSError, dns.BadAnswer, errors.Unreachable) as error:
             return f"{self.server}: {error}"
         if self.expected in addresses:
             return None
         return f"{self.name} resolves to {', '.join(addresses) or 'nothing'}"
 
     def explain(self, view: View) -> str:
-        try:
-            pods = view.api.list("v1", "Pod", "kube-system", "k8s-app=kube-dns")
-        except ApiUnavailable as error:
-            return str(error)
+        pods = view.api.list("v1", "Pod", "kube-system", "k8s-app=kube-dns")
         return "\n".join(map(describe_pod, pods)) or "there is no CoreDNS pod"
 
 
@@ -81,7 +78,7 @@ class DnsAnswersOnceItRuns(DnsAnswers):
         try:
             nodes = view.api.list("v1", "Node", keep=without_images)
             pods = _live_pods(view.api)
-        except errors.KubebootError:
+        except ApiAccessDenied:
             return False
         found = [{taint["key"] for taint in node.get("spec", {}).get("taints") or ()} for node in nodes]
         away = {node["metadata"]["name"] for node in nodes if not step_waits.is_ready(node)} - {self.node}

@@ -8,9 +8,9 @@ import json
 import posixpath
 import signal
 from collections.abc import Mapping, Sequence
-from typing import Any, TypeVar
+from typing import TypeVar
 
-from kubeboot import render
+from kubeboot import render, unknown
 from kubeboot.components.network import cni_config, flannel_backends, wireguard
 from kubeboot.components.network.cni_config import SUBNET_FILE
 from kubeboot.components.network.flannel_backends import Backend
@@ -179,8 +179,9 @@ class OpenPodNetwork(Step):
     def check(self, view: View, values: Values) -> Check:
         if view.host.stat(SUBNET_FILE) is not None and view.host.stat(cni_config.PATH) is not None:
             return Ok()
-        if self._pod_cidr(view) is None:
-            return Later(f"the pod subnet of {self.node}")
+        pod_cidr = unknown.attempt(lambda: self._pod_cidr(view), ApiUnavailable)
+        if not isinstance(pod_cidr, str):
+            return Later(f"the pod subnet of {self.node}", None if pod_cidr is None else pod_cidr.error)
         return Drift(f"create {SUBNET_FILE} and {cni_config.PATH}", "create")
 
     def undo(self, view: View) -> Sequence[Undo]:
@@ -199,10 +200,7 @@ class OpenPodNetwork(Step):
     def _pod_cidr(self, view: View) -> str | None:
         if self.pod_range:
             return self.pod_range
-        try:
-            node: dict[str, Any] = dict(view.api.get("v1", "Node", self.node) or {})
-        except ApiUnavailable:
-            return None
+        node = view.api.get("v1", "Node", self.node) or {}
         pod_cidr = node.get("spec", {}).get("podCIDR")
         return str(pod_cidr) if pod_cidr else None
 

@@ -16,7 +16,7 @@ from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.host.routes import read_routes
-from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
+from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects.cluster import node_addresses
 from kubeboot.kube.objects.names import shortened
 from kubeboot.steps import waits
@@ -73,10 +73,7 @@ class AnnouncesIpv6:
     sentence: str = "flannel to have an IPv6 address on every Node"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        try:
-            nodes = view.api.list("v1", "Node", keep=_name_of_silent)
-        except ApiUnavailable as error:
-            return error.message
+        nodes = view.api.list("v1", "Node", keep=_name_of_silent)
         silent = [name for name in nodes if name]
         return f"flannel has no IPv6 address on {shortened(silent)}" if silent else None
 
@@ -108,10 +105,7 @@ class KnowsIpv6Ranges:
             return "flannel has no IPv6 range for this Node yet"
         if ipv6_routes(view.host, WIREGUARD.ipv6.name):  # one route covers the ranges of all Nodes
             return None
-        try:
-            ranges = [*self._other_ranges(view)]
-        except ApiUnavailable as error:
-            return error.message
+        ranges = [*self._other_ranges(view)]
         routes = ipv6_routes(view.host)
         missing = [text for text in ranges if text.partition("/")[0] not in routes]
         return f"there is no route to {', '.join(missing)}" if missing else None

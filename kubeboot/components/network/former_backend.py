@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 
+from kubeboot import unknown
 from kubeboot.components.network import flannel, flannel_backends, handover
 from kubeboot.components.network.flannel_backends import Backend
 from kubeboot.components.network.flannel_routes import SEE_LOG
@@ -12,9 +13,9 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
-from kubeboot.kube.clients.api import ApiUnavailable
+from kubeboot.kube.clients.api import if_permitted
 from kubeboot.kube.records.network_switch_record import NetworkSwitch
-from kubeboot.steps import waits
+from kubeboot.steps import objects, waits
 
 DELETED = "node/former-backend"
 
@@ -27,11 +28,8 @@ def _has_leftovers(view: View, backend: Backend) -> bool:
     """Return whether the other backend has devices that no unfinished switch may still need."""
     if not _devices(view.host, flannel_backends.other(backend)):
         return False
-    try:
-        record = NetworkSwitch.read(view.api)
-    except ApiUnavailable:
-        return False
-    return record is None or record.finished
+    record = if_permitted(lambda: NetworkSwitch.read(view.api))
+    return not isinstance(record, unknown.Unknown) and (record is None or record.finished)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -54,7 +52,8 @@ class DeleteLeftovers(DeleteFormerDevices):
     """Deletes the devices after the backend has changed without a switch, as in a restore."""
 
     def check(self, view: View, values: Values) -> Check:
-        return super().check(view, values) if _has_leftovers(view, self.backend) else Ok()
+        found = super().check(view, values)
+        return objects.check_api(view, lambda: found if _has_leftovers(view, self.backend) else Ok())
 
     def apply(self, target: Target, values: Values) -> None:
         """Also restart flannel if WireGuard's IPv6 route has kept it from adding VXLAN's routes."""

@@ -21,7 +21,7 @@ from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostTarget, HostView
 from kubeboot.host.model import MAIN_TABLE, DeviceRoute, RoutingRule
-from kubeboot.kube.clients.api import ApiUnavailable, Object
+from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects.names import shortened
 
 NFT_TABLE = ("inet", "kubeboot-handover")
@@ -205,10 +205,7 @@ class Announced:
         return f"flannel to use {self.backend.title} on every Node"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        try:
-            types = view.api.list("v1", "Node", keep=_backend_type)
-        except ApiUnavailable as error:
-            return error.message
+        types = view.api.list("v1", "Node", keep=_backend_type)
         behind = [name for name, used in types if used != self.backend.name]
         return f"flannel does not use it on {shortened(behind)}" if behind else None
 

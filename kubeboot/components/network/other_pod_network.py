@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import re
 
-from kubeboot import errors
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostView
-from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, NoApiServer, Object
 from kubeboot.kube.objects.names import shortened
 from kubeboot.steps import waits
 
@@ -27,7 +26,7 @@ def is_missing(api: ApiView, spec: ClusterSpec, node: str) -> bool:
         return False
     try:
         found = api.get("v1", "Node", node)
-    except errors.Unreachable:
+    except (NoApiServer, ApiAccessDenied):
         return False
     return found is not None and waits.lacks_network(found)
 

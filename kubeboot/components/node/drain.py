@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
-import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import ClassVar
 
-from kubeboot import errors
+from kubeboot import errors, timeouts, unknown, waiting
 from kubeboot.components.node import placement
 from kubeboot.engine.step import CLUSTER, Check, Drift, Impact, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.kube.clients.api import Api, ApiError, ApiView, Object
+from kubeboot.kube.clients.api import Api, ApiAccessDenied, ApiError, ApiView, Object
 from kubeboot.kube.objects import selectors
 from kubeboot.kube.objects.names import full_name, list_names, shortened
 from kubeboot.steps import waits
@@ -108,8 +106,6 @@ class Drain(Step):
     leaving: frozenset[str] = frozenset()
     """Other Nodes that the same run removes."""
     impact: Impact = Impact.DRAIN
-    pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
-    clock: Callable[[], float] = dataclasses.field(default=time.monotonic, repr=False)
     converges: ClassVar[bool] = False
 
     def check(self, view: View, values: Values) -> Check:
@@ -132,10 +128,10 @@ class Drain(Step):
         return Drift(summary, "remove", warning=outage, outage=outage)
 
     def _outage(self, api: ApiView, pods: Iterable[Object]) -> str:
-        try:
-            nodes = [node for node in placement.read_nodes(api) if node.name not in self.leaving]
-        except errors.KubebootError:  # a kubelet may read only its own Node
+        listed = unknown.attempt(lambda: placement.read_nodes(api), ApiAccessDenied)
+        if isinstance(listed, unknown.Unknown):  # a kubelet may read only its own Node
             return f"the other Nodes cannot be listed, so the pods of {self.node} may have nowhere to run"
+        nodes = [node for node in listed if node.name not in self.leaving]
         stranded = [full_name(pod) for pod in pods if placement.is_stranded(pod, nodes)]
         return f"no other Node can take these pods of {self.node}: {shortened(stranded)}" if stranded else ""
 
@@ -143,8 +139,7 @@ class Drain(Step):
         try:
             self._move_pods(target)
         except errors.KubebootError:
-            with contextlib.suppress(errors.KubebootError):
-                self._undo_cordon(target.api)
+            unknown.attempt(lambda: self._undo_cordon(target.api))
             raise
 
     def _undo_cordon(self, api: Api) -> None:
@@ -153,30 +148,37 @@ class Drain(Step):
             uncordon(api, self.node, self.mark)
 
     def _move_pods(self, target: Target) -> None:
-        start = now = self.clock()
-        leaving = {_uid(pod) for pod in evictable(target.api, self.node)}
-        ending_since: dict[str, float] = {}
+        api, deadline = target.api, waiting.Deadline(self.within, is_exact=True)
+        leaving = {_uid(pod) for pod in evictable(api, self.node)}
+        limits: dict[str, float] = {}
+        pods: list[Object] = []
+        blocked: dict[str, str] = {}
 
-        def limit(pod: Object) -> float:
-            since = ending_since.get(_uid(pod))
-            own = start if since is None else since + _grace_seconds(pod) + _KILLED_WITHIN
-            return max(own, start + self.within)
-
-        while kubelet_reports(target.api, self.node):
-            present = evictable(target.api, self.node)
-            arrived = [pod for pod in present if _uid(pod) not in leaving]
-            if now - start < _SCHEDULER_LAG:
-                leaving |= {_uid(pod) for pod in arrived if _obeys_cordon(target.api, pod)}
+        def probe() -> waiting.NotYet | None:
+            nonlocal pods, blocked
+            observed = deadline.elapsed
+            present = evictable(api, self.node) if kubelet_reports(api, self.node) else []
+            if observed < _SCHEDULER_LAG:
+                arrived = [pod for pod in present if _uid(pod) not in leaving]
+                leaving.update(_uid(pod) for pod in arrived if _obeys_cordon(api, pod))
             pods = [pod for pod in present if _uid(pod) in leaving]
             if not pods:
-                return
-            blocked, now = self._evict(target, pods), self.clock()
+                return None
+            blocked, now = self._evict(target, pods), deadline.elapsed
             for pod in pods:
                 if full_name(pod) not in blocked:
-                    ending_since.setdefault(_uid(pod), now)
-            if any(now > limit(pod) for pod in pods):
-                raise self._timed_out(pods, blocked, now - start)
-            self.pause(_INTERVAL)
+                    limits.setdefault(
+                        _uid(pod), now + _grace_seconds(pod) + timeouts.extended(_KILLED_WITHIN)
+                    )
+            # Slow responses do not count: only a pod that was seen after its limit fails the drain.
+            earliest = min(max(limits.get(_uid(pod), 0.0), self.within) for pod in pods)
+            deadline.seconds = earliest + now - observed
+            return waiting.NotYet(list_names(pods))
+
+        what = f"{self.node} to be drained"
+        expired = waiting.poll(probe, what, deadline, interval=_INTERVAL, report=waiting.silently)
+        if expired is not None:
+            raise expired.error or self._timed_out(pods, blocked, expired.waited)
 
     def _evict(self, target: Target, pods: Iterable[Object]) -> dict[str, str]:
         """Evict the pods. Return those that cannot be evicted now, with the reason."""
@@ -196,10 +198,9 @@ class Drain(Step):
     def _refused(self, api: ApiView, pod: Object, error: ApiError) -> errors.KubebootError:
         """Return the error for a pod that cannot be evicted, however long the drain waits."""
         namespace = pod["metadata"]["namespace"]
-        budgets: list[str] = []
-        with contextlib.suppress(errors.KubebootError):  # a kubelet may not read them
-            found = selectors.budgets_of(pod, api.list("policy/v1", "PodDisruptionBudget", namespace))
-            budgets = [str(budget["metadata"]["name"]) for budget in found]
+        listed = unknown.attempt(lambda: api.list("policy/v1", "PodDisruptionBudget", namespace))
+        found = () if isinstance(listed, unknown.Unknown) else selectors.budgets_of(pod, listed)
+        budgets = [str(budget["metadata"]["name"]) for budget in found]
         if len(budgets) > 1:
             message = f"it matches the PodDisruptionBudgets {' and '.join(budgets)}, but only one is allowed"
             hint = (

@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from kubeboot import errors
+from kubeboot import unknown, waiting
 from kubeboot.components.kubelet import config
 from kubeboot.components.network import (
     cni_config,
@@ -23,7 +23,13 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Later, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap import removed_nodes
-from kubeboot.kube.clients.api import ApiError, Object
+from kubeboot.kube.clients.api import (
+    ApiAccessDenied,
+    ApiError,
+    ApiUnavailable,
+    NoApiServer,
+    Object,
+)
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
 from kubeboot.steps import objects, restarts, waits
 
@@ -133,13 +139,24 @@ class EnsureRegistered(waits.Await):
     has_flannel: bool = True
 
     def check(self, view: View, values: Values) -> Check:
-        if self._was_removed(view):
-            return Drift(f"readmit {self.node}, which was removed from the cluster", "change")
-        reason = self._restart_reason(view)
+        try:
+            if self._was_removed(view):
+                return Drift(f"readmit {self.node}, which was removed from the cluster", "change")
+            reason = self._restart_reason(view)
+        except NoApiServer:
+            reason = None
+        except ApiUnavailable as error:
+            return Later("the API server", error)
         return Drift(f"restart the kubelet: {reason}", "change") if reason else super().check(view, values)
 
     def apply(self, target: Target, values: Values) -> None:
-        was_removed = self._was_removed(target.view)
+        """Wait for the API first, because the haproxy that leads to it may still be starting."""
+        was_removed = waiting.until(
+            lambda: self._was_removed(target.view),
+            "the API",
+            self.condition.deadline,
+            report=waiting.silently,
+        )
         if was_removed:
             removed_nodes.readmit(target.api, self.node)
         if was_removed or self._restart_reason(target.view):
@@ -149,15 +166,11 @@ class EnsureRegistered(waits.Await):
             target.host.start(restarts.KUBELET_UNIT)
 
     def _was_removed(self, view: View) -> bool:
-        try:
-            return removed_nodes.find_policy(view.api, self.node) is not None
-        except errors.Unreachable:
-            return False
+        return removed_nodes.find_policy(view.api, self.node) is not None
 
     def _restart_reason(self, view: View) -> str | None:
-        try:
-            node = view.api.get("v1", "Node", self.node)
-        except errors.Unreachable:
+        node = unknown.attempt(lambda: view.api.get("v1", "Node", self.node), ApiAccessDenied)
+        if isinstance(node, unknown.Unknown):  # the wait reports it, unless the permission arrives
             return None
         if node is not None:
             used = pod_network.foreign_range(view.host, node) if self.has_flannel else None

@@ -9,6 +9,7 @@ import dataclasses
 import datetime
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
+from kubeboot import unknown
 from kubeboot.components.etcd import local_member
 from kubeboot.components.kubelet.config import LOCAL_LB
 from kubeboot.config import endpoint
@@ -22,7 +23,7 @@ from kubeboot.kube.etcd.stored_api import StoredApi
 from kubeboot.kube.objects import cluster, configmaps
 from kubeboot.kube.objects.names import shortened
 from kubeboot.pki import addresses, build
-from kubeboot.steps import waits
+from kubeboot.steps import objects, waits
 
 IN_USE = "KB_ENDPOINT_IN_USE"
 _UPDATE_SECONDS = 75.0
@@ -97,7 +98,8 @@ class ClientsCanSwitch:
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
         api = view.api
-        if api.readiness_problem() or not self.is_serving(api):
+        is_serving = objects.unless_down(api, lambda: self.is_serving(api))
+        if isinstance(is_serving, unknown.Unknown) or not is_serving:
             return None
         # A time that is far in the future comes from a wrong clock.
         if abs(build.utc_now().timestamp() - self.alternative_since(api)) > _UPDATE_SECONDS:
@@ -145,10 +147,13 @@ class ReleaseApiServer(Step):
     def check(self, view: View, values: Values) -> Check:
         api, server = view.api, self.settle
         summary = f"stop using the API server of {server.node}"
-        if problem := api.readiness_problem():
-            outage = f"kubeboot cannot check whether the cluster can do without {server.node}: {problem}"
+        is_serving = objects.unless_down(api, lambda: server.is_serving(api))
+        if isinstance(is_serving, unknown.Unknown):  # a cluster that is unusable can still be taken apart
+            outage = (
+                f"kubeboot cannot check whether the cluster can do without {server.node}: {is_serving.why}"
+            )
             return _removal(summary, outage)
-        if not server.is_serving(api):
+        if not is_serving:
             return Ok()
         if not server.staying(api):
             message = f"{server.node} cannot be removed, because it has the only API server that is ready"

@@ -23,7 +23,7 @@ from kubeboot.config.addons import ENABLED, Addon
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import CLUSTER, Blocked, Check, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.kube.clients.api import ApiError, ApiUnavailable, ApiView, Object
+from kubeboot.kube.clients.api import ApiError, ApiView, Object
 from kubeboot.kube.records import addon_records
 from kubeboot.kube.records.addon_records import ObjectKey, Record, record_of
 from kubeboot.steps import waits
@@ -248,7 +248,7 @@ class Accepted:
     def unmet_reason(self, view: View, values: Values) -> str | None:
         try:
             view.api.dry_run(self.obj)
-        except (ApiError, ApiUnavailable) as error:
+        except ApiError as error:
             return error.message
         return None
 

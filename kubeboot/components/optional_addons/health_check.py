@@ -6,13 +6,12 @@ import dataclasses
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from kubeboot import errors
 from kubeboot.components.optional_addons import manual_rollouts
 from kubeboot.components.optional_addons.objects import WORKLOADS
 from kubeboot.config.addons import Addon, Question
 from kubeboot.engine.step import View
 from kubeboot.engine.values import Values
-from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.clients.api import ApiError, ApiUnavailable, ApiView, Object
 from kubeboot.kube.records.addon_records import LABEL, ObjectKey
 from kubeboot.steps import waits
 
@@ -44,12 +43,12 @@ class AddonWorks:
 
     def problem(self, api: ApiView) -> str | None:
         """Return why the addon is unhealthy; None if it is healthy."""
+        for key in self.workloads:
+            if problem := _rollout_problem(api, key):
+                return _pod_problem(api, self.name) or problem
         try:
-            for key in self.workloads:
-                if problem := _rollout_problem(api, key):
-                    return _pod_problem(api, self.name) or problem
             answer = api.ask(self.question.path)
-        except errors.KubebootError as error:
+        except (ApiError, ApiUnavailable) as error:  # the API server forwards the request to the addon
             return error.message
         if _has_value(answer, self.question.expect):
             return None

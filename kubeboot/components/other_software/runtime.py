@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 
-from kubeboot import errors
+from kubeboot import errors, unknown
 from kubeboot.components.other_software import packages
 from kubeboot.components.other_software.claims import Claim, UndoList
 from kubeboot.components.runtime.containerd import BINARIES, UNIT_FILE
@@ -89,8 +88,8 @@ def _other_namespaces(host: HostView) -> list[str]:
     """Return containerd's other namespaces. If it does not respond, use its per-namespace directories."""
     names = host.listdir(_TASKS_DIR)
     if host.unit(containerd.UNIT).active == "active":
-        with contextlib.suppress(CommandFailed, errors.TimedOut):
-            names = host.containerd_namespaces()
+        listed = unknown.attempt(host.containerd_namespaces, CommandFailed, errors.TimedOut)
+        names = names if isinstance(listed, unknown.Unknown) else listed
     return [name for name in names if name != containerd.NAMESPACE]
 
 

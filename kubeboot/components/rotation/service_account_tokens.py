@@ -10,7 +10,7 @@ from kubeboot.components.load_balancer import haproxy_machine
 from kubeboot.components.node import drain
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
+from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects.names import full_name
 from kubeboot.pki import tokens
 from kubeboot.steps import restarts, waits
@@ -79,10 +79,7 @@ class PodTokensSigned:
         return f"the pods on {self.node} to get new tokens"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        try:
-            old = old_tokens(view, self.node, self.key_id)
-        except ApiUnavailable as error:
-            return error.message
+        old = old_tokens(view, self.node, self.key_id)
         return f"{len(old)} pods still have old tokens, such as {old[0]}" if old else None
 
     def explain(self, view: View) -> str:
@@ -137,10 +134,7 @@ class SecretTokensSigned:
     sentence: str = "the controller manager to sign the tokens in Secrets"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        try:
-            old = old_secrets(view.api, self.key_id)
-        except ApiUnavailable as error:
-            return error.message
+        old = old_secrets(view.api, self.key_id)
         return f"{full_name(old[0])} has no new token yet" if old else None
 
     def explain(self, view: View) -> str:

@@ -6,22 +6,18 @@ reach maxUnavailable, it does not update any other Node until the machines are b
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 import math
-import time
 from collections.abc import Callable, Iterator
 
-from kubeboot import errors
+from kubeboot import waiting
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
+from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.objects.selectors import label_selector
 from kubeboot.steps import waits
 from kubeboot.steps.objects import check_api
-
-_INTERVAL = 1.0
 
 
 @dataclasses.dataclass(frozen=True)
@@ -46,8 +42,6 @@ class ReplaceHeldPods(Step):
     """Namespace and name of each."""
     within: float = 240.0
     """Seconds for a new pod to be Ready."""
-    pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
-    clock: Callable[[], float] = dataclasses.field(default=time.monotonic, repr=False)
 
     def check(self, view: View, values: Values) -> Check:
         return check_api(view, lambda: self._check(view.api))
@@ -77,32 +71,26 @@ class ReplaceHeldPods(Step):
 
     def _await_controller(self, api: ApiView, namespace: str, name: str) -> None:
         """After an API outage, the controller's cache lags, and it would recreate the outdated pod."""
-        if not self._becomes(api, namespace, name, waits.is_observed):
-            raise errors.TimedOut(
-                f"the controller has not observed the change of {namespace}/{name} after {self.within:.0f}s",
-                hint="run `kubectl -n kube-system logs -l component=kube-controller-manager` to see why",
-            )
+        what = f"the controller to observe the change of {namespace}/{name}"
+        hint = "run `kubectl -n kube-system logs -l component=kube-controller-manager` to see why"
+        self._await(api, (name, namespace), waits.is_observed, what, hint)
 
     def _await_successor(self, api: ApiView, namespace: str, name: str, node: str) -> None:
         def has_successor(daemon_set: Object) -> bool:
             return any(pod.node == node and pod.is_current and pod.is_ready for pod in _pods(api, daemon_set))
 
-        if not self._becomes(api, namespace, name, has_successor):
-            raise errors.TimedOut(
-                f"the new pod of {namespace}/{name} on {node} is not Ready after {self.within:.0f}s",
-                hint=f"run `kubectl -n {namespace} describe pods` to see why",
-            )
+        what = f"the new pod of {namespace}/{name} on {node} to be Ready"
+        hint = f"run `kubectl -n {namespace} describe pods` to see why"
+        self._await(api, (name, namespace), has_successor, what, hint)
 
-    def _becomes(self, api: ApiView, namespace: str, name: str, condition: Callable[[Object], bool]) -> bool:
-        """Return whether the DaemonSet meets the condition before the deadline."""
-        limit = self.clock() + self.within
-        while self.clock() < limit:
-            with contextlib.suppress(ApiUnavailable):  # retry until the deadline
-                daemon_set = api.get("apps/v1", "DaemonSet", name, namespace)
-                if daemon_set and condition(daemon_set):
-                    return True
-            self.pause(_INTERVAL)
-        return False
+    def _await(
+        self, api: ApiView, key: tuple[str, str], condition: Callable[[Object], bool], what: str, hint: str
+    ) -> None:
+        def probe() -> waiting.NotYet | None:
+            daemon_set = api.get("apps/v1", "DaemonSet", *key)
+            return None if daemon_set and condition(daemon_set) else waiting.NotYet("it has not happened")
+
+        waiting.until(probe, what, self.within, hint=hint, interval=1.0, report=waiting.silently)
 
 
 def _name_and_readiness(node: Object) -> tuple[str, bool]:

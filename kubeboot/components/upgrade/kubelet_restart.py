@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import time
-from collections.abc import Callable
 from typing import ClassVar
 
 from kubeboot.components.control_plane import api_server_pause
@@ -25,7 +23,6 @@ class RestartKubelet(Step):
 
     components: frozenset[str]
     impact: Impact = Impact.RESTART
-    pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
     converges: ClassVar[bool] = False
 
     def check(self, view: View, values: Values) -> Check:
@@ -35,5 +32,5 @@ class RestartKubelet(Step):
 
     def apply(self, target: Target, values: Values) -> None:
         """Let the old kubelet stop the old pods first, because the new pods need their ports."""
-        api_server_pause.wait_for_exit(target.host, self.components, _EXIT_SECONDS, self.pause)
+        api_server_pause.wait_for_exit(target.host, self.components, _EXIT_SECONDS)
         target.host.restart(restarts.KUBELET_UNIT)

@@ -20,7 +20,7 @@ from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM, SYSTEM_NAMESPACES
-from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
+from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects.cluster import kubelet_version
 from kubeboot.kube.objects.names import full_name, shortened
 from kubeboot.kube.records.upgrade_record import CORDONED, held_until
@@ -254,10 +254,7 @@ class NodeUpgraded(waits.NodeReady):
         running = kubelet_version(node)
         if running != self.version:
             return f"its kubelet reports {running or 'no version'}"
-        try:  # a kubelet of another minor restarts all static pods, this machine's API server too
-            return super().check_node(node, view) or self._waiting_pod(view)
-        except ApiUnavailable as error:
-            return error.message
+        return super().check_node(node, view) or self._waiting_pod(view)
 
     def _waiting_pod(self, view: View) -> str | None:
         pods = (pod for pod, owner in daemon_pods(view.api, self.name) if owner in addons.daemon_sets())
@@ -282,10 +279,7 @@ class DaemonSetsRolledOut:
     sentence: str = "kube-proxy and flannel to be replaced on every Node"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        try:
-            return next(_unfinished_rollouts(view.api, own=True), None)
-        except ApiUnavailable as error:
-            return error.message
+        return next(_unfinished_rollouts(view.api, own=True), None)
 
     def explain(self, view: View) -> str:
         return "see `kubectl get daemonsets,pods -A -o wide`"

@@ -6,13 +6,12 @@ import base64
 import binascii
 import dataclasses
 import datetime
-import time
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from kubeboot import errors
+from kubeboot import errors, waiting
 from kubeboot.kube.bootstrap import rbac
-from kubeboot.kube.clients.api import Api, ApiConnectionError, ApiError, ApiView, Object
+from kubeboot.kube.clients.api import Api, ApiError, ApiView, Object
 from kubeboot.kube.objects import configmaps
 from kubeboot.pki import kubeconfig, tokens
 from kubeboot.pki.tokens import BootstrapToken
@@ -118,10 +117,6 @@ def create(api: Api, token: StoredToken) -> None:
     """Create a token in the cluster; KB_TOKEN_EXISTS when its id is taken."""
     try:
         api.create(to_secret(token))
-    except ApiConnectionError:  # the request may have been applied: read before reporting an error
-        existing = find(api, token.token.id)
-        if existing is None or existing.token != token.token:
-            raise
     except ApiError as error:
         if error.status != 409:
             raise
@@ -176,23 +171,17 @@ def _no_cluster_info(problem: str) -> errors.KubebootError:
     )
 
 
-def wait_until_signed(
-    api: ApiView,
-    token: BootstrapToken,
-    within: float = SIGNATURE_TIMEOUT,
-    pause: Callable[[float], None] = time.sleep,
-) -> None:
+def wait_until_signed(api: ApiView, token: BootstrapToken, within: float = SIGNATURE_TIMEOUT) -> None:
     """Wait until machines can join with the token; kube-controller-manager signs within about a second."""
     _require_cluster_info(api)
-    end = time.monotonic() + within
-    while (why := signature_problem(api, token)) is not None:
-        if time.monotonic() > end:
-            raise errors.TimedOut(
-                f"waited {within:.0f}s for the token to become usable: {why}",
-                hint="kube-controller-manager signs cluster-info for each token: check that it is running",
-                reason="KB_TOKEN_UNSIGNED",
-            )
-        pause(0.1)
+    what = "the token to become usable"
+    expired = waiting.poll(lambda: waiting.unless(signature_problem(api, token)), what, within)
+    if expired is not None:
+        raise expired.error or errors.TimedOut(
+            expired.message,
+            hint="kube-controller-manager signs cluster-info for each token: check that it is running",
+            reason="KB_TOKEN_UNSIGNED",
+        )
 
 
 def read_published(api: ApiView) -> kubeconfig.Kubeconfig:

@@ -11,10 +11,9 @@ import contextlib
 import dataclasses
 import datetime
 import re
-import time
 from collections.abc import Callable, Iterable, Sequence
 
-from kubeboot import errors, timeouts
+from kubeboot import errors, retries, timeouts, waiting
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients import client, http
 from kubeboot.kube.clients.api import AnswerTooLarge, ApiAccessDenied, ApiUnavailable, Object
@@ -36,8 +35,6 @@ ANSWER_TIMEOUT = 2.0
 """Seconds to wait for an answer."""
 MAX_CLUSTER_INFO = 4 << 20
 """Bytes; a ConfigMap has 1 MB at most."""
-RETRY_SECONDS = 3.0
-"""Seconds to retry when nothing responds: a load balancer may be failing over to another API server."""
 SIGNED_WITHIN = 60.0
 """Seconds to wait for the signature of a token that the cluster accepts."""
 STALE_SIGNATURE_SECONDS = 2.0
@@ -56,8 +53,6 @@ class Discovery:
     token: BootstrapToken
     pins: Sequence[str]
     dialler: http.Dialler = dataclasses.field(default=http.dial_directly, repr=False)
-    pause: Callable[[float], None] = dataclasses.field(default=time.sleep, repr=False)
-    clock: Callable[[], float] = dataclasses.field(default=time.monotonic, repr=False)
     tell: Callable[[str], None] = dataclasses.field(default=lambda cause: None, repr=False)
 
     def session(self, authority: bytes = b"", token: str = "") -> Session:
@@ -95,24 +90,31 @@ class _ClusterInfo:
 
 def _read_signed(search: Discovery) -> _ClusterInfo:
     """Read cluster-info until it is signed with the token; fail at once when the token is rejected."""
-    started, token_accepted = search.clock(), False
-    while True:
+    deadline, token_accepted = waiting.Deadline(SIGNED_WITHIN), False
+    signature: str | None = None
+
+    def probe() -> _ClusterInfo | waiting.NotYet:
+        nonlocal signature, token_accepted
         config_map = _read_config_map(search)
         data = _data(config_map)
         cluster_info = _parse_cluster_info(search, data)
         signature = data.get(tokens.SIGNATURE_PREFIX + search.token.id)
-        if signature is not None and tokens.verify_cluster_info(signature, cluster_info.text, search.token):
-            return cluster_info
-        if signature is None and not token_accepted:
+        if signature is not None:
+            if tokens.verify_cluster_info(signature, cluster_info.text, search.token):
+                return cluster_info
+            deadline.shorten(STALE_SIGNATURE_SECONDS)
+        elif not token_accepted:
             _authenticate(search, cluster_info.pinned, is_established=_is_established(config_map))
             token_accepted = True
             search.tell(f"cluster-info at {search.address} is not signed with the token yet")
-        waited = search.clock() - started
-        if signature is None and waited > timeouts.scaled(SIGNED_WITHIN):
-            raise unsigned_token(search.address, timeouts.scaled(SIGNED_WITHIN))
-        if signature is not None and waited > timeouts.scaled(STALE_SIGNATURE_SECONDS):
-            raise wrong_token_secret(search.address, search.token)
-        search.pause(0.5)
+        return waiting.NotYet("it is not signed with the token")
+
+    result = waiting.poll(probe, "cluster-info", deadline, interval=0.5, report=waiting.silently)
+    if not isinstance(result, waiting.Expired):
+        return result
+    if signature is not None:
+        raise result.error or wrong_token_secret(search.address, search.token)
+    raise result.error or unsigned_token(search.address, deadline.seconds)
 
 
 def _is_established(config_map: Object) -> bool:
@@ -155,15 +157,13 @@ def _data(config_map: Object) -> dict[str, str]:
 
 
 def _request(search: Discovery, session: Session) -> Response:
-    started = search.clock()
-    while True:
+    """Repeat the request even within `join`'s own wait, which may be over after one attempt."""
+
+    def attempt() -> Response | waiting.NotYet:
         try:
             answer = session.request(
                 "GET", CLUSTER_INFO_PATH, timeout=ANSWER_TIMEOUT, max_size=MAX_CLUSTER_INFO
             )
-            if answer.status not in _SERVER_ERRORS:
-                return answer
-            why = f"it is not ready ({answer.status})"
         except AnswerTooLarge:
             raise not_kubernetes(search.address, "its response is too large for a ConfigMap") from None
         except ApiUnavailable as error:
@@ -171,11 +171,19 @@ def _request(search: Discovery, session: Session) -> Response:
                 raise
             if error.reason in (TLS_FAILED, UNTRUSTED_CERTIFICATE):
                 raise unverified_server(search.address, error) from None
-            why = error.message.partition(" does not answer: ")[2] or error.message
-        if search.clock() - started >= timeouts.scaled(RETRY_SECONDS):
-            raise unreachable(search.address, why)
+            return waiting.NotYet(error.detail or error.message)
+        retries.record_response(session.route)
+        is_ready = answer.status not in _SERVER_ERRORS
+        return answer if is_ready else waiting.NotYet(f"it is not ready ({answer.status})")
+
+    def report(why: str) -> None:
         search.tell(unreachable(search.address, why).message)
-        search.pause(1.0)
+
+    period = waiting.Deadline(timeouts.extended(retries.SHORT), is_exact=True, clock=retries.CLOCK)
+    result = waiting.poll(attempt, "cluster-info", period, interval=1.0, report=report)
+    if isinstance(result, waiting.Expired):
+        raise unreachable(search.address, result.state)
+    return result
 
 
 def _authorities(search: Discovery, text: str) -> bytes:
@@ -238,7 +246,7 @@ def unreachable(address: str, why: str) -> errors.Unreachable:
 def unverified_server(address: str, error: ApiUnavailable) -> errors.Unreachable:
     """The server's certificate is not issued by the pinned CA, or the server does not use TLS."""
     if error.reason == TLS_FAILED:
-        known = REQUIRES_CLIENT_CERTIFICATE in error.message
+        known = error.detail == REQUIRES_CLIENT_CERTIFICATE
         return not_kubernetes(address, REQUIRES_CLIENT_CERTIFICATE if known else "it does not use TLS")
     return errors.Unreachable(
         f"{address} has a certificate that was not issued by the pinned CA: {error.message}",

@@ -12,6 +12,7 @@ from contextlib import AbstractContextManager
 from typing import Protocol
 
 from kubeboot import errors, waiting
+from kubeboot.kube.etcd import lease
 from kubeboot.pki import addresses
 
 CLIENT_PORT = 2379
@@ -196,6 +197,7 @@ def retry_until_applied(
     def attempt() -> waiting.NotYet | None:
         if done():
             return None
+        lease.confirm()
         try:
             change()
         except (EtcdUnavailable, EtcdRefused):

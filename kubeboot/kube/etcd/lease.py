@@ -1,25 +1,28 @@
 """The cluster-wide lock on etcd's membership: a Lease, fenced by its resourceVersion.
 
-Clocks are not compared: a lease has expired when it has not changed for its whole duration.
+Clocks are not compared: a lease has expired when it has not changed for its whole duration. Requests may
+be repeated for longer than that, so the holder calls `confirm` directly before each change.
 """
 
 from __future__ import annotations
 
 import contextlib
+import contextvars
 import dataclasses
 import datetime
-import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from kubeboot import errors
+from kubeboot import errors, unknown, waiting
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients.api import Api, ApiError, Object
 
 LEASE = ("coordination.k8s.io/v1", "Lease")
 ETCD_MEMBERSHIP = "kubeboot-etcd-membership"
 DURATION = 20.0
-"""The lease duration in seconds: longer than a membership change takes, even if all responses are slow."""
+"""The lease duration in seconds. A change starts in its first half, and is answered within the second."""
+_LONGEST_GAP = 1.0
+"""The most seconds that count between two reads: during an outage, the holder could not renew either."""
 NOTIFY_AFTER = 1.0
 """Seconds of waiting before the user is notified; a change usually takes less."""
 TIMEOUT = 180.0
@@ -35,11 +38,20 @@ class Wait:
 
     timeout: float = TIMEOUT
     notify: Callable[[str], None] = lambda text: None
-    pause: Callable[[float], None] = time.sleep
-    clock: Callable[[], float] = time.monotonic
 
 
 DEFAULT_WAIT = Wait()
+
+
+@dataclasses.dataclass
+class _Hold:
+    api: Api
+    holder: str
+    safe: waiting.Deadline
+    """Starts before the request that last wrote the lease."""
+
+
+_hold = contextvars.ContextVar[_Hold | None]("hold", default=None)
 
 
 @contextlib.contextmanager
@@ -48,35 +60,65 @@ def held(api: Api, holder: str, wait: Wait = DEFAULT_WAIT) -> Iterator[None]:
 
     `holder` is a machine's name: it takes over a lease that an earlier run on this machine has left.
     """
-    _acquire(api, holder, wait)
+    token = _hold.set(_Hold(api, holder, _acquire(api, holder, wait)))
     try:
         yield
     finally:
-        with contextlib.suppress(errors.KubebootError):
-            _release(api, holder)
+        _hold.reset(token)
+        unknown.attempt(lambda: _release(api, holder))
 
 
-def _acquire(api: Api, holder: str, wait: Wait) -> None:
-    started = wait.clock()
-    version_seen, unchanged_since, notified = "", started, False
-    while True:
+def confirm() -> None:
+    """Ensure that this thread's lease, if it has one, outlasts one change. Raise Occupied if it is lost."""
+    hold = _hold.get()
+    if hold is None or hold.safe.remaining:
+        return
+
+    def renew() -> waiting.NotYet | None:
+        current = hold.api.get(*LEASE, ETCD_MEMBERSHIP, rbac.KUBE_SYSTEM)
+        if current is None or _holder(current) != hold.holder:
+            raise _occupied("another run has taken over the etcd membership, because this one was too slow")
+        safe = _safe_period()
+        if not (_take(hold.api, hold.holder, current) and safe.remaining):
+            return waiting.NotYet("the API responds too slowly")
+        hold.safe = safe
+        return None
+
+    waiting.until(renew, "the renewal of the lock on etcd's membership", TIMEOUT)
+
+
+def _safe_period() -> waiting.Deadline:
+    return waiting.Deadline(DURATION / 2, is_exact=True)
+
+
+def _acquire(api: Api, holder: str, wait: Wait) -> waiting.Deadline:
+    deadline = waiting.Deadline(wait.timeout, is_exact=True)
+    version_seen, unchanged, last_read, notified = "", 0.0, 0.0, False
+
+    def attempt() -> waiting.Deadline | waiting.NotYet:
+        nonlocal version_seen, unchanged, last_read, notified
         current = api.get(*LEASE, ETCD_MEMBERSHIP, rbac.KUBE_SYSTEM)
-        version = current["metadata"]["resourceVersion"] if current else ""
-        if version != version_seen:
-            version_seen, unchanged_since = version, wait.clock()
-        stale = wait.clock() - unchanged_since > DURATION
-        if (current is None or _holder(current) in ("", holder) or stale) and _take(api, holder, current):
-            return
-        if not notified and wait.clock() - started > NOTIFY_AFTER:
+        version, now = current["metadata"]["resourceVersion"] if current else "", deadline.elapsed
+        unchanged = unchanged + min(now - last_read, _LONGEST_GAP) if version == version_seen else 0.0
+        version_seen, last_read, safe = version, now, _safe_period()
+        is_free = current is None or _holder(current) in ("", holder) or unchanged > DURATION
+        if is_free and _take(api, holder, current):
+            return safe
+        if not notified and now > NOTIFY_AFTER:
             wait.notify(_waiting_message(current or {}))
             notified = True
-        if wait.clock() - started > wait.timeout:
-            raise errors.Occupied(
-                f"{_describe_holder(current or {})} is still changing the etcd membership",
-                hint="run the same command again once that run has finished",
-                reason="KB_LEASE",
-            )
-        wait.pause(0.1)
+        return waiting.NotYet(f"{_describe_holder(current or {})} is still changing the etcd membership")
+
+    result = waiting.poll(attempt, "the lock on etcd's membership", deadline, report=waiting.silently)
+    if isinstance(result, waiting.Expired):
+        raise result.error or _occupied(result.state)
+    return result
+
+
+def _occupied(message: str) -> errors.Occupied:
+    return errors.Occupied(
+        message, hint="run the same command again once that run has finished", reason="KB_LEASE"
+    )
 
 
 def _waiting_message(current: Object) -> str:
@@ -122,6 +164,9 @@ def _take(api: Api, holder: str, current: Object | None) -> bool:
 
 
 def _release(api: Api, holder: str) -> None:
+    """The change may have cut off this API server. Waiting for it is pointless once the lease has expired."""
+    limit = waiting.Deadline(DURATION, is_exact=True)
+    waiting.until(lambda: waiting.unless(api.readiness_problem()), "the API", limit, report=waiting.silently)
     current = api.get(*LEASE, ETCD_MEMBERSHIP, rbac.KUBE_SYSTEM)
     if current is not None and _holder(current) == holder:
         precondition = {"resourceVersion": current["metadata"]["resourceVersion"]}

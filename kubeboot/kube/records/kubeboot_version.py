@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 
 import kubeboot
-from kubeboot import errors
+from kubeboot import unknown
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import Api
 from kubeboot.kube.objects.configmaps import KUBEBOOT
@@ -21,10 +21,13 @@ _log = logging.getLogger(__name__)
 
 def record(api: Api) -> None:
     """Record this version after a change. The record is informational, so a failure is only logged."""
-    try:
-        live = None if api.readiness_problem() else api.get("v1", "ConfigMap", KUBEBOOT, KUBE_SYSTEM)
-        if live and (live["metadata"].get("annotations") or {}).get(ANNOTATION) != kubeboot.__version__:
-            patch = {"metadata": {"annotations": {ANNOTATION: kubeboot.__version__}}}
-            api.patch_merge("v1", "ConfigMap", KUBEBOOT, patch, KUBE_SYSTEM)
-    except errors.KubebootError as error:
-        _log.warning("the version of kubeboot could not be recorded in the cluster: %s", error.message)
+    result = unknown.attempt(lambda: _annotate(api))
+    if result is not None:
+        _log.warning("the version of kubeboot could not be recorded in the cluster: %s", result.why)
+
+
+def _annotate(api: Api) -> None:
+    live = None if api.readiness_problem() else api.get("v1", "ConfigMap", KUBEBOOT, KUBE_SYSTEM)
+    if live and (live["metadata"].get("annotations") or {}).get(ANNOTATION) != kubeboot.__version__:
+        patch = {"metadata": {"annotations": {ANNOTATION: kubeboot.__version__}}}
+        api.patch_merge("v1", "ConfigMap", KUBEBOOT, patch, KUBE_SYSTEM)

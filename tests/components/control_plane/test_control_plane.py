@@ -20,7 +20,7 @@ from kubeboot.engine.step import Blocked, Drift, Ok, Step, Target, View
 from kubeboot.engine.undo import EmptyTree, RemoveTree
 from kubeboot.engine.values import Values
 from kubeboot.host.model import Process
-from kubeboot.kube.clients.api import ApiAccessDenied, ApiUnavailable, NoApi
+from kubeboot.kube.clients.api import ApiAccessDenied, NoApi
 from kubeboot.steps import pod_logs, restarts, waits
 from tests.fakes import step_contract as contract
 from tests.fakes.api import FakeApi
@@ -286,16 +286,12 @@ def test_an_unready_api_server_reports_the_observed_error() -> None:
     assert ApiServerReady("cp-1").unmet_reason(view(ready_machine(), api), Values()) == "connection refused"
 
 
-@pytest.mark.parametrize(
-    ("error", "last"),
-    [(ApiAccessDenied("not allowed", status=403), None), (ApiUnavailable("gone again"), "gone again")],
-)
-def test_forbidden_access_to_pods_does_not_delay_readiness(error: ApiUnavailable, last: str | None) -> None:
+def test_forbidden_access_to_pods_does_not_delay_readiness() -> None:
     class Raises(FakeApi):
         def get(self, api_version: str, kind: str, name: str, namespace: str | None = None) -> None:
-            raise error
+            raise ApiAccessDenied("not allowed", status=403)
 
-    assert ApiServerReady("cp-1").unmet_reason(view(ready_machine(), Raises()), Values()) == last
+    assert ApiServerReady("cp-1").unmet_reason(view(ready_machine(), Raises()), Values()) is None
 
 
 def test_the_timeout_explanation_shows_the_latest_logs() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Iterator
 
 import pytest
 
@@ -19,6 +20,7 @@ from kubeboot.host.model import Facts, Nic
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.etcd.etcd_api import Member
 from kubeboot.kube.objects.machine_identity import MachineIdentity
+from tests.fakes import pauses
 from tests.fakes.api import FakeApi
 from tests.fakes.entries import Dir
 from tests.fakes.etcd import FakeEtcd, log_of, manifest, member
@@ -34,13 +36,20 @@ MANIFEST = "/etc/kubernetes/manifests/etcd.yaml"
 PEER = "https://192.0.2.12:2380"
 
 
+@pytest.fixture(autouse=True)
+def clock() -> Iterator[pauses.Pauses]:
+    with pauses.skipped() as made:
+        yield made
+
+
 def on(etcd: FakeEtcd, host: FakeHost | None = None) -> Target:
     return Target(host or FakeHost("cp-2"), NoApi(), etcd)
 
 
 def step(name: str) -> Step:
-    found = STEPS[name]
-    return dataclasses.replace(found, pause=_waited) if isinstance(found, learner.AddLearner) else found
+    if isinstance(STEPS[name], learner.AddLearner):
+        pauses.call_in_each(_waited)
+    return STEPS[name]
 
 
 def _waited(seconds: float) -> None:
@@ -94,7 +103,7 @@ def test_a_new_machine_is_added_as_a_learner_once_even_if_the_response_is_lost(l
 
 def test_only_one_learner_joins_at_a_time_and_the_lock_is_released_while_waiting() -> None:
     etcd = FakeEtcd(member(1), member(3, learner=True))
-    assert "cp-3 is joining" in str(step("etcd/turn").check(on(etcd).view, Values()))
+    assert isinstance(step("etcd/turn").check(on(etcd).view, Values()), Drift)
     with pytest.raises(TimeoutError):
         step("etcd/learner").apply(on(etcd), Values())
     assert (etcd.changes, etcd.held) == ([], 0)

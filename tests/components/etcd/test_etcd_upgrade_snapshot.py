@@ -22,9 +22,7 @@ pytestmark = pytest.mark.sim
 DIRECTORY = "/backup/etcd"
 URL = "https://192.0.2.11:2380"
 MEMBER = LocalMember("cp-1", "registry.k8s.io/etcd:3.6.16-0", "/var/lib/etcd", URL, URL)
-STEP = SaveData(
-    id="x", title="", on="cp-1", member=MEMBER, directory=DIRECTORY, version="v1.37.3", pause=lambda _: None
-)
+STEP = SaveData(id="x", title="", on="cp-1", member=MEMBER, directory=DIRECTORY, version="v1.37.3")
 
 
 class Tools(FakeHost):

@@ -170,12 +170,13 @@ def test_the_wait_reports_whether_approval_or_signing_is_pending(status: dict[st
         stored.apply(Target(host, api), Values())
 
 
-def test_the_wait_continues_while_the_api_is_unavailable() -> None:
+def test_an_unavailable_api_is_not_taken_for_a_missing_request() -> None:
     host, api = FakeHost("w-1"), cluster(signs=False)
     asked, _ = worker()
     asked.apply(Target(host, api), Values())
     api.unavailable = "booting"
-    assert "booting" in (look(host, api, asked) or "")
+    with pytest.raises(errors.Unreachable, match="booting"):
+        look(host, api, asked)
 
 
 def test_a_denial_aborts_the_wait_and_the_next_run_sends_a_new_request() -> None:

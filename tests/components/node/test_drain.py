@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
@@ -25,6 +25,7 @@ from kubeboot.kube.clients.api import ApiAccessDenied, ApiError
 from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.plans import leave
 from tests.fakes import cluster as clusters
+from tests.fakes import pauses
 from tests.fakes.api import Change, FakeApi
 from tests.fakes.host import FakeHost
 
@@ -35,6 +36,12 @@ STRANDED = "no other Node can take these pods of cp-1: here/web"
 OF_SET = {"ownerReferences": [{"kind": "ReplicaSet", "name": "web", "controller": True}]}
 OF_DAEMON = {"ownerReferences": [{"kind": "DaemonSet", "name": "proxy", "controller": True}]}
 MIRROR = {"annotations": {"kubernetes.io/config.mirror": "x"}}
+
+
+@pytest.fixture(autouse=True)
+def clock() -> Iterator[pauses.Pauses]:
+    with pauses.skipped() as made:
+        yield made
 
 
 def pod(name: str, node: str = "cp-1", phase: str = "Running", **meta: Any) -> dict[str, Any]:
@@ -51,9 +58,9 @@ def on(step: type[Step], **more: Any) -> Any:
     return step(id="remove/x", title="", on="@cluster", node="cp-1", **more)  # type: ignore[call-arg]
 
 
-def draining(pauses: Callable[[float], None] = lambda _: None, within: float = 10.0) -> Drain:
-    ticks = iter(range(1000))
-    made: Drain = on(Drain, within=within, pause=pauses, clock=lambda: float(next(ticks)))
+def draining(waited: Callable[[float], None] = lambda _: None, within: float = 10.0) -> Drain:
+    pauses.call_in_each(waited)
+    made: Drain = on(Drain, within=within)
     return made
 
 
@@ -117,7 +124,7 @@ def test_a_drain_timeout_shows_the_apis_reason_for_refusing_the_eviction() -> No
         draining().apply(clusters.on(api), Values())
     assert caught.value.reason == "KB_DRAIN"
     assert caught.value.output == f"here/web: {BUDGET}"
-    assert "cp-1 is not drained after 11s: here/web" in caught.value.message
+    assert "cp-1 is not drained after 10s: here/web" in caught.value.message
 
 
 def test_a_pod_that_does_not_terminate_is_evicted_once_and_reported() -> None:
@@ -137,7 +144,7 @@ def test_the_drain_stops_waiting_when_the_machine_dies() -> None:
     assert step.check(clusters.on(api).view, Values()) == Ok()
 
 
-@pytest.mark.parametrize("step", [on(Cordon), draining()])
+@pytest.mark.parametrize("step", [on(Cordon), on(Drain, within=10.0)])
 def test_a_dead_machine_is_neither_cordoned_nor_drained(step: Step) -> None:
     api = FakeApi(clusters.a_node(ready="Unknown"), pod("web", **OF_SET))
     assert step.check(clusters.on(api).view, Values()) == Ok()
@@ -301,15 +308,15 @@ def test_the_drain_waits_for_a_pods_termination_grace_period() -> None:
     api.ending = True
     found = draining().check(clusters.on(api).view, Values())
     assert isinstance(found, Drift) and found.summary.endswith("; these may take 600 s to terminate: here/db")
-    pauses: list[float] = []
+    waited: list[float] = []
 
     def pause(seconds: float) -> None:
-        pauses.append(seconds)
-        if len(pauses) == 500:
+        waited.append(seconds)
+        if len(waited) == 250:
             api.delete("v1", "Pod", "db", "here")
 
     draining(pause).apply(clusters.on(api), Values())
-    assert len(pauses) == 500
+    assert len(waited) == 250
 
 
 def test_the_drain_times_out_for_a_pod_that_outlives_its_grace_period() -> None:

@@ -167,11 +167,9 @@ def test_the_timeout_explanation_describes_the_coredns_pods() -> None:
     ]
 
 
-def test_the_timeout_explanation_reports_missing_pods_and_an_unavailable_api() -> None:
+def test_the_timeout_explanation_reports_missing_pods() -> None:
     api = FakeApi()
     assert CONDITION.explain(View(FakeHost(), api)) == "there is no CoreDNS pod"
-    api.unavailable = "connection refused"
-    assert "connection refused" in CONDITION.explain(View(FakeHost(), api))
 
 
 def pod(name: str, status: dict[str, object], node: str | None = None) -> dict[str, object]:

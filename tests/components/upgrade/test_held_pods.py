@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -12,11 +13,18 @@ from kubeboot.components.upgrade.held_pods import ReplaceHeldPods
 from kubeboot.engine.step import Drift, Ok
 from kubeboot.engine.values import Values
 from tests.fakes import cluster as clusters
+from tests.fakes import pauses
 from tests.fakes.api import Change, FakeApi
 
 pytestmark = pytest.mark.sim
 
 GENERATION = "deprecated.daemonset.template.generation"
+
+
+@pytest.fixture(autouse=True)
+def clock() -> Iterator[pauses.Pauses]:
+    with pauses.skipped() as made:
+        yield made
 
 
 def node(name: str, ready: str = "True") -> dict[str, Any]:
@@ -66,7 +74,6 @@ def step(cluster: FakeApi, *, works: bool = True, lag: int = 0) -> ReplaceHeldPo
     `lag`: the number of pauses for which the controller still uses the previous template.
     """
     observed = itertools.chain([1] * lag, itertools.repeat(2))
-    clock = iter(range(10_000))
 
     def pause(_: float) -> None:
         generation, seen = next(observed), daemon_set()
@@ -76,10 +83,9 @@ def step(cluster: FakeApi, *, works: bool = True, lag: int = 0) -> ReplaceHeldPo
             if cluster.get("v1", "Pod", f"kube-proxy-{name}-1", "kube-system") is None:
                 cluster.put(pod(name, str(generation), str(works)))
 
+    pauses.call_in_each(pause)
     daemon_sets = frozenset({("kube-system", "kube-proxy")})
-    return ReplaceHeldPods(
-        id="x", title="", on="cp-1", daemon_sets=daemon_sets, pause=pause, clock=lambda: next(clock)
-    )
+    return ReplaceHeldPods(id="x", title="", on="cp-1", daemon_sets=daemon_sets)
 
 
 @pytest.mark.parametrize("lag", [0, 1, 120])
@@ -97,14 +103,14 @@ def test_each_ready_node_gets_the_new_pod_and_the_next_waits_for_it(lag: int) ->
 
 def test_no_pod_is_deleted_if_the_controller_never_observes_the_change() -> None:
     cluster = api()
-    with pytest.raises(errors.TimedOut, match="has not observed the change of kube-system/kube-proxy"):
+    with pytest.raises(errors.TimedOut, match="to observe the change of kube-system/kube-proxy"):
         step(cluster, lag=1000).apply(clusters.on(cluster), Values())
     assert cluster.changes == []
 
 
 def test_a_template_that_does_not_work_stops_at_the_first_node() -> None:
     cluster = api()
-    with pytest.raises(errors.TimedOut, match="kube-system/kube-proxy on cp-1 is not Ready after 240s"):
+    with pytest.raises(errors.TimedOut, match="240s for the new pod of kube-system/kube-proxy on cp-1"):
         step(cluster, works=False).apply(clusters.on(cluster), Values())
     assert cluster.get("v1", "Pod", "kube-proxy-cp-2-1", "kube-system") is not None
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import hashlib
 import signal
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -33,6 +34,7 @@ from kubeboot.kube.records.upgrade_record import Upgrade
 from kubeboot.steps.artifacts import EnsureBinary
 from kubeboot.steps.change_record import RecordChange
 from tests.fakes import cluster as clusters
+from tests.fakes import pauses
 from tests.fakes.api import FakeApi
 from tests.fakes.entries import Dir, File
 from tests.fakes.etcd import FakeEtcd, manifest, member
@@ -52,6 +54,12 @@ OLD = b"an older kubelet" * (1 << 17)
 ON: dict[str, Any] = {"id": "upgrade/x", "title": "", "on": "cp-1"}
 STATIC_POD = "/kubepods.slice/kubepods-pod5aa96c6d65c174c983b188f0168a22d5.slice/cri-containerd-1.scope"
 OTHER_POD = "/kubepods/burstable/pod9f1c2ab0-65c1-4c98-b188-f0168a22d51a/2"
+
+
+@pytest.fixture(autouse=True)
+def clock() -> Iterator[pauses.Pauses]:
+    with pauses.skipped() as made:
+        yield made
 
 
 def digest(data: bytes) -> str:
@@ -294,21 +302,18 @@ def test_the_api_server_is_not_paused_if_the_replacement_is_already_installed() 
     assert step.check(Target(host, FakeApi()).view, Values()) == Ok()
 
 
-def test_an_api_server_that_only_waits_for_watches_is_terminated() -> None:
+def test_an_api_server_that_only_waits_for_watches_is_terminated(clock: pauses.Pauses) -> None:
     host = running()
     del host.files[MANIFEST]
     host.process_table = {
         70: Process(70, "kube-apiserver", STATIC_POD),
         80: Process(80, "kube-apiserver", OTHER_POD),
     }
-    ticks = iter(range(1000))
-    step = EndApiServer(
-        address="10.0.0.1", port=6443, pause=lambda _: None, clock=lambda: float(next(ticks)), **ON
-    )
+    step = EndApiServer(address="10.0.0.1", port=6443, **ON)
     target = Target(host, FakeApi())
     assert isinstance(step.check(target.view, Values()), Drift)
     step.apply(target, Values())
-    assert step.check(target.view, Values()) == Ok() and next(ticks) < 10
+    assert step.check(target.view, Values()) == Ok() and clock.seconds < 10
     assert list(host.process_table) == [80]
 
 
@@ -326,9 +331,13 @@ def test_the_next_api_server_starts_after_the_kubelet_has_cleaned_up_the_previou
         if len(paused) == 3:
             del host.files[directory]
 
-    step = EndApiServer(address="10.0.0.1", port=6443, kubelet_stays=kubelet_stays, pause=pause, **ON)
+    pauses.call_in_each(pause)
+    step = EndApiServer(address="10.0.0.1", port=6443, kubelet_stays=kubelet_stays, **ON)
     step.apply(Target(host, FakeApi()), Values())
-    assert len(paused) == (4 if kubelet_stays else 0) and (directory in host.files) is not kubelet_stays
+    assert (
+        sum(paused) == pytest.approx(1.6 if kubelet_stays else 0)
+        and (directory in host.files) is not kubelet_stays
+    )
 
 
 def test_static_pods_are_stopped_so_that_none_runs_twice_under_a_new_kubelet() -> None:
@@ -340,7 +349,7 @@ def test_static_pods_are_stopped_so_that_none_runs_twice_under_a_new_kubelet() -
         4: Process(4, "etcd", OTHER_POD),
         5: Process(5, "etcd", "/system.slice/etcd.service"),
     }
-    step = EndStaticPods(replaced=KUBELET, pause=lambda _: None, **ON)
+    step = EndStaticPods(replaced=KUBELET, **ON)
     target = Target(host, FakeApi())
     assert isinstance(step.check(target.view, Values()), Drift)
     step.apply(target, Values())
@@ -358,7 +367,7 @@ def test_no_static_pod_runs_twice_after_a_kubelet_rollback() -> None:
     host.systemd.units["kubelet.service"] = Unit("kubelet.service", loaded=True, active="active")
     host.process_table = {1: Process(1, "etcd", STATIC_POD)}
     target, saved = Target(host, FakeApi()), LastWorkingConfig()
-    end = EndStaticPods(replaced=KUBELET, pause=lambda _: None, **ON)
+    end = EndStaticPods(replaced=KUBELET, **ON)
     for step in (end, dataclasses.replace(NEW, configures=ConfiguredUnit("kubelet.service"))):
         saved.save(step, target.view, tuple(step.undo(target.view)))
         step.apply(target, Values())
@@ -383,7 +392,7 @@ def test_a_rollback_ends_the_api_server_before_etcd_and_kills_only_what_hangs(
             ended.append((host.process_table.pop(pid).name, number == signal.SIGKILL))
 
     monkeypatch.setattr(host, "kill", kill)
-    EndStaticPods(replaced=KUBELET, pause=lambda _: None, **ON).before_restore(Target(host, FakeApi()))
+    EndStaticPods(replaced=KUBELET, **ON).before_restore(Target(host, FakeApi()))
     assert ended == [(name, name in hanging) for name in ("kube-apiserver", "etcd")]
 
 
@@ -401,9 +410,8 @@ def test_the_kubelet_restarts_only_after_the_old_pods_have_exited() -> None:
     host.process_table = {1: Process(1, "kube-scheduler", STATIC_POD), 2: Process(2, "etcd", STATIC_POD)}
     running_at_start: list[int] = []
     host.on_start["kubelet.service"] = lambda host: running_at_start.extend(host.process_table)
-    step = RestartKubelet(
-        components=frozenset({"kube-scheduler"}), pause=lambda _: host.process_table.pop(1), **ON
-    )
+    pauses.call_in_each(lambda _: host.process_table.pop(1))
+    step = RestartKubelet(components=frozenset({"kube-scheduler"}), **ON)
     step.apply(Target(host, FakeApi()), Values())
     assert running_at_start == [2]
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import concurrent.futures
 import contextlib
 import multiprocessing
-import time
 from collections.abc import Iterator
 
 import pytest
@@ -25,6 +24,7 @@ from kubeboot.kube.objects import cluster, edited_fields
 from kubeboot.pki import tokens
 from tests.e2e.support import bare
 from tests.e2e.support.bare_objects import CP, SPEC, all_objects, known, sign, where
+from tests.fakes import pauses
 from tests.fakes.host import FakeHost
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long]
@@ -156,7 +156,7 @@ def changes(machine: str, endpoint: Endpoint, rounds: int) -> int:
     """
     with contextlib.closing(client.connect(endpoint)) as api:
         for _ in range(rounds):
-            with lease.held(api, machine, lease.Wait(pause=lambda seconds: time.sleep(seconds / 20))):
+            with lease.held(api, machine):
                 api.create(INSIDE)
                 api.delete("v1", "ConfigMap", "inside", "kube-system")
     return rounds
@@ -180,6 +180,5 @@ def test_the_lease_of_a_dead_machine_expires(api: client.Client) -> None:
         lease.held(api, "cp-2", lease.Wait(timeout=0.3)),
     ):
         pytest.fail("two hold the lease")
-    began = time.monotonic()
-    with lease.held(api, "cp-2", lease.Wait(clock=lambda: 20 * time.monotonic())):
-        assert 20 * (time.monotonic() - began) >= lease.DURATION
+    with pauses.skipped() as clock, lease.held(api, "cp-2"):
+        assert clock.seconds >= lease.DURATION

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import contextlib
 import datetime
 from typing import Any
 
@@ -14,10 +13,10 @@ from kubeboot.components.credentials import bootstrap_token
 from kubeboot.engine.step import Drift, Ok, Step
 from kubeboot.engine.values import Secret, Values
 from kubeboot.kube.bootstrap import bootstrap_tokens
-from kubeboot.kube.clients.api import ApiConnectionError, Object
+from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects import configmaps
 from kubeboot.pki import tokens
-from tests.fakes import tls
+from tests.fakes import pauses, tls
 from tests.fakes.api import FakeApi
 from tests.fakes.cluster import CP, GIVEN, NOON, WHERE, made, on, run, sign
 
@@ -108,7 +107,8 @@ def test_the_token_step_settles_when_the_current_cluster_info_is_signed() -> Non
         == "cluster-info's signature for token abcdef is outdated"
     )
     api.unavailable = "gone"
-    assert "gone" in str(step.settle.unmet_reason(on(api).view, Values()))
+    with pytest.raises(errors.Unreachable, match="gone"):
+        step.settle.unmet_reason(on(api).view, Values())
 
 
 def test_the_token_secret_appears_in_no_repr() -> None:
@@ -143,32 +143,19 @@ def test_create_and_delete() -> None:
     assert not bootstrap_tokens.delete(api, "abcdef")
 
 
-@pytest.mark.parametrize("done", [True, False])
-def test_create_checks_whether_the_token_exists_if_the_response_is_lost(done: bool) -> None:
-    class Cut(FakeApi):
-        def create(self, obj: Object) -> Object:
-            if done:
-                super().create(obj)
-            raise ApiConnectionError("connection closed")
-
-    api = Cut()
-    with contextlib.nullcontext() if done else pytest.raises(ApiConnectionError):
-        bootstrap_tokens.create(api, bootstrap_tokens.StoredToken(GIVEN))
-    assert (bootstrap_tokens.find(api, "abcdef") is not None) is done
-
-
 def test_wait_until_signed_returns_once_cluster_info_is_signed_or_times_out() -> None:
     api = FakeApi()
     run(made(), api)
-    pauses: list[float] = []
+    waits: list[float] = []
 
     def pause(seconds: float) -> None:
-        pauses.append(seconds)
-        if len(pauses) == 2:
+        waits.append(seconds)
+        if len(waits) == 2:
             sign(api, GIVEN)
 
-    bootstrap_tokens.wait_until_signed(api, GIVEN, pause=pause)
-    assert len(pauses) == 2
+    with pauses.skipped(pause):
+        bootstrap_tokens.wait_until_signed(api, GIVEN)
+    assert len(waits) == 2
     with pytest.raises(errors.TimedOut, match="no signature for token zzzzzz"):
         bootstrap_tokens.wait_until_signed(api, tokens.parse("zzzzzz.0123456789abcdef"), within=-1)
 

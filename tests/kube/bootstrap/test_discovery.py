@@ -11,14 +11,13 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from kubeboot import errors, timeouts
+from kubeboot import errors, timeouts, waiting
 from kubeboot.kube.bootstrap import discovery
 from kubeboot.kube.bootstrap.discovery import Discovery, discover
 from kubeboot.kube.clients import http
 from kubeboot.kube.objects import configmaps
 from kubeboot.pki import build, tokens
-from tests.fakes import tls
-from tests.fakes.clock import Clock
+from tests.fakes import pauses, tls
 from tests.fakes.tls import Reply, Request, failure, reply
 
 pytestmark = pytest.mark.sim
@@ -26,6 +25,12 @@ pytestmark = pytest.mark.sim
 TOKEN = tokens.parse("abcdef.0123456789abcdef")
 OTHER = tokens.parse("abcdef.fedcba9876543210")
 PIN = tokens.pin(tls.authority().certificate)
+
+
+@pytest.fixture(autouse=True)
+def clock() -> Iterator[pauses.Pauses]:
+    with pauses.skipped() as made:
+        yield made
 
 
 @dataclasses.dataclass
@@ -66,18 +71,17 @@ def serving(answer: tls.Answer, **more: object) -> Iterator[tls.Server]:
         yield server
 
 
-def search(address: str, clock: Clock, token: tokens.BootstrapToken = TOKEN, pin: str = PIN) -> Discovery:
-    return Discovery(address, token, [pin], pause=clock.wait, clock=clock)
+def search(address: str, token: tokens.BootstrapToken = TOKEN, pin: str = PIN) -> Discovery:
+    return Discovery(address, token, [pin])
 
 
 def refused(address: str, reason: str, within: float = 9.0, **more: str) -> errors.KubebootError:
     """Assert that discovery fails with `reason` within the time limit, and return the error."""
-    clock = Clock()
     with pytest.raises(errors.KubebootError) as caught:
-        discover(search(address, clock, **more))  # type: ignore[arg-type]
+        discover(search(address, **more))  # type: ignore[arg-type]
     assert caught.value.reason == reason
     assert caught.value.hint
-    assert clock.now < within
+    assert waiting.CLOCK.now() < within
     said = f"{caught.value} {caught.value.hint}"
     assert TOKEN.secret not in said and OTHER.secret not in said
     return caught.value
@@ -86,7 +90,7 @@ def refused(address: str, reason: str, within: float = 9.0, **more: str) -> erro
 def test_a_cluster_with_a_valid_signature_and_the_pinned_ca_is_trusted() -> None:
     cluster = Cluster([TOKEN], [TOKEN])
     with serving(cluster) as server:
-        api, authority = discover(search(server.address, Clock()))
+        api, authority = discover(search(server.address))
         with contextlib.closing(api):
             assert api.version() == "v1.37.3"
     assert authority == tls.authority().certificate
@@ -129,7 +133,7 @@ def test_only_the_pinned_ca_of_a_bundle_is_used_to_verify_the_server() -> None:
 def test_a_bundle_with_an_additional_new_ca_is_returned_in_full() -> None:
     both = tls.authority("next").certificate + tls.authority().certificate
     with serving(Cluster([TOKEN], [TOKEN], both)) as server:
-        api, authority = discover(search(server.address, Clock()))
+        api, authority = discover(search(server.address))
         api.close()
     assert authority == both
 
@@ -156,7 +160,7 @@ def test_discovery_waits_for_the_signature_of_a_valid_token() -> None:
         cluster.signed = [TOKEN] if asked > 5 else []
 
     with serving(Cluster([], [TOKEN], change=sign)) as server:
-        discover(search(server.address, Clock()))[0].close()
+        discover(search(server.address))[0].close()
         versions = [request for request in server.requests if request.path == "/version"]
     assert len(versions) == 2
 
@@ -175,7 +179,7 @@ def test_the_signature_timeout_error_reports_the_scaled_timeout(monkeypatch: pyt
         serving(Cluster([], [TOKEN])) as server,
         pytest.raises(errors.TimedOut, match="waited 6s"),
     ):
-        discover(search(server.address, Clock()))
+        discover(search(server.address))
 
 
 def test_a_signature_that_is_not_a_string_is_ignored() -> None:
@@ -193,7 +197,7 @@ def test_discovery_retries_until_a_changed_cluster_info_is_signed_again() -> Non
         cluster.signed = [OTHER] if asked < 3 else [TOKEN]
 
     with serving(Cluster([TOKEN], [TOKEN], change=move)) as server:
-        discover(search(server.address, Clock()))[0].close()
+        discover(search(server.address))[0].close()
 
 
 def test_a_cluster_info_that_differs_over_the_verified_connection_is_rejected() -> None:
@@ -218,11 +222,6 @@ def test_a_server_that_never_responds_is_reported_as_unreachable(monkeypatch: py
     with socket.create_server(("127.0.0.1", 0)) as listener:
         error = refused(f"127.0.0.1:{listener.getsockname()[1]}", "KB_DISCOVERY_UNREACHABLE")
     assert "timed out" in error.message
-
-
-def test_even_the_slowest_failure_is_reported_within_ten_seconds() -> None:
-    """The last attempt starts one second after the retry period, and each of its phases has a timeout."""
-    assert discovery.RETRY_SECONDS + 1.0 + 2 * http.CONNECT + discovery.ANSWER_TIMEOUT < 10
 
 
 def test_a_server_without_tls_is_reported_as_not_kubernetes() -> None:
@@ -269,7 +268,7 @@ def test_brief_load_balancer_failures_are_retried() -> None:
     cluster = Cluster([TOKEN], [TOKEN])
     left = [Reply(hang_up=True), Reply(hang_up=True), Reply(503)]
     with serving(lambda request: left.pop(0) if left else cluster(request)) as server:
-        discover(search(server.address, Clock()))[0].close()
+        discover(search(server.address))[0].close()
 
 
 def test_an_unreadable_ca_is_a_pin_mismatch() -> None:
@@ -280,7 +279,7 @@ def test_an_unreadable_ca_is_a_pin_mismatch() -> None:
 
 def test_pins_are_case_insensitive() -> None:
     with serving(Cluster([TOKEN], [TOKEN])) as server:
-        discover(search(server.address, Clock(), pin=PIN.upper().replace("SHA256", "sha256")))[0].close()
+        discover(search(server.address, pin=PIN.upper().replace("SHA256", "sha256")))[0].close()
 
 
 def test_a_server_certificate_from_the_cluster_ca_with_another_name_is_rejected() -> None:

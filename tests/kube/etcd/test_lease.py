@@ -4,18 +4,25 @@ from __future__ import annotations
 
 import threading
 import time
+from collections.abc import Iterator
 
 import pytest
 
-from kubeboot import errors
-from kubeboot.kube.clients.api import Object
+from kubeboot import errors, waiting
+from kubeboot.kube.clients.api import ApiTimeout, Object
 from kubeboot.kube.etcd import lease
+from tests.fakes import pauses
 from tests.fakes.api import FakeApi
-from tests.fakes.clock import Clock
 
 pytestmark = pytest.mark.sim
 
 ROUNDS = 200
+
+
+@pytest.fixture(autouse=True)
+def clock() -> Iterator[pauses.Pauses]:
+    with pauses.skipped() as made:
+        yield made
 
 
 def holder(api: FakeApi) -> str:
@@ -24,50 +31,50 @@ def holder(api: FakeApi) -> str:
 
 
 def test_a_lease_is_acquired_and_released() -> None:
-    api, clock = FakeApi(), Clock()
+    api = FakeApi()
     for _ in range(2):
-        with lease.held(api, "cp-2", lease.Wait(pause=clock.wait, clock=clock)):
+        with lease.held(api, "cp-2"):
             assert holder(api) == "cp-2"
         assert holder(api) == ""
-    assert clock.now == 0
+    assert waiting.CLOCK.now() == 0
 
 
 def test_a_dead_holder_is_detected_by_watching_the_lease_not_by_comparing_clocks() -> None:
-    api, clock = FakeApi(), Clock()
+    api = FakeApi()
     lease._take(api, "cp-3", None)
-    with lease.held(api, "cp-2", lease.Wait(pause=clock.wait, clock=clock)):
+    with lease.held(api, "cp-2"):
         assert holder(api) == "cp-2"
-    assert lease.DURATION <= clock.now <= lease.DURATION + 1
+    assert lease.DURATION <= waiting.CLOCK.now() <= lease.DURATION + 1
 
 
 def test_a_waiter_is_notified_once_of_the_holder_and_the_duration() -> None:
-    api, clock, said = FakeApi(), Clock(), list[str]()
+    api, said = FakeApi(), list[str]()
     lease._take(api, "cp-3", None)
-    with lease.held(api, "cp-2", lease.Wait(notify=said.append, pause=clock.wait, clock=clock)):
+    with lease.held(api, "cp-2", lease.Wait(notify=said.append)):
         [told] = said
     assert "waiting for cp-3" in told and f"{lease.DURATION:.0f} s" in told
-    with lease.held(api, "cp-2", lease.Wait(notify=said.append, pause=clock.wait, clock=clock)):
+    with lease.held(api, "cp-2", lease.Wait(notify=said.append)):
         assert said == [told]
 
 
 def test_a_lease_held_by_an_earlier_run_on_the_same_machine_is_acquired_immediately() -> None:
-    api, clock = FakeApi(), Clock()
+    api = FakeApi()
     lease._take(api, "cp-2", None)
-    with lease.held(api, "cp-2", lease.Wait(pause=clock.wait, clock=clock)):
-        assert clock.now == 0
+    with lease.held(api, "cp-2"):
+        assert waiting.CLOCK.now() == 0
 
 
 def test_a_lease_that_is_still_being_renewed_is_not_taken_over() -> None:
-    api, clock = FakeApi(), Clock()
+    api = FakeApi()
     lease._take(api, "cp-3", None)
 
     def renewed(seconds: float) -> None:
-        clock.wait(seconds)
         lease._take(api, "cp-3", api.get(*lease.LEASE, lease.ETCD_MEMBERSHIP, "kube-system"))
 
+    pauses.call_in_each(renewed)
     with (
         pytest.raises(errors.Occupied, match=r"cp-3 \(since 20"),
-        lease.held(api, "cp-2", lease.Wait(pause=renewed, clock=clock)),
+        lease.held(api, "cp-2"),
     ):
         pass
 
@@ -81,12 +88,13 @@ class Slow(FakeApi):
         return found
 
 
-def test_only_one_of_two_concurrent_machines_holds_the_lease() -> None:
+def test_only_one_of_two_concurrent_machines_holds_the_lease(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(waiting.CLOCK, "pause", lambda seconds, stop: time.sleep(0))
     api, inside, most = Slow(), [], []
 
     def change(name: str) -> None:
         for _ in range(ROUNDS):
-            with lease.held(api, name, lease.Wait(pause=lambda seconds: time.sleep(0))):
+            with lease.held(api, name):
                 inside.append(name)
                 most.append(len(inside))
                 time.sleep(0.0005)
@@ -98,3 +106,37 @@ def test_only_one_of_two_concurrent_machines_holds_the_lease() -> None:
     for thread in threads:
         thread.join()
     assert most == [1] * (2 * ROUNDS)
+
+
+def test_a_slow_holder_renews_the_lease_before_a_change(clock: pauses.Pauses) -> None:
+    api = FakeApi()
+    with lease.held(api, "cp-2"):
+        lease.confirm()
+        assert len(api.changes) == 1
+        clock.seconds += lease.DURATION
+        lease.confirm()
+        assert len(api.changes) == 2
+
+
+@pytest.mark.parametrize("successor", ["cp-3", ""], ids=["still held", "released again"])
+def test_a_holder_that_has_lost_the_lease_makes_no_change(clock: pauses.Pauses, successor: str) -> None:
+    api = FakeApi()
+    with lease.held(api, "cp-2"):
+        clock.seconds += 2 * lease.DURATION
+        lease._take(api, successor, api.get(*lease.LEASE, lease.ETCD_MEMBERSHIP, "kube-system"))
+        with pytest.raises(errors.Occupied, match="another run has taken over"):
+            lease.confirm()
+    assert holder(api) == successor
+
+
+def test_an_outage_of_the_api_does_not_count_against_the_holder(clock: pauses.Pauses) -> None:
+    class Stalling(FakeApi):
+        def get(self, api_version: str, kind: str, name: str, namespace: str | None = None) -> Object | None:
+            if 1 < clock.seconds < 60:
+                raise ApiTimeout("timed out")
+            return super().get(api_version, kind, name, namespace)
+
+    api = Stalling()
+    lease._take(api, "cp-3", None)
+    with lease.held(api, "cp-2"):
+        assert clock.seconds > 55 + lease.DURATION
