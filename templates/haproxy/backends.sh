@@ -69,7 +69,9 @@ wanted_servers() {
 # Prints haproxy's line for each server. On a control plane, all servers except its own are marked as backups.
 server_lines() {
   # The only server gets more time, because a slow API server is better than none.
-  [ "$(wc -l <"$state/wanted")" -ne 1 ] || echo "    default-server fall 10 inter 5s"
+  # An interval that --timeout-scale has made longer is kept.
+  [ "$(wc -l <"$state/wanted")" -ne 1 ] || awk '$1 == "timeout" && $2 == "check" { ms = $3 * ($3 ~ /ms$/ ? 1 : 1000) }
+    END { print "    default-server fall 10" (ms > 5000 ? "" : " inter 5s") }' "$base"
   own=$(awk '$1 == "server" && $4 == "" { print $3 }' "$config")
   while read -r server; do
     mark=$others

@@ -61,7 +61,7 @@ class Machine:
         said = self.place / "killed"
         return said.read_text().splitlines() if said.exists() else []
 
-    def run(self, after: int = 0) -> list[str]:
+    def execute(self, after: int = 0) -> None:
         self.now += after
         settings = {
             "PATH": "/usr/bin:/bin",
@@ -83,6 +83,9 @@ class Machine:
             check=True,
         )
         assert "rror" not in done.stderr, done.stderr
+
+    def run(self, after: int = 0) -> list[str]:
+        self.execute(after)
         text = self.config.read_text()
         assert text.startswith(BASE)
         servers = text[len(BASE) :].removeprefix(ONLY)
@@ -101,6 +104,17 @@ def test_a_new_api_server_is_added_immediately_as_a_backup_to_the_local_one(mach
     machine.answer("10.0.0.11 10.0.0.12 10.0.0.13 :6443")
     assert machine.run() == [f"{A} {A}", f"{B} {B} backup", f"{C} {C} backup"]
     assert machine.signals == ["-USR2 70"] * 2, "what is there is read first, whoever wrote it"
+
+
+@pytest.mark.parametrize(
+    ("check", "interval"), [("1s", " inter 5s"), ("2500ms", " inter 5s"), ("5500ms", ""), ("30s", "")]
+)
+def test_the_only_server_keeps_a_longer_scaled_interval(machine: Machine, check: str, interval: str) -> None:
+    (machine.place / "haproxy/haproxy.base.cfg").write_text(f"defaults\n    timeout check {check}\n{BASE}")
+    machine.answer("10.0.0.11 :6443")
+    machine.execute()
+    machine.execute(after=3600)
+    assert f"    default-server fall 10{interval}\n    server {A} {A}\n" in machine.config.read_text()
 
 
 def test_on_a_worker_no_server_is_a_backup(tmp_path: Path) -> None:
