@@ -106,14 +106,20 @@ class Search:
         def dial(address: str, port: int, timeout: float) -> socket.socket:
             return host.dial(address, port, min(timeout, _DIAL_TIMEOUT))
 
-        def is_ready(url: str) -> bool:
+        def is_absent(url: str) -> bool:
             try:
                 dial(*addresses.split(urlsplit(url).netloc, 443), _DIAL_TIMEOUT).close()
-            except OSError as error:  # A refusal is the expected answer; only silence must be confirmed.
-                if not isinstance(error, TimeoutError):
-                    return False
+            except OSError as error:
+                return not isinstance(error, TimeoutError)
+            return False
+
+        def is_ready(url: str) -> bool:
             server = Endpoint(url, authority, tls_server_name=profiles.SERVER_NAME)
-            return client.readiness_problem(server, dial) is None and not self._is_restored(host, url)
+            with waiting.probing():
+                problem = client.readiness_problem(server, dial)
+            if problem and not is_absent(url):  # A refusal is expected; any other failure must be confirmed.
+                problem = client.readiness_problem(server, dial)
+            return problem is None and not self._is_restored(host, url)
 
         others = {url: url for url in urls if urlsplit(url).hostname not in self.own}
         return tuple(url for url, ready in _map_all(others, is_ready).items() if ready)

@@ -7,7 +7,7 @@ import functools
 from collections.abc import Iterable, Mapping
 from urllib.parse import urlsplit
 
-from kubeboot import errors
+from kubeboot import errors, unknown
 from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.machine import membership
 from kubeboot.components.backup import restore_steps
@@ -193,10 +193,16 @@ def _was_first(machine: ConnectedMachine) -> bool:
 
 
 def is_external_etcd_empty(host: HostView, spec: ClusterSpec, files: Mapping[str, bytes]) -> bool:
-    """Return whether an etcd that this restore does not set up responds and has no cluster objects."""
+    """Return whether an etcd that this restore does not set up has no objects. One member must respond."""
     credentials = etcd_client.ClientCredentials(*(files[name] for name in sealed.EXTERNAL_ETCD_FILES))
-    answers = (
-        etcd_client.read_stored_data(credentials, server, external_etcd.prefix(spec), host.dial)
-        for server in external_etcd.servers(spec)
-    )
-    return next((answer.empty for answer in answers if answer.readable), False)
+    silent: list[errors.KubebootError] = []
+    prefix, servers = external_etcd.prefix(spec), external_etcd.servers(spec)
+    for server in servers:
+        read = functools.partial(etcd_client.read_stored_data, credentials, server, prefix, host.dial)
+        if isinstance(answer := unknown.attempt(read, errors.Unreachable), unknown.Unknown):
+            silent.append(answer.error)
+        elif answer.readable:
+            return answer.empty
+    if silent and len(silent) == len(servers):
+        raise silent[0]
+    return False

@@ -26,8 +26,10 @@ SUPPORT = Path(__file__).parent
 TOP = SUPPORT.parents[2]
 LAB = TOP / "vagrant" / "lab"
 SNAPSHOT = Path(__file__).with_name("snapshot.sh").read_text()
-_OUTPUT = re.compile(r"/var/log/kubeboot|^/var/lib/etcd-snapshots(/etcd-\d+-\S+\.db)? ")
-"""Logs and scheduled etcd snapshots. Reset keeps both, and the schedule may fall within any test."""
+_OUTPUT = re.compile(
+    r"/var/log/kubeboot|/var/lib/kubeboot-cluster-state|^/var/lib/etcd-snapshots(/etcd-\d+-\S+\.db)? "
+)
+"""Logs, the record of `down`, and scheduled etcd snapshots, which may fall within any test. All are kept."""
 
 
 @dataclasses.dataclass(frozen=True)
