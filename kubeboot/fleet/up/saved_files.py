@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from kubeboot import errors, render, user_files
+from kubeboot import errors, render, unknown, user_files, waiting
 from kubeboot.actions.machine import endpoint_check
 from kubeboot.actions.machine.cluster_access import MAX_KUBECONFIG
 from kubeboot.actions.machine.user_kubeconfig import Link
@@ -23,6 +23,7 @@ from kubeboot.fleet.access import api_address
 from kubeboot.fleet.access import kubeconfig as fleet_kubeconfig
 from kubeboot.fleet.up import saved_identity
 from kubeboot.inventory import addresses
+from kubeboot.kube.clients.api import ApiTimeout
 from kubeboot.pki import kubeconfig
 
 _ELSEWHERE = "choose another directory with --save-to DIR"
@@ -137,7 +138,7 @@ def renew_kubeconfigs(cluster_file: Path, access: api_address.AdminAccess) -> li
         else:  # After the restore of a copy, the entry still leads to the original.
             is_taken_over = former.server == config.server and not access.problems
             is_outdated = _is_replaced(link, cluster_file, access.cluster_id) and (
-                is_taken_over or fleet_kubeconfig.ask_for_id(former) != link.id
+                is_taken_over or not _still_runs(former, link.id)
             )
         if is_outdated:
             document, source = renewed.get(saved.path, saved.document), str(cluster_file.absolute())
@@ -148,6 +149,15 @@ def renew_kubeconfigs(cluster_file: Path, access: api_address.AdminAccess) -> li
     for path, document in renewed.items():
         saved_identity.write_kubeconfig(path, document)
     return list(renewed)
+
+
+def _still_runs(config: kubeconfig.Kubeconfig, cluster_id: str) -> bool:
+    """Ask a replaced cluster's server. A refusal is expected, so only silence is confirmed."""
+    with waiting.probing():
+        found = unknown.attempt(lambda: endpoint_check.read_cluster_id(config))
+    if isinstance(found, unknown.Unknown):
+        return isinstance(found.error, ApiTimeout) and fleet_kubeconfig.ask_for_id(config) == cluster_id
+    return found == cluster_id
 
 
 def _at(config: kubeconfig.Kubeconfig, other: kubeconfig.Kubeconfig) -> kubeconfig.Kubeconfig:
