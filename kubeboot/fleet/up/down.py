@@ -62,7 +62,7 @@ def down(
                 if machine.name in vacancies:
                     vacancies[machine.name].write(machine.host)
             except CommandFailed as error:  # A full disk must not prevent the removal.
-                text = f"the removal was not recorded, so `up` may need --new-cluster: {error.message}"
+                text = f"the removal was not recorded, so `kubeboot up --new-cluster` may be needed: {error.message}"
                 emit(Notice("warning", text, machine.name))
 
         def reset(machine: ConnectedMachine) -> HostFinished:

@@ -32,7 +32,7 @@ _ELSEWHERE = "choose another directory with --save-to DIR"
 def read_cluster_file(path: Path, given: Sequence[HostEntry]) -> ClusterSpec | None:
     """Return what an earlier run saved for these machines. Raise ConfigInvalid for any other file."""
     if not os.path.lexists(path):
-        with _writing(path):
+        with _writing(path, _ELSEWHERE):
             user_files.check_writable(path, parents=True)
         return None
     quoted = shlex.quote(str(path))
@@ -83,7 +83,7 @@ def save_cluster_file(path: Path, spec: ClusterSpec, cluster_id: str) -> None:
     content, comment = document(spec), f"{saved_identity.HEADER}{path.name}`.\n"
     if "kubernetesVersion" in content:
         comment += "# When you upgrade the cluster, update or remove kubernetesVersion.\n"
-    _create(path, comment + render.dump(content))
+    _create(path, comment + render.dump(content), _ELSEWHERE)
 
 
 def save_kubeconfig(cluster_file: Path, access: api_address.AdminAccess, warn: Callable[[str], None]) -> Path:
@@ -95,7 +95,7 @@ def save_kubeconfig(cluster_file: Path, access: api_address.AdminAccess, warn: C
             return path
     config, source = access.config, str(cluster_file.absolute())
     content = fleet_kubeconfig.with_context({}, config, config.cluster, str(path), access.cluster_id, source)
-    _create(path, render.dump(content))
+    _create(path, render.dump(content), "`kubeboot kubeconfig --config FILE` prints it")
     for saved, other in _read_entries(cluster_file):
         if saved.link.id != access.cluster_id and saved_identity.is_linked(saved.link, cluster_file):
             warn(f"{saved.path} leads to another cluster, at {other.server}; for this cluster, use {path}")
@@ -175,9 +175,9 @@ def _works(path: Path, access: api_address.AdminAccess) -> bool:
     )
 
 
-def _create(path: Path, text: str) -> None:
+def _create(path: Path, text: str, hint: str) -> None:
     """Create a file that only its owner can read. Settings can contain passwords too."""
-    with _writing(path):
+    with _writing(path, hint):
         path.parent.mkdir(parents=True, exist_ok=True)
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         try:
@@ -189,9 +189,9 @@ def _create(path: Path, text: str) -> None:
 
 
 @contextlib.contextmanager
-def _writing(path: Path) -> Iterator[None]:
+def _writing(path: Path, hint: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
         message = f"{path} cannot be written: {(error.strerror or str(error)).lower()}"
-        raise errors.KubebootError(message, hint=_ELSEWHERE, reason="KB_OUTPUT") from None
+        raise errors.KubebootError(message, hint=hint, reason="KB_OUTPUT") from None
