@@ -21,7 +21,7 @@ from tests.fakes.datacentre.centre import DataCentre, Result
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
-SMALL, LARGE = "cp-1 w-1", "cp-1 cp-2 cp-3 w-1"
+SMALL, LARGE, DEDICATED = "cp-1 w-1", "cp-1 cp-2 cp-3 w-1", "cp-1 e-1 lb-1 w-1"
 PLACES = {
     "machine": ("cp-1", ""),
     "kubeconfig": ("workstation", "--kubeconfig admin.conf"),
@@ -136,7 +136,7 @@ def timeout_at(trigger: str, times: int = 1) -> Fault:
 
 @pytest.mark.parametrize("command", ["status", "doctor"])
 @pytest.mark.parametrize("fault", [refused, dropped])
-@pytest.mark.parametrize("machines", [SMALL, LARGE])
+@pytest.mark.parametrize("machines", [SMALL, LARGE, DEDICATED])
 @pytest.mark.parametrize("place", PLACES)
 def test_a_report_ends_soon_if_nothing_answers(place: str, machines: str, fault: Fault, command: str) -> None:
     done = run(_created(machines).fork(), command, place, fault)
@@ -161,6 +161,11 @@ def test_doctor_reports_a_check_that_gets_no_data() -> None:
     assert run(_created(SMALL).fork(), "doctor", "machine", timeout_at("/jwks", 99)).errors == [
         "Check-signing"
     ]
+
+
+def test_an_object_that_cannot_be_compared_has_no_drift() -> None:
+    done = run(_created(SMALL).fork(), "doctor", "machine", timeout_at("daemonsets/kube-proxy?", 99))
+    assert done.errors == ["Drift"] and "cannot be read" in done.result.out
 
 
 @pytest.mark.parametrize("place", PLACES)

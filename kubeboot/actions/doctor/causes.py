@@ -147,7 +147,7 @@ RULES = (
     Rule("Etcd EtcdData", "Pod-etcd-* PeerUnreachable-23* ExternalEtcd-* Check-encryption"),
     Rule("Etcd EtcdData", "EtcdLeader", "outage"),
     Rule("Etcd EtcdData EtcdLeader", f"APIServer EtcdDefragmentation Check-encryption {_ETCD_WAITS}"),
-    Rule("ExternalEtcd-*", "APIServer ExternalEtcdUnseen", "observer"),
+    Rule("ExternalEtcd-*", "APIServer ExternalEtcdUnseen Unchecked-data", "observer"),
     *_static_pod("kube-apiserver", "control-plane/kube-apiserver", "6443", "APIServer", _API_WAITS),
     *_controller("controller-manager", "10257"),
     *_controller("scheduler", "10259"),

@@ -17,7 +17,7 @@ from kubeboot.engine.edits import detect, fingerprints
 from kubeboot.engine.events import Event, StepFinished
 from kubeboot.engine.plan import Plan
 from kubeboot.host.api import HostView
-from kubeboot.kube.clients.api import ApiAccessDenied, ApiView
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiUnavailable, ApiView
 from kubeboot.preflight.model import Finding
 
 _IGNORED_STEPS = (
@@ -51,16 +51,16 @@ def by_plan(
         yield Finding("Drift", f"drift cannot be checked: {error.message}", hint, "warning")
         yield from by_journal(host, rerun)
     steps = (event for event in events if isinstance(event, StepFinished) and event.state != "ok")
-    refused = None
+    unread = None
     for step in (step for step in steps if not step.step.startswith(_IGNORED_STEPS)):
-        if step.reason == ApiAccessDenied.reason:
-            refused = step
+        if step.reason in (ApiAccessDenied.reason, ApiUnavailable.reason):
+            unread = step
         elif not (_is_reported_elsewhere(step) or serving_certificate.is_unused(step.step, host)):
             hint = step.hint or f"{rerun}: this changes only what is reported here as Drift"
             yield Finding(f"Drift-{step.step}", f"{step.title}: {step.summary}", hint)
-    if refused is not None:
+    if unread is not None:
         yield Finding(
-            "Drift", f"the cluster's objects cannot be read: {refused.summary}", refused.hint or rerun
+            "Drift", f"the cluster's objects cannot be read: {unread.summary}", unread.hint or rerun
         )
 
 
