@@ -209,7 +209,7 @@ def test_one_slow_answer_is_not_a_lost_quorum() -> None:
 
 
 @pytest.mark.parametrize("line", ["etcd recover --yes", "etcd snapshot restore ./a.db --yes"])
-def test_a_repair_without_quorum_waits_for_the_long_period_at_most_once(line: str) -> None:
+def test_a_repair_without_quorum_does_not_wait_for_the_long_period(line: str) -> None:
     centre = _created(LARGE).fork()
     centre.run("etcd snapshot save ./a.db", on="cp-1").require_success()
     for name in ("cp-2", "cp-3"):
@@ -217,4 +217,4 @@ def test_a_repair_without_quorum_waits_for_the_long_period_at_most_once(line: st
     centre.wait(120)
     done = run(centre, line, "machine")
     done.result.require_success()
-    assert done.seconds < 2 * 150, done.result.text
+    assert done.seconds < 150, done.result.text
