@@ -101,6 +101,7 @@ def call(
     state = _server(server)
     if state.final_error is not None and not state.has_responded:
         state.last_failure = CLOCK.now()
+        state.final_error.record_attempts(state.last_failure - state.failing_since)
         raise state.final_error
     return _Request(request, state, is_check, is_optional).repeat()
 
@@ -154,7 +155,7 @@ class _Request(Generic[T]):
         end = self._since + period
         if (ends := _period_ends.get()) is not None:
             ends.append(end)
-        if is_brief and now >= end and not self._is_probe:
+        if is_brief and now >= end:
             server.final_error = error
         is_single = self._is_probe and (self._is_check or not server.has_responded)
         self._deadline.seconds = 0.0 if is_single or now + error.retry_after > end else end - self._begun

@@ -32,6 +32,7 @@ ALL = [pytest.param(name, marks=() if name in SAMPLE else pytest.mark.long) for 
 def run(name: str, plan: Plan) -> Outcome:
     scene = SCENES[name]
     assert scene.start
+    plan.has_ssh = True
     with faults.injected(plan):
         return Outcome.of(*scene.run())
 
@@ -71,8 +72,13 @@ def test_the_first_request_of_every_caller_may_fail(name: str) -> None:
     """One run has all of these faults, so its timeouts are shortened."""
     assert name == "etcd recover" or not undisturbed(name)[0].given_up, "a healthy cluster is not waited for"
     for fault in Fault:
-        plan = Plan(fault, lambda call, fault=fault: fault is not Fault.BUSY or call.what != "SSH read")
-        plan.longest_timeout = 0.5
+        plan = Plan(
+            fault,
+            lambda call, own=fault: (
+                own in call.faults or (own is Fault.BUSY and call.what != faults.SSH_READ)
+            ),
+        )
+        plan.longest_timeout = 0.01
         assert not differences(name, plan), fault
 
 

@@ -8,6 +8,8 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import enum
+import functools
+import inspect
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -15,13 +17,20 @@ from typing import Any, NamedTuple
 
 import kubeboot
 from kubeboot import errors
+from kubeboot.fleet.access import login
+from kubeboot.host import command
+from kubeboot.host.api import CommandFailed, HostView
+from kubeboot.host.ssh.host import SshView
 from kubeboot.kube.clients import http
 from tests.fakes.datacentre import boundary, threads
 
 _PACKAGE = f"{Path(kubeboot.__file__).parent}/"
 _PLUMBING = (
-    "kube/clients/", "kube/etcd/etcd_client", "host/", "read_only", "retries", "waiting", "unknown",
+    "kube/clients/", "kube/etcd/etcd_client", "host/", "engine/execute", "read_only",
+    "retries", "waiting", "unknown",
 )  # fmt: skip
+_READS = {name for name, member in vars(HostView).items() if inspect.isfunction(member)} - {"dial"}
+SSH_READ = "SSH read"
 STALL, STALL_PERIOD = 12.0, 60.0
 
 
@@ -43,7 +52,7 @@ class Call(NamedTuple):
         """A read leaves no trace, so it does not matter when it times out."""
         if self.what == "readiness check":
             return Fault.BEFORE, Fault.BUSY
-        return (Fault.BEFORE,) if self.what in ("GET", "SSH read") else (Fault.BEFORE, Fault.AFTER)
+        return (Fault.BEFORE,) if self.what in ("GET", SSH_READ) else (Fault.BEFORE, Fault.AFTER)
 
 
 @dataclasses.dataclass
@@ -56,6 +65,8 @@ class Plan:
     longest_timeout: float = 60.0
     stalls_from: float | None = None
     """No request is answered for STALL seconds from this moment of the command, and so in every period."""
+    has_ssh: bool = False
+    """Whether reads over SSH are calls too."""
     calls: dict[Call, None] = dataclasses.field(default_factory=dict)
     failed: list[Call] = dataclasses.field(default_factory=list)
     given_up: list[str] = dataclasses.field(default_factory=list)
@@ -120,6 +131,39 @@ def _disturbed(request: Callable[..., http.Response], plan: Plan) -> Callable[..
 _LEADER_CHANGED = b'{"message": "etcdserver: leader changed"}'
 
 
+class _SlowConnection:
+    """Lets one command time out, or all of them. The others print nothing."""
+
+    def __init__(self, name: str, plan: Plan) -> None:
+        self.name, self._plan, self._is_slow = name, plan, True
+
+    def run(self, argv: tuple[str, ...], *_: object) -> command.Result:
+        if not self._is_slow:
+            return command.Result(0, b"", b"")
+        self._is_slow = self._plan.is_permanent
+        _pass(min(30.0, self._plan.longest_timeout))
+        raise command.timeout_error(argv, 30.0, self.name)
+
+
+class _SlowMachine:
+    """A failing read passes through kubeboot's own SSH view, and then takes its value from the machine."""
+
+    def __init__(self, machine: Any, plan: Plan) -> None:
+        self._machine, self._plan = machine, plan
+
+    def __getattr__(self, name: str) -> Any:
+        member = getattr(self._machine, name)
+
+        def read(*arguments: object, **options: object) -> object:
+            if self._plan.takes(SSH_READ):
+                view = SshView(_SlowConnection(self._machine.name, self._plan))
+                with contextlib.suppress(CommandFailed, ValueError):  # it cannot parse the empty output
+                    getattr(view, name)(*arguments, **options)
+            return member(*arguments, **options)
+
+        return read if name in _READS else member
+
+
 def _pass(seconds: float) -> None:
     threads.Threads.active.note_progress()
     threads.sleep(seconds)
@@ -137,14 +181,15 @@ def injected(plan: Plan) -> Iterator[Plan]:
     @contextlib.contextmanager
     def disturbed(centre: Any, here: Any) -> Iterator[None]:
         plan._start = centre.now
-        with (
-            connected(centre, here),
-            boundary.replacing(
+        with connected(centre, here):
+            find = functools.cache(lambda machine: _SlowMachine(machine, plan) if plan.has_ssh else machine)
+            open_host = login.open_host
+            with boundary.replacing(
                 (http.Session, "request", _disturbed(http.Session.request, plan)),
+                (login, "open_host", lambda *given: find(open_host(*given))),
                 (errors.KubebootError, "record_attempts", give_up),
-            ),
-        ):
-            yield
+            ):
+                yield
 
     with boundary.replacing((boundary, "connected", disturbed)):
         yield plan
