@@ -140,7 +140,7 @@ def timeout_at(trigger: str, times: int = 1) -> Fault:
 @pytest.mark.parametrize("place", PLACES)
 def test_a_report_ends_soon_if_nothing_answers(place: str, machines: str, fault: Fault, command: str) -> None:
     done = run(_created(machines).fork(), command, place, fault)
-    assert done.result.code != 0 and 12 < done.seconds <= 23, (done.seconds, done.result.text)
+    assert done.result.code != 0 and 12 < done.seconds <= 21, (done.seconds, done.result.text)
     assert re.search(r"tried for [12]\ds", done.result.text), done.result.text
 
 
