@@ -62,8 +62,8 @@ def down(
                 if machine.name in vacancies:
                     vacancies[machine.name].write(machine.host)
             except CommandFailed as error:  # A full disk must not prevent the removal.
-                text = f"the removal was not recorded, so `kubeboot up --new-cluster` may be needed: {error.message}"
-                emit(Notice("warning", text, machine.name))
+                text = "the removal was not recorded, so `kubeboot up --new-cluster` may be needed"
+                emit(Notice("warning", f"{text}: {error.message}", machine.name))
 
         def reset(machine: ConnectedMachine) -> HostFinished:
             with locks.locked(machine, "down"):
