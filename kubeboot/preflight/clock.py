@@ -10,12 +10,13 @@ import datetime
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot import unknown
+from kubeboot import retries, unknown
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.host import model
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts
-from kubeboot.kube.clients.http import Endpoint, Session
+from kubeboot.kube.clients.api import ApiTimeout
+from kubeboot.kube.clients.http import Endpoint, Response, Session
 from kubeboot.pki import addresses, build, pem, profiles
 from kubeboot.preflight.model import CONNECT_TIMEOUT, Finding, PreflightContext, on_member, read_each
 
@@ -72,13 +73,20 @@ def _read_peer_clocks(host: HostView, servers: Sequence[tuple[str, int]]) -> dic
     """Return the time of each API server that responds, by address.
 
     The requests use no credentials and no TLS verification: with a wrong clock, certificates may look expired
-    or not yet valid.
+    or not yet valid. Only a timeout is repeated, because a server may be stopped.
     """
 
     def ask(server: tuple[str, int]) -> float | None:
         session = Session(Endpoint(addresses.url(*server), b"", insecure=True), host.dial)
-        with contextlib.closing(session):
+
+        def send() -> Response | unknown.Unknown:
             answer = unknown.attempt(lambda: session.request("GET", "/version", timeout=CONNECT_TIMEOUT))
+            if isinstance(answer, unknown.Unknown) and isinstance(answer.error, ApiTimeout):
+                raise answer.error
+            return answer
+
+        with contextlib.closing(session):
+            answer = unknown.attempt(lambda: retries.call(send, (ask, server), is_optional=True))
         return None if isinstance(answer, unknown.Unknown) else answer.date
 
     with ThreadPoolExecutor(8) as pool:

@@ -16,7 +16,7 @@ from kubeboot.config.spec import ClusterSpec, ExternalEtcd
 from kubeboot.kube.etcd import etcd_client
 from kubeboot.kube.etcd.etcd_client import ClientCredentials, ProbeResult, StoredData
 from kubeboot.pki import inspect, profiles
-from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
+from kubeboot.preflight.model import Check, Finding, Level, PreflightContext, on_member
 from kubeboot.steps import restarts
 
 MIN_VERSION = (3, 5, 24)
@@ -119,7 +119,8 @@ def data(context: PreflightContext) -> Iterable[Finding]:
     content = _read_content(context, identity)
     if isinstance(content, unknown.Unknown):
         message = f"kubeboot cannot tell whether another cluster uses this etcd: {content.why}"
-        yield Finding("Unchecked-data", message, "run the same command again when etcd responds")
+        level: Level = "warning" if context.is_diagnosis else "error"
+        yield Finding("Unchecked-data", message, "run the same command again when etcd responds", level)
         return
     ca = base64.b64encode(context.file(f"{profiles.PKI_DIRECTORY}/ca.crt") or b"-")
     uses_this_etcd = context.is_managed and external_etcd.read_manifest(context.host) is not None

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import dataclasses
 import functools
 import signal
@@ -96,13 +95,17 @@ def _missing_if_ready(view: View) -> tuple[str, ...]:
     pids = _api_server_pids(view)
     if not pids:
         return ()
-    start = restarts.process_start_time(view.host, pids[0])
-    is_starting = start is not None and restarts.now(view.host) - start < timeouts.extended(_START_SECONDS)
-    with waiting.probing() if is_starting else contextlib.nullcontext():
-        if view.api.readiness_problem() is not None:
-            return ()
+    with waiting.probing():
+        is_ready = view.api.readiness_problem() is None
+    if not is_ready and (_is_starting(view, pids[0]) or view.api.readiness_problem()):
+        return ()
     missing = objects.unless_down(view.api, lambda: if_permitted(lambda: find_missing(view.api)))
     return () if isinstance(missing, unknown.Unknown) else missing
+
+
+def _is_starting(view: View, pid: int) -> bool:
+    start = restarts.process_start_time(view.host, pid)
+    return start is not None and restarts.now(view.host) - start < timeouts.extended(_START_SECONDS)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

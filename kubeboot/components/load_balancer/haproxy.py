@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import re
 import signal
 from collections.abc import Container, Iterable, Sequence
 
-from kubeboot import render
+from kubeboot import render, waiting
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.control_plane.static_pod import PKI, EnsureStaticPod, Probe, StaticPod, Volume
@@ -452,11 +453,11 @@ class ApiServerAnswers:
     sentence: str = "an API server to respond through haproxy"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        url, ca_certificate = addresses.url(self.address, self.port), view.host.read(CA)
-        if not ca_certificate:
-            return f"{CA} does not exist yet"
+        url, ca_certificate = addresses.url(self.address, self.port), view.host.read(CA) or b""
         api_server = Endpoint(url, ca_certificate, tls_server_name=SERVER_NAME)
-        return client.readiness_problem(api_server, view.host.dial)
+        is_installed = all(view.host.read(f"{restarts.MANIFEST_DIR}/{name}.yaml") for name in self.pods)
+        with contextlib.nullcontext() if is_installed else waiting.probing():  # a failure is expected
+            return client.readiness_problem(api_server, view.host.dial)
 
     def explain(self, view: View) -> str:
         return pod_logs.last_log_lines(view.host, view.host.name, self.pods)

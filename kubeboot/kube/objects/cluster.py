@@ -14,7 +14,7 @@ import yaml
 from kubeboot import clocks, errors, read_only, render
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap import rbac
-from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object, if_permitted
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
 from kubeboot.kube.objects import configmaps, environment
 from kubeboot.kube.records import addon_records, unfinished_changes
 from kubeboot.kube.records.adoption_record import Adoption
@@ -254,12 +254,6 @@ class NodeInfo:
 def read_nodes(api: ApiView) -> tuple[NodeInfo, ...]:
     """Return all Nodes. Raise ApiUnavailable if they cannot be read."""
     return tuple(api.list("v1", "Node", keep=_node_info))
-
-
-def list_nodes(api: ApiView) -> tuple[NodeInfo, ...]:
-    """All Nodes; none if a token or a kubelet may not read them. Use `read_nodes` instead."""
-    nodes = if_permitted(lambda: read_nodes(api))
-    return nodes if isinstance(nodes, tuple) else ()
 
 
 def with_unavailable(cluster: ClusterFacts, peers: Iterable[NodeInfo]) -> ClusterFacts:

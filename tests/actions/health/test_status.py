@@ -143,7 +143,7 @@ def test_only_the_needed_fields_of_a_large_cluster_are_kept_in_memory() -> None:
     found = status.read_status(host, api, NOW)
     assert [node.name for node in found.nodes] == ["cp-1"] and len(found.pods) == 1
     assert status.read_requests(api) == ()
-    assert [node.name for node in cluster.list_nodes(api)] == ["cp-1"]
+    assert [node.name for node in cluster.read_nodes(api)] == ["cp-1"]
     [node] = DoctorContext("cp-1", "", ClusterSpec(), host, api, found).nodes
     assert "images" not in node["status"] and node["status"]["conditions"]
     assert archive.collect_parts(host, api, NOW)[1] == []
