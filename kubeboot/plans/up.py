@@ -12,17 +12,16 @@ from kubeboot.components.credentials import kubeconfigs
 from kubeboot.components.kubelet import config
 from kubeboot.components.network import coredns
 from kubeboot.components.node import node_registration
-from kubeboot.components.optional_addons import enabled_addons
 from kubeboot.config import endpoint, existing_cluster
 from kubeboot.config.etcd_access import EtcdInvitation, with_local_etcd
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, NodeOptions
-from kubeboot.engine.plan import Plan
+from kubeboot.engine.plan import Plan, required_steps, step_key, topological_order
 from kubeboot.engine.step import CLUSTER, Part, Step
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.plans import etcd_plans, every_machine, init, join, step_order, upgrade
-from kubeboot.plans.parts import part_of
+from kubeboot.plans.parts import is_cluster_object, part_of
 from kubeboot.steps import artifacts
 
 _VERIFIED_ON_TRANSFER = frozenset({artifacts.VERIFY_STEP})
@@ -87,9 +86,13 @@ def plan_images(plan: Plan) -> Plan:
     return plan.only(lambda step: part_of(step) is Part.PREPARATION)
 
 
-def plan_optional_addons(plan: Plan) -> Plan:
-    """Select the steps that install or remove the addons of the configuration."""
-    return plan.only(lambda step: step.id.startswith(f"{enabled_addons.GROUP}/"))
+def without_cluster_objects(plan: Plan) -> Plan:
+    """Select the steps that neither apply a cluster object nor require one."""
+    required, later = required_steps(plan), {step_key(step) for step in plan.steps if is_cluster_object(step)}
+    for key in topological_order(required):
+        if required[key] & later:
+            later.add(key)
+    return plan.only(lambda step: step_key(step) not in later)
 
 
 def plan_worker(spec: ClusterSpec, node: NodeSettings, source: Source, cluster: ClusterFacts) -> Plan:

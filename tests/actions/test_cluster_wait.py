@@ -12,7 +12,7 @@ from unittest import mock
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, render, waiting
 from kubeboot.actions.setup import cluster_wait
 from kubeboot.kube.bootstrap import discovery
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiConnectionError
@@ -48,7 +48,7 @@ MINUTE = datetime.timedelta(minutes=1)
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     clock = Clock()
-    monkeypatch.setattr(cluster_wait, "time", types.SimpleNamespace(monotonic=clock, sleep=clock.wait))
+    monkeypatch.setattr(waiting, "CLOCK", types.SimpleNamespace(now=clock, pause=lambda s, _: clock.wait(s)))
     return clock
 
 

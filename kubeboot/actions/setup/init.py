@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import os
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Mapping
 
 from kubeboot import unknown
 from kubeboot.actions.etcd import local as etcd_local
@@ -12,6 +12,7 @@ from kubeboot.actions.machine import (
     affiliation,
     artifact_source,
     cluster_access,
+    damage,
     endpoint_check,
     membership,
     stored_version,
@@ -20,10 +21,12 @@ from kubeboot.actions.machine import (
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import ADMIN_CONF, InitOptions, InitResult
 from kubeboot.actions.pod_traffic.check import TrafficCheck
+from kubeboot.actions.removal import own_cluster
 from kubeboot.actions.setup import (
     endpoint_network,
     existing_settings,
     kubelet_verification,
+    local_revival,
     moved_machine,
     packages,
     preflight,
@@ -46,12 +49,13 @@ from kubeboot.engine.values import Secret
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.host.model import Facts
 from kubeboot.kube.bootstrap import bootstrap_tokens
-from kubeboot.kube.clients.api import Api
+from kubeboot.kube.clients import http, readiness
+from kubeboot.kube.clients.api import Api, LazyApi
 from kubeboot.kube.objects import cluster
 from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.kube.records import kubeboot_version, unfinished_changes
 from kubeboot.pki import addresses, sealed, tokens
-from kubeboot.plans import early_network, first_start, new_machine, settings
+from kubeboot.plans import early_network, first_start, new_machine, revival, settings
 from kubeboot.plans import init as init_plan
 from kubeboot.preflight.model import ClusterToJoin, PreflightContext
 from kubeboot.steps import restarts
@@ -68,7 +72,19 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     sources.require_paths(options.spec.artifacts)
     host, saved_id = LocalView(), options.spec.cluster_id
     facts = preflight.require_ip(options.spec, "control_plane", host.facts(), host, options, emit)
-    spec, node, existing = _resolve_settings(options, host, facts, emit)
+    reading, revived = _find_api(host, facts), 0
+    spec, node, existing = _resolve_settings(options, host, facts, reading, emit)
+    if reading is None and facts.uid == 0 and damage.has_served(host):
+        former = existing_settings.former_addresses(host, facts)
+        unchanged = dataclasses.replace(options, spec=revival.with_stored_settings(options.spec))
+        stored = _resolve_settings(unchanged, host, facts, None, emit)[:2]
+        requested = dataclasses.replace(options, spec=spec)
+        installation = _run_preflight(requested, node, existing, host, facts, emit)
+        revived = local_revival.revive(requested, stored, node, installation, emit, has_moved=bool(former))
+        if options.dry_run:
+            return InitResult(0, 0, 0.0, endpoint=endpoint.control_plane_endpoint(spec, node.address))
+        reading = local_revival.connect(host, spec, node)
+        spec, node, existing = _resolve_settings(options, host, facts, reading, emit, former)
     options = dataclasses.replace(options, spec=spec)
     if facts.uid == 0:
         second_cluster.refuse(options, host, node.address)
@@ -86,6 +102,7 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
         return InitResult(0, 0, 0.0, endpoint=endpoint.control_plane_endpoint(spec, node.address))
     target = LocalHost(node.name)
     outcome = run_plan(plan, target, api, emit, cluster=access)
+    outcome = dataclasses.replace(outcome, changed=outcome.changed + revived)
     if outcome.changed:
         kubeboot_version.record(api)
     if options.certificate_key is not None:
@@ -113,10 +130,35 @@ def _connect_member(host: LocalView, facts: Facts, api: Api) -> ClusterAccess | 
     return None if isinstance(etcd, unknown.Unknown) else ClusterAccess(etcd=etcd)
 
 
+def _find_api(host: LocalView, facts: Facts) -> Api | None:
+    """Return an API server of this control plane's cluster, unless none was ready for the retry period."""
+    if facts.uid != 0:
+        return None
+    unfinished_repair.require_none(host)
+    etcd_local.require_data(host)
+    member = membership.find(host)
+    membership.require_init_allowed(member)
+    own_server = existing_settings.local_api_server(host)
+    apis = [cluster_access.lazy_api(host, ADMIN_KUBECONFIGS)] if own_server or member else []
+    if own_server:
+        signed = LazyApi(lambda: own_cluster.connect_api(host, own_server, http.dial_directly))
+        apis = [cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, own_server), signed, *apis]
+    api = readiness.first_ready(apis)
+    return None if isinstance(api, unknown.Unknown) else api
+
+
 def _resolve_settings(
-    options: InitOptions, host: LocalView, facts: Facts, emit: Emit
+    options: InitOptions,
+    host: LocalView,
+    facts: Facts,
+    api: Api | None,
+    emit: Emit,
+    moved: frozenset[str] = frozenset(),
 ) -> tuple[ClusterSpec, NodeSettings, ClusterToJoin]:
-    """Apply the requested settings on top of the existing ones. Also return the Nodes and addons."""
+    """Apply the requested settings on top of the existing ones. Also return the Nodes and addons.
+
+    `moved`: this machine's former address, which a revival has replaced in its files.
+    """
     request = settings.Request(options.spec, options.skip, options.default_conflicts)
     if facts.uid != 0:  # only root can read either; preflight reports that
         spec = settings.resolve_cluster(request, settings.NoCluster(has_ca=True))
@@ -124,21 +166,16 @@ def _resolve_settings(
             facts, "control_plane", None, endpoint_network.find_address(spec, host, facts)
         )
         return *settings.resolve_machine(spec, machine), ClusterToJoin()
-    unfinished_repair.require_none(host)
-    etcd_local.require_data(host)
     member = membership.find(host)
-    membership.require_init_allowed(member)
-    own_server = existing_settings.local_api_server(host)
-    servers = (own_server, None) if own_server else (None,) if member else ()
-    apis = [cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, server) for server in servers]
-    existing = existing_settings.read_cluster_spec(host, apis)
+    published = existing_settings.read_published_spec(api) if api else None
+    existing = published or existing_settings.read_local_spec(host)
     nodes: tuple[NodeInfo, ...] = ()
     if existing:
-        for api in _ready(apis):
+        if api:
             unfinished_changes.require_allowed("init", unfinished_changes.read(api))
             stored_version.require_current(host, existing)
-        nodes = _nodes(apis)
-        former = existing_settings.former_addresses(host, facts, nodes)
+            nodes = cluster.read_nodes(api)
+        former = existing_settings.former_addresses(host, facts, nodes) | moved
         if member is not None and member.node:
             moved_machine.require_original(host, member.node, former, member.authority)
         spec = settings.resolve_cluster(
@@ -154,15 +191,6 @@ def _resolve_settings(
     machine = settings.Machine(facts, "control_plane", node, address, is_running=bool(nodes))
     resolved = settings.resolve_machine(spec, machine, stored=existing)
     return *resolved, ClusterToJoin(nodes, addons=existing.addons if existing else {})
-
-
-def _nodes(apis: Iterable[Api]) -> tuple[NodeInfo, ...]:
-    """Return the cluster's Nodes, from the first API server that is ready."""
-    return next(map(cluster.read_nodes, _ready(apis)), ())
-
-
-def _ready(apis: Iterable[Api]) -> Iterator[Api]:
-    return (api for api in apis if api.readiness_problem() is None)
 
 
 def _run_preflight(
@@ -199,7 +227,8 @@ def _plan(
         from kubeboot.actions.setup import joined_control_plane  # it loads all plans of `up`, which is slow
 
         balanced = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS)
-        any_server = next(_ready((balanced,)), api)
+        ready = readiness.first_ready((balanced, api))
+        any_server = api if isinstance(ready, unknown.Unknown) else ready
         plan, others = joined_control_plane.plan(spec, node, source, host, any_server)
         plan = dataclasses.replace(plan, steps=(*plan.steps, *token_steps))
         return plan.without(options.skip, strict=True), others

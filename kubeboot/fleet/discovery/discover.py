@@ -13,7 +13,7 @@ from concurrent.futures import FIRST_COMPLETED, Future, wait
 from types import MappingProxyType
 
 from kubeboot import errors, read_only, waiting
-from kubeboot.actions.machine import affiliation, cluster_access
+from kubeboot.actions.machine import affiliation, cluster_access, damage
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.setup import preflight
 from kubeboot.components.cluster import drill_machine, foreign_cluster
@@ -115,7 +115,7 @@ class Cluster:
 
 @dataclasses.dataclass(frozen=True)
 class Discovery:
-    """The discovered cluster. `lead` is the primary control plane, or the one that will create it."""
+    """The discovered cluster. `lead` is its primary control plane, which may have to create or revive it."""
 
     cluster: Cluster | None
     lead: ConnectedMachine
@@ -177,7 +177,10 @@ def _evaluate(
     nodes = [machine.name for machine, role in others.items() if role]
     silent_cluster.require_responses(inventory, (*states, *etcd), {**connected.failures, **unread}, nodes)
     silent_cluster.require_etcd(states, etcd)
-    unfinished = [*moved, *(state for state in states if state.is_first)]
+    joined = [state for state in states if state.shared_files and state.machine.facts.joined]
+    has_majority = bool(etcd) or 2 * len(joined) > len(states)
+    revivable = (state for state in joined if has_majority and damage.has_served(state.machine.host))
+    unfinished = [*moved, *(state for state in states if state.is_first), *revivable]
     lead = unfinished[0].machine if unfinished else _first_control_plane(connected, states, nodes)
     return Discovery(None, lead, moved_addresses(states))
 
@@ -260,7 +263,7 @@ def _first_control_plane(
     members = [state.machine.name for state in states if state.shared_files]
     members += [reached.name for reached in connected.machines if reached.facts.joined]
     if nodes and not any(state.shared_files for state in states):
-        raise silent_cluster.no_control_plane(nodes)
+        raise silent_cluster.no_control_plane(nodes, states)
     if members:
         raise existing_cluster_error(dict.fromkeys(members))
     return states[0].machine

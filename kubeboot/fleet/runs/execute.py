@@ -25,6 +25,8 @@ from kubeboot.fleet.runs.results import failure
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host.api import ConnectionLost
 from kubeboot.kube.clients.cached import ReadCache
+from kubeboot.plans.parts import is_cluster_object
+from kubeboot.steps.waits import Await
 
 ATTEMPTS = 3
 """How often a task is tried if the connection keeps getting lost."""
@@ -48,6 +50,15 @@ class Preview:
     def imports_images(self) -> bool:
         """Whether an image would be imported or replaced."""
         return any(step.step.startswith("images/") and step.state == "drift" for step in self.steps)
+
+    @property
+    def repairs_node(self) -> bool:
+        """Whether the Node does not work, and the task would do more on its machine than wait."""
+        differing = {step.step for step in self.steps if step.state == "drift"}
+        own = (
+            step for step in self.task.plan.steps if not (is_cluster_object(step) or isinstance(step, Await))
+        )
+        return "node/ready" in differing and any(step.id in differing for step in own)
 
 
 def preview(task: Task, answers: ReadCache) -> Preview:

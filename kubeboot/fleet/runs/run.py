@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-import itertools
-import threading
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping
+from typing import TypeVar
 
 from kubeboot import errors
-from kubeboot.actions.machine import affiliation, endpoint_check, stored_version
-from kubeboot.actions.setup import existing_settings, kubelet_verification, packages, preflight
+from kubeboot.actions.machine import affiliation, damage, endpoint_check, stored_version
+from kubeboot.actions.setup import packages, preflight
 from kubeboot.artifacts import sources
 from kubeboot.components.cluster import identity
 from kubeboot.components.load_balancer import haproxy
-from kubeboot.config import endpoint, existing_cluster
+from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, HostFinished, HostStage, Notice
 from kubeboot.engine.step import Step
@@ -25,11 +24,9 @@ from kubeboot.fleet.discovery import (
     departed,
     discover,
     left_out,
-    machine_state,
     next_record,
     owners_etcd,
     owners_parts,
-    record,
     silent_cluster,
     topology,
 )
@@ -37,26 +34,26 @@ from kubeboot.fleet.discovery import members as cluster_members
 from kubeboot.fleet.discovery.discover import Cluster, Discovery
 from kubeboot.fleet.discovery.members import Member, Members
 from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.fleet.runs import etcd, execute, hooks, kubespray_settings, last_task, moves
+from kubeboot.fleet.runs import etcd, execute, hooks, last_task, moves, run_settings
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.hooks import Hooks
+from kubeboot.fleet.runs.new_machines import NewMachines, check_new_machines, find_duplicates
 from kubeboot.fleet.runs.purpose import UP, Purpose
 from kubeboot.fleet.runs.results import GOOD, MachineResults, run_finished
 from kubeboot.fleet.runs.tasks import Task, TaskFactory
-from kubeboot.host import batch_reads
 from kubeboot.host.model import Facts
 from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.clients.cached import ReadCache
-from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.kube.records import kubeboot_version, unfinished_changes
-from kubeboot.plans import settings, staged_settings
+from kubeboot.plans import revival
 from kubeboot.preflight import checks
-from kubeboot.preflight.joining import CLONE_CHECKS, find_mixed_networks
-from kubeboot.preflight.model import ClusterToJoin, Finding, PreflightContext
+from kubeboot.preflight.joining import find_mixed_networks
+from kubeboot.preflight.model import ClusterToJoin, Finding
 
+T = TypeVar("T")
 Stage = Callable[[Task], str]
 
 
@@ -92,16 +89,21 @@ def discover_cluster(
     *,
     dry_run: bool = False,
     corrected: bool = False,
+    may_revive: bool = False,
+    moved: Mapping[str, str] | None = None,
 ) -> FleetRun:
     """Connect to control planes and etcd machines, and read from them which cluster exists.
 
     With `dry_run`, no artifact server is contacted. `corrected` is passed to `discover.discover`.
+    `may_revive`: the caller revives a cluster that is down. `moved`: the addresses that it has changed.
     """
     request = _decide_etcd_roles(request, connector, runner.emit)
     options = request.options
     reached, found = discover.discover(
         options.inventory, connector, purpose.read_foreign, corrected=corrected
     )
+    if moved and found.cluster:
+        found = Discovery(found.cluster.with_moved(moved), found.lead, moved)
     known = found.cluster.known if found.cluster else affiliation.read_known(found.lead.view())
     if known.authority:
         discover.require_one_cluster((each for each in reached.machines if each is not found.lead), known)
@@ -110,10 +112,16 @@ def discover_cluster(
         if not (purpose.changes_version or purpose.read_foreign):
             stored_version.require_current(found.lead.view(), found.cluster.facts.spec)
     departed.require_node_names(found.cluster, options.inventory, request.machines, connector)
-    spec = _resolve_settings(request, found, runner.emit, has_stages=purpose.changes_settings)
+    given, stored = request.given.spec, None
+    if may_revive and found.cluster is None and damage.has_served(found.lead.host):
+        unchanged = dataclasses.replace(options, spec=revival.with_stored_settings(options.spec))
+        stored = run_settings.resolve(unchanged, ClusterSpec(), found, lambda event: None)
+        options = dataclasses.replace(options, spec=revival.without_staged_settings(options.spec))
+    spec = run_settings.resolve(options, given, found, runner.emit, has_stages=purpose.changes_settings)
     options = dataclasses.replace(options, spec=spec)
     if found.cluster is not None and purpose.changes_settings:
-        options = dataclasses.replace(options, spec=_decide_verification(options.spec, found.cluster, runner))
+        spec = run_settings.decide_verification(spec, found.cluster, runner.emit)
+        options = dataclasses.replace(options, spec=spec)
     elif purpose.changes_settings:
         silent_cluster.require_no_paused_upgrade(found.lead, reached.machines, spec.kubernetes_version)
     artifacts = ArtifactSources(
@@ -123,10 +131,10 @@ def discover_cluster(
     factory = TaskFactory(options.spec, artifacts, request.hooks, options.ignore_preflight, options.skip)
     factory = dataclasses.replace(
         factory,
-        is_new_cluster=found.cluster is None,
+        is_new_cluster=found.cluster is None and stored is None,
         cluster_id=known.id if found.cluster else identity.choose(found.lead.view(), saved=saved_id),
         reconnects=purpose.changes_settings,
-        signs_kubelets=_signs_kubelets(options, found.cluster),
+        signs_kubelets=run_settings.signs_kubelets(options, found.cluster),
     )
     return FleetRun(
         options,
@@ -139,7 +147,8 @@ def discover_cluster(
         found.lead,
         moved=found.moved,
         purpose=purpose,
-        given_spec=request.given.spec,
+        given_spec=given,
+        stored_spec=stored,
     )
 
 
@@ -159,63 +168,6 @@ def without_user_managed_etcd(request: Request, emit: Emit) -> Request:
     emit(Notice("info", f"etcd on {names} is not managed by kubeboot and is left unchanged"))
     given = dataclasses.replace(request.given, inventory=owners_etcd.without_members(inventory))
     return check_request(given, emit)
-
-
-def _resolve_settings(request: Request, found: Discovery, emit: Emit, *, has_stages: bool) -> ClusterSpec:
-    """Merge the request into the cluster's settings. Raise ConfigInvalid if an immutable field changes.
-
-    With `has_stages`, IPv6 ranges may be added, and the encryption of the pod network may change.
-    """
-    options, cluster, host = request.options, found.cluster, found.lead.host
-    is_inferred = not request.given.spec.control_plane_endpoint
-    wanted = settings.Request(
-        options.spec,
-        options.skip,
-        options.default_conflicts,
-        has_inferred_endpoint=is_inferred,
-        has_etcd_machines=bool(options.inventory.with_role("etcd")),
-    )
-    stored = cluster.facts.spec if cluster else existing_settings.read_cluster_spec(host, ())
-    if stored is None:
-        wanted = kubespray_settings.for_new_cluster(wanted, options.inventory, emit)
-        return settings.resolve_cluster(wanted, settings.NoCluster(existing_settings.has_authority(host)))
-    if cluster and cluster.facts.adoption and not cluster.facts.adoption.started_at:
-        stored = existing_cluster.with_adoption_choices(stored, options.spec)
-    kubespray_settings.report_differences(options.spec, stored, options.inventory, emit)
-    existing = settings.ExistingCluster(
-        stored,
-        nodes=cluster.surroundings.peers if cluster else (),
-        moved=moves.current_addresses(stored, found),
-        primary_address=_primary_address(found),
-        node_options=record.read_node_options(cluster.api) if cluster else None,
-        staged=staged_settings.resolve(cluster.facts, options.spec) if cluster and has_stages else None,
-    )
-    return settings.resolve_cluster(wanted, existing)
-
-
-def _primary_address(found: Discovery) -> str:
-    """Return the primary control plane's address in the inventory, or else the address of its Node."""
-    lead = found.lead
-    node = found.cluster.node_of(lead.facts) if found.cluster else None
-    return lead.entry.address or next(iter(node.addresses if node else ()), machine_state.address_of(lead))
-
-
-def _signs_kubelets(options: FleetOptions, cluster: Cluster | None) -> bool:
-    """Return whether kubelet CSRs get approved, which --limit can prevent in an older cluster."""
-    selected = {machine.name for machine in options.inventory.select(options.limit)}
-    return (
-        cluster is None
-        or cluster.lead.name in selected
-        or "serverTLSBootstrap" in cluster.facts.kubelet_config
-    )
-
-
-def _decide_verification(spec: ClusterSpec, cluster: Cluster, runner: TaskRunner) -> ClusterSpec:
-    lead, view = cluster.node_of(cluster.lead.facts), cluster.lead.view()
-    name, nodes = lead.name if lead else None, cluster.surroundings.peers
-    return batch_reads.fetch_and_read(
-        view, lambda: kubelet_verification.decide(spec, view, name, nodes, runner.emit)
-    )
 
 
 @dataclasses.dataclass
@@ -242,6 +194,8 @@ class FleetRun:
     purpose: Purpose = UP
     given_spec: ClusterSpec = dataclasses.field(default_factory=ClusterSpec)
     """Only the settings that the user specified. `options.spec` includes the cluster's settings too."""
+    stored_spec: ClusterSpec | None = None
+    """The settings in the primary control plane's files, if the cluster exists and must be revived."""
 
     def __post_init__(self) -> None:
         self.results = MachineResults(self.runner.emit)
@@ -349,8 +303,8 @@ class FleetRun:
         self.selected = self.results.without_failed(self.selected)
 
     def plan_tasks(
-        self, machines: Mapping[str, ConnectedMachine], make: Callable[[ConnectedMachine], Task]
-    ) -> dict[str, Task]:
+        self, machines: Mapping[str, ConnectedMachine], make: Callable[[ConnectedMachine], T]
+    ) -> dict[str, T]:
         """Return a task for each machine, and mark the machines that cannot be planned as failed."""
         tasks, failed = connect.map_parallel(machines, make)
         self.results.fail(failed)
@@ -481,7 +435,8 @@ class FleetRun:
         if preview.refusal is not None:
             raise preview.refusal
         if not preview.clean:
-            return dataclasses.replace(preview.task, lacks_images=preview.imports_images)
+            images, is_broken = preview.imports_images, preview.repairs_node
+            return dataclasses.replace(preview.task, lacks_images=images, repairs_node=is_broken)
         self.results.add(HostFinished(task.name, "ok", ok=len(preview.steps)))
         return None
 
@@ -515,7 +470,7 @@ class FleetRun:
             known = moves.require_possible(task, cluster, self.options.inventory, self.connector)
             self.check_machine(task, known)
         elif cluster is not None and not task.is_member:
-            findings = _find_duplicates(task, ClusterToJoin(cluster.surroundings.peers), self.factory.ignored)
+            findings = find_duplicates(task, ClusterToJoin(cluster.surroundings.peers), self.factory.ignored)
             preflight.raise_for_findings(findings, self.runner.emit, emit_errors=True)
 
     def run_tasks(self, tasks: Mapping[str, Task], stage: Stage, last: Collection[str] | None = None) -> None:
@@ -565,43 +520,3 @@ class FleetRun:
             }
         machines = next_record.machines(found, own, self._facts, removals)
         return last_task.create(cluster, machines, self.factory, self.connector.verified_keys())
-
-
-# Before there is a cluster, duplicates can only be found among the new machines themselves.
-
-
-class NewMachines:
-    """New machines in the order in which they were checked. Safe to use from several threads."""
-
-    def __init__(self) -> None:
-        self._lock = threading.Lock()
-        self._tasks: dict[str, Task] = {}
-
-    def add(self, task: Task) -> tuple[Task, ...]:
-        """Add a machine unless it is known, and return the machines that were added before it."""
-        with self._lock:
-            self._tasks.setdefault(task.name, task)
-            return tuple(itertools.takewhile(lambda other: other.name != task.name, self._tasks.values()))
-
-
-def check_new_machines(task: Task, earlier: Sequence[Task], ignored: frozenset[str]) -> tuple[Finding, ...]:
-    """Find duplicate machine IDs and addresses, and a clock that differs from the first machine's."""
-    if task.node is None or not earlier:
-        return ()
-    peers = tuple(
-        NodeInfo(other.node.name, other.machine.facts.machine_id, addresses=(other.node.address,))
-        for other in earlier
-        if other.node is not None
-    )
-    surroundings = ClusterToJoin(
-        peers, clock_skew=task.machine.clock_offset - earlier[0].machine.clock_offset
-    )
-    return _find_duplicates(task, surroundings, ignored)
-
-
-def _find_duplicates(task: Task, others: ClusterToJoin, ignored: frozenset[str]) -> tuple[Finding, ...]:
-    if task.node is None:
-        return ()
-    facts, view = task.machine.facts, task.machine.view()
-    context = PreflightContext(ClusterSpec(), task.node, facts, view, cluster=others)
-    return checks.run_checks(context, CLONE_CHECKS, ignored)

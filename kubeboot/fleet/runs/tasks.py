@@ -64,6 +64,8 @@ class Task:
     """The etcd members that a new one must reach."""
     lacks_images: bool = False
     """Whether the member's plan imports an image."""
+    repairs_node: bool = False
+    """Whether the member's Node is not working, and its plan changes the machine."""
 
     @property
     def name(self) -> str:

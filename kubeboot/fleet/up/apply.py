@@ -6,10 +6,12 @@ needs, and a machine's join plan depends on the state of the cluster at that tim
 
 from __future__ import annotations
 
+import functools
 import time
+from collections.abc import Iterable
 
 from kubeboot.actions.machine.run_plan import interruptible
-from kubeboot.engine.events import Emit
+from kubeboot.engine.events import Emit, HostFinished
 from kubeboot.fleet.access import login
 from kubeboot.fleet.access.connect import Connector
 from kubeboot.fleet.access.locks import Locks
@@ -22,7 +24,7 @@ from kubeboot.fleet.runs import health, pod_traffic, workers
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.results import run_started
 from kubeboot.fleet.runs.run import FleetRun, check_request, discover_cluster
-from kubeboot.fleet.up import address_checks, moved_members, server_lists
+from kubeboot.fleet.up import address_checks, moved_members, revival, server_lists
 from kubeboot.fleet.up.create import NewCluster
 from kubeboot.fleet.up.packages import RequireIp
 from kubeboot.fleet.up.update import ClusterUpdate
@@ -40,11 +42,17 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
     with Connector(emit, opener, RequireIp(request.options, emit)) as connector, interruptible(emit) as stop:
         connector.connect_early(workers.probably_new(request.machines))
         runner = TaskRunner(emit, stop)
+        read = functools.partial(discover_cluster, request, connector, runner)
         try:
-            run = discover_cluster(request, connector, runner)
+            run = read(may_revive=True)
         except MovedTogether as moved:
             moved_members.correct(moved, runner)
-            run = discover_cluster(request, connector, runner, corrected=True)
+            read = functools.partial(read, corrected=True)
+            run = read(may_revive=True)
+        if run.stored_spec is not None:
+            if (revived := revival.revive(run)) is None:
+                return run.finish(start)
+            run = _continued(read(moved=run.moved), revived)
         connector.connect_early(workers.first_to_connect(run.cluster, run.pending))
         run.discover_etcd()
         address_checks.check(run)
@@ -52,11 +60,13 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
         if ipv6.is_wanted(run):
             if not add_ipv6.add(run):
                 return run.finish(start)
-            run = _after_stages(run, discover_cluster(request, connector, runner))
+            run = _continued(read(), run.final_results())
+            run.discover_etcd()
         elif network_switch.is_wanted(run):
             if not network_switch.switch(run):
                 return run.finish(start)
-            run = _after_stages(run, discover_cluster(request, connector, runner))
+            run = _continued(read(), run.final_results())
+            run.discover_etcd()
         with Locks(run.lead, "up") as locks:
             if run.cluster is None:
                 with NewCluster(run, locks) as new:
@@ -94,9 +104,8 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
         return run.finish(start)
 
 
-def _after_stages(earlier: FleetRun, run: FleetRun) -> FleetRun:
-    """Return the run that applies the remaining configuration, after a staged change of the network."""
-    run.discover_etcd()
-    for result in earlier.final_results():
+def _continued(run: FleetRun, earlier: Iterable[HostFinished]) -> FleetRun:
+    """Return the run that has read the cluster again, with the results of a revival or a staged change."""
+    for result in earlier:
         run.results.add(result, last=False)
     return run

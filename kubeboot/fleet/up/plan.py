@@ -8,6 +8,7 @@ import time
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
+from kubeboot.actions.machine import damage
 from kubeboot.config.node import Role
 from kubeboot.engine.events import Emit, HostFinished, Notice, StepFinished
 from kubeboot.engine.step import CLUSTER
@@ -19,13 +20,13 @@ from kubeboot.fleet.ipv6 import apply as add_ipv6
 from kubeboot.fleet.ipv6 import begin as ipv6
 from kubeboot.fleet.network_switch import apply as network_switch
 from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.fleet.runs import workers
+from kubeboot.fleet.runs import execute, workers
 from kubeboot.fleet.runs.execute import Preview, TaskRunner
 from kubeboot.fleet.runs.purpose import PLAN
 from kubeboot.fleet.runs.results import run_finished, run_started
 from kubeboot.fleet.runs.run import FleetRun, check_request, discover_cluster
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.up import address_checks, departures, plan_departures, update
+from kubeboot.fleet.up import address_checks, departures, plan_departures, revival, update
 from kubeboot.fleet.up.packages import RequireIp
 from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
 from kubeboot.inventory.model import Machine
@@ -46,15 +47,16 @@ def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
             machine for machine in request.machines if machine.role not in connect.DISCOVERY_ROLES
         )
         runner = TaskRunner(emit, threading.Event())
-        run = discover_cluster(request, connector, runner, PLAN, dry_run=True)
-        run.discover_etcd()
-        address_checks.check(run)
-        run.report_left_out()
+        run = discover_cluster(request, connector, runner, PLAN, dry_run=True, may_revive=True)
         listed = _ListedSteps()
-        if run.cluster is None:
-            _report_all(run, _new_cluster_tasks(run), (), listed)
-        else:
-            _report_update(run, run.cluster, listed)
+        if run.stored_spec is None or not _report_revival(run):
+            run.discover_etcd()
+            address_checks.check(run)
+            run.report_left_out()
+            if run.cluster is None:
+                _report_all(run, _new_cluster_tasks(run), (), listed)
+            else:
+                _report_update(run, run.cluster, listed)
         stored = _report_last_task(run, run.cluster, listed) if run.cluster else ()
     total = FleetResult((*run.final_results(), *stored), time.monotonic() - start)
     emit(run_finished(total))
@@ -75,6 +77,18 @@ class _ListedSteps:
         steps = tuple(step for step in preview.steps if shared.get(step) not in self._seen)
         self._seen.update(shared.values())
         return dataclasses.replace(preview, steps=steps)
+
+
+def _report_revival(run: FleetRun) -> bool:
+    """Show how `up` would bring back the API. Return False if it responds, and only lacks the settings."""
+    with ReadCache() as answers:
+        previews = [execute.preview(task, answers) for task in revival.plan_tasks(run).values()]
+    if run.results.is_good(run.lead.name) and all(preview.clean for preview in previews):
+        return False
+    run.runner.emit(Notice("warning", damage.NOT_COMPARED.format("up")))
+    for preview in previews:
+        _report(run, preview)
+    return True
 
 
 def _report_update(run: FleetRun, cluster: Cluster, listed: _ListedSteps) -> None:

@@ -9,7 +9,6 @@ from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot import errors
 from kubeboot.actions.setup import moved_machine
-from kubeboot.components.node import placement
 from kubeboot.components.node.leave import endpoint_outage
 from kubeboot.config.node import Role
 from kubeboot.engine.events import HostFinished, Notice
@@ -133,8 +132,11 @@ class ClusterUpdate:
         new_members = {name: task for name, task in self._new.items() if _is_etcd(task)}
         replaced = worker_versions.find_changing(run, run.results.without_failed(self._changes))
         others = {name: task for name, task in self._changes.items() if name not in replaced}
-        postponed = self._postponed_addons()
-        others |= {name: _without(others[name], addons) for name, addons in postponed.items()}
+        # An admission webhook on a broken Node may refuse any object, so such a Node is repaired first.
+        has_repairs = self._cluster.moved or any(task.repairs_node for task in self._changes.values())
+        postponed = {name: others[name] for name in others.keys() & {self._cluster.lead.name} if has_repairs}
+        for name, task in postponed.items():
+            others[name] = dataclasses.replace(task, plan=plans.without_cluster_objects(task.plan))
         reinstalled = [name for name in new_members if any(name == each.name for each in run.members.all)]
         waves = _waves(
             self._cluster,
@@ -143,13 +145,13 @@ class ClusterUpdate:
             reinstalled,
         )
         problem = self._refused_member() or self._announce_endpoint() or self._import_images()
-        moved = {task.on for task in self._changes.values() if task.former_addresses}
+        broken = {task.on for task in self._changes.values() if _is_broken(task)}
         for wave in waves:
             if problem is None and _is_vital(wave[0]):
                 # A reinstalled etcd machine replaces its own dead member.
                 joining = {task.on for task in wave if not task.is_member}
-                problem = self._wait_until_healthy(moved | joining)
-            moved -= {task.on for task in wave}
+                problem = self._wait_until_healthy(broken | joining)
+            broken -= {task.on for task in wave}
             if problem is not None:
                 run.results.skip([task.name for task in wave], problem)
                 continue
@@ -163,24 +165,8 @@ class ClusterUpdate:
             worker_versions.replace(run, replaced, self._locks)
         else:
             run.results.skip(replaced, problem)
-        # A worker's failure does not stop these, because an addon may be what it lacks.
-        run.run_tasks(run.results.without_failed(postponed), lambda task: "applying addons")
-
-    def _postponed_addons(self) -> dict[str, Task]:
-        """Return the primary control plane's task for the addons, if it must follow the repair of a Node.
-
-        An addon's objects cannot be applied while its webhook is on a Node that is not Ready.
-        """
-        primary = self._changes.get(self._cluster.lead.name)
-        if primary is None or not (plan := plans.plan_optional_addons(primary.plan)).steps:
-            return {}
-        try:
-            unready = {node.name for node in placement.read_nodes(self._cluster.api) if node.problem}
-        except errors.KubebootError:  # the API server itself needs a repair
-            return {}
-        if not any(task.on in unready for task in self._changes.values()):
-            return {}
-        return {primary.name: dataclasses.replace(primary, plan=plan)}
+        # A worker's failure does not stop these, because an object may be what it lacks.
+        run.run_tasks(run.results.without_failed(postponed), lambda task: "updating the cluster's objects")
 
     def _refused_member(self) -> str | None:
         """Return the reason to skip the rollout if a control plane or an etcd member has failed preflight.
@@ -283,9 +269,9 @@ class ClusterUpdate:
         self._run.removal_results += (removal,)
         self._run.runner.emit(removal)
 
-    def _wait_until_healthy(self, moved: Container[str]) -> str | None:
+    def _wait_until_healthy(self, broken: Container[str]) -> str | None:
         unreachable = _unreachable_members(self._run, self._cluster)
-        problem = health.wait_until_healthy(self._run, self._cluster, unreachable, moved)
+        problem = health.wait_until_healthy(self._run, self._cluster, unreachable, broken)
         return f"the cluster is not healthy: {problem}" if problem else None
 
 
@@ -355,12 +341,12 @@ def _waves(
 ) -> Iterator[list[Task]]:
     """Return groups of tasks that run in parallel. Only workers change together, after a first one.
 
-    Reinstalled etcd machines and moved machines come first, because etcd lacks their members until then.
+    Reinstalled etcd machines and broken machines come first, because etcd may lack their members until then.
     """
-    tasks = sorted(changes.values(), key=lambda task: not task.former_addresses)
+    tasks = sorted(changes.values(), key=lambda task: not _is_broken(task))
     planes = sorted(
         (task for task in tasks if task.is_control_plane),
-        key=lambda task: (not task.former_addresses, task.name != cluster.lead.name),
+        key=lambda task: (not _is_broken(task), task.name != cluster.lead.name),
     )
     balancers = [task for task in tasks if task.machine.role == "load_balancer"]
     workers = [task for task in tasks if task.machine.role == "worker"]
@@ -374,13 +360,14 @@ def _waves(
     return (wave for wave in waves if wave)
 
 
-def _without(task: Task, part: Task) -> Task:
-    return dataclasses.replace(task, plan=task.plan.without(step.id for step in part.plan.steps))
-
-
 def _failure_of(run: FleetRun, tasks: Iterable[Task | Machine]) -> str | None:
     failed = [task.name for task in tasks if not run.results.is_good(task.name)]
     return f"the run stopped because {', '.join(failed)} failed" if failed else None
+
+
+def _is_broken(task: Task) -> bool:
+    """Return whether the cluster cannot become healthy before this server has been changed."""
+    return bool(task.former_addresses) or (task.repairs_node and task.is_control_plane)
 
 
 def _is_etcd(task: Task) -> bool:

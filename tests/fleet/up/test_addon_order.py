@@ -1,10 +1,15 @@
-"""An addon's webhook on a broken worker does not keep `up` from repairing that worker."""
+"""A webhook on a broken worker does not keep `up` from repairing that worker."""
 
 from __future__ import annotations
 
+from typing import Any
+from unittest import mock
+
 import pytest
 
+from kubeboot.kube.clients.http import Response
 from tests.fakes.datacentre import controllers
+from tests.fakes.datacentre.api_server import ApiServer
 from tests.fakes.datacentre.centre import DataCentre
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -34,3 +39,18 @@ def test_the_worker_is_repaired_and_then_the_addon_is_changed(created: DataCentr
     (store,) = set(centre.stores.values())
     assert controllers.is_ready(store.get("nodes", "w-1"))
     assert store.get("clusterissuers", "acme")
+
+
+def test_a_webhook_that_refuses_built_in_objects_does_not_block_the_repair(created: DataCentre) -> None:
+    centre, respond = created.fork(), ApiServer.respond
+    centre["w-1"].stop("kubelet.service")
+    centre.wait()
+
+    def refuse(server: ApiServer, request: Any) -> Response:
+        is_refused = request.method != "GET" and "/kube-flannel/daemonsets/" in request.path
+        if is_refused and not centre["w-1"].is_active("kubelet.service"):
+            return Response(500, b'{"kind": "Status", "message": "failed calling webhook"}')
+        return respond(server, request)
+
+    with mock.patch.object(ApiServer, "respond", refuse):
+        centre.run(f"up --config {centre.config('cp-1 w-1')}").require_success()

@@ -1,0 +1,130 @@
+"""Reads from a machine's own files and processes what keeps its API server or its etcd member down."""
+
+from __future__ import annotations
+
+import dataclasses
+import functools
+
+from kubeboot.actions.machine import cluster_access, membership
+from kubeboot.actions.setup import existing_settings
+from kubeboot.components.control_plane import api_server_pause, static_pod
+from kubeboot.components.control_plane.control_plane_pods import API_SERVER
+from kubeboot.components.credentials import certificates
+from kubeboot.components.etcd import etcd_machine, stacked_etcd
+from kubeboot.engine import journal
+from kubeboot.engine.edits import fingerprints
+from kubeboot.engine.plan import Plan
+from kubeboot.engine.step import Ok, Step, View
+from kubeboot.engine.values import Values
+from kubeboot.host import batch_reads
+from kubeboot.host.api import HostView
+from kubeboot.kube.clients.api import NoApi
+from kubeboot.pki import inspect, profiles
+from kubeboot.plans import revival
+from kubeboot.plans.revival import Damage
+from kubeboot.steps import restarts
+
+TRYING_SETTINGS = "the API server does not start with the settings on this machine; trying the requested ones"
+NOT_COMPARED = (
+    "no API server of the cluster responds, so only the steps that start it are shown; `kubeboot {}` then "
+    "reads the cluster, and applies your settings"
+)
+
+
+def has_served(host: HostView) -> bool:
+    """Return whether this control plane or etcd machine holds a cluster that it could start again.
+
+    The plan of a first machine would give a half-joined one a new etcd or new keys.
+    """
+    if (spec := etcd_machine.read_description(host)) is not None:
+        return host.stat(f"{spec.etcd.data_dir}/member") is not None
+    if (spec := existing_settings.read_local_spec(host)) is None:
+        return False
+    external = spec.etcd.external
+    if not (_has_run_kubelet(host) if external else host.stat(f"{spec.etcd.data_dir}/member")):
+        return False
+    if cluster_access.has_all_shared_files(cluster_access.read_shared_files(host, external), external):
+        return True
+    return (member := membership.find(host)) is not None and member.founded
+
+
+def _has_run_kubelet(host: HostView) -> bool:
+    started = {entry.get("step") for entry in journal.read_entries(host)}
+    return started >= {API_SERVER, "kubelet/enabled"} or bool(host.listdir("/var/lib/kubelet/pods"))
+
+
+def read(whole: Plan, host: HostView, *, has_moved: bool = False) -> Damage:
+    """Return what the machine's plan, made from the stored settings, must restore."""
+    return batch_reads.fetch_and_read(host, lambda: _read(whole, host, has_moved=has_moved))
+
+
+def _read(whole: Plan, host: HostView, *, has_moved: bool) -> Damage:
+    written, paths = journal.read_written(host), revival.files(whole)
+    checks = {step: functools.partial(_is_damaged, host, path, written) for step, path in paths.items()}
+    for each in whole.steps:
+        if isinstance(each, certificates.EnsureCertificate):
+            checks[each.id] = functools.partial(_is_invalid, host, each)
+    results = batch_reads.read_together(checks.values())
+    steps = {step for step, is_bad in zip(checks, results, strict=True) if is_bad}
+    if has_moved:
+        steps |= {API_SERVER, stacked_etcd.MANIFEST, *revival.KUBELET_FILES}
+    is_paused = (
+        API_SERVER in paths
+        and not restarts.has_api_server(host)
+        and bool(host.stat(restarts.PAUSED_API_SERVER))
+    )
+    return Damage(
+        frozenset(steps - {API_SERVER} if is_paused else steps), bool(_stopped(whole, host)), is_paused
+    )
+
+
+def _is_damaged(host: HostView, path: str, written: journal.Written) -> bool:
+    """An earlier version kept no fingerprints, so its files count as intact unless they are empty."""
+    stat, known = host.stat(path), {version.fingerprint for version in written.get(path, ())}
+    return stat is None or not stat.size or bool(known and fingerprints.of_file(host, path) not in known)
+
+
+def _is_invalid(host: HostView, step: certificates.EnsureCertificate) -> bool:
+    """A certificate that only expires soon is kept, because a rotation may have given it a longer chain."""
+    signer = next(row.file for row in profiles.AUTHORITIES if row.name == step.row.signer)
+    paths = (step.files.certificate, step.files.key, certificates.pair_files(signer).certificate)
+    certificate, key, authority = batch_reads.read_together(
+        functools.partial(host.read, path) for path in paths
+    )
+    return bool(inspect.problems(certificate or b"", key, step.profile, authority or b"", at=step.clock()))
+
+
+def _stopped(whole: Plan, host: HostView) -> list[static_pod.EnsureStaticPod]:
+    """Return the manifests of the API server and the etcd member, if these do not keep running."""
+    return [
+        step
+        for step in whole.steps
+        if isinstance(step, static_pod.EnsureStaticPod)
+        and step.id in (API_SERVER, stacked_etcd.MANIFEST)
+        and (
+            not api_server_pause.static_pod_pids(host, {step.pod.name})
+            or restarts.pod_crash_error(host, step.on, step.pod.name)
+        )
+    ]
+
+
+def read_settings(requested: Plan, host: HostView) -> Damage | None:
+    """Return the files to which the request gives other settings, of a component that has failed to start.
+
+    The settings on the machine may be the cause. A pod of another version is left to its unfinished upgrade.
+    """
+
+    def differs(step: Step) -> bool:
+        return step.check(View(host, NoApi()), Values()) != Ok()
+
+    wanted = set[str]()
+    if host.unit(restarts.KUBELET_UNIT).active != "active":
+        wanted |= {*revival.KUBELET_FILES, "runtime/config"}
+    else:
+        for pod in _stopped(requested, host):
+            if static_pod.read_container(host.read(pod.pod.path)).get("image") in (None, pod.pod.image):
+                wanted |= revival.API_SERVER_FILES if pod.id == API_SERVER else {pod.id}
+    if not any(differs(step) for step in requested.steps if step.id in wanted):
+        return None
+    found = read(requested, host)
+    return dataclasses.replace(found, steps=found.steps | wanted)

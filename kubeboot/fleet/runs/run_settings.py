@@ -1,0 +1,78 @@
+"""Resolves the settings of a run from the request and from the discovered cluster."""
+
+from __future__ import annotations
+
+from kubeboot.actions.setup import existing_settings, kubelet_verification
+from kubeboot.config import existing_cluster
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.events import Emit
+from kubeboot.fleet.discovery import (
+    machine_state,
+    record,
+)
+from kubeboot.fleet.discovery.discover import Cluster, Discovery
+from kubeboot.fleet.options import FleetOptions
+from kubeboot.fleet.runs import kubespray_settings, moves
+from kubeboot.host import batch_reads
+from kubeboot.plans import settings, staged_settings
+
+
+def resolve(
+    options: FleetOptions, given: ClusterSpec, found: Discovery, emit: Emit, *, has_stages: bool = False
+) -> ClusterSpec:
+    """Merge the request into the cluster's settings. Raise ConfigInvalid if an immutable field changes.
+
+    `given`: the spec without what the inventory implies.
+    With `has_stages`, IPv6 ranges may be added, and the encryption of the pod network may change.
+    """
+    cluster, host = found.cluster, found.lead.host
+    is_inferred = not given.control_plane_endpoint
+    wanted = settings.Request(
+        options.spec,
+        options.skip,
+        options.default_conflicts,
+        has_inferred_endpoint=is_inferred,
+        has_etcd_machines=bool(options.inventory.with_role("etcd")),
+    )
+    stored = cluster.facts.spec if cluster else existing_settings.read_local_spec(host)
+    if stored is None:
+        wanted = kubespray_settings.for_new_cluster(wanted, options.inventory, emit)
+        return settings.resolve_cluster(wanted, settings.NoCluster(existing_settings.has_authority(host)))
+    if cluster and cluster.facts.adoption and not cluster.facts.adoption.started_at:
+        stored = existing_cluster.with_adoption_choices(stored, options.spec)
+    kubespray_settings.report_differences(options.spec, stored, options.inventory, emit)
+    existing = settings.ExistingCluster(
+        stored,
+        nodes=cluster.surroundings.peers if cluster else (),
+        moved=moves.current_addresses(stored, found),
+        primary_address=_primary_address(found),
+        node_options=record.read_node_options(cluster.api) if cluster else None,
+        staged=staged_settings.resolve(cluster.facts, options.spec) if cluster and has_stages else None,
+    )
+    return settings.resolve_cluster(wanted, existing)
+
+
+def _primary_address(found: Discovery) -> str:
+    """Return the primary control plane's address in the inventory, or else the address of its Node."""
+    lead = found.lead
+    node = found.cluster.node_of(lead.facts) if found.cluster else None
+    return lead.entry.address or next(iter(node.addresses if node else ()), machine_state.address_of(lead))
+
+
+def signs_kubelets(options: FleetOptions, cluster: Cluster | None) -> bool:
+    """Return whether kubelet CSRs get approved, which --limit can prevent in an older cluster."""
+    selected = {machine.name for machine in options.inventory.select(options.limit)}
+    return (
+        cluster is None
+        or cluster.lead.name in selected
+        or "serverTLSBootstrap" in cluster.facts.kubelet_config
+    )
+
+
+def decide_verification(spec: ClusterSpec, cluster: Cluster, emit: Emit) -> ClusterSpec:
+    """Return the spec with `apiServer.verifyKubelets`, if the cluster is ready for that."""
+    lead, view = cluster.node_of(cluster.lead.facts), cluster.lead.view()
+    name, nodes = lead.name if lead else None, cluster.surroundings.peers
+    return batch_reads.fetch_and_read(
+        view, lambda: kubelet_verification.decide(spec, view, name, nodes, emit)
+    )
