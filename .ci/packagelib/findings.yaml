@@ -25,7 +25,7 @@
       Fapolicyd: fapolicyd would block the programs that kubeboot installs.
       AppArmor: AppArmor is enabled without `apparmor_parser`, so containers run unconfined.
       AppArmorCurl: AppArmor keeps curl from reaching the runtime, saving downloads or uploading snapshots.
-      Unchecked-…: This check could not run, usually for lack of root or SSH access.
+      Unchecked-…: This check could not run, usually for lack of root or SSH access, or because an external etcd does not respond.
     Tools and kernel:
       FileExisting-…: This [required program](preflight.md#packages) is not on the PATH.
       OpenSSL: The machine lacks `openssl`, which renews certificates. This is an error on a control plane.
@@ -177,6 +177,7 @@
     Services and files:
       NotExamined: The machine could not be examined over SSH. It is a warning for a member that your list of machines lacks.
       Check-…: An error stopped this check.
+      Unchecked-members: The cluster's members could not be read, so your list of machines may lack some.
       Unit-…: This service or timer is not active.
       Address: No interface has the address by which the cluster knows this machine.
       Image-…: This image's unpacked files are damaged, so its containers cannot run.

@@ -12,7 +12,7 @@ from kubeboot.engine.step import Blocked, Check, Drift, Later, Ok, View
 from kubeboot.engine.values import Key, Values
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.model import Stat
-from kubeboot.kube.clients.api import ApiUnavailable
+from kubeboot.kube.clients.api import NoApiServer
 from kubeboot.steps import kernel, waits
 from tests.fakes.distributions import ROCKY, boot
 from tests.fakes.host import FakeHost
@@ -167,7 +167,7 @@ def test_a_condition_that_was_met_is_not_checked_again_immediately() -> None:
 
 
 def test_a_dry_run_reports_a_pending_wait_if_the_api_or_an_input_is_not_available_yet() -> None:
-    unreachable = wait(Third(ApiUnavailable("no API")))
+    unreachable = wait(Third(NoApiServer("no API")))
     assert check(unreachable, FakeHost()) == Drift("wait for the third look", "create")
     unknown = Third()
     assert isinstance(check(wait(unknown, frozenset({TOKEN})), FakeHost()), Drift)
