@@ -64,7 +64,7 @@ class Outcome:
         for name, value in _state(centre):
             state[_general(name)].append(_general(str(value)))
         changed = (
-            f"{getattr(each.where, 'name', 'cluster')}: {'pods' if each.subject.startswith('pods/') else each.subject}"
+            f"{getattr(each.where, 'name', 'cluster')}: {re.sub('^pods/.*', 'pods', each.subject)}"
             for each in result.changes
             if not each.subject.startswith("leases/") and not _FLANNELS.match(each.subject)
         )

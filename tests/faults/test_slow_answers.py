@@ -24,7 +24,7 @@ SAMPLE = (
     "up refuses in a rotation",
     "down refuses a part",
     "doctor",
-    *random.Random(1).sample(sorted(SCENES), 4),
+    *random.Random(1).sample(sorted(SCENES), 4),  # noqa: S311
 )
 ALL = [pytest.param(name, marks=() if name in SAMPLE else pytest.mark.long) for name in SCENES]
 
@@ -58,6 +58,10 @@ def single_faults(name: str) -> list[tuple[Call, Fault, bool]]:
     return temporary + [(call, Fault.BEFORE, True) for call in calls]
 
 
+def _can_suffer(fault: Fault, call: Call) -> bool:
+    return fault in call.faults or (fault is Fault.BUSY and call.what != faults.SSH_READ)
+
+
 def require_harmless(name: str, cases: list[tuple[Call, Fault, bool]]) -> None:
     problems = {
         f"{'every' if is_permanent else 'one'} {call} {fault.value}": found[:5]
@@ -72,20 +76,14 @@ def test_the_first_request_of_every_caller_may_fail(name: str) -> None:
     """One run has all of these faults, so its timeouts are shortened."""
     assert name == "etcd recover" or not undisturbed(name)[0].given_up, "a healthy cluster is not waited for"
     for fault in Fault:
-        plan = Plan(
-            fault,
-            lambda call, own=fault: (
-                own in call.faults or (own is Fault.BUSY and call.what != faults.SSH_READ)
-            ),
-        )
-        plan.longest_timeout = 0.01
+        plan = Plan(fault, functools.partial(_can_suffer, fault), longest_timeout=0.01)
         assert not differences(name, plan), fault
 
 
 @pytest.mark.parametrize("name", SAMPLE)
 def test_a_sample_of_single_faults(name: str) -> None:
     cases = single_faults(name)
-    require_harmless(name, random.Random(name).sample(cases, min(len(cases), 2)))
+    require_harmless(name, random.Random(name).sample(cases, min(len(cases), 2)))  # noqa: S311
 
 
 @pytest.mark.long

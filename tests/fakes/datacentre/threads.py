@@ -9,8 +9,10 @@ from __future__ import annotations
 import _thread
 import contextvars
 import dataclasses
+import functools
 import math
 import queue
+import sys
 import threading
 import time
 from collections.abc import Callable
@@ -166,7 +168,22 @@ def _shut_down(pool: Any, wait: bool = True, **_: object) -> None:
         Threads.active.block(lambda: not pool.unfinished)
 
 
+def _new_lock() -> Any:
+    """kubeboot may wait while it holds one of its own locks, so other threads get it in virtual time."""
+    is_own = sys._getframe(1).f_globals["__name__"].startswith("kubeboot.")
+    return threading.Semaphore() if is_own else _thread.allocate_lock()
+
+
+def _get_without_lock(descriptor: Any, instance: Any, _: object = None) -> Any:
+    """A cached_property as in Python 3.12."""
+    if instance is None:
+        return descriptor
+    return vars(instance).setdefault(descriptor.attrname, descriptor.func(instance))
+
+
 REPLACEMENTS = (
+    (threading, "Lock", _new_lock),
+    (functools.cached_property, "__get__", _get_without_lock),
     (time, "sleep", sleep),
     (time, "monotonic", monotonic),
     (time, "thread_time", lambda: 0.0),
