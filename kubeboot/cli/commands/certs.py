@@ -91,7 +91,7 @@ def certificate_key(ctx: click.Context) -> int:
 @click.pass_context
 def status(ctx: click.Context) -> int:
     """Print the certificates and, if the API is reachable, the kubelets that are waiting for one."""
-    from kubeboot import unknown
+    from kubeboot import errors, retries, unknown
     from kubeboot.actions.health import status as status_action
     from kubeboot.actions.machine import cluster_access
     from kubeboot.actions.options import ADMIN_CONF
@@ -104,11 +104,12 @@ def status(ctx: click.Context) -> int:
     if isinstance(foreign, foreign_cluster.ForeignCluster):
         runtime.say(f"this machine is {foreign}, not kubeboot")
     found = status_action.read_certificates(host, datetime.datetime.now(datetime.UTC))
-    requests = (
-        status_action.read_requests(cluster_access.lazy_api(host, (ADMIN_CONF,)))
-        if host.stat(ADMIN_CONF)
-        else ()
-    )
+    with retries.command(is_brief=True):
+        api = cluster_access.lazy_api(host, (ADMIN_CONF,)) if host.stat(ADMIN_CONF) else None
+        read = unknown.attempt(lambda: status_action.read_requests(api) if api else (), errors.Unreachable)
+    if isinstance(read, unknown.Unknown):
+        runtime.say(f"note: the kubelets' requests cannot be read: {read.why}")
+    requests = () if isinstance(read, unknown.Unknown) else read
     is_healthy = all(certificate.level != "error" for certificate in found)
     is_healthy = is_healthy and not any(request.refusal for request in requests)
     data = {
