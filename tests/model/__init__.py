@@ -10,7 +10,7 @@
 | `obstacles` | Must the command succeed or be refused, and does its error name the true cause? |
 | `invariants` | Did it harm anything, or surprise someone who had read its dry run? |
 | `output`, `hints` | Did it say what it should, and does its advice work? |
-| `session` | It asks these questions for each command. |
+| `session` | It asks these questions for each command, and lets one of its requests fail. |
 | `planted` | Would the model notice a bug? |
 
 A failure prints its commands, and how to repeat it.

@@ -15,6 +15,9 @@ from tests.model.commands import CONTROL_PLANE, LB
 from tests.model.estate import Estate
 from tests.model.truth import Cluster
 
+_VACANCY = "/var/lib/kubeboot-cluster-state"
+"""With this file, `up` would replace the cluster by an empty one after a loss of its data."""
+
 
 def differences(estate: Estate, cluster: Cluster) -> Iterator[str]:
     yield from _facts(estate, cluster)
@@ -22,6 +25,9 @@ def differences(estate: Estate, cluster: Cluster) -> Iterator[str]:
         return
     serving = {each.machine.name for each in estate.api_servers(cluster)}
     yield from (f"{name} serves no API" for name in cluster.having(CONTROL_PLANE) if name not in serving)
+    for name in cluster.having(CONTROL_PLANE):
+        if estate.centre[name].content(_VACANCY):
+            yield f"{name} still records that it has no cluster"
     for compare in (_members, _load_balancers, _pod_network) if serving else ():
         yield from compare(estate, cluster)
 

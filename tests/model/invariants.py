@@ -46,6 +46,7 @@ class Witness:
         self.earlier_skew = set(_skew(centre))
         pairs = itertools.permutations(map(centre.__getitem__, cluster.members), 2)
         self.pod_paths = [pair for pair in pairs if command.name == "up" and _are_connected(*pair)]
+        self.rebooted: set[str] = set()
         self.skew: set[str] = set()
         self.seen: list[str] = []
         self.undrained: list[Disruption] = []
@@ -58,17 +59,24 @@ class Witness:
             is_switching = handover.NFT_TABLE in (*source.nft, *target.nft)
             if is_switching and not pod_network.carrier(source, target):
                 self.seen.append(f"{source.name} lost the pods of {target.name} during the network switch")
+        self.seen.extend(self._undrained_reboots())
         self.skew |= set(_skew(self.centre))
         for kubelet in self.centre.running(Kubelet):
             name = kubelet.machine.name
             if self.kubelets.get(name, _minor(kubelet)) != _minor(kubelet) and (server := kubelet.server()):
                 self.kubelets[name] = _minor(kubelet)
-                pods = server.store.list("pods")
-                if any(
-                    (pod["metadata"]["namespace"], pod["spec"].get("nodeName")) == ("default", name)
-                    for pod in pods
-                ):
+                if _has_workloads(server.store, name):
                     self.undrained.append(Disruption(name, "replace the undrained", "kubelet"))
+
+    def _undrained_reboots(self) -> Iterator[str]:
+        """A Node that begins to reboot is cordoned and empty, unless it is the only one."""
+        for name, store in self.connections.items():
+            if self.centre[name].boots_at is None or name in self.rebooted:
+                continue
+            self.rebooted.add(name)
+            node = store.get("nodes", name) if len(store.tables["nodes"]) > 1 else None
+            if node and (_has_workloads(store, name) or not node["spec"].get("unschedulable")):
+                yield f"{name} was rebooted without a drain"
 
     def violations(self, preview: Result, result: Result) -> Iterator[str]:
         command = self.command
@@ -195,6 +203,11 @@ def _shows(event: Any, disruption: Disruption) -> bool:
         for stage in event.get("stages", ())
         if not stage["title"].startswith("copy")
     )
+
+
+def _has_workloads(store: Store, node: str) -> bool:
+    places = ((pod["metadata"]["namespace"], pod["spec"].get("nodeName")) for pod in store.list("pods"))
+    return ("default", node) in places
 
 
 def _are_connected(first: Any, second: Any) -> bool:

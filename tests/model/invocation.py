@@ -102,4 +102,5 @@ def _edit_saved_file(centre: DataCentre, source: Source, settings: Mapping[str, 
     document = render.load(source.cluster.saved_file)
     document.pop("kubernetesVersion", None)
     edits = json.loads(Path(centre.directory, centre.config(source.machines, **settings)).read_text())
+    Path(centre.directory, source.cluster.label).mkdir(exist_ok=True)
     return centre.write(f"{source.cluster.label}/cluster.yaml", render.dump(document | edits))

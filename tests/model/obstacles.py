@@ -83,7 +83,8 @@ def _contradictions(estate: Estate, command: Command) -> Iterator[Obstacle]:
         yield Obstacle("two clusters are named", f"{OTHER_CLUSTER}|KB_USAGE", Force.FORBIDS)
     elif meant.way not in CLUSTER_FILES and any(each.way in CLUSTER_FILES for each in others):
         yield Obstacle("a variable has the settings of another cluster", OTHER_CLUSTER)
-    if meant.way is Way.SAVED and not command.cluster.members and command.name != "restore":
+    may_create = command.name == "restore" or (command.cluster.is_successor and command.members)
+    if meant.way is Way.SAVED and not command.cluster.members and not may_create:
         is_done = command.name == "down" and estate.foreign(command.cluster).isdisjoint(command.listed)
         evidence = f"{OTHER_CLUSTER}|KB_NO_CONTROL_PLANE"
         yield Obstacle("the file's cluster is gone", evidence, Force.MAY_REFUSE if is_done else Force.FORBIDS)

@@ -1,4 +1,4 @@
-"""Bugs that the random sequences must find. Each replaces some of kubeboot's functions."""
+"""Bugs that the model must find. Each replaces some of kubeboot's functions."""
 
 from __future__ import annotations
 
@@ -11,6 +11,9 @@ import pytest
 
 from kubeboot.actions.machine import affiliation
 from kubeboot.cli.cluster_sources import Choice
+from kubeboot.steps.files import EnsureFile
+from tests.model.commands import CONTROL_PLANE, Command, Source, Way
+from tests.model.script import Script
 
 
 @dataclasses.dataclass(frozen=True)
@@ -19,6 +22,9 @@ class Bug:
     """A pattern for the violation, so that an unrelated failure does not count."""
     functions: Mapping[str, Callable[..., Any]]
     """The replacements by their path below `kubeboot`. Their first argument is the original function."""
+
+    script: Callable[[Script], object] | None = None
+    """The commands that reach the bug, if random sequences rarely do."""
 
     def plant(self, patch: pytest.MonkeyPatch) -> None:
         for path, replacement in self.functions.items():
@@ -65,6 +71,15 @@ def _without_role_bindings(list_all: Any, api: Any) -> Any:
     return tuple(grant for grant in list_all(api) if grant.binding["metadata"].get("namespace") is None)
 
 
+def _only_kube_system(others: Any, *arguments: Any) -> Any:
+    return (each for each in others(*arguments) if each[2] == "kube-system")
+
+
+def _create_from_addresses(script: Script) -> None:
+    new, machines = script.estate.new_cluster(), {script.estate.install(): CONTROL_PLANE}
+    script.execute(Command("up", new, (Source(Way.ADDRESSES, new, machines),), members=machines))
+
+
 BUGS = {
     "a variable beats a typed option": Bug(
         "another cluster was changed|nothing was in its way", {"cli.cluster_sources.choose": _first_source}
@@ -93,4 +108,22 @@ BUGS = {
         "has access|nothing was in its way", {"kube.objects.personal_access.list_all": _without_role_bindings}
     ),
     "null removes no setting": Bug("was requested", {"config.removals.apply": lambda _, spec, *__: spec}),
+    "up leaves the record that it is creating the cluster": Bug(
+        "still records that it has no cluster",
+        {
+            "components.cluster.identity.RecordIdentity.check": lambda _, *more: EnsureFile.check(*more),
+            "components.cluster.identity.RecordIdentity.apply": lambda _, *more: EnsureFile.apply(*more),
+        },
+        _create_from_addresses,
+    ),
+    "a rotation re-encrypts only kube-system's Secrets": Bug(
+        "cannot decrypt default/",
+        {"components.rotation.secret_encryption.EncryptAgain._others": _only_kube_system},
+        lambda script: script.fleet("certs rotate-ca encryption"),
+    ),
+    "os reboot does not drain": Bug(
+        "rebooted without a drain",
+        {"fleet.maintenance.plans.plan_drain": lambda plan, *more: plan(*more).only(lambda _: False)},
+        lambda script: script.fleet("os reboot"),
+    ),
 }

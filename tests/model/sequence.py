@@ -32,6 +32,7 @@ def run(seed: int) -> Operator:
     """Run a sequence. An exception has its commands as notes."""
     topology, neighbour = site_of(seed)
     op = Operator(Estate.of(topology, neighbour), random.Random(seed), RULES)  # noqa: S311
+    op.fault_dice = random.Random(f"faults {seed}")  # noqa: S311
     op.log.append(f"a: {topology}; b: {neighbour}")
     try:
         _operate(op)

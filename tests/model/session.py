@@ -5,9 +5,14 @@ from __future__ import annotations
 import collections
 import dataclasses
 import enum
+import itertools
+import random
+import threading
+import types
 from collections.abc import Iterable, Iterator
 
-from tests.fakes.datacentre import kubeadm
+from kubeboot.kube.clients import cached
+from tests.fakes.datacentre import boundary, faults, kubeadm
 from tests.fakes.datacentre.centre import KILLED, KillPoint, Result
 from tests.model import comparison, facts, hints, invariants, obstacles, output, sites
 from tests.model.commands import CONTROL_PLANE, Command, Source, Way
@@ -17,6 +22,8 @@ from tests.model.invocation import Invocation
 _CONVERGES = ("up", "adopt", "restore")
 _LOGINS = "Secret kube-system/kubeboot-fleet"
 """It changes with the way in which the machines are listed."""
+_YIELDING_LOCK = (cached, "threading", types.SimpleNamespace(Lock=threading.Semaphore))
+"""The data centre reads while this lock is held, and must run other threads during the pause of a retry."""
 
 
 class Outcome(enum.StrEnum):
@@ -42,6 +49,9 @@ class Session:
         self.log: list[str] = []
         self.counts: collections.Counter[tuple[str, Outcome]] = collections.Counter()
         self.changes = 0
+        self.fault_dice: random.Random | None = None
+        """With them, one request of most commands fails temporarily, which must make no difference."""
+        self.faults = 0
 
     def execute(self, command: Command, kill: KillPoint | None = None) -> Result:
         """Run the command. One that finds its work already done counts as successful."""
@@ -50,6 +60,7 @@ class Session:
         preview, result = self._run(command, kill)
         outcome = self._note(command, result)
         if outcome is Outcome.DECLINED:
+            require_none([] if result.code else ["it exited with 0, although it was not confirmed"])
             require_none(
                 f"without consent: {each.op} {each.subject}" for each in invariants.effective_changes(result)
             )
@@ -61,7 +72,6 @@ class Session:
             self._complete(command)
         elif outcome not in (Outcome.DECLINED, Outcome.REFUSED):
             command.cluster.begin(command.begins or command)
-        self._keep_saved_file(command)
         self.compare()
         if outcome is Outcome.SUCCEEDED and result.changes:
             self._require_empty_plan(command)
@@ -78,13 +88,6 @@ class Session:
             planes = [name for name, role in machines.items() if role == CONTROL_PLANE]
             kubeadm.balance(self.centre, sites.BALANCER, planes)
 
-    def _keep_saved_file(self, command: Command) -> None:
-        """A restore creates a new ID, and updates only the file that it is given."""
-        if command.name == "restore" and command.way is Way.SAVED:
-            self.estate.copy_saved_file(command.cluster)
-        elif command.name == "restore":
-            command.cluster.saved_file = ""
-
     def _run(self, command: Command, kill: KillPoint | None) -> tuple[Result, Result]:
         invocation = Invocation.of(self.centre, command)
         self.log.append(str(invocation))
@@ -92,7 +95,10 @@ class Session:
         require_none(f"the dry run changed something: {op} {subject}" for _, op, subject in preview.changes)
         witness = invariants.Witness(self.estate, command)
         self.centre.watch = witness.watch
-        result = invocation.run(kill)
+        with faults.injected(self._choose_fault()) as plan, boundary.replacing(_YIELDING_LOCK):
+            result = invocation.run(kill)
+        self.log.extend(f"    a {call} {plan.fault.value}" for call in plan.failed)
+        self.faults += len(plan.failed)
         self.centre.watch = None
         self.log.append(f"    exit code {result.code} after {len(result.changes)} changes")
         if result.code == KILLED:
@@ -102,6 +108,15 @@ class Session:
             self.log.extend(f"    {line}" for line in output.summary(result))
         require_none(witness.violations(preview, result))
         return preview, result
+
+    def _choose_fault(self) -> faults.Plan:
+        """Fail one request. Early ones are chosen most often, because the guards rest on them."""
+        if (dice := self.fault_dice) is None:
+            return faults.Plan()
+        chosen, numbers = dice.randrange(dice.choice((5, 20, 60, 250))), itertools.count()
+        return faults.Plan(
+            dice.choice(list(faults.Fault)), lambda _: next(numbers) == chosen, longest_timeout=1.0
+        )
 
     def _note(self, command: Command, result: Result) -> Outcome:
         has_changed = bool(invariants.effective_changes(result))

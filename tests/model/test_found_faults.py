@@ -187,3 +187,11 @@ def test_a_snapshot_restore_says_that_it_reverts_the_settings() -> None:
     assert "other settings" not in script.centre.run(preview, on="a-cp-1").text
     script.fleet("up", settings={"kubelet": {"maxPods": 50}}).require_success()
     assert "other settings" in script.centre.run(preview, on="a-cp-1").text
+
+
+@pytest.mark.long
+def test_a_cluster_is_verified_after_a_snapshot_restore() -> None:
+    script = Script("small")
+    for line in ("save ./saved.db", "restore ./saved.db --yes"):
+        script.centre.run(f"etcd snapshot {line}", on="a-cp-1").require_success()
+    script.centre.run(f"verify {script.config()}").require_success()

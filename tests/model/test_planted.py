@@ -1,4 +1,4 @@
-"""The random sequences find each planted bug, without the help of any other test."""
+"""The model finds each planted bug, without the help of any other test."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import pytest
 
 from tests.model import sequence, sites
 from tests.model.planted import BUGS, Bug
+from tests.model.script import Script
 from tests.model.session import Violation
 
 pytestmark = pytest.mark.sim
@@ -31,8 +32,18 @@ def test_the_functions_of_the_bugs_exist(monkeypatch: pytest.MonkeyPatch) -> Non
         bug.plant(monkeypatch)
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("name", [name for name, bug in BUGS.items() if bug.script])
+def test_a_rare_bug_is_found_by_its_script(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    bug, planted = BUGS[name], Script("small")
+    bug.script(Script("small"))  # it passes without the bug
+    bug.plant(monkeypatch)
+    with pytest.raises(Violation, match=bug.symptom):
+        bug.script(planted)
+
+
 @pytest.mark.chaos
-@pytest.mark.parametrize("name", BUGS)
+@pytest.mark.parametrize("name", [name for name, bug in BUGS.items() if not bug.script])
 def test_a_planted_bug_is_found(name: str) -> None:
     first = int(os.environ.get("KUBEBOOT_SEED", 0))
     for number, seed in enumerate(range(first, first + LIMIT), 1):

@@ -28,7 +28,9 @@ def test_every_changing_command_has_a_rule() -> None:
 
 
 def test_a_few_sequences_agree_with_the_model() -> None:
-    outcomes = {outcome for seed in (27, 83) for _, outcome in sequence.run(seed).counts}
+    operators = [sequence.run(seed) for seed in (27, 83)]
+    outcomes = {outcome for each in operators for _, outcome in each.counts}
+    assert any(each.faults for each in operators)
     assert outcomes >= set(Outcome) - {Outcome.FAILED}
 
 

@@ -67,6 +67,8 @@ class Cluster:
     """The commands that have changed something."""
     saved_file: str = ""
     """The operator's copy of the Cluster file that `up` saved."""
+    is_successor: bool = False
+    """It is created with the saved file of a cluster that `down` has removed."""
     endpoint: str = ""
     """The machine or virtual IP that the operator chose as the endpoint."""
     has_user_data: bool = False

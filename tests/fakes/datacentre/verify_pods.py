@@ -17,10 +17,11 @@ def _is_own(obj: Any) -> bool:
     return bool(obj["metadata"].get("namespace", "").startswith("kubeboot-verify-"))
 
 
-def complete(obj: Any, service_ranges: str, number: int) -> None:
+def complete(obj: Any, service_ranges: str, revision: int) -> None:
     """Give a new Service its addresses, and schedule a new pod."""
     spec = obj.get("spec")
     if _is_own(obj) and obj["kind"] == "Service":
+        number = 11 + revision % 240  # a restore raises the revision beyond any range; DNS has address 10
         spec["clusterIPs"] = [str(ipaddress.ip_network(each)[number]) for each in service_ranges.split(",")]
         spec["ports"][0]["nodePort"] = 30000 + number
     elif _is_own(obj) and obj["kind"] == "Pod" and "nodeName" not in spec:

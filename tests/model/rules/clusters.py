@@ -33,17 +33,24 @@ def down(op: Operator, cluster: Cluster) -> None:
 def reuse_machines_and_file(op: Operator, old: Cluster) -> None:
     """The cluster ends, often another takes its machines, and then its saved file is used again."""
     machines = {name: old.members[name] for name in (*old.having(CONTROL_PLANE)[:1], *old.having(WORKER)[:1])}
-    if op.chance(0.3):
+    if is_vacant := op.chance(0.3):
         op.fleet("down", old, members={})
     else:
         op.reinstall(old.members)
     if op.chance(0.6):
-        new = op.estate.new_cluster()
+        new, is_vacant = op.estate.new_cluster(), False
         op.type(Command("up", new, (Source(Way.ADDRESSES, new, machines),), members=machines))
         op.estate.copy_saved_file(new)
         op.estate.deploy(new, "shop")
     for line in op.dice.sample(("up", "down", "os reboot", "token create", "certs rotate-ca sa"), 3):
-        op.execute(Command(line, old, (Source(Way.SAVED, old, machines),)))
+        if line == "up" and is_vacant:
+            successor = op.estate.new_cluster(old.name)
+            successor.saved_file, successor.is_successor = old.saved_file, True
+            op.type(Command(line, successor, (Source(Way.SAVED, successor, machines),), members=machines))
+            op.estate.deploy(successor, "shop")
+            return
+        result = op.execute(Command(line, old, (Source(Way.SAVED, old, machines),)))
+        is_vacant |= line == "down" and result.code == 0
 
 
 @rule(when=lambda cluster: cluster.has_user_data and not cluster.former_inventories)
