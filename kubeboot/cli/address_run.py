@@ -20,10 +20,10 @@ from kubeboot.cli.runtime import Runtime, current_runtime
 from kubeboot.components.cluster import identity, succession
 from kubeboot.config.spec import ClusterSpec, HostEntry
 from kubeboot.fleet.access import kubeconfig
-from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.discovery import from_addresses
 from kubeboot.fleet.options import FleetResult
 from kubeboot.fleet.up import saved_files, saved_identity
+from kubeboot.host.api import HostTarget
 from kubeboot.host.local import LocalView
 from kubeboot.inventory import addresses, model
 
@@ -56,10 +56,10 @@ def select(ctx: click.Context) -> Fleet:
 
     is_saved = saved is not None
 
-    def announce(lead: ConnectedMachine, cluster_id: str) -> None:
+    def announce(lead: HostTarget, cluster_id: str) -> None:
         """If the run is interrupted, the saved file must not seem to have lost its cluster."""
-        if not (saved or identity.read(lead.view())):
-            succession.Vacancy("creating", cluster_id, (lead.name,)).write(lead.host)
+        if not (saved or identity.read(lead)):
+            succession.Vacancy("creating", cluster_id, ()).write(lead)
 
     def save(cluster_id: str) -> None:
         nonlocal is_saved

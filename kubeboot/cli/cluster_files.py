@@ -21,8 +21,8 @@ from kubeboot.config.schema import KIND
 from kubeboot.fleet.up import saved_identity
 
 if TYPE_CHECKING:
-    from kubeboot.fleet.access.connect import ConnectedMachine
     from kubeboot.fleet.access.login import OpenHost
+    from kubeboot.host.api import HostTarget
     from kubeboot.inventory.model import Inventory
 
 
@@ -142,7 +142,7 @@ class SavedFiles:
         file = self._listing
         return str(Path(file.path).absolute()) if file and file.id and file.is_regular else ""
 
-    def before_creation(self, lead: ConnectedMachine, cluster_id: str) -> None:
+    def before_creation(self, lead: HostTarget, cluster_id: str) -> None:
         self._is_new = True
 
     def before_changes(self, cluster_id: str) -> None:

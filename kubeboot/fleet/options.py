@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from kubeboot.config.problems import Problem
     from kubeboot.config.spec import ClusterSpec
     from kubeboot.engine.events import HostFinished
-    from kubeboot.fleet.access.connect import ConnectedMachine
+    from kubeboot.host.api import HostTarget
     from kubeboot.inventory.model import Inventory
 
 
@@ -44,8 +44,8 @@ class FleetOptions:
     """Whether the machines were given on the command line. Such a run never removes one."""
     before_changes: Callable[[str], None] = lambda cluster_id: None
     """Called with the cluster's ID when `up` or `restore` is about to change machines."""
-    before_creation: Callable[[ConnectedMachine, str], None] = lambda lead, cluster_id: None
-    """Called before that, with the first control plane and the ID, if no API server responds."""
+    before_creation: Callable[[HostTarget, str], None] = lambda lead, cluster_id: None
+    """Called before that, with the first control plane and the ID, if the cluster is being created."""
 
 
 @dataclasses.dataclass(frozen=True)

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Mapping, Sequence
 from concurrent.futures import Future
 
-from kubeboot import errors, unknown
+from kubeboot import errors
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access import admin_api
@@ -45,11 +45,6 @@ def read(reached: Sequence[ConnectedMachine], inventory: Inventory, given: Clust
             raise errors.Unreachable(problem)
         found = members.read(api, cluster.cluster_spec(api), plane.view())
     return find(found, inventory.machines, {each.name: each.facts for each in reached}, given)
-
-
-def ask(reached: Sequence[ConnectedMachine], inventory: Inventory, given: ClusterSpec) -> tuple[Member, ...]:
-    missing = unknown.attempt(lambda: read(reached, inventory, given))
-    return () if isinstance(missing, unknown.Unknown) else missing
 
 
 def report(missing: Sequence[Member], inventory: Inventory, emit: Emit) -> None:

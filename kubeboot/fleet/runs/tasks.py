@@ -211,7 +211,8 @@ class TaskFactory:
             findings = tuple(map(self._tolerate_peer, findings))
         if len(self.hooks.inventory.with_role("control_plane")) % 2:  # the check counts only existing Nodes
             findings = tuple(f for f in findings if f.name != "EvenControlPlanes")
-        return tuple(f for f in findings if not (task.etcd_is_later and f.name.startswith("ExternalEtcd")))
+        about_etcd = ("ExternalEtcd", "Unchecked-data")
+        return tuple(f for f in findings if not (task.etcd_is_later and f.name.startswith(about_etcd)))
 
     def _tolerate_peer(self, finding: Finding) -> Finding:
         """Downgrade a finding about another machine to a warning, because this run may repair it.

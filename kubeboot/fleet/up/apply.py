@@ -71,7 +71,7 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
             if run.cluster is None:
                 with NewCluster(run, locks) as new:
                     new.run_preflight()
-                    options.before_creation(run.lead, run.factory.cluster_id)
+                    options.before_creation(run.lead.host, run.factory.cluster_id)
                     options.before_changes(run.factory.cluster_id)
                     new.lock_machines()
                     new.install_packages()

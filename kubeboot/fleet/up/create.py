@@ -88,8 +88,6 @@ class NewCluster:
         """Create the first control plane or etcd member; prepare all other connected machines."""
         first = self._first.name
         stage = "creating etcd" if self._run.etcd else self._stage
-        if self._run.moved:
-            stage = "correcting its address"
         tasks = self._run.results.without_failed(self._tasks)
         self._run.run_tasks(tasks, lambda task: stage if task.name == first else "preparing", last=(first,))
 

@@ -115,12 +115,13 @@ def test_a_worker_outside_of_the_limit_keeps_its_only_server() -> None:
     assert result.disruptions == [] and centre.cluster_of("w-1")
 
 
-def test_an_unreachable_worker_is_reported_as_unchecked() -> None:
+def test_an_unreachable_worker_keeps_its_server() -> None:
     centre = with_uninformed_worker()
     centre["w-1"].power_off()
     centre.wait()
     result = up(centre, "cp-2 w-1")
     assert result.code == 1 and "could not check whether w-1 can do without cp-1" in result.text
+    assert "KB_ENDPOINT_IN_USE" in result.text and centre["cp-1"].is_active("kubelet.service")
 
 
 @pytest.mark.parametrize("is_reachable", [False, True])

@@ -140,3 +140,13 @@ def test_the_kubelet_of_a_control_plane_is_repaired_while_its_api_server_runs() 
     cluster = damaged(created(SMALL), lambda machine: machine.stop(KUBELET_UNIT))
     cluster.run("up").require_success()
     assert is_ready(cluster.store.get("nodes", "cp-1"))
+
+
+@pytest.mark.parametrize("command", ["up", "init"])
+def test_the_only_control_plane_moves_with_its_endpoint(command: str) -> None:
+    cluster = created(SMALL)
+    cluster.centre.move("cp-1")
+    cluster.centre.wait()
+    (cluster.run("up") if command == "up" else cluster.run_on("cp-1", "init")).require_success()
+    assert cluster["cp-1"].address in str(cluster.store.get("configmaps", "kube-public/cluster-info"))
+    assert cluster["cp-1"].address in str(cluster.store.members)
