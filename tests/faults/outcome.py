@@ -17,8 +17,11 @@ _VARIABLE = re.compile(
 _BY_ORDER = re.compile(r"10\.244\.\d+\.\d+|(?<=--initial-cluster=)[\w=:/.,-]+")
 """Depends on the order in which parallel machines and pods have started."""
 _HISTORY = ("/var/lib/kubeboot/journal", "/var/lib/etcd/member")
+_DURATION = re.compile(r"\b\d[\d.m]* ?m?s\b")
 _FLANNELS = re.compile(r"/etc/cni/net.d/10-flannel|/run/flannel/")
 """kubeboot writes these files only if flannel has not been faster."""
+_UNNAMED = re.compile(r"^pods/.*|^\d+$")
+"""Pods, processes and etcd members."""
 _BOOKKEEPING = frozenset({"uid", "resourceVersion", "managedFields", "generation", "observedGeneration"})
 
 
@@ -61,10 +64,12 @@ class Outcome:
     def of(cls, centre: DataCentre, result: Result) -> Outcome:
         centre.wait()
         state = collections.defaultdict(list)
+        if not result.changes:
+            state["the output"] = [_DURATION.sub("", _general(result.out))]
         for name, value in _state(centre):
             state[_general(name)].append(_general(str(value)))
         changed = (
-            f"{getattr(each.where, 'name', 'cluster')}: {re.sub('^pods/.*', 'pods', each.subject)}"
+            f"{getattr(each.where, 'name', 'cluster')}: {_UNNAMED.sub('*', each.subject)}"
             for each in result.changes
             if not each.subject.startswith("leases/") and not _FLANNELS.match(each.subject)
         )

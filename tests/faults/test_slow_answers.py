@@ -26,6 +26,7 @@ SAMPLE = (
     "doctor",
     *random.Random(1).sample(sorted(SCENES), 4),  # noqa: S311
 )
+AFTER_A_LOSS = ("etcd recover", "restore")
 ALL = [pytest.param(name, marks=() if name in SAMPLE else pytest.mark.long) for name in SCENES]
 
 
@@ -74,7 +75,7 @@ def require_harmless(name: str, cases: list[tuple[Call, Fault, bool]]) -> None:
 @pytest.mark.parametrize("name", ALL)
 def test_the_first_request_of_every_caller_may_fail(name: str) -> None:
     """One run has all of these faults, so its timeouts are shortened."""
-    assert name == "etcd recover" or not undisturbed(name)[0].given_up, "a healthy cluster is not waited for"
+    assert name in AFTER_A_LOSS or not undisturbed(name)[0].given_up, "a healthy cluster is not waited for"
     for fault in Fault:
         plan = Plan(fault, functools.partial(_can_suffer, fault), longest_timeout=0.01)
         assert not differences(name, plan), fault

@@ -20,6 +20,7 @@ from kubeboot import errors
 from kubeboot.fleet.access import login
 from kubeboot.host import command
 from kubeboot.host.api import CommandFailed, HostView
+from kubeboot.host.ssh import many
 from kubeboot.host.ssh.host import SshView
 from kubeboot.kube.clients import http
 from tests.fakes.datacentre import boundary, threads
@@ -144,6 +145,9 @@ class _SlowConnection:
         _pass(min(30.0, self._plan.longest_timeout))
         raise command.timeout_error(argv, 30.0, self.name)
 
+    def run_each(self, batch: list[tuple[str, ...]], *_: object) -> list[command.Result]:
+        return [self.run(argv) for argv in batch]
+
 
 class _SlowMachine:
     """A failing read passes through kubeboot's own SSH view, and then takes its value from the machine."""
@@ -187,6 +191,7 @@ def injected(plan: Plan) -> Iterator[Plan]:
             with boundary.replacing(
                 (http.Session, "request", _disturbed(http.Session.request, plan)),
                 (login, "open_host", lambda *given: find(open_host(*given))),
+                (many, "run_each", _SlowConnection.run_each),
                 (errors.KubebootError, "record_attempts", give_up),
             ):
                 yield
