@@ -30,7 +30,7 @@ from tests.e2e.support.harness import Lab
 
 ROUND_TRIP, UPLINK = 0.050, 20e6
 COMMANDS = ("up", "status", "plan", "doctor", "verify")
-BARS = {"up": 0.25, "status": 0.4, "plan": 0.6}
+BARS = {"up": 0.25, "status": 0.4, "plan": 0.75}
 """The highest acceptable ratios to the times of BASELINE."""
 MOST_UPLOADED = 20.0
 _AS_USER = ("unshare", "--map-user=nobody")

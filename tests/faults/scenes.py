@@ -59,6 +59,13 @@ def _with_pods(cluster: Cluster) -> None:
     cluster.deploy()
 
 
+def _with_routes(cluster: Cluster) -> None:
+    """doctor reads flannel's routes from /proc, where addresses are hexadecimal in reverse order."""
+    for name, other in (("cp-1", 1), ("w-1", 0)):
+        row = f"flannel.1 000{other}F40A 00000000 0003 0 0 0 00FFFFFF\n"
+        cluster[name].leave("/proc/net/route", cluster[name].content("/proc/net/route") + row.encode())
+
+
 def _invited(cluster: Cluster) -> str:
     return _after("token create --print-join-command", "cp-1")(cluster).partition("kubeboot ")[2]
 
@@ -149,7 +156,7 @@ SCENES = {
     "access revoke": Scene("access revoke ada --yes", prepare=_after("access issue ada --role edit")),
     "kubeconfig": Scene("kubeconfig"),
     "status": Scene("status"),
-    "doctor": Scene("doctor", prepare=_with_pods),
-    "doctor on a worker": Scene("doctor", prepare=_with_pods, on="w-1"),
+    "doctor": Scene("doctor", prepare=_with_routes),
+    "doctor on a worker": Scene("doctor", prepare=_with_routes, on="w-1"),
     "verify": Scene("verify"),
 }

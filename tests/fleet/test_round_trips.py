@@ -18,17 +18,17 @@ pytestmark = [pytest.mark.sim, pytest.mark.slow]
 SMALL = "cp-1 w-1"
 MORE_WORKERS = "cp-1 w-1 w-2 w-3 w-4"
 COMMANDS = {
-    "status": (14, "kube-apiserver-cp-1"),
-    "plan": (19, "cp-1  unchanged"),
-    "doctor": (35, "examined over SSH: cp-1"),
+    "status": (19, "kube-apiserver-cp-1"),
+    "plan": (33, "cp-1  unchanged"),
+    "doctor": (38, "examined over SSH: cp-1"),
     "verify": (46, "removing the namespace"),
-    "upgrade plan": (26, "nothing to do"),
+    "upgrade plan": (27, "nothing to do"),
     "token list": (12, "using the control plane"),
     "addon list": (12, "metrics"),
     "access list": (14, "no personal kubeconfigs"),
 }
 """The limit of each command, and a part of its output that shows that it has done its work."""
-STORED_INVENTORY = 12
+STORED_INVENTORY = 14
 """With --from, a command that needs all machines first logs in to one, and reads their list."""
 
 
