@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping
 from tests.fakes.datacentre import clusters
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
 from tests.fakes.datacentre.clusters import NEW, SMALL, Cluster
+from tests.fakes.entries import File
 
 HA = "cp-1 cp-2 cp-3 w-1"
 THREE = "cp-1 w-1 w-2"
@@ -63,7 +64,7 @@ def _with_routes(cluster: Cluster) -> None:
     """doctor reads flannel's routes from /proc, where addresses are hexadecimal in reverse order."""
     for name, other in (("cp-1", 1), ("w-1", 0)):
         row = f"flannel.1 000{other}F40A 00000000 0003 0 0 0 00FFFFFF\n"
-        cluster[name].leave("/proc/net/route", cluster[name].content("/proc/net/route") + row.encode())
+        cluster[name].files["/proc/net/route"] = File(f"Iface Destination\n{row}".encode())
 
 
 def _invited(cluster: Cluster) -> str:

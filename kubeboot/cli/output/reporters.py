@@ -71,8 +71,10 @@ def open_feed(runtime: Runtime, *, dry_run: bool = False) -> Iterator[EventFeed]
         reporter = WarningGrouper(reporter, is_plan=dry_run)
     opened = EventFeed(reporter, _cleaner(runtime), runtime.advice.adapt)
     runtime.pause_output = opened.pause
+    # The output of a dry run is its plan, so a progress line stays out of it.
+    print_progress = runtime.say_safely if dry_run else lambda line: opened(Notice("info", line))
     try:
-        with waiting.printed_by(lambda line: opened(Notice("info", line))):
+        with waiting.printed_by(print_progress):
             yield opened
     finally:
         reporter.close()
