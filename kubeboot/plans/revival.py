@@ -7,7 +7,7 @@ leaves alone every file that is as kubeboot wrote it, and the ordinary update th
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Collection, Iterator
+from collections.abc import Iterable, Iterator
 
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.control_plane.control_plane_pods import API_SERVER, CONFIG_STEPS, READY
@@ -15,7 +15,7 @@ from kubeboot.components.credentials.certificates import EnsureCertificate
 from kubeboot.components.etcd import stacked_etcd
 from kubeboot.components.kubelet import kubeconfig
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.plan import Plan
+from kubeboot.engine.plan import Plan, required_steps, step_key, topological_order
 from kubeboot.engine.step import Step, Target
 from kubeboot.engine.values import Values
 from kubeboot.plans.step_order import KUBELET
@@ -89,10 +89,20 @@ def plan(whole: Plan, damage: Damage, *, waits_for_api: bool, rolls_back: bool =
         return step.id in damage.steps or step.id.startswith(prefixes)
 
     kept = whole.only(is_needed).without(() if waits_for_api else (READY,))
-    return dataclasses.replace(kept, steps=tuple(_adapted(kept.steps, damage, rolls_back=rolls_back)))
+    steps = _with_indirect_requirements(kept.steps, whole)
+    return dataclasses.replace(kept, steps=tuple(_adapted(steps, damage, rolls_back=rolls_back)))
 
 
-def _adapted(steps: Collection[Step], damage: Damage, *, rolls_back: bool) -> Iterator[Step]:
+def _with_indirect_requirements(steps: Iterable[Step], whole: Plan) -> Iterator[Step]:
+    """Keep the order that the steps had through those which are left out."""
+    required = dict(required_steps(whole))
+    for key in topological_order(required):
+        required[key] = required[key].union(*(required[each] for each in required[key]))
+    for step in steps:
+        yield dataclasses.replace(step, requires=frozenset(name for _, name in required[step_key(step)]))
+
+
+def _adapted(steps: Iterable[Step], damage: Damage, *, rolls_back: bool) -> Iterator[Step]:
     """A unit's wanted inputs may be those of an unfinished change, and no operation can be assessed."""
     resumed = frozenset({_RESUME} if damage.is_paused else ())
     for step in steps:

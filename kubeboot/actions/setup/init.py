@@ -92,7 +92,7 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     installation = _run_preflight(options, node, existing, host, facts, emit)
     own_server = addresses.url(node.address, spec.api_server.bind_port)
     api = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, own_server)
-    plan, access = _plan(options, node, source, host, facts, api)
+    plan, access = _plan(options, node, source, host, facts, api, is_ready=reading is not None)
     if facts.uid == 0:
         plan = new_machine.shorten(plan, host)
         plan = identity.add_to(plan, node.name, _cluster_id(host, own_server, saved_id))
@@ -216,7 +216,14 @@ def _etcd_client_files(options: InitOptions) -> Mapping[str, bytes]:
 
 
 def _plan(
-    options: InitOptions, node: NodeSettings, source: Source, host: LocalView, facts: Facts, api: Api
+    options: InitOptions,
+    node: NodeSettings,
+    source: Source,
+    host: LocalView,
+    facts: Facts,
+    api: Api,
+    *,
+    is_ready: bool,
 ) -> tuple[Plan, ClusterAccess | None]:
     """Return the plan for a new cluster, for its first control plane, or for a control plane that joined."""
     spec = options.spec
@@ -229,7 +236,7 @@ def _plan(
         balanced = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS)
         ready = readiness.first_ready((balanced, api))
         any_server = api if isinstance(ready, unknown.Unknown) else ready
-        plan, others = joined_control_plane.plan(spec, node, source, host, any_server)
+        plan, others = joined_control_plane.plan(spec, node, source, host, any_server, is_ready=is_ready)
         plan = dataclasses.replace(plan, steps=(*plan.steps, *token_steps))
         return plan.without(options.skip, strict=True), others
     plan = init_plan.plan(spec, node, source, token_steps, _etcd_client_files(options))

@@ -29,9 +29,12 @@ _JOIN_AGAIN = (
 
 
 def plan(
-    spec: ClusterSpec, node: NodeSettings, source: Source, host: HostView, api: Api
+    spec: ClusterSpec, node: NodeSettings, source: Source, host: HostView, api: Api, *, is_ready: bool = False
 ) -> tuple[Plan, ClusterAccess]:
-    """Return the steps for this machine and for the cluster's objects. `api` reaches any API server."""
+    """Return the steps for this machine and for the cluster's objects. `api` reaches any API server.
+
+    `is_ready`: the caller has just read the cluster, so that no failed check may skip the guards.
+    """
     external = spec.etcd.external
     shared_files = cluster_access.read_shared_files(host, external)
     if missing := sorted(set(sealed.shared_files(external is not None)) - set(shared_files)):
@@ -39,7 +42,7 @@ def plan(
         raise errors.KubebootError(
             f"this machine lacks {paths}", hint=_JOIN_AGAIN, reason="KB_NO_CERTIFICATES"
         )
-    is_ready = api.readiness_problem() is None
+    is_ready = is_ready or api.readiness_problem() is None
     facts = _cluster_facts(spec, node, shared_files["ca.crt"], host, api if is_ready else None)
     has_api_server = restarts.has_api_server(host)
     joined = join.plan_control_plane(spec, node, source, facts, shared_files, has_api_server=has_api_server)

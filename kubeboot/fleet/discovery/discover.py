@@ -279,12 +279,12 @@ def existing_cluster_error(names: Iterable[str]) -> errors.Unreachable:
 
 
 def first_ready_api(
-    states: list[ControlPlaneState], read_foreign: ReadForeign | None = None, *, is_final: bool = True
+    states: list[ControlPlaneState], read_foreign: ReadForeign | None = None
 ) -> Cluster | None:
     """Read the cluster from its first ready API server. `read_foreign` reads other installers' clusters.
 
     None means that no server has been ready for the whole retry period, or that no settings are stored yet.
-    Unless the result `is_final`, each server is asked only once.
+    A caller that would change something because of it must first call `require_no_settings`.
     """
     serving = [state for state in states if state.has_api_server and (read_foreign or state.foreign is None)]
     dialler = SshDialler(
@@ -311,14 +311,24 @@ def first_ready_api(
 
     while serving:
         apis.clear()
-        with contextlib.nullcontext() if is_final else waiting.probing():
-            api = readiness.first_ready(map(connect, serving))
+        api = readiness.first_ready(map(connect, serving))
         if isinstance(api, Unknown):
             return None
         if (found := read_from(api)) is not None:
             return prefer_earlier(found)
         serving.remove(apis[api])
     return None
+
+
+def require_no_settings(lead: ConnectedMachine) -> None:
+    """Raise Unreachable unless this control plane's API server shows that its cluster has no settings yet."""
+    state = read_control_plane(lead)
+    server = addresses.url(address_of(lead), state.port)
+    with contextlib.closing(
+        cluster_access.connect_with_ca_key(state.shared_files, server, lead.host.dial)
+    ) as api:
+        if api.readiness_problem() or _read_facts(api, state.shared_files["ca.crt"]) is not None:
+            raise existing_cluster_error((lead.name,))
 
 
 def refresh(cluster: Cluster) -> Cluster:
@@ -401,7 +411,8 @@ def discover(
     wait(reading.values(), return_when=FIRST_COMPLETED)
     wait(reading.values(), GRACE)
     while missing := [machine for machine in planes if not reading[machine.name].done()]:
-        existing = first_ready_api(_finished(reading), read_foreign, is_final=False)
+        with waiting.probing():  # `_evaluate` confirms a failure.
+            existing = first_ready_api(_finished(reading), read_foreign)
         if existing is not None and not _may_lead(missing, planes, existing):
             present = [machine for machine in planes if machine not in missing]
             reached, states = _combined(connector.connect_all(present), etcd), _finished(reading)

@@ -113,7 +113,10 @@ def discover_cluster(
             stored_version.require_current(found.lead.view(), found.cluster.facts.spec)
     departed.require_node_names(found.cluster, options.inventory, request.machines, connector)
     given, stored = request.given.spec, None
-    if may_revive and found.cluster is None and damage.has_served(found.lead.host):
+    is_down = purpose.changes_settings and found.cluster is None and damage.has_served(found.lead.host)
+    if is_down and not may_revive:
+        discover.require_no_settings(found.lead)
+    elif is_down:
         unchanged = dataclasses.replace(options, spec=revival.with_stored_settings(options.spec))
         stored = run_settings.resolve(unchanged, ClusterSpec(), found, lambda event: None)
         options = dataclasses.replace(options, spec=revival.without_staged_settings(options.spec))

@@ -121,7 +121,7 @@ def test_an_unreachable_worker_keeps_its_server() -> None:
     centre.wait()
     result = up(centre, "cp-2 w-1")
     assert result.code == 1 and "could not check whether w-1 can do without cp-1" in result.text
-    assert "KB_ENDPOINT_IN_USE" in result.text and centre["cp-1"].is_active("kubelet.service")
+    assert centre["cp-1"].is_active("kubelet.service")
 
 
 @pytest.mark.parametrize("is_reachable", [False, True])

@@ -10,8 +10,10 @@ from unittest import mock
 
 import pytest
 
+from kubeboot.kube.clients import readiness
 from kubeboot.kube.clients.api import ApiTimeout
 from kubeboot.kube.clients.http import Response
+from kubeboot.unknown import Unknown
 from tests.fakes.datacentre.api_server import ApiServer
 from tests.fakes.datacentre.clusters import SINGLE, SMALL, created
 
@@ -67,3 +69,10 @@ def test_the_primary_control_plane_stays_the_same() -> None:
     with timing_out("/readyz", 1):
         report = cluster.run("up --limit cp-1", {"kubelet": {"maxPods": 61}}).require_success()
     assert report.ran("cluster/kubelet-config")
+
+
+def test_a_cluster_that_is_silent_again_after_its_revival_is_not_created() -> None:
+    cluster, silence = created(SMALL), Unknown(ApiTimeout("no answer"))
+    with mock.patch.object(readiness, "first_ready", return_value=silence):
+        report = cluster.run("up", {"kubelet": {"maxPods": 61}})
+    assert report.last["reason"] == "KB_NO_CONTROL_PLANE" and not report.disruptions
