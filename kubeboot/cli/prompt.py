@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING
 
 from kubeboot import errors
 from kubeboot.cli.runtime import Runtime
@@ -35,9 +35,6 @@ def agrees(runtime: Runtime, question: str) -> bool:
     return ask(runtime, f"{question} type `yes`: ") in ("yes", "y")
 
 
-confirm = agrees
-
-
 def require_yes(runtime: Runtime, question: str) -> None:
     """Ask whether the command may go on, and end it with an error unless the answer is yes."""
     if not agrees(runtime, question):
@@ -48,13 +45,12 @@ def require_yes(runtime: Runtime, question: str) -> None:
         )
 
 
-def confirm_at_terminal(runtime: Runtime, action: str, *, yes: bool) -> Literal[True]:
+def confirm_at_terminal(runtime: Runtime, action: str, *, yes: bool) -> None:
     """Require a yes before a destructive action. Without a terminal, only announce it."""
     if yes or not is_interactive(runtime):
         runtime.say(f"about to {action}")
     else:
         require_yes(runtime, f"{action}?")
-    return True
 
 
 def confirm_data_loss(
@@ -62,7 +58,7 @@ def confirm_data_loss(
     consequence: str,
     question: str,
     show_plan: Callable[[EventFeed], object] | None = None,
-) -> Literal[True]:
+) -> None:
     """Print the plan, if any, and require a yes to the data loss. Raise UsageProblem without a terminal."""
     if not is_interactive(runtime):
         hint = _USE_YES if show_plan is None else f"{_USE_YES}, or --dry-run to see the plan"
@@ -73,4 +69,3 @@ def confirm_data_loss(
         with reporters.open_preview(runtime) as emit:
             show_plan(emit)
     require_yes(runtime, question)
-    return True
