@@ -7,12 +7,9 @@ import dataclasses
 import enum
 import itertools
 import random
-import threading
-import types
 from collections.abc import Iterable, Iterator
 
-from kubeboot.kube.clients import cached
-from tests.fakes.datacentre import boundary, faults, kubeadm
+from tests.fakes.datacentre import faults, kubeadm
 from tests.fakes.datacentre.centre import KILLED, KillPoint, Result
 from tests.model import comparison, facts, hints, invariants, obstacles, output, sites
 from tests.model.commands import CONTROL_PLANE, Command, Source, Way
@@ -22,8 +19,6 @@ from tests.model.invocation import Invocation
 _CONVERGES = ("up", "adopt", "restore")
 _LOGINS = "Secret kube-system/kubeboot-fleet"
 """It changes with the way in which the machines are listed."""
-_YIELDING_LOCK = (cached, "threading", types.SimpleNamespace(Lock=threading.Semaphore))
-"""The data centre reads while this lock is held, and must run other threads during the pause of a retry."""
 
 
 class Outcome(enum.StrEnum):
@@ -95,7 +90,7 @@ class Session:
         require_none(f"the dry run changed something: {op} {subject}" for _, op, subject in preview.changes)
         witness = invariants.Witness(self.estate, command)
         self.centre.watch = witness.watch
-        with faults.injected(self._choose_fault()) as plan, boundary.replacing(_YIELDING_LOCK):
+        with faults.injected(self._choose_fault()) as plan:
             result = invocation.run(kill)
         self.log.extend(f"    a {call} {plan.fault.value}" for call in plan.failed)
         self.faults += len(plan.failed)

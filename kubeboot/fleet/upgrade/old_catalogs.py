@@ -13,6 +13,7 @@ from kubeboot.fleet.discovery import record as fleet_record
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import require_cluster
 from kubeboot.host.api import HostView
+from kubeboot.steps.restarts import MANIFEST_DIR
 
 
 def find(run: FleetRun, source: str) -> dict[str, Catalog]:
@@ -54,9 +55,7 @@ def complete(run: FleetRun, catalogs: Mapping[str, Catalog]) -> dict[str, Catalo
 
 def _read_image(host: HostView, component: str, version: str) -> Image | None:
     """Return a static pod's image. For etcd, prefer the one that belongs to this Kubernetes version."""
-    used = str(
-        static_pod.read_container(host.read(f"{static_pod.MANIFEST_DIR}/{component}.yaml")).get("image", "")
-    )
+    used = str(static_pod.read_container(host.read(f"{MANIFEST_DIR}/{component}.yaml")).get("image", ""))
     digests = {image.name: image.digest for image in host.images()}
     names = [used]
     if component == "etcd":

@@ -41,3 +41,21 @@ def test_a_load_balancer_that_both_runs_omit_can_be_updated_afterwards() -> None
     for line in (f"upgrade apply {NEW}", "upgrade abort"):
         cluster.only("cp-1 w-1").run(line).require_success()
     cluster.run("up").require_success()
+
+
+@pytest.mark.long
+def test_a_dedicated_etcd_returns_to_its_version_after_an_earlier_versions_upgrade() -> None:
+    cluster = Cluster(DataCentre(), "cp-1 e-1")
+    for machine, line in (
+        ("e-1", f"etcd init --config {cluster.centre.config({}, kubernetesVersion=OLD)}"),
+        ("e-1", "etcd export etcd.access"),
+        ("cp-1", f"init --external-etcd etcd.access --kubernetes-version {OLD}"),
+    ):
+        cluster.centre.run(line, on=machine).require_success()
+    before = cluster.versions("etcd")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(old_catalogs, "complete", lambda run, catalogs: dict(catalogs))
+        cluster.run(f"upgrade apply {NEW}").require_success()
+    assert cluster.versions("etcd") != before
+    cluster.run("upgrade abort").require_success()
+    assert cluster.versions("etcd") == before
