@@ -58,7 +58,7 @@ class _Command:
 
 
 _commands = [_Command()]
-_period_ends = contextvars.ContextVar[list[float] | None]("period_ends", default=None)
+_periods = contextvars.ContextVar[list[tuple[float, float]] | None]("periods", default=None)
 
 
 @contextlib.contextmanager
@@ -153,8 +153,8 @@ class _Request(Generic[T]):
         server.failing_since, server.last_failure = min(server.failing_since, now), now
         self._failures.append(error)
         end = self._since + period
-        if (ends := _period_ends.get()) is not None:
-            ends.append(end)
+        if (periods := _periods.get()) is not None:
+            periods.append((self._since, period))
         if is_brief and now >= end:
             server.final_error = error
         is_single = self._is_probe and (self._is_check or not server.has_responded)
@@ -169,10 +169,11 @@ def first(candidates: Iterable[T], problem_of: Callable[[T], str | None]) -> T |
     is_probe, unchecked = waiting.is_probing(), iter(candidates)
     checked: list[T] = []
     problems: dict[int, str] = {}
-    deadline = waiting.Deadline(0.0, clock=CLOCK)
+    deadline, latest_start = waiting.Deadline(0.0, clock=CLOCK), math.inf
 
     def attempt() -> tuple[T] | waiting.NotYet:
-        with _collected_periods() as ends:
+        nonlocal latest_start
+        with _collected_periods() as periods:
             for position, candidate in enumerate(itertools.chain(tuple(checked), unchecked)):
                 if position and position in problems and not deadline.remaining:
                     break
@@ -180,7 +181,10 @@ def first(candidates: Iterable[T], problem_of: Callable[[T], str | None]) -> T |
                 if (problem := problem_of(candidate)) is None:
                     return (candidate,)
                 problems[position] = problem
-        deadline.seconds = 0.0 if is_probe else deadline.elapsed + max(ends, default=-math.inf) - CLOCK.now()
+        # After a slow round, an outage has been forgotten. Its period must not start again.
+        latest_start = min(latest_start, CLOCK.now())
+        end = max((min(start, latest_start) + seconds for start, seconds in periods), default=-math.inf)
+        deadline.seconds = 0.0 if is_probe else deadline.elapsed + end - CLOCK.now()
         return waiting.NotYet(
             "; ".join(dict.fromkeys(problems.values())) or "no server is known", _PAUSES[-1]
         )
@@ -195,11 +199,11 @@ def first(candidates: Iterable[T], problem_of: Callable[[T], str | None]) -> T |
 
 
 @contextlib.contextmanager
-def _collected_periods() -> Iterator[list[float]]:
-    """Collect the times until which this thread's failed checks would have been repeated outside a wait."""
-    ends: list[float] = []
-    token = _period_ends.set(ends)
+def _collected_periods() -> Iterator[list[tuple[float, float]]]:
+    """Collect the start and the length of the period that each of this thread's failed checks has."""
+    periods: list[tuple[float, float]] = []
+    token = _periods.set(periods)
     try:
-        yield ends
+        yield periods
     finally:
-        _period_ends.reset(token)
+        _periods.reset(token)

@@ -115,3 +115,21 @@ def test_a_check_within_a_wait_is_made_once(clock: _Clock) -> None:
     with waiting.probing(), pytest.raises(ApiTimeout, match=r"^no answer$"):
         retries.call(failing(ApiTimeout), "a", is_check=True)
     assert clock.time == 0
+
+
+@pytest.mark.parametrize(("has_responded", "period"), [(False, 15.0), (True, 150.0)])
+def test_the_search_among_many_slow_servers_ends(clock: _Clock, has_responded: bool, period: float) -> None:
+    servers, seconds_each = "abcde", 5.0
+
+    def hang() -> None:
+        clock.time += seconds_each
+        assert clock.time < 1000, "the search does not end"
+        raise ApiTimeout("no answer")
+
+    def problem_of(server: str) -> str:
+        if has_responded:
+            retries.record_response(server)
+        return str(unknown.attempt(lambda: retries.call(hang, server, is_check=True)))
+
+    assert isinstance(retries.first(servers, problem_of), unknown.Unknown)
+    assert period <= clock.time <= period + 2 * len(servers) * seconds_each
