@@ -170,8 +170,8 @@ def poll(
         elif reported is None and deadline.elapsed + (result.pause or 0.0) >= QUIET_SECONDS:
             reported = result.state
             _printers[-1](f"waiting up to {deadline.seconds:.0f}s for {what}: {reported}")
-        pause = interval if result.pause is None else result.pause
-        pause = max(pause, (time.thread_time() - cpu_before) / MAX_CPU_SHARE)
+        paced = max(interval, (time.thread_time() - cpu_before) / MAX_CPU_SHARE)
+        pause = paced if result.pause is None else result.pause
         if deadline.clock.pause(min(pause, deadline.remaining + _TICK), stop or _stops[-1]):
             raise errors.Interrupted(f"stopped while waiting for {what}")
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import threading
 from collections.abc import Callable
 
@@ -133,3 +134,12 @@ def test_the_search_among_many_slow_servers_ends(clock: _Clock, has_responded: b
 
     assert isinstance(retries.first(servers, problem_of), unknown.Unknown)
     assert period <= clock.time <= period + 2 * len(servers) * seconds_each
+
+
+@pytest.mark.parametrize(("pause", "waited"), [(None, 20.0), (0.2, 0.2)])
+def test_a_probe_that_uses_the_processor_is_rarer_unless_it_chooses_its_pause(
+    clock: _Clock, monkeypatch: pytest.MonkeyPatch, pause: float | None, waited: float
+) -> None:
+    monkeypatch.setattr("time.thread_time", itertools.count().__next__)
+    waiting.until(lambda: None if clock.time else NotYet("not yet", pause), "it", 60)
+    assert clock.time == pytest.approx(waited)
