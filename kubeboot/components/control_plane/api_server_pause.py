@@ -121,7 +121,8 @@ class EndApiServer(Step):
             nonlocal requests
             if not (pids := static_pod_pids(host, {NAME})):
                 return True
-            requests = (requests or waiting.Deadline(_REQUESTS)) if self._is_silent(host) else None
+            is_silent = self._is_silent(host)
+            requests = (requests or waiting.Deadline(_REQUESTS, is_exact=True)) if is_silent else None
             if (requests and not requests.remaining) or not (shutdown.remaining or _kubelet_runs(host)):
                 for pid in pids:
                     host.kill(pid, signal.SIGTERM)
@@ -129,7 +130,8 @@ class EndApiServer(Step):
 
         if _await(has_exited, "the API server to exit", deadline) and self.kubelet_stays:
             _await(lambda: not _has_directory(host), "the kubelet to remove the API server's files", deadline)
-            _await(lambda: False, "the kubelet to forget the pod", _FORGOTTEN)
+            delay = waiting.Deadline(_FORGOTTEN, is_exact=True)
+            _await(lambda: False, "the kubelet to forget the pod", delay)
 
     def _is_silent(self, host: HostView) -> bool:
         """Return whether the API server has stopped accepting connections."""
