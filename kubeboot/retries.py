@@ -59,6 +59,7 @@ class _Command:
 
 _commands = [_Command()]
 _periods = contextvars.ContextVar[list[tuple[float, float]] | None]("periods", default=None)
+_is_optional = contextvars.ContextVar("is_optional", default=False)
 
 
 @contextlib.contextmanager
@@ -78,6 +79,16 @@ def command(*, is_brief: bool = False) -> Iterator[None]:
 def is_brief() -> bool:
     """Return whether the command reports an outage instead of waiting for its end."""
     return _commands[-1].is_brief
+
+
+@contextlib.contextmanager
+def briefly() -> Iterator[None]:
+    """Within the block, this thread's requests get only the SHORT period."""
+    token = _is_optional.set(True)
+    try:
+        yield
+    finally:
+        _is_optional.reset(token)
 
 
 def _server(key: Hashable) -> _Server:
@@ -103,7 +114,7 @@ def call(
         state.last_failure = CLOCK.now()
         state.final_error.record_attempts(state.last_failure - state.failing_since)
         raise state.final_error
-    return _Request(request, state, is_check, is_optional).repeat()
+    return _Request(request, state, is_check, is_optional or _is_optional.get()).repeat()
 
 
 class _Request(Generic[T]):

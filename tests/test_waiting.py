@@ -92,6 +92,13 @@ def test_a_later_outage_has_its_own_period(clock: _Clock) -> None:
     assert retries.call(failing(ApiTimeout, clock.time + 12), "a") == "answer"
 
 
+def test_a_block_can_shorten_the_period_of_a_server_that_has_responded(clock: _Clock) -> None:
+    retries.record_response("a")
+    with retries.briefly(), pytest.raises(ApiTimeout, match="tried for 15s"):
+        retries.call(failing(ApiTimeout), "a")
+    assert retries.call(failing(ApiTimeout, clock.time + 60), "a") == "answer"
+
+
 def test_a_brief_command_waits_once_for_all_silent_servers(clock: _Clock) -> None:
     with retries.command(is_brief=True):
         retries.record_response("known")

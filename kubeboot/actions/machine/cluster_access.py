@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import TypeVar
 
-from kubeboot import errors, read_only, timeouts, unknown, user_files, waiting
+from kubeboot import errors, read_only, retries, timeouts, unknown, user_files, waiting
 from kubeboot.actions.options import ADMIN_CONF, TokenCreateOptions, TokenCreateResult
 from kubeboot.components.cluster import drill_machine, foreign_cluster
 from kubeboot.components.credentials import shared_certs
@@ -290,7 +290,7 @@ def first_usable(apis: Iterable[A]) -> A | unknown.Unknown:
     ready = readiness.first_ready(candidates)
     if not isinstance(ready, unknown.Unknown):
         return ready
-    with waiting.probing():
+    with waiting.probing(), retries.briefly():  # The outage may be forgotten while other servers hang.
         answers = (
             (api, unknown.attempt(functools.partial(cluster.control_planes, api))) for api in candidates
         )
