@@ -12,7 +12,7 @@ import socket
 from collections.abc import Callable
 from urllib.parse import urlsplit
 
-from kubeboot import retries, timeouts, unknown, waiting
+from kubeboot import timeouts, unknown, waiting
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.cluster import identity
@@ -26,6 +26,7 @@ from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects import cluster, configmaps
 from kubeboot.pki import addresses, kubeconfig
 from kubeboot.pki.kubeconfig import Kubeconfig
+from kubeboot.steps import connections
 
 _DIAL_TIMEOUT = 3.5
 _PATIENCE, _INTERVAL = 3.0, 0.25
@@ -135,12 +136,8 @@ def read_cluster_id(config: Kubeconfig, dial: http.Dialler = http.dial_directly)
 
 def is_listening(host: HostView, address: str, port: int) -> bool:
     """Return whether the machine can open a connection to this port. A timeout is confirmed first."""
-
-    def connect() -> bool | waiting.NotYet:
-        try:
-            host.dial(address, port, timeouts.extended(_LISTEN_TIMEOUT)).close()
-        except OSError as error:
-            return waiting.NotYet("the connection timed out") if isinstance(error, TimeoutError) else False
-        return True
-
-    return waiting.poll(connect, addresses.join(address, port), retries.SHORT) is True
+    try:
+        connections.require_open(host, address, port, timeouts.extended(_LISTEN_TIMEOUT))
+    except OSError:
+        return False
+    return True
