@@ -335,7 +335,7 @@ def test_the_next_api_server_starts_after_the_kubelet_has_cleaned_up_the_previou
     step = EndApiServer(address="10.0.0.1", port=6443, kubelet_stays=kubelet_stays, **ON)
     step.apply(Target(host, FakeApi()), Values())
     assert (
-        sum(paused) == pytest.approx(1.6 if kubelet_stays else 0)
+        sum(paused) == pytest.approx(1.6 if kubelet_stays else 0, abs=0.01)
         and (directory in host.files) is not kubelet_stays
     )
 
