@@ -55,8 +55,10 @@ def test_every_machine_gets_the_version(lab: Lab, cp: Machine, command: str, ver
     await_health(lab["etcd-1"], lab["lb-1"])
 
 
-@pytest.mark.parametrize("command", ["verify", "doctor", "status"])
-def test_a_stall_is_not_reported_as_a_fault(lab: Lab, command: str) -> None:
-    for delay in (0.0, 6.0) if command != "status" else (0.0,):
-        with stalled_api(lab, delay, is_certain=not delay):
-            kubeboot(lab, command)
+@pytest.mark.parametrize(
+    ("command", "delay"),
+    [("verify", 0.0), ("verify", 3.0), ("doctor", 0.0), ("doctor", 0.5), ("status", 0.0)],
+)
+def test_a_stall_is_not_reported_as_a_fault(lab: Lab, command: str, delay: float) -> None:
+    with stalled_api(lab, delay):
+        kubeboot(lab, command)

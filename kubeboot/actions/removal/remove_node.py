@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Iterator, Mapping
 
-from kubeboot import errors
+from kubeboot import errors, retries
 from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.etcd import member
 from kubeboot.actions.machine import affiliation, cluster_access, membership
@@ -162,8 +162,9 @@ def local_api_or_endpoint(host: HostView, kubeconfig: str) -> Client:
     server = existing_settings.local_api_server(host) if kubeconfig == ADMIN_CONF else None
     if server is not None:
         own_api = cluster_access.connect_with_kubeconfig(kubeconfig, server)
-        if own_api.readiness_problem() is None:
-            return own_api
+        with retries.briefly():
+            if own_api.readiness_problem() is None:
+                return own_api
     return cluster_access.connect_with_kubeconfig(kubeconfig)
 
 

@@ -12,7 +12,7 @@ import ssl
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot import errors, timeouts
+from kubeboot import timeouts
 from kubeboot.components.kubelet.certificate import SERVER_LINK
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
@@ -43,8 +43,8 @@ def problem(host: HostView, address: str, authority: bytes) -> str | None:
         return f"its certificate is not trusted: {error.verify_message}"
     except ssl.SSLError:
         return "it has no certificate yet"
-    except (OSError, errors.Unreachable) as error:
-        return f"it does not respond: {getattr(error, 'strerror', None) or error}"
+    except OSError as error:
+        return f"it does not respond: {error.strerror or error}"
     return None
 
 

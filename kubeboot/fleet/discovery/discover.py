@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from types import MappingProxyType
 
-from kubeboot import errors, read_only, waiting
+from kubeboot import errors, read_only, retries, waiting
 from kubeboot.actions.machine import affiliation, cluster_access, damage
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.setup import preflight
@@ -306,7 +306,8 @@ def first_ready_api(
         """The primary holds the fleet's lock, so one failed check must not pass its role to another."""
         listed = {address for address, _ in found.facts.control_planes}
         skipped = itertools.takewhile(lambda api: api is not found.api, apis)
-        earlier = readiness.first_ready(api for api in skipped if apis[api].announced in listed)
+        with retries.briefly():
+            earlier = readiness.first_ready(api for api in skipped if apis[api].announced in listed)
         return found if isinstance(earlier, Unknown) else read_from(earlier) or found
 
     while serving:

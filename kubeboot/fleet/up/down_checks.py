@@ -23,6 +23,7 @@ from kubeboot.fleet.access.connect import DISCOVERY_ROLES, ConnectedMachine, map
 from kubeboot.fleet.discovery import departed, left_out
 from kubeboot.fleet.discovery import members as cluster_members
 from kubeboot.fleet.options import FleetOptions
+from kubeboot.host.api import ConnectionLost
 from kubeboot.inventory.model import GROUPS, Inventory
 from kubeboot.kube.clients.api import Api, LazyApi
 from kubeboot.kube.etcd import etcd_api
@@ -215,5 +216,7 @@ def _find_etcd_clients(machine: ConnectedMachine) -> frozenset[str]:
     hosts = (member.address, *etcd_machine.initial_peers(view))
     connect = functools.partial(cluster_access.connect_etcd, credentials, hosts, dialler=machine.host.dial)
     leases = unknown.attempt(lambda: connect().read_values(_API_SERVER_LEASES))
+    if isinstance(leases, unknown.Unknown) and isinstance(leases.error, ConnectionLost | errors.TimedOut):
+        raise leases.error  # The machine is silent, which says nothing about etcd.
     keys = () if isinstance(leases, unknown.Unknown) else leases
     return frozenset(key.removeprefix(_API_SERVER_LEASES) for key in keys)
