@@ -38,8 +38,8 @@ class ClusterFile:
     endpoint: str = ""
     machines: frozenset[tuple[str, str]] = frozenset()
     """The addresses and SSH hosts in `hosts`, each with its port."""
-    control_planes: frozenset[str] = frozenset()
-    """Their addresses, or else their names and SSH hosts."""
+    known_as: frozenset[str] = frozenset()
+    """How a cluster can recognize them: by their addresses, or else by their names and SSH hosts."""
     has_hosts: bool = False
     is_overridden: bool = False
     """Whether its ID was dropped, because a later file lists other machines."""
@@ -51,15 +51,14 @@ class ClusterFile:
         cluster_id, state, name, endpoint = (str(data.get(field) or "") for field in fields)
         if not cluster_id and (cluster_id := saved_identity.read_earlier_id(Path(path))):
             state = "unknown"
-        machines, planes = set[tuple[str, str]](), set[str]()
+        machines, known_as = set[tuple[str, str]](), set[str]()
         with contextlib.suppress(TypeError, AttributeError):
             for host in data.get("hosts") or ():
                 ssh, address = host.get("ssh") or {}, host.get("address")
                 login = str(ssh.get("host") or address or host.get("name")).lower()
                 machines |= {(login, str(ssh.get("port") or 22)), *([(address, "22")] if address else ())}
-                if host.get("role") == "control-plane":
-                    planes |= {address} if address else {login, host.get("name")}
-        listed = (frozenset(machines), frozenset(planes), bool(data.get("hosts")))
+                known_as |= {str(address)} if address else {login, str(host.get("name") or login)}
+        listed = (frozenset(machines), frozenset(known_as), bool(data.get("hosts")))
         return cls(path, cluster_id, state, name, endpoint, *listed)
 
     @property

@@ -187,8 +187,12 @@ class Resolver:
         if not self.is_member or any(own_id and not succession.stands_for(each, own_id) for each in saved):
             return False
         hosts = self.lists.inventory(Kind.HOSTS)
-        if own_id in saved:  # Behind NAT, the addresses differ.
-            return self.is_admin or any(each.name == self._host.name.lower() for each in hosts.machines)
+        # Behind NAT, the SSH hosts are not the machines' addresses.
+        fits = (
+            own_id and saved and self._own and not _known_as(self.files).isdisjoint(self._own.control_planes)
+        )
+        if fits and (self.is_admin or any(each.name == self._host.name.lower() for each in hosts.machines)):
+            return True
         return comparison.lists(hosts, self._host.name, machine_addresses(self._host.facts()))
 
     # The user's kubeconfig.
@@ -237,12 +241,20 @@ class Resolver:
             below += (ClusterFile.from_data(inventory.source, inventory.cluster),)
         return cluster_files.layer((*below, *self.files))
 
+    @functools.cached_property
+    def _expected(self) -> frozenset[str]:
+        """The `hosts` that the cluster must have one of, unless the command runs on them anyway."""
+        known_as = _known_as(self.files)
+        is_on_them = self.kind in (Kind.HOSTS, Kind.ADDRESSES) or (
+            known_as and self.kind is Kind.LOCAL and self._is_listed()
+        )
+        return frozenset() if is_on_them else known_as
+
     def _named_by_files(self) -> Iterator[Named]:
         """A later file overrides the name and the endpoint, but every ID counts."""
         files = self._documents[::-1]
         for each in (each for each in files if each.id):
-            planes = frozenset() if self.kind in (Kind.HOSTS, Kind.ADDRESSES) else each.control_planes
-            yield Named(each.path, self._file_hint(each), each.id, control_planes=planes, is_saved=True)
+            yield Named(each.path, self._file_hint(each), each.id, machines=self._expected, is_saved=True)
         if Trait.MERGES not in self.traits and (file := next((each for each in files if each.name), None)):
             yield Named(file.path, self._file_hint(file), name=file.name)
         # Beside a list of machines, another endpoint is a change that `up` has yet to apply.
@@ -304,7 +316,7 @@ class Resolver:
         self.lists.use_logins(listed, self.lists.config(self.kind).spec.cluster_name)
         if found := self._probe(listed.with_role("control_plane"), ()).found:
             return _with_identity(named, found[0])
-        return dataclasses.replace(named, control_planes=comparison.control_plane_hosts(listed))
+        return dataclasses.replace(named, machines=comparison.control_plane_hosts(listed))
 
     # Comparing the cluster that was reached.
 
@@ -326,7 +338,7 @@ class Resolver:
         is_default = self.source in (_DEFAULT_KUBECONFIG, THIS_MACHINE) and not self._config
         path = cluster_files.find_in_directory() if is_default and self.is_changing else None
         return tuple(
-            Named(each.path, "", each.id, each.name, control_planes=each.control_planes, is_saved=True)
+            Named(each.path, "", each.id, each.name, machines=each.known_as, is_saved=True)
             for each in cluster_files.read(self._ctx, (path,) if path else ())
         )
 
@@ -386,6 +398,10 @@ class Resolver:
 
         preload = functools.partial(preloading.preload, self._ctx)
         return self._ctx.with_resource(cluster_probe.probing(machines, self.lists.prompter, named, preload))
+
+
+def _known_as(files: Sequence[ClusterFile]) -> frozenset[str]:
+    return next((each.known_as for each in reversed(files) if each.has_hosts), frozenset())
 
 
 def _with_identity(named: Named, found: Found) -> Named:

@@ -21,6 +21,7 @@ pytestmark = [pytest.mark.sim, pytest.mark.slow]
 UP = "up --control-plane cp-1"
 SAVED = {"KUBECONFIG": "kubeconfig"}
 RESTORE = f"restore backup {PASSPHRASE} --config cluster.yaml"
+FORMER = "--ignore-preflight-errors FormerControlPlane"
 
 
 @functools.cache
@@ -127,9 +128,7 @@ def test_the_saved_kubeconfig_is_renewed_and_a_copy_says_how(centre: DataCentre,
 def test_a_restored_copy_leaves_the_originals_files_alone(centre: DataCentre) -> None:
     before = text(centre, "kubeconfig")
     centre.write("copy.yaml", text(centre, "cluster.yaml").replace("cp-1", "cp-9"))
-    centre.run(
-        RESTORE.replace("cluster.yaml", "copy.yaml --ignore-preflight-errors FormerControlPlane")
-    ).require_success()
+    centre.run(RESTORE.replace("cluster.yaml", f"copy.yaml {FORMER}")).require_success()
     centre.run("kubeconfig --merge --config copy.yaml --context copy").require_success()
     centre.run("token list --config copy.yaml --context copy").require_success()
     assert_refused(centre.run("token create --config cluster.yaml --context copy"), "KB_OTHER_CLUSTER")
@@ -190,6 +189,30 @@ def test_a_copied_directory_gets_its_own_kubeconfig(centre: DataCentre, flag: st
     assert f"kubeconfig leads to another cluster, at https://{centre['cp-1'].address}" in result.err
     assert centre.run("token create --kubeconfig staging/kubeconfig-2").contacted == {"cp-2"}
     assert text(centre, "staging/kubeconfig") == text(centre, "kubeconfig")
+
+
+@pytest.mark.parametrize("line", ["up --new-cluster", f"restore backup {PASSPHRASE} {FORMER}"])
+def test_a_copy_with_other_machines_does_not_stand_for_the_original(centre: DataCentre, line: str) -> None:
+    centre.write("copy.yaml", text(centre, "cluster.yaml").replace("cp-1", "cp-2"))
+    centre.run(f"{line} --config copy.yaml").require_success()
+    assert_refused(centre.run("token create --config copy.yaml --kubeconfig kubeconfig"), "KB_OTHER_CLUSTER")
+    for command, place in (("down --yes --from cp-1", "workstation"), ("token create", "cp-1")):
+        assert_refused(
+            centre.run(command, on=place, env={"KUBEBOOT_CONFIG": "copy.yaml"}), "KB_OTHER_CLUSTER"
+        )
+    assert centre.run("token create --config copy.yaml", on="cp-1").require_success().contacted == {"cp-2"}
+    centre.run("token create --config cluster.yaml --kubeconfig kubeconfig").require_success()
+    centre.write("cluster.yaml", text(centre, "copy.yaml"))
+    assert "was not recognized" in centre.run("token create", env=SAVED).err
+
+
+def test_the_file_works_on_the_workers_of_its_cluster_and_of_a_successor() -> None:
+    centre = DataCentre()
+    centre.run(f"{UP} --worker w-1").require_success()
+    for lines in ((), ("down --yes --config cluster.yaml", "up")):
+        for line in lines:
+            centre.run(line).require_success()
+        centre.run("status --config cluster.yaml", on="w-1").require_success()
 
 
 def test_a_change_warns_if_the_directory_has_another_cluster(centre: DataCentre) -> None:

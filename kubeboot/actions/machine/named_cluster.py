@@ -17,6 +17,7 @@ from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.local import LocalView
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects import cluster
+from kubeboot.kube.objects.names import shortened
 from kubeboot.pki import addresses, profiles
 
 _AUTHORITY = f"{profiles.PKI_DIRECTORY}/ca.crt"
@@ -32,7 +33,7 @@ class Named:
     name: str = ""
     endpoint: str = ""
     authority: bytes = dataclasses.field(default=b"", repr=False)
-    control_planes: frozenset[str] = frozenset()
+    machines: frozenset[str] = frozenset()
     """Their addresses, or their names if they have none."""
     is_saved: bool = False
     """Whether the ID comes from a file, so that it also stands for the cluster's successors."""
@@ -72,15 +73,15 @@ def find_difference(named: Named, found: Found) -> str | None:
     if named.name and found.spec and named.name != found.spec.cluster_name:
         return f"cluster {named.name}"
     if named.id and (found.id or (found.id == "" and not named.authority)):
-        if named.id == found.id:
+        if named.id == found.id and not named.machines:
             return None
         if not (named.is_saved and succession.stands_for(named.id, found.id or "")):
             return f"the cluster with the ID {named.id}"
-        # A successor may be a restored copy whose original still runs, so the addresses must fit too.
+        # Copies of one file have the same ID, but may list different clusters, so the machines must fit too.
     elif (is_shared := affiliation.share_certificate(named.authority, found.authority)) is not None:
         return None if is_shared else "a cluster with another CA"
-    if named.control_planes and named.control_planes.isdisjoint(found.control_planes):
-        return f"the cluster on {', '.join(sorted(named.control_planes))}"
+    if named.machines and named.machines.isdisjoint(found.control_planes):
+        return f"the cluster on {shortened(sorted(named.machines))}"
     if named.endpoint and found.spec and _host(named.endpoint) not in _endpoint_hosts(found, found.spec):
         return f"the cluster at {named.endpoint}"
     return None
