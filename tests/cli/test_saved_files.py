@@ -201,6 +201,7 @@ def test_a_copy_with_other_machines_does_not_stand_for_the_original(centre: Data
             centre.run(command, on=place, env={"KUBEBOOT_CONFIG": "copy.yaml"}), "KB_OTHER_CLUSTER"
         )
     assert centre.run("token create --config copy.yaml", on="cp-1").require_success().contacted == {"cp-2"}
+    assert_refused(centre.run("kubeconfig --merge --config copy.yaml", env=SAVED), "KB_KUBECONFIG")
     centre.run("token create --config cluster.yaml --kubeconfig kubeconfig").require_success()
     centre.write("cluster.yaml", text(centre, "copy.yaml"))
     assert "was not recognized" in centre.run("token create", env=SAVED).err

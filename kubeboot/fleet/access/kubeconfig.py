@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import dataclasses
 import os
 from collections.abc import Callable, Mapping, Sequence
@@ -41,13 +42,15 @@ def merge(
     former = _cluster_entry(existing, name, str(path)) or {}
     server = str(former.get("server") or config.server)
     if server != config.server and not (cluster_id and cluster_id == read_link(former).id):
-        former_id = ask_for_id(
-            dataclasses.replace(config, server=server, tls_server_name=profiles.SERVER_NAME)
-        )
+        asked = dataclasses.replace(config, server=server, tls_server_name=profiles.SERVER_NAME)
+        with contextlib.suppress(ValueError):  # A cluster that was created from a copy has another CA.
+            own = kubeconfig.decode({**existing, "current-context": name})
+            asked = asked if own.authority == config.authority else own
+        former_id = ask_for_id(asked)
         if former_id not in (None, cluster_id):
             raise _name_taken(
-                f"the context {name} in {path} belongs to another cluster with the same CA, which still runs "
-                f"at {server}; one of the two is a restored copy"
+                f"the context {name} in {path} belongs to another cluster, which still runs at {server}; "
+                "one of the two is a copy"
             )
         if not former_id:
             warn(
