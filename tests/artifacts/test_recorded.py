@@ -12,7 +12,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kubeboot import errors
-from kubeboot.artifacts import bundle_writer, commands, directory, recorded, releases, sources, upstream
+from kubeboot.artifacts import bundle_writer, commands, directory, http, recorded, releases, sources, upstream
 from kubeboot.artifacts.download import ProgressCallbacks
 from kubeboot.artifacts.lock import Entry, LockData
 from kubeboot.artifacts.releases import ImageRef, Release
@@ -168,7 +168,9 @@ def test_without_mirrors_only_an_earlier_lock_excuses_a_failed_download_of_crict
         settings = sources.upstream_settings(Artifacts(lock_file=str(lock_file)), ProgressCallbacks())
         return upstream.Upstream(settings).obtainable(wanted)
 
-    with mock.patch.object(upstream.LockUpdater, "over", side_effect=errors.Unreachable(crictl.url)):
+    failure = http.Unavailable("no server has it")
+    failure.artifact = crictl.url
+    with mock.patch.object(upstream.LockUpdater, "over", side_effect=failure):
         assert obtainable(earlier_user.lock.path) == EARLIER
         with pytest.raises(errors.Unreachable):
             obtainable(earlier_user.root / "new.yaml")

@@ -84,6 +84,11 @@ def _stopped_kubelet(cluster: Cluster) -> None:
     cluster.centre.wait()
 
 
+def _down_in_a_rotation(cluster: Cluster) -> None:
+    _ROTATING(cluster)
+    cluster["cp-1"].remove("/etc/kubernetes/manifests/kube-apiserver.yaml")
+
+
 _ROTATING = _after("certs rotate-ca ca --until sign --yes")
 _ADDON = _after("addon enable local-path")
 _SNAPSHOT = "./shop.db"
@@ -101,6 +106,7 @@ SCENES = {
     "up repairs": Scene("up", prepare=_stopped_kubelet),
     "up encrypts": Scene("up --network-encryption wireguard --yes"),
     "up refuses in a rotation": Scene("up", prepare=_ROTATING, settings=FEWER_PODS, code=7),
+    "up revives in a rotation": Scene("up", prepare=_down_in_a_rotation, settings=FEWER_PODS, code=7),
     "plan": Scene("plan"),
     "down": Scene("down --yes"),
     "down refuses a part": Scene("down --yes", THREE, listed=SMALL, code=4),

@@ -24,9 +24,9 @@ SAMPLE = (
     "up refuses in a rotation",
     "down refuses a part",
     "doctor",
-    *random.Random(1).sample(sorted(SCENES), 4),  # noqa: S311
+    *random.Random(1).sample(sorted(SCENES), 2),  # noqa: S311
 )
-AFTER_A_LOSS = ("etcd recover", "restore")
+AFTER_A_LOSS = ("etcd recover", "restore", "up revives in a rotation")
 ALL = [pytest.param(name, marks=() if name in SAMPLE else pytest.mark.long) for name in SCENES]
 
 

@@ -55,4 +55,5 @@ def revive(
             outcome = run_and_report(plan, target, api, emit)
             changed += outcome.changed
     outcome.raise_for_failure()
+    emit(Notice("info", damage.REVIVED))
     return changed

@@ -76,6 +76,7 @@ def revive(run: FleetRun) -> tuple[HostFinished, ...] | None:
         results = _run(run, run.results.without_failed(tasks)) if run.results.is_good(lead.name) else {}
         if results and not run.runner.stop.is_set() and _responds(run, results):
             restored = _restore_settings(run) if results[lead.name].state in GOOD else ()
+            run.runner.emit(Notice("info", damage.REVIVED))
             return tuple(each for each in (*results.values(), *restored) if each.state == "changed")
     for result in results.values():
         run.results.add(result, last=False)

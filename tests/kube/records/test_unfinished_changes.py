@@ -128,11 +128,12 @@ def test_the_real_commands_are_refused_before_they_change_anything(kind: ChangeK
 
 @pytest.mark.sim
 @pytest.mark.slow
-def test_init_repairs_a_control_plane_while_no_api_server_responds() -> None:
+def test_init_starts_the_api_server_before_an_upgrade_refuses_the_rest() -> None:
     cluster = created(SMALL)
     cluster.write_record(UPGRADE)
     cluster["cp-1"].remove("/etc/kubernetes/manifests/etcd.yaml")
-    cluster.run_on("cp-1", "init").require_success()
+    report = cluster.run_on("cp-1", "init")
+    assert report.last["reason"] == "KB_UPGRADE" and "responds again" in report.out
     assert "etcd" in cluster["cp-1"].programs and cluster.read_record(Upgrade) == UPGRADE
 
 
