@@ -71,7 +71,9 @@ class Outcome:
         changed = (
             f"{getattr(each.where, 'name', 'cluster')}: {_UNNAMED.sub('*', each.subject)}"
             for each in result.changes
-            if not each.subject.startswith("leases/") and not _FLANNELS.match(each.subject)
+            if each.op != "start"  # A rollback starts the units that ran, although most still do.
+            and not each.subject.startswith("leases/")
+            and not _FLANNELS.match(each.subject)
         )
         disrupted = (
             f"{each.machine}: {each.op} {'' if each.op == 'evict' else each.subject}"

@@ -144,10 +144,9 @@ def require_own_api(host: HostView, api: ApiView, kubeconfig: str) -> None:
         "run this on a control plane of the cluster that you mean; `sudo kubeboot doctor` checks its endpoint"
     )
     with contextlib.suppress(CommandFailed):
-        if own_id := identity.read(host):
+        if (own_id := identity.read(host)) and cluster.read_identity(api) not in ("", own_id):
             own = [Named("this machine", hint, own_id)]
-            if (found := read_api(api, f"the server in {kubeconfig}", b"", own)).id:
-                require_same(own, found)
+            require_same(own, read_api(api, f"the server in {kubeconfig}", b"", own))
 
 
 def _own_vacancy() -> dict[str, succession.Vacancy | None]:
