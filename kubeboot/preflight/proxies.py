@@ -6,7 +6,7 @@ import functools
 import re
 from collections.abc import Iterable, Mapping
 
-from kubeboot.artifacts import http
+from kubeboot.artifacts.proxy_variables import is_exempt, proxy_variable
 from kubeboot.components.effective.services import read_service
 from kubeboot.components.kubelet.kubelet_service import ENVIRONMENT_FILES, effective_environment_file
 from kubeboot.config import containerd, cri, endpoint
@@ -46,11 +46,11 @@ def command(context: PreflightContext) -> Iterable[Finding]:
     name = _proxy_name(context.environ)
     if not name:
         return
-    upper = http.proxy_variable(context.environ, "no_proxy")
+    upper = proxy_variable(context.environ, "no_proxy")
     lower = context.environ.get("no_proxy") or upper
     ranges = (*context.spec.networking.pod_ranges, *context.spec.networking.service_ranges)
-    lacks_ranges = not all(http.is_exempt(upper, part) for part in ranges)
-    if lacks_ranges or not all(http.is_exempt(each, _endpoint_host(context)) for each in (upper, lower)):
+    lacks_ranges = not all(is_exempt(upper, part) for part in ranges)
+    if lacks_ranges or not all(is_exempt(each, _endpoint_host(context)) for each in (upper, lower)):
         parts = filter(None, re.split(r"[,\s]+", f"{upper},{lower},{bypass(context)}"))
         value = ",".join(dict.fromkeys(parts))
         yield Finding(
@@ -93,9 +93,7 @@ def runtime(context: PreflightContext) -> Iterable[Finding]:
 def _has_https_proxy(context: PreflightContext, unit: str) -> bool:
     """Docker can also have its proxy in a file. A stopped service will inherit systemd's defaults."""
     service = read_service(context.host, unit)
-    if any(
-        http.proxy_variable(each.environment, "https_proxy") for each in (service, service.after_restart())
-    ):
+    if any(proxy_variable(each.environment, "https_proxy") for each in (service, service.after_restart())):
         return True
     if unit == "docker.service" and "https-proxy" in context.text("/etc/docker/daemon.json"):
         return True
@@ -133,7 +131,7 @@ def units(context: PreflightContext) -> Iterable[Finding]:
 
 def _unlimited_proxy(environment: Mapping[str, str]) -> str:
     """Return the name of a proxy variable that applies to all requests, or an empty string."""
-    return "" if http.proxy_variable(environment, "no_proxy") else _proxy_name(environment)
+    return "" if proxy_variable(environment, "no_proxy") else _proxy_name(environment)
 
 
 def _login_files(context: PreflightContext) -> dict[str, str]:

@@ -7,6 +7,7 @@ import pytest
 from kubeboot import errors
 from kubeboot.artifacts import http
 from kubeboot.artifacts.mirrors import Mirrors, Reference
+from kubeboot.artifacts.proxy_variables import is_exempt
 from tests.every import every
 
 # Mirrors
@@ -153,7 +154,7 @@ def test_upper_case_variables_take_precedence_as_in_go() -> None:
 def test_no_proxy_exempts_a_network_or_domain_only_if_it_covers_all_of_it(
     no_proxy: str, target: str, exempt: bool
 ) -> None:
-    assert http.is_exempt(no_proxy, target) is exempt
+    assert is_exempt(no_proxy, target) is exempt
 
 
 def test_the_proxy_is_selected_by_the_url_scheme() -> None:
