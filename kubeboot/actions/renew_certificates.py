@@ -116,9 +116,7 @@ def _no_key(unsigned: Iterable[MachineCertificate]) -> errors.KubebootError:
 def _steps(
     host: HostView, chosen: Iterable[MachineCertificate], signers: Mapping[str, build.KeyPair]
 ) -> tuple[renewal.RenewCertificate, ...]:
-    spec = (
-        etcd_machine.read_description(host) or existing_settings.read_cluster_spec(host, ()) or ClusterSpec()
-    )
+    spec = etcd_machine.read_description(host) or existing_settings.read_local_spec(host) or ClusterSpec()
     return tuple(
         renewal.RenewCertificate(
             id=f"renew/{certificate.name}",

@@ -225,7 +225,7 @@ def _control_plane(
     if not member.control_plane:
         return None
     encryption = find_encryption_keys(host, stored.encrypted)
-    own = existing_settings.read_cluster_spec(host, ())
+    own = existing_settings.read_local_spec(host)
     if not stored.settings or own is None:
         return RestoredControlPlane(encryption)
     spec = kube_cluster.parse_spec(stored.settings, "the snapshot's ConfigMap kubeboot-config")
