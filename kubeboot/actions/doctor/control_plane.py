@@ -21,7 +21,7 @@ from kubeboot.host.api import HostView
 from kubeboot.kube.clients import client
 from kubeboot.kube.clients.api import if_permitted
 from kubeboot.kube.etcd import etcd_usage
-from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, Alarm, Member
+from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, Alarm, Member, knows_leader
 from kubeboot.kube.etcd.etcd_client import ClientCredentials, MemberClient
 from kubeboot.kube.etcd.etcd_usage import Ask
 from kubeboot.pki import addresses
@@ -125,7 +125,7 @@ def _alarm(alarm: Alarm, members: Sequence[Member], etcdctl_function: str) -> Fi
 
 
 def _leader(status: Mapping[str, Any]) -> Iterable[Finding]:
-    if str(status.get("leader", "0")) == "0":
+    if not knows_leader(status):
         yield Finding(
             "EtcdLeader",
             "etcd has no leader: a majority of its members does not respond",

@@ -18,7 +18,7 @@ from kubeboot.host.api import HostView
 from kubeboot.host.model import machine_addresses
 from kubeboot.kube.clients.api import Api, LazyApi
 from kubeboot.kube.etcd import etcd_snapshot, stored_objects
-from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, PEER_PORT, Member
+from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, PEER_PORT, Member, knows_leader
 from kubeboot.kube.etcd.etcd_client import Client
 from kubeboot.kube.etcd.stored_objects import StoredCluster
 from kubeboot.pki import addresses
@@ -163,25 +163,21 @@ def _listens(host: HostView, address: str) -> bool:
 def has_leader(etcd: Client, member: LocalMember) -> bool | Unknown:
     """Return whether the local member has a leader, or gets one within the retry period."""
     server = addresses.url(loopback(member.address), CLIENT_PORT)
-    return unknown.attempt(lambda: _is_led(after_election(lambda: etcd.status(server), retries.SHORT)))
+    return unknown.attempt(lambda: knows_leader(after_election(lambda: etcd.status(server), retries.SHORT)))
 
 
 def after_election(read_status: Callable[[], Mapping[str, Any]], seconds: float) -> Mapping[str, Any]:
     """Return a member's status. It lacks a leader only if none was elected within this time."""
-    if _is_led(first := read_status()):
+    if knows_leader(first := read_status()):
         return first
 
     def probe() -> Mapping[str, Any] | waiting.NotYet:
-        return status if _is_led(status := read_status()) else waiting.NotYet("the member has none")
+        return status if knows_leader(status := read_status()) else waiting.NotYet("the member has none")
 
     later = waiting.poll(
         probe, "a leader of etcd", waiting.Deadline(seconds, clock=retries.CLOCK), interval=0.5
     )
     return first if isinstance(later, waiting.Expired) else later
-
-
-def _is_led(status: Mapping[str, Any]) -> bool:
-    return str(status.get("leader", "0")) != "0"
 
 
 def unfinished_repair(host: HostView, verb: str = "", source: str = "") -> Note | None:

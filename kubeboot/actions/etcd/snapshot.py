@@ -18,7 +18,7 @@ from kubeboot.host import files
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.local import LocalView
 from kubeboot.kube.etcd import etcd_snapshot, stored_objects
-from kubeboot.kube.etcd.etcd_api import EtcdUnavailable, Member
+from kubeboot.kube.etcd.etcd_api import EtcdUnavailable, Member, knows_leader
 from kubeboot.kube.etcd.etcd_client import Client
 from kubeboot.kube.etcd.stored_objects import StoredCluster
 from kubeboot.pki import age
@@ -130,7 +130,7 @@ def _server(etcd: Client, own_url: str, emit: Emit) -> str:
         return None
 
     if isinstance(url := retries.first(dict.fromkeys((own_url, *urls)), problem_of), str):
-        if str(answers[url].get("leader", "0")) == "0":
+        if not knows_leader(answers[url]):
             emit(Notice("warning", f"{url} has no leader: the snapshot may lack the latest changes"))
         return url
     raise EtcdUnavailable(

@@ -22,7 +22,7 @@ from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.discovery import left_out, machine_state, members
 from kubeboot.inventory.model import Inventory
 from kubeboot.kube.etcd import etcd_client
-from kubeboot.kube.etcd.etcd_api import EtcdUnavailable
+from kubeboot.kube.etcd.etcd_api import EtcdUnavailable, knows_leader
 from kubeboot.pki import addresses, age, profiles, sealed
 from kubeboot.preflight import external_etcd
 
@@ -149,7 +149,7 @@ def _source_on(machine: ConnectedMachine) -> _Source:
         if isinstance(status, unknown.Unknown):
             return status.why
         responding.append(server)
-        return "it has no leader" if str(status.get("leader", "0")) == "0" else None
+        return None if knows_leader(status) else "it has no leader"
 
     found = retries.first(servers, problem_of)
     if not isinstance(found, unknown.Unknown):

@@ -189,6 +189,11 @@ class NoEtcd:
         return contextlib.nullcontext()
 
 
+def knows_leader(status: Mapping[str, object]) -> bool:
+    """Return whether a member's status response names a leader."""
+    return str(status.get("leader", "0")) != "0"
+
+
 def retry_until_applied(
     change: Callable[[], None], done: Callable[[], bool], within: float = CHANGE_TIMEOUT
 ) -> None:

@@ -23,6 +23,7 @@ from kubeboot.kube.etcd.etcd_api import (
     Member,
     MemberStatus,
     NoEtcdMember,
+    knows_leader,
 )
 from kubeboot.pki import addresses as pki_addresses
 from kubeboot.pki import build, pem, profiles
@@ -105,7 +106,7 @@ class Client:
         server = member.client_urls[0]
 
         def check() -> None:
-            if _own_status(member, self._status_once(server)).get("leader", "0") == "0":
+            if not knows_leader(_own_status(member, self._status_once(server))):
                 raise ApiBusy(f"{member.label} has no leader")
 
         route = self._session_to(server).route
@@ -340,7 +341,7 @@ def _is_reusable(path: str, response: http.Response) -> bool:
     """Values would fill the memory, and a member without a leader is asked again."""
     if response.status != 200 or path.startswith("/v3/kv/"):
         return False
-    return path != _STATUS or (http.json_object(response.body) or {}).get("leader", "0") != "0"
+    return path != _STATUS or knows_leader(http.json_object(response.body) or {})
 
 
 def _is_unavailable(status: int, reason: str) -> bool:
