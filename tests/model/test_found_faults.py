@@ -7,7 +7,7 @@ import pytest
 from kubeboot.actions.machine import affiliation
 from kubeboot.actions.protections import table
 from kubeboot.components.load_balancer import haproxy
-from tests.fakes.datacentre import controllers
+from tests.fakes.datacentre import scheduler
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, Disruptions
 from tests.model import facts, sites
 from tests.model.commands import CONTROL_PLANE
@@ -41,7 +41,7 @@ def test_a_ca_rotation_does_not_leave_both_dns_pods_on_one_node() -> None:
     script = Script("small")
     rotate = f"certs rotate-ca ca {script.config()}"
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(controllers, "_emptiest", lambda store, owner, names: names[0])
+        patch.setattr(scheduler, "_emptiest", lambda store, pod, names: names[0])
         script.centre.run(f"{rotate} --until sign").require_success()
     script.centre.run(rotate).require_success()
     script.centre.run(f"plan {script.config()}").require_success()

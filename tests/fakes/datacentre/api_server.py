@@ -17,17 +17,14 @@ from kubeboot.kube.clients.api import FIELD_MANAGER
 from kubeboot.kube.clients.http import Endpoint, Response
 from kubeboot.pki import pem, tokens
 from tests.fakes import managed_fields
-from tests.fakes.api import copied, has_field, matches, merge
-from tests.fakes.datacentre import addon_programs, trust, verify_pods
+from tests.fakes.api import copied, has_field, merge
+from tests.fakes.datacentre import addon_programs, admission, pods, trust, verify_pods
+from tests.fakes.datacentre.admission import Status
 from tests.fakes.datacentre.programs import Program, Request, answer, parsed
 from tests.fakes.datacentre.store import Entry, Key, Store, name_of, plural
 
 _PATH = re.compile(r"/(?:api/(v1)|apis/([^/]+/[^/]+))(?:/namespaces/([^/]+)(?=/))?/?([^/]*)/?([^/]*)/?(.*)")
 _PUBLIC = ("/version", "/api/v1/namespaces/kube-public/configmaps/cluster-info")
-
-
-class _Status(Exception):
-    """An error response: its code and message."""
 
 
 class ApiServer(Program):
@@ -82,14 +79,15 @@ class ApiServer(Program):
             )
         try:
             if not self.is_ready():
-                raise _Status(500, "etcdserver: request timed out")
+                raise Status(500, "etcdserver: request timed out")
             is_anonymous = not (request.client.certificate or request.client.token)
             if not (path in _PUBLIC if is_anonymous else self.accepts(request.client)):
-                raise _Status(403, "Forbidden") if is_anonymous else _Status(401, "Unauthorized")
+                raise Status(403, "Forbidden") if is_anonymous else Status(401, "Unauthorized")
             return self._route(request, unquote(path), _parameters(query))
-        except _Status as error:
-            code, message = error.args
-            return answer({"kind": "Status", "code": code, "message": message}, code)
+        except Status as error:
+            code, message, *causes = error.args
+            details = {"details": {"causes": causes}} if causes else {}
+            return answer({"kind": "Status", "code": code, "message": message, **details}, code)
 
     def _route(self, request: Request, path: str, query: dict[str, str]) -> Response:
         if path == "/version":
@@ -111,7 +109,7 @@ class ApiServer(Program):
                 }
             )
         if not (found := _PATH.fullmatch(path)):
-            raise _Status(404, "not found")
+            raise Status(404, "not found")
         core, group, namespace, resource, name, action = found.groups("")
         if not resource:
             return _resources(core or group, self.store)
@@ -125,7 +123,7 @@ class ApiServer(Program):
         entry = self._decrypted(self.store.tables[resource].get(name))
         may_create = "apply" in request.content_type or (request.method == "POST" and not action)
         if entry is None and not may_create:
-            raise _Status(404, f'{resource} "{name}" not found')
+            raise Status(404, f'{resource} "{name}" not found')
         if action == "log":
             return Response(200, b"listening\n")
         if action == "exec":
@@ -136,20 +134,22 @@ class ApiServer(Program):
         if action == "token":
             return self._token(name)
         if request.method == "DELETE" or action == "eviction":
-            self._delete(resource, name, action or "delete")
+            self._delete(resource, name, action or "delete", json.loads(request.body or "{}"))
         elif request.method != "GET":
             if namespace and not self.store.get("namespaces", namespace):
-                raise _Status(404, f'namespaces "{namespace}" not found')
+                raise Status(404, f'namespaces "{namespace}" not found')
             if addon_programs.webhook_is_down(self.store, group):
-                raise _Status(500, 'failed calling webhook "webhook.cert-manager.io": connection refused')
-            entry = self._modified(request, resource, entry)
+                raise Status(500, 'failed calling webhook "webhook.cert-manager.io": connection refused')
+            is_new, entry = entry is None, self._modified(request, resource, entry)
+            if is_new and resource == "pods":
+                admission.admit(self.store, self.machine.centre.hazards, entry.obj)
             if "dryRun" not in query:
                 entry = self.write(resource, entry.obj)
         return Response(200, entry.json)
 
     def _decrypted(self, entry: Entry | None) -> Any:
         if entry and entry.key and entry.key not in self.keys:
-            raise _Status(
+            raise Status(
                 500, "Internal error occurred: no matching key was found for the provided transformer"
             )
         return entry
@@ -161,10 +161,11 @@ class ApiServer(Program):
             if name.startswith(prefix)
         )
         fields = query.get("fieldSelector", "").split(",")
+        labels = pods.parse_selector(query.get("labelSelector", ""))
         items = (
             each.json
             for each in entries
-            if matches(each.obj, query.get("labelSelector"))
+            if pods.selects(labels, pods.labels_of(each.obj))
             and all(has_field(each.obj, term.replace("!=", "=")) != ("!=" in term) for term in fields)
         )
         return Response(200, b'{"metadata":{},"items":[%s]}' % b",".join(items))
@@ -182,13 +183,13 @@ class ApiServer(Program):
             if "name" not in obj["metadata"]:
                 obj["metadata"]["name"] = f"{obj['metadata']['generateName']}{self.store.revision}"
             if self.store.get(resource, name_of(obj)):
-                raise _Status(409, f'{resource} "{name_of(obj)}" already exists')
+                raise Status(409, f'{resource} "{name_of(obj)}" already exists')
             verify_pods.complete(obj, self.flags["service-cluster-ip-range"], self.store.revision)
         elif obj.get("metadata", {}).get("resourceVersion") not in (
             None,
             entry.obj["metadata"]["resourceVersion"],
         ):
-            raise _Status(409, "the object has been modified")
+            raise Status(409, "the object has been modified")
         return Entry(merge(entry.obj, obj, drop_none=True) if request.method == "PATCH" else obj)
 
     def write(self, resource: str, obj: dict[str, Any]) -> Entry:
@@ -198,11 +199,19 @@ class ApiServer(Program):
             self.machine.centre.changed(store, "write", f"{resource}/{name_of(obj)}")
         return entry
 
-    def _delete(self, resource: str, name: str, verb: str) -> None:
+    def _delete(self, resource: str, name: str, verb: str, options: Any = None) -> None:
         store, centre = self.store, self.machine.centre
+        obj, options = store.get(resource, name), (options or {}).get("deleteOptions", options or {})
         if verb == "eviction":
-            centre.disrupt(store.get(resource, name)["spec"].get("nodeName", ""), "evict", name)
-        store.delete(resource, name)
+            if options.get("preconditions", {}).get("uid") not in (None, obj["metadata"]["uid"]):
+                raise Status(409, "the UID in the precondition does not match the UID in record")
+            admission.admit_eviction(store, centre.hazards, obj, centre.now)
+            centre.disrupt(obj["spec"].get("nodeName", ""), "evict", name)
+        if resource == "pods" and options.get("gracePeriodSeconds") != 0:
+            pods.terminate(store, obj, centre.now)
+        else:
+            store.delete(resource, name)
+        centre.count_replicas()
         for table in store.tables.values() if resource == "namespaces" else ():
             for inside in [each for each in table if each.startswith(f"{name}/")]:
                 del table[inside]
@@ -239,7 +248,7 @@ def _resources(version: str, store: Store) -> Response:
         if version in (f"{spec['group']}/{each['name']}" for each in spec["versions"]):
             (namespaced if spec["scope"] == "Namespaced" else shared).append(spec["names"]["kind"])
     if not namespaced and not shared:
-        raise _Status(404, "not found")
+        raise Status(404, "not found")
     rows = [
         {
             "name": plural(kind),

@@ -33,7 +33,7 @@ from unittest import mock
 from kubeboot.cli import app
 from kubeboot.cli.runtime import Runtime
 from kubeboot.components.load_balancer import haproxy
-from tests.fakes.datacentre import boundary, controllers
+from tests.fakes.datacentre import availability, boundary, controllers, pods
 from tests.fakes.datacentre.api_server import ApiServer
 from tests.fakes.datacentre.kubelet import Kubelet
 from tests.fakes.datacentre.machine import Machine
@@ -52,6 +52,8 @@ _WATCHED = (
     "pods/",
     "daemonsets/",
     "deployments/",
+    "statefulsets/",
+    "poddisruptionbudgets/",
     "namespaces/",
     "certificates",
     "configmaps/kube-public",
@@ -95,6 +97,8 @@ class Result:
     disruptions: list[Disruption] = dataclasses.field(repr=False)
     contacted: set[str] = dataclasses.field(repr=False)
     """The machines whose API server or etcd received a request."""
+    availability: availability.Availability = dataclasses.field(repr=False)
+    """The applications that had a serving replica when the command began."""
 
     @property
     def text(self) -> str:
@@ -128,6 +132,9 @@ class DataCentre:
         self.has_ipv6 = has_ipv6
         """Whether each machine also has an IPv6 address."""
         self.now = 1000.0
+        self.hazards = pods.Hazards()
+        self.containers = 0
+        """How many containers the kubelets have started."""
         self.watch: Callable[[], None] | None = None
         """Called during a command, whenever programs may have started or stopped."""
         self._number, self._is_settled, self._is_watched = 0, True, True
@@ -148,6 +155,7 @@ class DataCentre:
         self._disruptions: list[Disruption] = []
         self.contacted: set[str] = set()
         self._kill_after = kill_after
+        self._availability: availability.Availability = {}
 
     # --- for tests ---
 
@@ -232,6 +240,7 @@ class DataCentre:
         keyboard, code = io.StringIO() if answers is None else _Terminal(answers), KILLED
         keyboard, out, err = streams or (keyboard, io.StringIO(), io.StringIO())
         self._begin(kill_after)
+        self._availability = availability.begin(self)
         with (
             boundary.connected(self, self[on]),
             boundary.replacing(
@@ -247,9 +256,9 @@ class DataCentre:
         ):
             code = app.main(shlex.split(line), Runtime())
             code = KILLED if threads.is_killed else code
-        result = Result(
-            code, out.getvalue(), err.getvalue(), self._changes, self._disruptions, self.contacted
-        )
+        self.count_replicas()
+        records = (self._changes, self._disruptions, self.contacted, self._availability)
+        result = Result(code, out.getvalue(), err.getvalue(), *records)
         self._begin(None)
         for machine in self.machines.values():
             machine.locks.clear()
@@ -345,6 +354,10 @@ class DataCentre:
     def require_alive(self) -> None:
         if Threads.active and Threads.active.is_killed:
             raise Killed
+
+    def count_replicas(self) -> None:
+        """Is called whenever an application may have lost a replica."""
+        availability.update(self, self._availability)
 
     def disrupt(self, machine: str, op: str, subject: str) -> None:
         self._disruptions.append(Disruption(machine, op, subject))

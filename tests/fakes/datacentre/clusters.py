@@ -18,7 +18,7 @@ from typing import Any
 
 from kubeboot.kube.records.change_record import ChangeRecord
 from tests.fakes.api import merge
-from tests.fakes.datacentre import kubeadm
+from tests.fakes.datacentre import applications, availability, kubeadm
 from tests.fakes.datacentre.centre import DataCentre, Result, roles
 from tests.fakes.datacentre.machine import Machine
 from tests.fakes.datacentre.store import Store, name_of, plural
@@ -102,6 +102,9 @@ class Report(Result):
         events = self.of_kind("StepEvent")
         return [each["host"] for each in events if (each["step"], each["state"]) == (step, "changed")]
 
+    def replicas(self, app: str, namespace: str = "default") -> availability.Replicas:
+        return next(each for (_, name), each in self.availability.items() if name == f"{namespace}/{app}")
+
     def require_refusal(self, reason: str, *words: str) -> None:
         """Require an error with this reason id and these words, before any change."""
         assert self.code and self.last.get("reason") == reason, self.last
@@ -158,12 +161,13 @@ class Cluster:
     def patch(self, resource: str, name: str, **fields: object) -> None:
         self.put(merge(self.store.get(resource, name), fields))
 
-    def deploy(self, kind: str = "Deployment", namespace: str = "default", **pod: object) -> None:
+    def deploy(self, kind: str = "Deployment", namespace: str = "default", **pod: Any) -> None:
         """Create the workload `web`, whose image has the same name. A Deployment has three pods."""
-        containers = [{"name": "web", "image": "web"}]
-        template = {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": containers, **pod}}
-        meta, spec = {"name": "web", "namespace": namespace}, {"replicas": 3, "template": template}
-        self.put({"apiVersion": "apps/v1", "kind": kind, "metadata": meta, "spec": spec})
+        self.put(applications.workload(kind, "web", namespace=namespace, **pod))
+
+    def serving(self, app: str, namespace: str = "default") -> int:
+        """Return how many replicas of an application really run and are ready."""
+        return availability.serving(self.centre)[self.store, f"{namespace}/{app}"]
 
     def read_record(self, kind: type[ChangeRecord]) -> Any:
         return kind.decode(self.store.get("configmaps", _SETTINGS))

@@ -4,21 +4,25 @@ from __future__ import annotations
 
 import base64
 import ipaddress
+import math
 from typing import Any
 
 from cryptography import x509
 
 from kubeboot.pki import build, inspect, pem, profiles, tokens
-from tests.fakes.datacentre import addon_programs, pod_probe
+from tests.fakes.datacentre import addon_programs, containers, pod_probe, pods
 from tests.fakes.datacentre.api_server import ApiServer
-from tests.fakes.datacentre.kubelet import Kubelet, status_of_pod
+from tests.fakes.datacentre.kubelet import Kubelet
 from tests.fakes.datacentre.programs import Crash, Program, read_kubeconfig
 from tests.fakes.datacentre.store import Store, name_of
+from tests.fakes.datacentre.workloads import Workloads
 
-_MAX_ROUNDS = 10
+_MAX_ROUNDS = 20
 """Two kubelets with the same name would never stop."""
 NODE_GRACE = 50.0
 """Seconds after which the state of a silent Node is Unknown."""
+TOLERATION = 300.0
+"""Seconds after which the applications of such a Node are deleted. They stay Terminating."""
 
 
 def settle(
@@ -37,14 +41,15 @@ def settle(
         [now - last > NODE_GRACE for last in store.heard.values()],
     )
     for _ in range(_MAX_ROUNDS):
-        if store.settled == (store.revision, inputs):
+        if store.settled == (store.revision, inputs) and now < store.due:
             return
-        store.settled = (store.revision, inputs)
+        store.settled, store.due = (store.revision, inputs), math.inf
         _publish_api_servers(store, servers)
         for kubelet in kubelets:
             kubelet.report(store)
         if manager:
             manager.reconcile(store)
+        servers[0].machine.centre.count_replicas()
 
 
 def _publish_api_servers(store: Store, servers: list[ApiServer]) -> None:
@@ -105,7 +110,7 @@ class ControllerManager(Program):
         pod_probe.publish_endpoints(store)
         self._sign_requests(store)
         _sign_tokens(store)
-        _run_workloads(store)
+        Workloads(store, self.machine.centre.hazards, self.machine.centre.now).reconcile()
         addon_programs.reconcile(store)
 
     def _watch_nodes(self, store: Store) -> None:
@@ -123,7 +128,7 @@ class ControllerManager(Program):
                 store.put("nodes", {**node, "status": {**node["status"], "conditions": [unknown]}})
                 for pod in store.list("pods"):
                     if pod["spec"].get("nodeName") == name_of(node):
-                        store.put("pods", {**pod, "status": status_of_pod(False)})
+                        _give_up(store, pod, now)
 
     def _sign_requests(self, store: Store) -> None:
         for found in store.list("certificatesigningrequests"):
@@ -147,6 +152,18 @@ class ControllerManager(Program):
                 store.put("certificatesigningrequests", {**found, "status": status})
 
 
+def _give_up(store: Store, pod: Any, now: float) -> None:
+    """Mark a pod of a silent Node as not ready, and delete an application later."""
+    if not pods.is_application(pod):
+        store.put("pods", {**pod, "status": containers.status_of_pod(False)})
+        return
+    status = pod.get("status", {})
+    pod = store.put("pods", {**pod, "status": containers.with_readiness(status, False, status, now)}).obj
+    is_daemon = any(each["kind"] == "DaemonSet" for each in pod["metadata"].get("ownerReferences", ()))
+    if not is_daemon and store.is_due(store.heard[pod["spec"]["nodeName"]] + NODE_GRACE + TOLERATION, now):
+        pods.terminate(store, pod, now)
+
+
 def _free_range(store: Store, network: str) -> str:
     used = {each for node in store.list("nodes") for each in node["spec"].get("podCIDRs", ())}
     ranges = ipaddress.ip_network(network).subnets(new_prefix=64 if ":" in network else 24)
@@ -168,84 +185,3 @@ def _sign_tokens(store: Store) -> None:
 
 def is_ready(obj: Any) -> bool:
     return any(each["status"] == "True" for each in obj.get("status", {}).get("conditions", ()))
-
-
-def _avoided_labels(pod: Any) -> set[str]:
-    affinity = pod.get("affinity", {}).get("nodeAffinity", {})
-    terms = affinity.get("requiredDuringSchedulingIgnoredDuringExecution", {}).get("nodeSelectorTerms", ())
-    rules = (rule for term in terms for rule in term.get("matchExpressions", ()))
-    return {rule["key"] for rule in rules if rule["operator"] == "DoesNotExist"}
-
-
-def _fits(pod: Any, node: Any) -> bool:
-    if _avoided_labels(pod) & node["metadata"]["labels"].keys():
-        return False
-    tolerated = {each.get("key") for each in pod.get("tolerations", ())}
-    taints = {each["key"] for each in node["spec"].get("taints") or ()}
-    return (None in tolerated or taints <= tolerated) and pod.get("nodeSelector", {}).items() <= node[
-        "metadata"
-    ]["labels"].items()
-
-
-def _run_workloads(store: Store) -> None:
-    nodes, wanted = store.list("nodes"), set()
-    usable = [each for each in nodes if is_ready(each) and not each["spec"].get("unschedulable")]
-    for owner in store.list("daemonsets"):
-        names = [name_of(each) for each in nodes if _fits(owner["spec"]["template"]["spec"], each)]
-        pods = [_pod(store, owner, name, name) for name in names]
-        wanted |= _report(
-            store,
-            "daemonsets",
-            owner,
-            pods,
-            "desiredNumberScheduled updatedNumberScheduled currentNumberScheduled",
-            "numberAvailable numberReady",
-        )
-    for owner in store.list("deployments"):
-        names = [name_of(each) for each in usable if _fits(owner["spec"]["template"]["spec"], each)] or [""]
-        pods = [
-            _pod(store, owner, str(index), _emptiest(store, owner, names))
-            for index in range(owner["spec"].get("replicas", 1))
-        ]
-        wanted |= _report(
-            store, "deployments", owner, pods, "replicas updatedReplicas", "availableReplicas readyReplicas"
-        )
-    for name, entry in tuple(store.tables["pods"].items()):
-        owners = {each["kind"] for each in entry.obj["metadata"].get("ownerReferences", ())}
-        node = entry.obj["spec"].get("nodeName")
-        if (owners - {"Node"} and name not in wanted) or (node and node not in store.tables["nodes"]):
-            store.delete("pods", name)
-
-
-def _emptiest(store: Store, owner: Any, nodes: list[str]) -> str:
-    prefix = f"{name_of(owner)}-{owner['metadata']['generation']}-"
-    used = [
-        each.obj["spec"]["nodeName"] for key, each in store.tables["pods"].items() if key.startswith(prefix)
-    ]
-    return min(nodes, key=used.count)
-
-
-def _pod(store: Store, owner: Any, suffix: str, node: str) -> Any:
-    meta, template = owner["metadata"], owner["spec"]["template"]
-    name = f"{meta['name']}-{meta['generation']}-{suffix}-"
-    prefix = f"{meta['namespace']}/{name}"
-    pod = next((each.obj for key, each in store.tables["pods"].items() if key.startswith(prefix)), None)
-    if pod and (pod["spec"]["nodeName"] or not node):
-        return pod
-    name = pod["metadata"]["name"] if pod else f"{name}{store.revision}"
-    kind = "DaemonSet" if owner["kind"] == "DaemonSet" else "ReplicaSet"
-    owners = [
-        {"apiVersion": "apps/v1", "kind": kind, "name": meta["name"], "uid": meta["uid"], "controller": True}
-    ]
-    own = {**template["metadata"], "name": name, "namespace": meta["namespace"], "ownerReferences": owners}
-    return store.ensure(
-        "v1", "Pod", own, spec={**template["spec"], "nodeName": node}, status={"phase": "Pending"}
-    )
-
-
-def _report(store: Store, resource: str, owner: Any, pods: list[Any], totals: str, ready: str) -> set[str]:
-    status = dict.fromkeys(totals.split(), len(pods)) | dict.fromkeys(ready.split(), sum(map(is_ready, pods)))
-    store.put(
-        resource, {**owner, "status": {**status, "observedGeneration": owner["metadata"]["generation"]}}
-    )
-    return set(map(name_of, pods))

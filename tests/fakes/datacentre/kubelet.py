@@ -8,19 +8,9 @@ from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.network import cni_config, flannel
 from kubeboot.kube.clients.http import Response
-from tests.fakes.datacentre import pod_network, pod_probe, trust, verify_pods
+from tests.fakes.datacentre import containers, pod_network, pod_probe, trust, verify_pods
 from tests.fakes.datacentre.programs import Crash, Program, Request, parsed, read_kubeconfig
 from tests.fakes.datacentre.store import Store, name_of
-
-
-def status_of_pod(is_ready: bool) -> dict[str, Any]:
-    return {
-        "phase": "Running",
-        "conditions": [{"type": "Ready", "status": str(is_ready)}],
-        "containerStatuses": [
-            {"name": "main", "ready": is_ready, "restartCount": 0, "state": {"running": {}}}
-        ],
-    }
 
 
 class Kubelet(Program):
@@ -42,7 +32,7 @@ class Kubelet(Program):
         )
         self.config = parsed(self.machine.content(kubelet_service.CONFIG)) or {}
         self.listens = {("", 10250), ("127.0.0.1", 10248)}
-        self.has_registered = False
+        self.has_registered, self.started = False, self.machine.centre.now
 
     def respond(self, request: Request) -> Response:
         is_known = trust.is_trusted(request.client.certificate, self.machine.content(haproxy.CA))
@@ -127,7 +117,7 @@ class Kubelet(Program):
                     "Pod",
                     meta,
                     spec={**pod["spec"], "nodeName": self.node},
-                    status=status_of_pod(program.is_ready()),
+                    status=containers.status_of_pod(program.is_ready()),
                 )
 
     def _run_pods(self, store: Store, node: Any) -> dict[str, str]:
@@ -140,14 +130,13 @@ class Kubelet(Program):
                 if static not in self.machine.programs:
                     store.delete("pods", name_of(pod))
                 continue
-            running = status_of_pod(True) | pod_probe.dns_addresses(pod, node) | verify_pods.status(pod, node)
-            if any(
-                each.get("image") in self.machine.broken_images for each in pod["spec"].get("containers", ())
-            ):
-                running = status_of_pod(False)
-                running["containerStatuses"][0]["state"] = {"waiting": {"message": "exec format error"}}
-            if pod.get("status") != running:
-                store.put("pods", {**pod, "status": running})
+            if status := containers.run(self, store, pod):
+                if status["conditions"][0]["status"] == "True":
+                    status |= pod_probe.dns_addresses(pod, node) | verify_pods.status(pod, node)
+                store.put("pods", {**pod, "status": status})
             if pod["metadata"]["namespace"] == flannel.NAMESPACE and "podCIDR" in node["spec"]:
                 annotations = pod_network.run_flannel(self.machine, store, node, name_of(pod))
+        for uid, container in tuple(self.machine.pod_containers.items()):
+            if (store.get("pods", container.pod) or {"metadata": {}})["metadata"].get("uid") != uid:
+                del self.machine.pod_containers[uid]
         return annotations

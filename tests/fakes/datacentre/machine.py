@@ -37,6 +37,7 @@ from kubeboot.steps.restarts import KUBELET_UNIT, MANIFEST_DIR
 from tests.fakes import blackholes
 from tests.fakes.datacentre import pod_network, pod_probe
 from tests.fakes.datacentre.api_server import ApiServer
+from tests.fakes.datacentre.containers import PodContainer
 from tests.fakes.datacentre.controllers import ControllerManager
 from tests.fakes.datacentre.etcd import DATABASE, LOG, Etcd
 from tests.fakes.datacentre.kubelet import Kubelet
@@ -97,6 +98,8 @@ class Machine(FakeHost):
             self.sysctls |= _IPV6_SYSCTLS
         self.programs: dict[str, Any] = {}
         """By the name of the static pod, the ID of the container, or `kubelet`."""
+        self.pod_containers: dict[str, PodContainer] = {}
+        """The containers of the pods that are not static, by the pod's uid."""
         self.crashes: dict[str, str] = {}
         """Why each program that should run does not."""
         self.boots_at: float | None = None
@@ -183,6 +186,7 @@ class Machine(FakeHost):
 
     def power_off(self) -> None:
         self.unreachable, self.boots_at = True, None
+        self._end_pods()
         for program in tuple(self.programs.values()):
             self.end(program)
         for unit in (KUBELET_UNIT, CONTAINERD_UNIT):
@@ -192,6 +196,10 @@ class Machine(FakeHost):
         self.route_table, self.rule_table, self.tunnel_peers = [], [], {}
         self.nft = [table for table in self.nft if table not in (handover.NFT_TABLE, api_shortcut.TABLE)]
         self.locks.clear()
+
+    def _end_pods(self) -> None:
+        self.pod_containers = {}
+        self.centre.count_replicas()
 
     def power_on(self) -> None:
         self.unreachable, self.boots_at = False, None
@@ -270,6 +278,8 @@ class Machine(FakeHost):
         pid = self.systemd.units[KUBELET_UNIT].pid if self.is_active(KUBELET_UNIT) else 0
         if "kubelet" in self.programs and self.programs["kubelet"].pid != pid:
             self.end(self.programs["kubelet"])
+        if not pid and self.pod_containers and kubeconfig.PATH not in self.files:
+            self._end_pods()
         if pid and "kubelet" not in self.programs:
             self._start_kubelet(pid)
         if "kubelet" in self.programs and self.is_active(CONTAINERD_UNIT):
@@ -457,6 +467,14 @@ class Machine(FakeHost):
             return found
         data = self.read(path) if found else self._read_shared(path)
         return None if data is None else Stat("file", 0o600, 0, 0, len(data))
+
+    def processes(self) -> tuple[Process, ...]:
+        """Nothing can end the processes of `pod_containers`, so they disappear with the kubelet."""
+        running = self.pod_containers.items() if "kubelet" in self.programs else ()
+        return super().processes() + tuple(
+            Process(10**6 + each.number, "main", f"/kubepods.slice/pod{uid}.slice/{each.id}.scope", ())
+            for uid, each in running
+        )
 
     def listeners(self) -> tuple[Listener, ...]:
         return super().listeners() + tuple(

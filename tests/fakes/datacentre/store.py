@@ -6,6 +6,7 @@ import dataclasses
 import functools
 import hashlib
 import json
+import math
 import re
 import struct
 from collections import defaultdict
@@ -18,6 +19,7 @@ from tests.fakes.stored import message, stored
 Key = tuple[str, str, str]
 """An encryption key: its provider, name and secret."""
 PREFIX = "/registry/"
+_WITH_GENERATION = ("daemonsets", "deployments", "statefulsets", "databases", "jobs", "poddisruptionbudgets")
 
 
 @dataclasses.dataclass(frozen=True, eq=False)
@@ -66,6 +68,19 @@ class Store:
     """When each Node's kubelet last reported."""
     settled: object = None
     """The state in which the controllers last had nothing to do."""
+    due: float = math.inf
+    """The time at which they have something to do again."""
+    since: dict[str, float] = dataclasses.field(default_factory=dict)
+    """When each thing began that a controller or a webhook waits for."""
+
+    def wake_at(self, moment: float) -> None:
+        self.due = min(self.due, moment)
+
+    def is_due(self, moment: float, now: float) -> bool:
+        """Return whether the moment has come. If not, the controllers and kubelets run again once it has."""
+        if moment > now:
+            self.wake_at(moment)
+        return moment <= now
 
     def get(self, resource: str, name: str) -> Any:
         entry = self.tables[resource].get(name)
@@ -83,7 +98,7 @@ class Store:
         self.revision += 1
         meta = {"uid": f"{self.id:08x}-{self.revision:x}", "creationTimestamp": "2026-11-20T00:00:00Z"}
         meta |= obj["metadata"] | {"resourceVersion": str(self.revision)}
-        if resource in ("daemonsets", "deployments") and (not old or old.obj["spec"] != obj["spec"]):
+        if resource in _WITH_GENERATION and (not old or old.obj["spec"] != obj["spec"]):
             meta["generation"] = meta.get("generation", 0) + 1
         entry = self.tables[resource][name] = Entry({**obj, "metadata": meta}, key)
         return entry

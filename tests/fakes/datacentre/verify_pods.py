@@ -50,7 +50,7 @@ def execute(centre: DataCentre, store: Store, pod: Any, command: Sequence[str]) 
     }
     source, pods = machines[pod["spec"]["nodeName"]], store.list("pods")
     nodes = {ip["ip"]: each["spec"]["nodeName"] for each in pods for ip in each["status"].get("podIPs", ())}
-    enforcing = {each["spec"]["nodeName"] for each in pods if "/kube-network-policies-" in name_of(each)}
+    enforcing = {each["spec"].get("nodeName") for each in pods if "/kube-network-policies-" in name_of(each)}
     has_policy = store.get("networkpolicies", f"{pod['metadata']['namespace']}/probe")
 
     def result(kind: str, address: str, *_: str) -> str:

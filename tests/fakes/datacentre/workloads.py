@@ -1,0 +1,219 @@
+"""The controllers of workloads, and the operator of the custom kind Database."""
+
+from __future__ import annotations
+
+import json
+import zlib
+from collections import defaultdict
+from typing import Any
+
+from tests.fakes.datacentre import admission, pods, scheduler
+from tests.fakes.datacentre.store import Store, name_of
+
+SWITCHOVER = 15.0
+"""Seconds from the cordon of its Node until a Database has another primary."""
+_HASH = "pod-template-hash"
+
+
+class Workloads:
+    """One pass of all controllers."""
+
+    def __init__(self, store: Store, hazards: pods.Hazards, now: float) -> None:
+        self.store, self.hazards, self.now = store, hazards, now
+        self._owned: dict[str, list[Any]] = defaultdict(list)
+        """The pods and ReplicaSets by their owner's uid, until that owner has been visited."""
+        for obj in (*store.list("replicasets"), *store.list("pods")):
+            for owner in obj["metadata"].get("ownerReferences", ()):
+                if owner["kind"] != "Node":
+                    self._owned[owner.get("uid", "")].append(obj)
+
+    def reconcile(self) -> None:
+        store = self.store
+        for resource, run in (
+            ("daemonsets", self._daemon_set),
+            ("deployments", self._deployment),
+            ("statefulsets", self._stateful_set),
+            ("databases", self._database),
+            ("jobs", self._job),
+        ):
+            for owner in store.list(resource):
+                status = run(owner, self._take(owner))
+                generation = {"observedGeneration": owner["metadata"]["generation"]}
+                store.put(resource, {**owner, "status": status | generation})
+        for orphan in (each for owned in self._owned.values() for each in owned):
+            if orphan["kind"] == "Pod":
+                pods.terminate(store, orphan, self.now)
+            else:
+                store.delete("replicasets", name_of(orphan))
+        for pod in store.list("pods"):
+            if (node := pod["spec"].get("nodeName")) and node not in store.tables["nodes"]:
+                store.delete("pods", name_of(pod))
+        scheduler.schedule(store, self.hazards, self.now)
+        admission.report_budgets(store)
+
+    def _take(self, owner: Any) -> list[Any]:
+        return self._owned.pop(owner["metadata"]["uid"], [])
+
+    def _create(self, owner: Any, name: str, labels: Any = None, **spec: object) -> str:
+        """Create a pod from the owner's template. Return the reason if that is denied."""
+        template = owner["spec"]["template"]
+        meta = {**template["metadata"], **_child(owner, name)}
+        meta["labels"] = {**meta.get("labels", {}), **(labels or {})}
+        spec = {"restartPolicy": "Always", **template["spec"], **spec}
+        pod = {"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec}
+        if self.store.get("pods", name_of(pod)):
+            return ""
+        try:
+            # A message that changed with each attempt would keep the controllers busy forever.
+            stable = {**meta, "name": f"{owner['metadata']['name']}-"}
+            admission.admit(self.store, self.hazards, {**pod, "metadata": stable})
+        except admission.Status as error:
+            pods.record_event(self.store, owner, "FailedCreate", f"Error creating: {error.args[1]}", self.now)
+            self.store.wake_at(self.now + 1)
+            return str(error.args[1])
+        self.store.put("pods", {**pod, "status": {"phase": "Pending"}})
+        return ""
+
+    def _end(self, surplus: list[Any]) -> None:
+        for pod in surplus:
+            pods.terminate(self.store, pod, self.now)
+
+    def _daemon_set(self, owner: Any, owned: list[Any]) -> dict[str, Any]:
+        spec, meta = owner["spec"]["template"]["spec"], owner["metadata"]
+        nodes = [name_of(each) for each in self.store.list("nodes") if scheduler.fits(spec, each)]
+        prefixes = {node: f"{meta['name']}-{meta['generation']}-{node}-" for node in nodes}
+        current = [
+            each for each in owned if each["metadata"]["name"].startswith(prefixes.get(_node(each), " "))
+        ]
+        self._end([each for each in owned if each not in current])
+        for node in nodes:
+            if node not in map(_node, current):
+                self._create(owner, f"{prefixes[node]}{self.store.revision}", nodeName=node)
+        totals = ("desiredNumberScheduled", "updatedNumberScheduled", "currentNumberScheduled")
+        return dict.fromkeys(totals, len(nodes)) | dict.fromkeys(
+            ("numberAvailable", "numberReady"), _ready(current)
+        )
+
+    def _deployment(self, owner: Any, sets: list[Any]) -> dict[str, Any]:
+        """An application's old pods stay until new ones are ready, as with a maxSurge of 100%."""
+        template, wanted = owner["spec"]["template"], owner["spec"].get("replicas", 1)
+        label = {_HASH: f"{zlib.crc32(json.dumps(template, sort_keys=True).encode()):08x}"}
+        meta = _child(owner, f"{owner['metadata']['name']}-{label[_HASH]}")
+        meta["labels"] = {**pods.labels_of(template), **label}
+        spec = {
+            "replicas": wanted,
+            "minReadySeconds": owner["spec"].get("minReadySeconds", 0),
+            "selector": {"matchLabels": meta["labels"]},
+            "template": {**template, "metadata": {**template["metadata"], "labels": meta["labels"]}},
+        }
+        status = self._replica_set(self.store.ensure("apps/v1", "ReplicaSet", meta, spec=spec))
+        status = {**status, "updatedReplicas": status["replicas"]}
+        for old in (each for each in sets if each["metadata"]["name"] != meta["name"]):
+            missing = max(wanted - status["readyReplicas"], 0) * pods.is_application(template)
+            if not (kept := min(missing, old["spec"]["replicas"])):
+                self.store.delete("replicasets", name_of(old))
+                self._end(self._take(old))
+                continue
+            counts = self._replica_set({**old, "spec": {**old["spec"], "replicas": kept}})
+            status |= {key: status[key] + counts[key] for key in counts.keys() - {"conditions"}}
+        return status
+
+    def _replica_set(self, owner: Any) -> dict[str, Any]:
+        active = [each for each in self._take(owner) if not pods.is_terminating(each)]
+        active.sort(key=lambda pod: not pods.is_ready(pod))
+        wanted, denial = owner["spec"]["replicas"], ""
+        self._end(active[wanted:])
+        for _ in range(wanted - len(active)):
+            denial = self._create(owner, f"{owner['metadata']['name']}-{self.store.revision}")
+        status: dict[str, Any] = _counts(active[:wanted])
+        if denial:
+            failure = {
+                "type": "ReplicaFailure",
+                "status": "True",
+                "reason": "FailedCreate",
+                "message": denial,
+            }
+            status["conditions"] = [failure]
+        self.store.put("replicasets", {**owner, "status": status})
+        return status
+
+    def _stateful_set(self, owner: Any, owned: list[Any]) -> dict[str, Any]:
+        """Pods keep their template until they are deleted, as with the update strategy OnDelete."""
+        spec, present = owner["spec"], {each["metadata"]["name"]: each for each in owned}
+        names = [f"{owner['metadata']['name']}-{index}" for index in range(spec.get("replicas", 1))]
+        for name in names:
+            if name not in present:
+                labels = {"statefulset.kubernetes.io/pod-name": name}
+                self._create(owner, name, labels, volumes=_volumes(owner, name))
+            if spec.get("podManagementPolicy") != "Parallel" and not (
+                name in present and _ready([present[name]])
+            ):
+                break
+        else:
+            self._end([present[name] for name in present if name not in names])
+        return _counts(owned)
+
+    def _job(self, owner: Any, owned: list[Any]) -> dict[str, Any]:
+        if all(map(pods.is_terminating, owned)):
+            self._create(owner, f"{owner['metadata']['name']}-{self.store.revision}")
+        return {"active": 1}
+
+    def _database(self, owner: Any, owned: list[Any]) -> dict[str, Any]:
+        """Like CloudNativePG, it protects its primary with a budget, and moves that role after a cordon."""
+        store, own, count = self.store, owner["metadata"]["name"], owner["spec"]["instances"]
+        present = {each["metadata"]["name"]: each for each in owned}
+        names = [f"{own}-{index + 1}" for index in range(count)]
+        self._end([present[name] for name in present if name not in names])
+        primary = owner.get("status", {}).get("currentPrimary", names[0])
+        cordoned = {name_of(each) for each in store.list("nodes") if each["spec"].get("unschedulable")}
+        able = [name for name in names if name in present and _ready([present[name]])]
+        able = [name for name in able if _node(present[name]) not in cordoned]
+        if primary in able or not able:
+            store.since.pop(f"switchover {own}", None)
+        elif store.is_due(store.since.setdefault(f"switchover {own}", self.now) + SWITCHOVER, self.now):
+            primary = able[0]
+        for name in names:
+            role = {"role": "primary" if name == primary else "replica"}
+            if pod := present.get(name):
+                labels = {**pods.labels_of(pod), **role}
+                store.put("pods", {**pod, "metadata": {**pod["metadata"], "labels": labels}})
+            else:
+                self._create(owner, name, role, volumes=_volumes(owner, name))
+        for role, needed in (("primary", 1), ("replica", count - 2)):
+            if needed > 0:
+                spec = {"minAvailable": needed, "selector": {"matchLabels": {"app": own, "role": role}}}
+                store.ensure("policy/v1", "PodDisruptionBudget", _child(owner, f"{own}-{role}"), spec=spec)
+        return {"currentPrimary": primary, "readyInstances": _ready(owned)}
+
+
+def _child(owner: Any, name: str) -> dict[str, Any]:
+    meta = owner["metadata"]
+    reference = {
+        "apiVersion": owner["apiVersion"],
+        "kind": owner["kind"],
+        "name": meta["name"],
+        "uid": meta["uid"],
+    }
+    return {
+        "name": name,
+        "namespace": meta["namespace"],
+        "ownerReferences": [{**reference, "controller": True}],
+    }
+
+
+def _volumes(owner: Any, pod: str) -> list[Any]:
+    names = [each["metadata"]["name"] for each in owner["spec"].get("volumeClaimTemplates", ())]
+    claimed = ({"name": each, "persistentVolumeClaim": {"claimName": f"{each}-{pod}"}} for each in names)
+    return [*claimed, *owner["spec"]["template"]["spec"].get("volumes", ())]
+
+
+def _node(pod: Any) -> str:
+    return str(pod["spec"].get("nodeName", ""))
+
+
+def _ready(owned: list[Any]) -> int:
+    return sum(pods.is_ready(each) and not pods.is_terminating(each) for each in owned)
+
+
+def _counts(owned: list[Any]) -> dict[str, int]:
+    return {"replicas": len(owned), "readyReplicas": _ready(owned), "availableReplicas": _ready(owned)}
