@@ -7,6 +7,8 @@ from collections.abc import Iterator
 
 DRAIN_SECONDS = 300.0
 """How long PodDisruptionBudgets may block a drain, unless --drain-timeout says otherwise."""
+WORKLOAD_SECONDS = 600.0
+"""How long workloads may take to recover after a machine, unless --workload-timeout says otherwise."""
 
 _factors = [1.0]
 

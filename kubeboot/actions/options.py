@@ -159,6 +159,23 @@ class TokenCreateResult:
 
 
 @dataclasses.dataclass(frozen=True)
+class WorkloadOptions:
+    """How a command protects the applications on the machines that it disrupts."""
+
+    seconds: float = timeouts.WORKLOAD_SECONDS
+    """The limit of each wait, before --timeout-scale is applied."""
+    waits: bool = True
+    health_check: str = dataclasses.field(default="", repr=False)
+    """A shell command that must succeed before each machine."""
+    stops: bool = True
+    """Whether a wait that expires stops the run, which a later run then resumes."""
+
+
+NO_WAIT = WorkloadOptions(waits=False)
+"""The options of rollbacks and repairs."""
+
+
+@dataclasses.dataclass(frozen=True)
 class NodeRemoveOptions:
     """Options of `node remove`. `force`: do not drain the node first."""
 
@@ -167,6 +184,8 @@ class NodeRemoveOptions:
     force: bool = False
     drain_timeout: datetime.timedelta = datetime.timedelta(seconds=timeouts.DRAIN_SECONDS)
     dry_run: bool = False
+    workloads: WorkloadOptions = WorkloadOptions()
+    ignore_preflight: frozenset[str] = frozenset()
 
 
 @dataclasses.dataclass(frozen=True)

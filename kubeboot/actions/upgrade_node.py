@@ -8,9 +8,10 @@ import functools
 from kubeboot import errors
 from kubeboot.actions.machine import artifact_source, cluster_access, membership, unfinished_repair
 from kubeboot.actions.machine.run_plan import dry_run, run_plan, without_frame
-from kubeboot.actions.options import ADMIN_CONF
+from kubeboot.actions.options import ADMIN_CONF, NO_WAIT, WorkloadOptions
 from kubeboot.actions.pod_traffic.check import TrafficCheck
 from kubeboot.actions.setup import existing_settings
+from kubeboot.actions.workloads import health_check
 from kubeboot.components.kubelet.kubeconfig import PATH
 from kubeboot.components.upgrade import upgrade_steps
 from kubeboot.config import versions
@@ -29,6 +30,11 @@ from kubeboot.pki import addresses
 from kubeboot.plans import join as join_plan
 from kubeboot.plans import settings
 from kubeboot.plans import upgrade as plans
+
+_CANNOT_WAIT = (
+    "a worker may not read the cluster's workloads, so this command cannot wait for them to recover; check "
+    "`kubectl get pods -A` before the next machine, or use `kubeboot upgrade apply` with an inventory"
+)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -60,6 +66,7 @@ def upgrade_worker(
     emit: Emit,
     *,
     drain_seconds: float | None,
+    workloads: WorkloadOptions = NO_WAIT,
     dry: bool = False,
 ) -> NodeUpgradeResult:
     """Upgrade this worker with the kubelet's credentials. It is not drained if `drain_seconds` is None."""
@@ -72,12 +79,17 @@ def upgrade_worker(
     running = host.kubelet_version() or _running_version(api, node.name)
     if drain_seconds is not None and versions.is_other_minor(running, version):
         drain = plans.plan_drain(node.name, node.name, drain_seconds)
+    if workloads.waits and running != version:
+        emit(Notice("warning", _CANNOT_WAIT))
     if dry:
         steps = (*drain.steps, *plan.steps) if drain else (*plan.steps, *uncordon.steps)
         dry_run(dataclasses.replace(plan, steps=steps), node.name, host, api, emit)
         if drain:
             emit(Notice("info", f"{node.name} is drained first, and uncordoned once it runs {version}"))
         return NodeUpgradeResult(node.name, version, 0, 0)
+    if workloads.health_check:
+        tell = lambda text: emit(Notice("info", text))  # noqa: E731
+        health_check.require(workloads.health_check, node.name, workloads.seconds, tell)
     target = LocalHost(node.name)
     run = functools.partial(run_plan, host=target, api=api, emit=emit)
     if drain:

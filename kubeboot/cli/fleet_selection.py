@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import dataclasses
 import platform
-from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -14,6 +14,7 @@ from kubeboot.cli import cluster_files, config_flags, package_offer, prompt
 from kubeboot.cli.cluster_files import SavedFiles
 from kubeboot.cli.cluster_resolver import Resolver
 from kubeboot.cli.cluster_sources import Kind, Trait
+from kubeboot.cli.options import read_workload_options
 from kubeboot.cli.runtime import Runtime, current_runtime
 from kubeboot.fleet.options import FleetOptions
 from kubeboot.host.local import LocalView
@@ -90,14 +91,20 @@ def _no_machines() -> errors.UsageProblem:
 def _local_options(ctx: click.Context, loaded: LoadedConfig) -> FleetOptions:
     machine = Machine(platform.node().lower(), frozenset({"control_plane"}), Access(local=True))
     ignored = frozenset(ctx.params.get("ignore_preflight_errors", ()))
-    return FleetOptions(loaded.spec, Inventory("this machine", (machine,)), ignore_preflight=ignored)
+    local = FleetOptions(loaded.spec, Inventory("this machine", (machine,)), ignore_preflight=ignored)
+    return _with_limits(local, ctx.params)
+
+
+def _with_limits(options: FleetOptions, params: Mapping[str, Any]) -> FleetOptions:
+    seconds = params["drain_timeout"].total_seconds() if "drain_timeout" in params else options.drain_seconds
+    return dataclasses.replace(options, drain_seconds=seconds, workloads=read_workload_options(params))
 
 
 def options_for(ctx: click.Context, inventory: Inventory, loaded: LoadedConfig) -> FleetOptions:
     """Combine the machines, their configuration and the flags of a run."""
     params = ctx.params
     only_reads = params.get("dry_run", True) or loaded.run.dry_run  # Every changing command has --dry-run.
-    return FleetOptions(
+    options = FleetOptions(
         spec=loaded.spec,
         default_conflicts=loaded.default_conflicts,
         inventory=inventory,
@@ -110,6 +117,7 @@ def options_for(ctx: click.Context, inventory: Inventory, loaded: LoadedConfig) 
         offer_packages=package_offer.create(ctx, dry_run=only_reads, machines=len(inventory.machines)),
         ignore_preflight=frozenset(params.get("ignore_preflight_errors", ())),
     )
+    return _with_limits(options, params)
 
 
 def _report_kubespray(runtime: Runtime, inventory: Inventory, loaded: LoadedConfig) -> None:

@@ -12,6 +12,7 @@ from kubeboot import timeouts
 from kubeboot.cli.runtime import Runtime
 
 if TYPE_CHECKING:
+    from kubeboot.actions.options import WorkloadOptions
     from kubeboot.artifacts.api import Catalog
     from kubeboot.artifacts.download import ProgressCallbacks
 
@@ -222,6 +223,42 @@ drain_timeout_option = click.option(
     metavar="DURATION",
     help="how long PodDisruptionBudgets may block a drain; each pod then gets its own grace period",
 )
+
+
+def workload_options(command: F) -> F:
+    """Add the options of the commands that wait for workloads after each machine."""
+    for option in (
+        click.option(
+            "--health-check",
+            metavar="COMMAND",
+            help="a shell command that must succeed before each machine; it is repeated until it does",
+        ),
+        click.option(
+            "--no-workload-wait", is_flag=True, help="do not wait for workloads to recover after a machine"
+        ),
+        click.option(
+            "--workload-timeout",
+            type=Duration(),
+            default=f"{timeouts.WORKLOAD_SECONDS / 60:g}m",
+            show_default=True,
+            metavar="DURATION",
+            help="how long to wait for workloads to recover after a machine, and for --health-check",
+        ),
+    ):
+        command = option(command)
+    return command
+
+
+def read_workload_options(params: Mapping[str, Any]) -> WorkloadOptions:
+    """Return what `workload_options` has parsed. A command without these options waits for nothing."""
+    from kubeboot.actions.options import NO_WAIT, WorkloadOptions
+
+    if "workload_timeout" not in params:
+        return NO_WAIT
+    seconds = params["workload_timeout"].total_seconds()
+    return WorkloadOptions(seconds, not params["no_workload_wait"], params["health_check"] or "")
+
+
 kubeconfig_option = click.option(
     "--kubeconfig",
     default="/etc/kubernetes/admin.conf",

@@ -99,6 +99,11 @@ def is_other_minor(running: str, target: str) -> bool:
     return old is not None and new is not None and old.minor != new.minor
 
 
+def resets_readiness(kubelet: str) -> bool:
+    """Return whether a restarted kubelet reports probed pods as not ready at first (kubernetes#100277)."""
+    return is_before(kubelet, 35)
+
+
 def is_before(text: str, minor: int) -> bool:
     """Return whether this is a valid version with an earlier minor version."""
     version = parse(text)

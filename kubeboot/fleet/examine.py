@@ -59,7 +59,7 @@ def diagnose(
         done, failed = _read_all(connector, machines, lambda machine: _diagnose(machine, spec, stored.result))
         stored.result()
         completed, lost = _read_all(
-            connector, _choose_for_addons(machines, done), lambda each: done[each.entry.name].completed()
+            connector, _choose_for_postponed(machines, done), lambda each: done[each.entry.name].completed()
         )
         done, failed = done | completed, failed | lost
         reaches_api = any(diagnosis.reaches_api for diagnosis in done.values())
@@ -95,10 +95,10 @@ def _combine(
     return Diagnosis(tuple(findings), checks, examined, _names(machines, done.values()), reaches_api)
 
 
-def _choose_for_addons(machines: Iterable[Machine], done: Mapping[str, Diagnosis]) -> Sequence[Machine]:
-    """Return at most one control plane that can compare the addons' objects, preferably a healthy one."""
-    able = (each for each in machines if each.name in done and done[each.name].addon_drift)
-    return sorted(able, key=lambda each: not done[each.name].healthy)[:1]
+def _choose_for_postponed(machines: Iterable[Machine], done: Mapping[str, Diagnosis]) -> Sequence[Machine]:
+    """Return at most one control plane for the cluster's postponed checks, preferably a healthy one."""
+    able = (each for each in machines if each.name in done and done[each.name].postponed)
+    return sorted(able, key=lambda each: (-len(done[each.name].postponed), not done[each.name].healthy))[:1]
 
 
 def _names(machines: Iterable[Machine], diagnoses: Iterable[Diagnosis]) -> dict[str, str]:

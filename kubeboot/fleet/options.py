@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
 from kubeboot import timeouts
-from kubeboot.actions.options import ADMIN_CONF, PackageOffer
+from kubeboot.actions.options import ADMIN_CONF, PackageOffer, WorkloadOptions
 
 if TYPE_CHECKING:
     from kubeboot.artifacts.api import Catalog
@@ -46,6 +46,9 @@ class FleetOptions:
     """Called with the cluster's ID when `up` or `restore` is about to change machines."""
     before_creation: Callable[[HostTarget, str], None] = lambda lead, cluster_id: None
     """Called before that, with the first control plane and the ID, if the cluster is being created."""
+    drain_seconds: float = timeouts.DRAIN_SECONDS
+    """How long budgets may block the drain of one Node."""
+    workloads: WorkloadOptions = dataclasses.field(default_factory=WorkloadOptions)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -53,8 +56,6 @@ class UpgradeOptions:
     """Options of `upgrade`."""
 
     fleet: FleetOptions
-    drain_seconds: float = timeouts.DRAIN_SECONDS
-    """How long to wait for the pods of one Node to be evicted."""
     drains: bool = True
     """Whether to drain a Node before a kubelet of another minor version starts."""
     max_unavailable: str = "10%"

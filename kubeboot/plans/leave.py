@@ -6,24 +6,28 @@ import dataclasses
 
 from kubeboot import errors
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes, registration
-from kubeboot.components.node import cleanup, server_clients
+from kubeboot.components.node import cleanup, server_clients, volumes
 from kubeboot.components.node import drain as drain_component
 from kubeboot.components.node import leave as leave_component
 from kubeboot.components.node.local_volumes import RequireNoLocalVolumes
 from kubeboot.components.other_software.packages import InstallDeclined
 from kubeboot.components.other_software.scope import ResetScope
+from kubeboot.components.workloads import replicas
+from kubeboot.components.workloads.recovery import Recovery
 from kubeboot.config import syntax
 from kubeboot.engine import journal
 from kubeboot.engine.plan import Plan
-from kubeboot.engine.step import CLUSTER, Blocked, Step, StepRef, View
+from kubeboot.engine.step import CLUSTER, Blocked, Check, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.kube.records import load_balancers
+from kubeboot.preflight import replacements
+from kubeboot.preflight.checks import with_level
 from kubeboot.steps import undo
 
 LOCAL_VOLUMES = "remove/local-volumes"
-_REMOVAL_GUARDS = (LOCAL_VOLUMES, "remove/clients", "remove/etcd")
+_REMOVAL_GUARDS = (LOCAL_VOLUMES, "remove/workloads", "remove/volumes", "remove/clients", "remove/etcd")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -41,6 +45,43 @@ class LeavingMachine:
     authority: bytes = dataclasses.field(repr=False)
     stacked: bool = True
     clients: server_clients.CheckedClients | None = None
+
+
+@dataclasses.dataclass(frozen=True)
+class Draining:
+    """How the pods of a leaving machine move to other Nodes."""
+
+    seconds: float
+    """How long budgets may block the drain."""
+    ignored: frozenset[str] = frozenset()
+    """The preflight errors that do not stop it."""
+    recovery: Recovery | None = None
+    may_be_running: bool = True
+    """False if the machine is known to run no containers once its kubelet is silent."""
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class RequireReplacements(Step):
+    """The replacements of the pods that a drain evicts can be created and started."""
+
+    node: str
+    ignored: frozenset[str]
+
+    def check(self, view: View, values: Values) -> Check:
+        is_drained = drain_component.kubelet_reports(view.api, self.node)
+        pods = map(replicas.replica_of, drain_component.evictable(view.api, self.node) if is_drained else ())
+        found = (with_level(each, self.ignored) for each in replacements.find_obstacles(view.api, pods))
+        if not (failed := [each for each in found if each.level == "error"]):
+            return Ok()
+        names = ",".join(sorted({each.name for each in failed}))
+        return Blocked(
+            f"{self.node} cannot be drained, because {'; '.join(each.message for each in failed)}",
+            f"{failed[0].hint}, or continue anyway with --ignore-preflight-errors={names}",
+            errors.PreflightFailed.reason,
+        )
+
+    def apply(self, target: Target, values: Values) -> None:
+        """Do nothing: the check either blocks or passes."""
 
 
 def leave_steps(prefix: str, leaving: LeavingMachine) -> tuple[Step, ...]:
@@ -94,7 +135,9 @@ def require_possible(plan: Plan, view: View) -> None:
     for step in plan.steps:
         check = step.check(view, Values()) if step.id in _REMOVAL_GUARDS else None
         if isinstance(check, Blocked):
-            raise errors.KubebootError(check.message, hint=check.hint, reason=check.reason)
+            is_preflight = check.reason == errors.PreflightFailed.reason
+            kind = errors.PreflightFailed if is_preflight else errors.KubebootError
+            raise kind(check.message, hint=check.hint, reason=check.reason)
 
 
 def leave_etcd(prefix: str, name: str, machine: MachineIdentity, *, checks_clients: bool = False) -> Step:
@@ -108,13 +151,13 @@ def leave_etcd(prefix: str, name: str, machine: MachineIdentity, *, checks_clien
     )
 
 
-def plan_removal(host: str, leaving: LeavingMachine, drain_seconds: float | None) -> Plan:
+def plan_removal(host: str, leaving: LeavingMachine, draining: Draining | None) -> Plan:
     """Plan all phases of `kubeboot node remove`, which runs on the control plane `host`.
 
-    `drain_seconds`: the time that pods have to move to other nodes; None: the node is not drained.
+    Without `draining`, the Node is not drained.
     """
     node = leaving.node
-    drain = _drain(node, drain_seconds) if drain_seconds is not None else ()
+    drain = _drain(leaving, draining) if draining else ()
     drained = frozenset(step.id for step in drain)
     *others, delete_node = (
         dataclasses.replace(step, requires=step.requires | drained) for step in leave_steps("remove", leaving)
@@ -151,23 +194,52 @@ def _refuse_kubelet(node: str, requires: frozenset[StepRef]) -> tuple[Step, ...]
     )
 
 
-def _drain(node: str, seconds: float) -> tuple[Step, ...]:
-    """Cordon the node, evict its pods and detach its volumes, unless it has local volumes in use."""
-    volumes = RequireNoLocalVolumes(
-        id=LOCAL_VOLUMES, title=f"Check for local volumes on {node}", on=CLUSTER, node=node
+def _drain(leaving: LeavingMachine, draining: Draining) -> tuple[Step, ...]:
+    """Cordon the node, evict its pods and detach its volumes, unless its pods could not start elsewhere."""
+    node = leaving.node
+    guards = (
+        RequireNoLocalVolumes(
+            id=LOCAL_VOLUMES, title=f"Check for local volumes on {node}", on=CLUSTER, node=node
+        ),
+        RequireReplacements(
+            id="remove/workloads",
+            title=f"Check that the pods of {node} can start again",
+            on=CLUSTER,
+            node=node,
+            ignored=draining.ignored,
+        ),
     )
+    checked = frozenset(step.id for step in guards)
     return (
-        volumes,
-        *drain_component.steps("remove", node, seconds, requires=frozenset({volumes.id})),
-        drain_component.DetachVolumes(
+        *guards,
+        *drain_component.steps(
+            "remove", node, draining.seconds, requires=checked, recovery=draining.recovery
+        ),
+        volumes.DetachVolumes(
             id="remove/volumes",
             title=f"Detach the volumes of {node}",
             on=CLUSTER,
             requires=frozenset({"remove/drain"}),
             node=node,
-            settle=drain_component.VolumesDetached(node),
+            addresses=leaving.identity.addresses if draining.may_be_running else (),
+            settle=volumes.VolumesDetached(node),
         ),
     )
+
+
+def plan_stop(host: str, cri_socket: str) -> Plan:
+    """Stop the kubelet and the pods of a machine, and unmount their volumes, as a reset does first."""
+    wanted = ("sweep/kubelet", "sweep/pods", "sweep/mounts")
+    steps = [
+        step
+        for step in cleanup.steps(host, cri_socket=cri_socket, keeps_containerd=True)
+        if step.id in wanted
+    ]
+    ordered = (
+        dataclasses.replace(step, after=frozenset(), requires=frozenset(wanted[:index]))
+        for index, step in enumerate(steps)
+    )
+    return Plan("reset", "stopping its pods", tuple(ordered), {host: "worker"})
 
 
 # `kubeboot reset`

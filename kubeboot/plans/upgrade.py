@@ -19,6 +19,7 @@ from kubeboot.components.kubelet import version_change
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.node import drain
 from kubeboot.components.upgrade import kubelet_restart, upgrade_steps
+from kubeboot.components.workloads.recovery import Recovery
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Part, Step
@@ -221,10 +222,10 @@ def plan_etcd_machine(plan: Plan, node: NodeSettings, *, restarts_pods: bool = T
     return _upgrade(plan, (*before, *restored_on_failure(steps), *after))
 
 
-def plan_drain(host: str, node: str, seconds: float) -> Plan:
+def plan_drain(host: str, node: str, seconds: float, recovery: Recovery | None = None) -> Plan:
     """Cordon the Node, and move its pods."""
     bypass = "run `kubeboot upgrade apply` or `upgrade node` with --no-drain to keep the pods in place"
-    steps = drain.steps(PHASE, node, seconds, mark=CORDONED, bypass=bypass)
+    steps = drain.steps(PHASE, node, seconds, mark=CORDONED, bypass=bypass, recovery=recovery)
     return Plan("upgrade", f"{node}: drain it", steps, {host: "control_plane"})
 
 

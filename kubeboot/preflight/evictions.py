@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
-from kubeboot.components.node.local_volumes import local_claims
+from kubeboot.components.workloads import replicas
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects.names import full_name, shortened
 from kubeboot.kube.objects.selectors import selects_labels
@@ -32,9 +32,9 @@ def budgets(context: UpgradeContext) -> Iterator[Finding]:
         if len(names[pod.full_name]) == 1 and not _allows_eviction(budget, pod):
             meta = budget["metadata"]
             blocked.setdefault(f"{meta['namespace']}/{meta['name']}", (budget, []))[1].append(pod)
-    yield from (_blocked(budget, pods) for budget, pods in blocked.values())
-    if not blocked:
-        yield from _exhausted(protected)
+    for budget, held in blocked.values():
+        yield _operated(context, budget, held) or _blocked(budget, held)
+    yield from _exhausted(context, [each for each in protected if full_name(each[0]) not in blocked])
     if doubled := {name: several for name, several in names.items() if len(several) > 1}:
         found = (f"{name} ({' and '.join(several)})" for name, several in doubled.items())
         yield Finding(
@@ -45,26 +45,39 @@ def budgets(context: UpgradeContext) -> Iterator[Finding]:
         )
 
 
-def _exhausted(protected: Sequence[tuple[Object, PodState]]) -> Iterator[Finding]:
+def _exhausted(context: UpgradeContext, protected: Sequence[tuple[Object, PodState]]) -> Iterator[Finding]:
     """Find the budgets that a drain uses up halfway, because the evicted pods cannot start elsewhere."""
     evicted: Counter[tuple[str, str]] = Counter()
     for budget, pod in protected:
-        if pod.stranded_on and pod.is_ready:
-            key = (full_name(budget), pod.stranded_on)
+        if pod.replica.is_ready and not context.places.can_move(pod.replica):
+            key = (full_name(budget), pod.replica.node)
             if evicted[key] == (budget.get("status") or {}).get("disruptionsAllowed"):
-                yield Finding(
+                yield _operated(context, budget, [pod]) or Finding(
                     "BlockedBudget",
-                    f"PodDisruptionBudget {full_name(budget)} would block the drain of {pod.stranded_on},"
+                    f"PodDisruptionBudget {full_name(budget)} would block the drain of {pod.replica.node},"
                     " because no other Node can take its pods",
                     "add a Node that can run these pods, or pass --no-drain",
                 )
             evicted[key] += 1
 
 
+def _operated(context: UpgradeContext, budget: Object, pods: Sequence[PodState]) -> Finding | None:
+    """Only warn of a budget that an operator manages. Many are opened once the Node is cordoned."""
+    if not replicas.is_operated(context.api, pods[0].replica, (budget,)):
+        return None
+    return Finding(
+        "BlockedBudget",
+        f"PodDisruptionBudget {full_name(budget)} holds {_names(pods)} now, so the drain will wait until"
+        " their operator allows the eviction",
+        f"if the operator needs more than {context.drain_seconds:.0f} s for that, raise --drain-timeout",
+        "warning",
+    )
+
+
 def _allows_eviction(budget: Object, pod: PodState) -> bool:
     """Return whether the budget allows the eviction, as registry/core/pod/storage/eviction.go decides."""
     status = budget.get("status") or {}
-    if not pod.is_ready:
+    if not pod.replica.is_ready:
         if budget["spec"].get("unhealthyPodEvictionPolicy") == "AlwaysAllow":
             return True
         if status.get("currentHealthy", 0) >= status.get("desiredHealthy", 0) > 0:
@@ -111,29 +124,6 @@ def staying_pods(context: UpgradeContext) -> Iterator[Finding]:
         )  # fmt: skip
 
 
-def stranded_pods(context: UpgradeContext) -> Iterator[Finding]:
-    """Check for evicted pods that cannot start again until their Node is uncordoned."""
-    if pods := [pod for pod in context.moving if pod.stranded_on]:
-        yield Finding(
-            "PodOutage",
-            "no other Node can take these pods, so they are unavailable during the work on"
-            f" {shortened(sorted({pod.stranded_on for pod in pods}))}: {_names(pods)}",
-            "add a Node that can run these pods, or plan for the outage", "warning",
-        )  # fmt: skip
-
-
-def local_volumes(context: UpgradeContext) -> Iterator[Finding]:
-    """Check for evicted pods with a volume that no other Node can mount."""
-    users = [pod for pod in context.moving if pod.claims]
-    local = local_claims(context.api) if users else {}
-    if pods := [pod for pod in users if any(f"{pod.namespace}/{claim}" in local for claim in pod.claims)]:
-        yield Finding(
-            "LocalVolumes",
-            f"these pods have local volumes, and are unavailable while their Node is drained: {_names(pods)}",
-            "plan for the outage; the volumes keep their data", "warning",
-        )  # fmt: skip
-
-
 def unmanaged_pods(context: UpgradeContext) -> Iterator[Finding]:
     """Check for pods that no controller would recreate."""
     if pods := [pod for pod in context.moving if not pod.is_owned]:
@@ -163,27 +153,4 @@ def local_data(context: UpgradeContext) -> Iterator[Finding]:
         )  # fmt: skip
 
 
-def single_backends(context: UpgradeContext) -> Iterator[Finding]:
-    """Check for Services that are unavailable while their only pod is rescheduled."""
-    if not context.drained:
-        return
-    single = sorted(n for n, count in context.backends.items() if count == 1 and n != "default/kubernetes")
-    if single:
-        yield Finding(
-            "SingleReplica",
-            "these Services have only one ready pod, and will be unavailable while it is rescheduled: "
-            f"{shortened(single)}",
-            "run two replicas on different Nodes, with a preStop delay", "warning",
-        )  # fmt: skip
-
-
-CHECKS = (
-    budgets,
-    staying_pods,
-    stranded_pods,
-    local_volumes,
-    unmanaged_pods,
-    slow_pods,
-    local_data,
-    single_backends,
-)
+CHECKS = (budgets, staying_pods, unmanaged_pods, slow_pods, local_data)

@@ -9,7 +9,7 @@ from kubeboot import errors
 from kubeboot.components.etcd import etcd_version
 from kubeboot.config import component_schema, versions
 from kubeboot.kube.objects.names import shortened
-from kubeboot.preflight import admission, evictions
+from kubeboot.preflight import admission, evictions, outages
 from kubeboot.preflight.model import Finding
 from kubeboot.preflight.upgrade_context import UpgradeContext
 
@@ -34,7 +34,7 @@ def find_version_problems(context: UpgradeContext) -> Iterator[Finding]:
 
 def find_drain_problems(context: UpgradeContext) -> Iterator[Finding]:
     """Yield the findings about evicted pods and their replacements, for a drain outside an upgrade."""
-    for check in (*evictions.CHECKS, *(admission.CHECKS if context.drained else ())):
+    for check in (*evictions.CHECKS, *outages.CHECKS, *(admission.CHECKS if context.drained else ())):
         yield from _run(check, context)
 
 
@@ -171,8 +171,8 @@ def _selinux_volumes(context: UpgradeContext) -> Iterator[Finding]:
         return
     labels: dict[str, set[str]] = defaultdict(set)
     for pod in context.moving:
-        for claim in pod.claims:
-            labels[f"{pod.namespace}/{claim}"].add(pod.selinux)
+        for claim in pod.replica.constraints.claims:
+            labels[claim].add(pod.selinux)
     if shared := [claim for claim, found in labels.items() if len(found) > 1]:
         yield Finding(
             "SELinuxVolumes",
@@ -195,6 +195,7 @@ CHECKS: Sequence[Check] = (
     _kubelets,
     _etcd,
     *evictions.CHECKS,
+    *outages.CHECKS,
     *admission.CHECKS,
     *_VERSION_CHECKS,
 )

@@ -8,18 +8,22 @@ from __future__ import annotations
 import dataclasses
 import functools
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from types import MappingProxyType
 from typing import Any
 
 from kubeboot import timeouts
 from kubeboot.components.node import drain, placement
 from kubeboot.components.node.placement import NodeState
+from kubeboot.components.workloads import replicas
+from kubeboot.components.workloads.places import Places
+from kubeboot.components.workloads.replicas import Replica, Workload
 from kubeboot.config import versions
-from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.etcd.etcd_api import EtcdView
 from kubeboot.kube.objects.endpoint_slices import ready_endpoints
-from kubeboot.steps import waits
+
+_NO_LABELS: Mapping[str, str] = MappingProxyType({})
 
 
 @dataclasses.dataclass(frozen=True)
@@ -40,30 +44,29 @@ class Correction:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class PodState:
-    """A pod that an upgrade terminates, and that its controller then recreates."""
+    """A pod, and what an upgrade does to it."""
 
-    namespace: str
-    name: str
+    replica: Replica
     labels: Mapping[str, str]
     moves: bool
-    """Whether the pod is evicted. Other pods are replaced by their DaemonSet or Deployment."""
+    """Whether the pod is evicted."""
     is_owned: bool = True
     has_budget: bool = True
     """Whether PodDisruptionBudgets apply to the pod. They do not while it is pending or terminating."""
-    is_ready: bool = True
     has_local_data: bool = False
     grace: int = 0
     """The termination grace period, in seconds."""
-    claims: tuple[str, ...] = ()
     selinux: str = ""
     """The SELinux label, as far as the pod specifies it."""
-    stranded_on: str = ""
-    """The pod's Node, if the pod is evicted and no other Node can take it."""
+
+    @property
+    def namespace(self) -> str:
+        return self.replica.workload.namespace
 
     @property
     def full_name(self) -> str:
         """namespace/name."""
-        return f"{self.namespace}/{self.name}"
+        return f"{self.namespace}/{self.replica.name}"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -85,6 +88,8 @@ class UpgradeContext:
     enforces_selinux: bool = False
     """Whether SELinux is enforcing on at least one machine."""
     correction: Correction = Correction()
+    undrained: frozenset[str] = frozenset()
+    """The Nodes that reboot without a drain."""
 
     @functools.cached_property
     def nodes(self) -> tuple[NodeState, ...]:
@@ -117,17 +122,23 @@ class UpgradeContext:
         )
 
     @functools.cached_property
-    def pods(self) -> tuple[PodState, ...]:
-        """The pods that will be replaced."""
-        found = self.api.list(
-            "v1", "Pod", keep=functools.partial(_read_pod, drained=self.drained, nodes=self.nodes)
-        )
-        return tuple(pod for pod in found if pod is not None)
+    def pods(self) -> Sequence[PodState]:
+        """All pods."""
+        return self.api.list("v1", "Pod", keep=functools.partial(_read_pod, drained=self.drained))
 
-    @property
+    @functools.cached_property
     def moving(self) -> tuple[PodState, ...]:
         """The pods that will be evicted."""
         return tuple(pod for pod in self.pods if pod.moves)
+
+    @functools.cached_property
+    def workloads(self) -> Mapping[Workload, Sequence[Replica]]:
+        """The pods of each workload."""
+        return replicas.by_workload(pod.replica for pod in self.pods)
+
+    @functools.cached_property
+    def places(self) -> Places:
+        return Places(self.api, self.nodes, lambda pod: self.workloads[pod.workload])
 
     @functools.cached_property
     def backends(self) -> Counter[str]:
@@ -139,30 +150,19 @@ class UpgradeContext:
         return count
 
 
-def _read_pod(pod: Object, drained: frozenset[str], nodes: tuple[NodeState, ...]) -> PodState | None:
-    """Return the pod's state, or None if an upgrade does not affect the pod."""
+def _read_pod(pod: Object, drained: frozenset[str]) -> PodState:
     meta, spec, status = pod["metadata"], pod["spec"], pod.get("status") or {}
-    moves = spec.get("nodeName") in drained and not drain.stays(pod)
-    owners = {owner.get("kind") for owner in meta.get("ownerReferences") or ()}
-    is_addon = meta["namespace"] in SYSTEM_NAMESPACES and owners & {"DaemonSet", "ReplicaSet"}
-    if not moves and not is_addon:
-        return None
-    volumes = spec.get("volumes") or ()
+    if spec.get("nodeName") not in drained or drain.stays(pod):
+        return PodState(replicas.replica_of(pod), _NO_LABELS, moves=False)
     return PodState(
-        meta["namespace"],
-        meta["name"],
+        replicas.replica_of(pod),
         dict(meta.get("labels") or {}),
-        moves,
-        is_owned=bool(owners),
+        moves=True,
+        is_owned=bool(meta.get("ownerReferences")),
         has_budget=status.get("phase") != "Pending" and "deletionTimestamp" not in meta,
-        is_ready=waits.condition_status(pod, "Ready") == "True",
-        has_local_data=any("emptyDir" in volume for volume in volumes),
+        has_local_data=any("emptyDir" in volume for volume in spec.get("volumes") or ()),
         grace=int(spec.get("terminationGracePeriodSeconds") or 0),
-        claims=tuple(
-            str(v["persistentVolumeClaim"]["claimName"]) for v in volumes if "persistentVolumeClaim" in v
-        ),
         selinux=_selinux_label(spec),
-        stranded_on=spec["nodeName"] if moves and placement.is_stranded(pod, nodes) else "",
     )
 
 

@@ -20,6 +20,7 @@ from kubeboot.actions.doctor import (
     etcd_machine,
     explanation,
     load_balancer_machine,
+    workloads,
 )
 from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext, MachineAccess
 from kubeboot.actions.health import status
@@ -76,17 +77,18 @@ class Diagnosis:
     names: Mapping[str, str] = dataclasses.field(default_factory=dict)
     """The name of the machine at each known address."""
     reaches_api: bool = False
-    addon_drift: _Postponed | None = None
-    """The dry run of the addons' objects, if it is still to be done. It keeps an API server so busy that
-    probes would time out, so it follows all of them, and runs once for the whole cluster."""
+    postponed: tuple[_Postponed, ...] = ()
+    """The dry runs of the addons' objects and of the workloads' pods. They keep an API server so busy that
+    probes would time out, so they follow all of them, and run once for the whole cluster."""
 
     def completed(self) -> Diagnosis:
-        """Return the diagnosis of one machine, with the findings of `addon_drift`."""
-        if self.addon_drift is None:
+        """Return the diagnosis of one machine, with the findings of the postponed checks."""
+        if not self.postponed:
             return self
         known = {finding.name for finding in self.findings}
-        new = _on_host((each for each in self.addon_drift() if each.name not in known), self.machines[0])
-        return dataclasses.replace(self, findings=(*self.findings, *new), addon_drift=None)
+        found = (each for check in self.postponed for each in check() if each.name not in known)
+        new = _on_host(found, self.machines[0])
+        return dataclasses.replace(self, findings=(*self.findings, *new), postponed=())
 
     @property
     def causes(self) -> tuple[Finding, ...]:
@@ -172,14 +174,16 @@ def _examine(spec: ClusterSpec, kubeconfig: str, access: MachineAccess) -> Diagn
         for each in (*machine.unread, *results)
         if machine.has_configuration or each.name not in _NEED_CONFIGURATION
     )
-    count = len(checks.CHECKS) + len(cluster_checks.CHECKS) + 2
+    if machine.cluster is not None and (machine.node.role == "control_plane" or access.api):
+        postponed.append(functools.partial(_check_workloads, machine.api))
+    count = len(checks.CHECKS) + len(cluster_checks.CHECKS) + 3
     peers = machine.surroundings.peers if machine.surroundings else ()
     names = {address: peer.name for peer in peers for address in peer.addresses}
     return dataclasses.replace(
         _diagnosis(known, machine.node.name, count),
         names=names | dict.fromkeys(_own_addresses(machine), machine.node.name),
         reaches_api=machine.cluster is not None,
-        addon_drift=next(iter(postponed), None),
+        postponed=tuple(postponed),
     )
 
 
@@ -327,6 +331,11 @@ def _run_check(
     if isinstance(result, Unknown) and (context.api_ready or not isinstance(result.error, ApiUnavailable)):
         findings.append(_unchecked(check.__name__, result.error))
     return tuple(findings)
+
+
+def _check_workloads(api: Api) -> Iterable[Finding]:
+    found = unknown.attempt(lambda: tuple(workloads.workloads(api)))
+    return (_unchecked("workloads", found.error),) if isinstance(found, Unknown) else found
 
 
 def _unchecked(name: str, error: errors.KubebootError) -> Finding:

@@ -10,13 +10,15 @@ from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.etcd import member
 from kubeboot.actions.machine import affiliation, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
-from kubeboot.actions.options import ADMIN_CONF, NodeRemoveOptions, NodeRemoveResult
+from kubeboot.actions.options import ADMIN_CONF, NO_WAIT, NodeRemoveOptions, NodeRemoveResult
 from kubeboot.actions.removal import load_balancer, own_cluster
 from kubeboot.actions.setup import existing_settings
+from kubeboot.actions.workloads.guard import WorkloadGuard
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.etcd import external_etcd, local_member
 from kubeboot.components.node.local_volumes import claims_on
 from kubeboot.components.node.server_clients import CheckedClients
+from kubeboot.components.workloads.recovery import Recovery
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import View
@@ -51,6 +53,12 @@ def remove(options: NodeRemoveOptions, emit: Emit) -> NodeRemoveResult:
         return NodeRemoveResult(0, 0, 0.0, 0)
     leave.require_possible(plan, View(host, api, etcd))
     lost = claims_on(api, removed.name)
+    guard = WorkloadGuard(api, "remove", NO_WAIT if options.force else options.workloads, emit)
+    if removed.node is not None:
+        guard.begin({removed.name})
+        guard.before({removed.name: removed.name}, leaves=True)
+        plan = _plan(options, cluster, removed, guard.recovery)
+    is_repair = removed.exists and guard.recovery is None
     outcome = run_plan(plan, LocalHost(host.name), api, emit, cluster=access)
     if outcome.changed:
         kubeboot_version.record(api)
@@ -60,6 +68,9 @@ def remove(options: NodeRemoveOptions, emit: Emit) -> NodeRemoveResult:
         emit(Notice("warning", f"{message} until you delete these claims or the machine joins again"))
     if removed.node is not None and waits.is_ready(removed.node):
         emit(Notice("info", f"`kubeboot reset` on {removed.name} removes kubeboot from that machine"))
+    guard.after()
+    if not is_repair:
+        guard.finish()
     return NodeRemoveResult(outcome.changed, outcome.ok, outcome.seconds, voters)
 
 
@@ -129,7 +140,9 @@ def _require_another(removed: RemovedNode, cluster: _Cluster) -> None:
     )
 
 
-def _plan(options: NodeRemoveOptions, cluster: _Cluster, removed: RemovedNode) -> Plan:
+def _plan(
+    options: NodeRemoveOptions, cluster: _Cluster, removed: RemovedNode, recovery: Recovery | None = None
+) -> Plan:
     own = cluster.own_addresses
     successor = next((address for address in cluster.control_planes if address in own), own[0])
     serves = not {*removed.identity.addresses}.isdisjoint(cluster.control_planes)
@@ -137,9 +150,10 @@ def _plan(options: NodeRemoveOptions, cluster: _Cluster, removed: RemovedNode) -
     leaving = leave.LeavingMachine(
         removed.name, removed.identity, successor, cluster.authority, cluster.stacked, clients
     )
-    drain_seconds = None if options.force else options.drain_timeout.total_seconds()
+    draining = leave.Draining(options.drain_timeout.total_seconds(), options.ignore_preflight, recovery)
     title = f"{removed.name}: remove it from {affiliation.describe(cluster_spec(cluster.api))}"
-    return dataclasses.replace(leave.plan_removal(cluster.host.name, leaving, drain_seconds), title=title)
+    plan = leave.plan_removal(cluster.host.name, leaving, None if options.force else draining)
+    return dataclasses.replace(plan, title=title)
 
 
 def _plan_other(options: NodeRemoveOptions, cluster: _Cluster, removed: RemovedNode, emit: Emit) -> Plan:

@@ -38,6 +38,7 @@ if TYPE_CHECKING:
 @fleet_options.login_options
 @options.dry_run_option
 @click.option("--undo", is_flag=True, help="return the cluster to kubeadm; not possible after an upgrade")
+@options.workload_options
 @options.timeout_scale_option
 @options.ignore_preflight_errors_option
 @click.pass_context

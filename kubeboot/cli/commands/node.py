@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import datetime
+from typing import Any
 
 import click
 
@@ -36,27 +36,30 @@ def node() -> None:
     "--force", is_flag=True, help="skip the drain, because the machine is gone or its pods do not matter"
 )
 @options.drain_timeout_option
+@options.workload_options
+@options.ignore_preflight_errors_option
 @options.kubeconfig_option
 @click.option("-y", "--yes", is_flag=True, help="do not ask for confirmation")
 @options.dry_run_option
 @click.pass_context
-def remove(
-    ctx: click.Context,
-    name: str,
-    force: bool,
-    drain_timeout: datetime.timedelta,
-    kubeconfig: str,
-    yes: bool,
-    dry_run: bool,
-) -> int:
+def remove(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Remove the machine, and print how many members etcd has left."""
     from kubeboot.actions.options import NodeRemoveOptions
     from kubeboot.actions.removal import remove_node, reset
 
+    name, dry_run = params["name"], params["dry_run"]
     action = f"remove {name} from {reset.describe_cluster()}"
     if not dry_run:
-        prompt.confirm_at_terminal(current_runtime(ctx), action, yes=yes)
-    remove_options = NodeRemoveOptions(name, kubeconfig, force, drain_timeout, dry_run)
+        prompt.confirm_at_terminal(current_runtime(ctx), action, yes=params["yes"])
+    remove_options = NodeRemoveOptions(
+        name,
+        params["kubeconfig"],
+        params["force"],
+        params["drain_timeout"],
+        dry_run,
+        options.read_workload_options(params),
+        frozenset(params["ignore_preflight_errors"]),
+    )
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
         result = remove_node.remove(remove_options, emit)
     if dry_run:

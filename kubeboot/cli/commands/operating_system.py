@@ -46,6 +46,7 @@ def _shared_options(command: F) -> F:
             "--no-drain", is_flag=True, help="do not drain the Nodes; a reboot then terminates their pods"
         ),
         options.drain_timeout_option,
+        options.workload_options,
         click.option(
             "--reboot-timeout",
             type=options.Duration(),
@@ -125,7 +126,6 @@ def _run(ctx: click.Context, params: dict[str, Any], *, updates_packages: bool) 
     runtime, fleet = current_runtime(ctx), fleet_selection.select(ctx)
     chosen = MaintenanceOptions(
         fleet.options,
-        drain_seconds=params["drain_timeout"].total_seconds(),
         drains=not params["no_drain"],
         max_unavailable=params["max_unavailable"],
         updates_packages=updates_packages,

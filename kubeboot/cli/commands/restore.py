@@ -85,9 +85,7 @@ def restore(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - clic
     from kubeboot.fleet.backup import restore as fleet_restore
     from kubeboot.fleet.options import UpgradeOptions
 
-    upgrade = UpgradeOptions(
-        fleet, params["drain_timeout"].total_seconds(), not params["no_drain"], params["max_unavailable"]
-    )
+    upgrade = UpgradeOptions(fleet, not params["no_drain"], params["max_unavailable"])
     with (
         backup_file.open_backup(params["file"], credentials) as backup,
         command_output.open_output(ctx, dry_run=dry_run) as emit,

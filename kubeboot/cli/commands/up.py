@@ -51,6 +51,8 @@ _new_cluster_option = click.option(
 @click.option(
     "-y", "--yes", is_flag=True, help="do not ask before removing machines or permanently adding IPv6"
 )
+@options.drain_timeout_option
+@options.workload_options
 @options.dry_run_option
 @options.timeout_scale_option
 @click.pass_context

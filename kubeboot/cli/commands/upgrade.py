@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import datetime
 import itertools
 import re
 from collections.abc import Callable, Iterable, Iterator
@@ -11,7 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from kubeboot import errors, timeouts
+from kubeboot import errors
 from kubeboot.cli import fleet_options, options
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output
@@ -132,6 +131,7 @@ def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 @click.argument("version")
 @_machine_options
 @_run_options
+@options.workload_options
 @options.ignore_preflight_errors_option
 @click.pass_context
 def apply(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
@@ -187,6 +187,7 @@ def abort(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 @options.bundle_option
 @_no_drain_option
 @options.drain_timeout_option
+@options.workload_options
 @options.dry_run_option
 @options.timeout_scale_option
 @options.ignore_preflight_errors_option
@@ -202,9 +203,12 @@ def node(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 
     spec = config_flags.load_config(ctx, params["config"]).spec
     config_flags.require_own_cluster(spec)
-    seconds = None if params["no_drain"] else _seconds(params["drain_timeout"])
+    seconds = None if params["no_drain"] else params["drain_timeout"].total_seconds()
+    workloads = options.read_workload_options(params)
     with command_output.open_output(ctx, dry_run=params["dry_run"]) as emit:
-        done = upgrade_node.upgrade_worker(spec, emit, drain_seconds=seconds, dry=params["dry_run"])
+        done = upgrade_node.upgrade_worker(
+            spec, emit, drain_seconds=seconds, workloads=workloads, dry=params["dry_run"]
+        )
     if params["dry_run"]:
         return 0
     data = {"node": done.node, "version": done.version, "changed": done.changed, "ok": done.ok}
@@ -219,18 +223,11 @@ def _build_options(ctx: click.Context, params: dict[str, Any]) -> tuple[UpgradeO
     fleet = fleet_selection.select(ctx)
     made = UpgradeOptions(
         fleet.options,
-        drain_seconds=_seconds(
-            params.get("drain_timeout", datetime.timedelta(seconds=timeouts.DRAIN_SECONDS))
-        ),
         drains=not params["no_drain"],
         max_unavailable=params.get("max_unavailable", "10%"),
         is_local=fleet.is_local,
     )
     return made, fleet.prompter
-
-
-def _seconds(duration: datetime.timedelta) -> float:
-    return duration.total_seconds()
 
 
 def _print_plan(ctx: click.Context, found: UpgradePlan) -> None:

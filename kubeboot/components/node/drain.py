@@ -1,13 +1,16 @@
-"""Moves pods and volumes off a node: cordon, drain, detach."""
+"""Moves pods off a Node: the cordon and the drain."""
 
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from typing import ClassVar
 
 from kubeboot import errors, timeouts, unknown, waiting
 from kubeboot.components.node import placement
+from kubeboot.components.workloads import replicas
+from kubeboot.components.workloads.places import Places
+from kubeboot.components.workloads.recovery import Recovery
 from kubeboot.engine.step import CLUSTER, Check, Drift, Impact, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import Api, ApiAccessDenied, ApiError, ApiView, Object
@@ -15,11 +18,7 @@ from kubeboot.kube.objects import selectors
 from kubeboot.kube.objects.names import full_name, list_names, shortened
 from kubeboot.steps import waits
 
-OUT_OF_SERVICE = {"key": "node.kubernetes.io/out-of-service", "value": "removed", "effect": "NoExecute"}
-"""The taint for a machine that is down, so that its volumes can be attached to other machines at once."""
-_MIRROR = "kubernetes.io/config.mirror"
 _INTERVAL = 2.0
-_CORDON_TAINT = "node.kubernetes.io/unschedulable"
 _SCHEDULER_LAG = 60.0
 """Seconds for which the scheduler may miss a cordon while it reconnects to a restarted API server."""
 _GRACE = 30
@@ -40,6 +39,7 @@ def steps(
     mark: str = BY_REMOVAL,
     bypass: str = _FORCE,
     requires: frozenset[StepRef] = frozenset(),
+    recovery: Recovery | None = None,
 ) -> tuple[Step, Step]:
     """Return the steps that cordon and drain a Node. `Drain` describes the arguments."""
     first = Cordon(
@@ -54,6 +54,7 @@ def steps(
         within=seconds,
         mark=mark,
         bypass=bypass,
+        recovery=recovery,
     )
 
 
@@ -105,6 +106,8 @@ class Drain(Step):
     """How the user can continue without draining."""
     leaving: frozenset[str] = frozenset()
     """Other Nodes that the same run removes."""
+    recovery: Recovery | None = dataclasses.field(default=None, repr=False, compare=False)
+    """If set, replicas of one workload are evicted in turn, each after the previous one's replacement."""
     impact: Impact = Impact.DRAIN
     converges: ClassVar[bool] = False
 
@@ -131,13 +134,19 @@ class Drain(Step):
         listed = unknown.attempt(lambda: placement.read_nodes(api), ApiAccessDenied)
         if isinstance(listed, unknown.Unknown):  # a kubelet may read only its own Node
             return f"the other Nodes cannot be listed, so the pods of {self.node} may have nowhere to run"
-        nodes = [node for node in listed if node.name not in self.leaving]
-        stranded = [full_name(pod) for pod in pods if placement.is_stranded(pod, nodes)]
-        return f"no other Node can take these pods of {self.node}: {shortened(stranded)}" if stranded else ""
+        places, evicted = Places(api, listed), map(replicas.replica_of, pods)
+        stranded = sorted({pod.workload for pod in evicted if not places.can_move(pod, self.leaving)})
+        names = ", ".join(map(str, stranded))
+        return f"no other Node can take the pods that {self.node} runs for {names}" if stranded else ""
 
     def apply(self, target: Target, values: Values) -> None:
+        def read_pods() -> list[Object]:
+            return evictable(target.api, self.node) if kubelet_reports(target.api, self.node) else []
+
         try:
-            self._move_pods(target)
+            for pods in self.recovery.turns(read_pods) if self.recovery else ():
+                self._move_pods(target, pods, with_arrivals=False)
+            self._move_pods(target, evictable(target.api, self.node), with_arrivals=True)
         except errors.KubebootError:
             unknown.attempt(lambda: self._undo_cordon(target.api))
             raise
@@ -147,9 +156,9 @@ class Drain(Step):
         if (node["metadata"].get("annotations") or {}).get(self.mark) == MARKED:
             uncordon(api, self.node, self.mark)
 
-    def _move_pods(self, target: Target) -> None:
+    def _move_pods(self, target: Target, chosen: Iterable[Object], *, with_arrivals: bool) -> None:
         api, deadline = target.api, waiting.Deadline(self.within, is_exact=True)
-        leaving = {_uid(pod) for pod in evictable(api, self.node)}
+        leaving = {_uid(pod) for pod in chosen}
         limits: dict[str, float] = {}
         pods: list[Object] = []
         blocked: dict[str, str] = {}
@@ -158,7 +167,7 @@ class Drain(Step):
             nonlocal pods, blocked
             observed = deadline.elapsed
             present = evictable(api, self.node) if kubelet_reports(api, self.node) else []
-            if observed < _SCHEDULER_LAG:
+            if with_arrivals and observed < _SCHEDULER_LAG:
                 arrived = [pod for pod in present if _uid(pod) not in leaving]
                 leaving.update(_uid(pod) for pod in arrived if _obeys_cordon(api, pod))
             pods = [pod for pod in present if _uid(pod) in leaving]
@@ -178,7 +187,7 @@ class Drain(Step):
         what = f"{self.node} to be drained"
         expired = waiting.poll(probe, what, deadline, interval=_INTERVAL, report=waiting.silently)
         if expired is not None:
-            raise expired.error or self._timed_out(pods, blocked, expired.waited)
+            raise expired.error or self._timed_out(api, pods, blocked, expired.waited)
 
     def _evict(self, target: Target, pods: Iterable[Object]) -> dict[str, str]:
         """Evict the pods. Return those that cannot be evicted now, with the reason."""
@@ -198,8 +207,8 @@ class Drain(Step):
     def _refused(self, api: ApiView, pod: Object, error: ApiError) -> errors.KubebootError:
         """Return the error for a pod that cannot be evicted, however long the drain waits."""
         namespace = pod["metadata"]["namespace"]
-        listed = unknown.attempt(lambda: api.list("policy/v1", "PodDisruptionBudget", namespace))
-        found = () if isinstance(listed, unknown.Unknown) else selectors.budgets_of(pod, listed)
+        listed = unknown.attempt(lambda: _budgets_of(api, pod))
+        found = () if isinstance(listed, unknown.Unknown) else listed
         budgets = [str(budget["metadata"]["name"]) for budget in found]
         if len(budgets) > 1:
             message = f"it matches the PodDisruptionBudgets {' and '.join(budgets)}, but only one is allowed"
@@ -215,67 +224,31 @@ class Drain(Step):
             reason="KB_DRAIN",
         )
 
-    def _timed_out(self, pods: Sequence[Object], blocked: dict[str, str], seconds: float) -> errors.TimedOut:
+    def _timed_out(
+        self, api: ApiView, pods: Sequence[Object], blocked: dict[str, str], seconds: float
+    ) -> errors.TimedOut:
+        held = [pod for pod in pods if full_name(pod) in blocked]
+        is_operated = unknown.attempt(
+            lambda: any(replicas.is_operated(api, replicas.replica_of(p), _budgets_of(api, p)) for p in held)
+        )
+        hint = (
+            "the operator of these pods holds them until it is safe to evict them: check its status, and run "
+            "the same command again, if necessary with a longer --drain-timeout"
+            if is_operated is True
+            else "free up capacity on other Nodes or resolve what blocks the evictions, and run the same "
+            f"command again; or allow more time with --drain-timeout; or {self.bypass}"
+        )
+        cause = f"; {full_name(held[0])}: {blocked[full_name(held[0])]}" if held else ""
         ending = [
             f"{full_name(pod)}: is still terminating{_finalizers(pod)}"
             for pod in pods
             if full_name(pod) not in blocked
         ]
         return errors.TimedOut(
-            f"{self.node} is not drained after {seconds:.0f}s: {list_names(pods)}",
-            hint="free up capacity on other Nodes or resolve what blocks the evictions, and run the same "
-            f"command again; or {self.bypass}",
+            f"{self.node} is not drained after {seconds:.0f}s: {list_names(pods)}{cause}",
+            hint=hint,
             reason="KB_DRAIN",
             output="\n".join((*(f"{pod_name}: {reason}" for pod_name, reason in blocked.items()), *ending)),
-        )
-
-
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class DetachVolumes(Step):
-    """No volume is attached to the machine, except those of pods that stay on it.
-
-    If the Node were deleted before that, the volumes would count as mounted for six more minutes.
-    """
-
-    node: str
-
-    def check(self, view: View, values: Values) -> Check:
-        count = len(volume_attachments(view.api, self.node))
-        return (
-            Drift(f"detach {count} volume{'s' if count > 1 else ''} of {self.node}", "remove")
-            if count
-            else Ok()
-        )
-
-    def apply(self, target: Target, values: Values) -> None:
-        """Taint the Node if its machine is down. `settle` then waits for the cluster's controllers."""
-        node = target.api.get("v1", "Node", self.node)
-        if node is None or kubelet_reports(target.api, self.node):
-            return
-        taints = list(node["spec"].get("taints") or ())
-        if OUT_OF_SERVICE not in taints:
-            target.api.patch_merge("v1", "Node", self.node, {"spec": {"taints": [*taints, OUT_OF_SERVICE]}})
-
-
-@dataclasses.dataclass(frozen=True)
-class VolumesDetached:
-    """The Node has no VolumeAttachment, except those of pods that stay on it."""
-
-    node: str
-    deadline: float = 120.0
-
-    @property
-    def sentence(self) -> str:
-        return f"the volumes of {self.node} to be detached"
-
-    def unmet_reason(self, view: View, values: Values) -> str | None:
-        attachments = volume_attachments(view.api, self.node)
-        return f"still attached: {shortened(attachments)}" if attachments else None
-
-    def explain(self, view: View) -> str:
-        return (
-            "the kubelet unmounts volumes, and kube-controller-manager and the CSI driver detach them: "
-            "see their logs, or run `kubeboot node remove` or `reset` with --force to skip detaching"
         )
 
 
@@ -314,50 +287,10 @@ def evictable(api: ApiView, node: str) -> list[Object]:
     return [pod for pod in pods_on_node(api, node) if not stays(pod)]
 
 
-def volume_attachments(api: ApiView, node: str) -> list[str]:
-    """Return the Node's VolumeAttachments, except those of pods that a drain does not evict."""
-    if api.get("v1", "Node", node) is None:
-        return []
-    attachments = [
-        attachment
-        for attachment in api.list("storage.k8s.io/v1", "VolumeAttachment")
-        if attachment["spec"]["nodeName"] == node
-    ]
-    kept_volumes = _kept_volumes(api, node) if attachments and kubelet_reports(api, node) else frozenset()
-    return [
-        str(attachment["metadata"]["name"])
-        for attachment in attachments
-        if _volume(attachment) not in kept_volumes
-    ]
-
-
-def _volume(attachment: Object) -> str:
-    """Return the name of the attached PersistentVolume."""
-    return str(attachment["spec"].get("source", {}).get("persistentVolumeName") or "")
-
-
-def _kept_volumes(api: ApiView, node: str) -> frozenset[str]:
-    """Return the PersistentVolumes of pods that a drain does not evict."""
-    claims = (
-        api.get("v1", "PersistentVolumeClaim", claim, pod["metadata"]["namespace"])
-        for pod in pods_on_node(api, node)
-        if stays(pod) and not waits.has_ended(pod)
-        for claim in _claims(pod)
+def _budgets_of(api: ApiView, pod: Object) -> list[Object]:
+    return selectors.budgets_of(
+        pod, api.list("policy/v1", "PodDisruptionBudget", pod["metadata"]["namespace"])
     )
-    return frozenset(str(claim["spec"]["volumeName"]) for claim in claims if claim and _is_bound(claim))
-
-
-def _is_bound(claim: Object) -> bool:
-    return bool(claim["spec"].get("volumeName"))
-
-
-def _claims(pod: Object) -> Iterator[str]:
-    """Yield the names of the pod's PersistentVolumeClaims. An ephemeral one is named POD-VOLUME."""
-    for volume in pod["spec"].get("volumes") or ():
-        if "persistentVolumeClaim" in volume:
-            yield volume["persistentVolumeClaim"]["claimName"]
-        elif "ephemeral" in volume:
-            yield f"{pod['metadata']['name']}-{volume['name']}"
 
 
 def stays(pod: Object) -> bool:
@@ -365,7 +298,7 @@ def stays(pod: Object) -> bool:
     meta = pod["metadata"]
     owners = meta.get("ownerReferences") or ()
     of_daemon = any(owner.get("kind") == "DaemonSet" and owner.get("controller") for owner in owners)
-    mirror = _MIRROR in (meta.get("annotations") or {})
+    mirror = replicas.MIRROR in (meta.get("annotations") or {})
     return mirror or of_daemon or waits.has_ended(pod)
 
 
@@ -374,7 +307,9 @@ def _obeys_cordon(api: ApiView, pod: Object) -> bool:
 
     A nodeName from the pod's template has a field manager, but one from the scheduler's binding has none.
     """
-    if any(each.get("key", "") in ("", _CORDON_TAINT) for each in pod["spec"].get("tolerations") or ()):
+    if any(
+        each.get("key", "") in ("", placement.CORDON_TAINT) for each in pod["spec"].get("tolerations") or ()
+    ):
         return False
     live = api.get("v1", "Pod", pod["metadata"]["name"], pod["metadata"]["namespace"]) or pod
     fields = [entry.get("fieldsV1") or {} for entry in live["metadata"].get("managedFields") or ()]

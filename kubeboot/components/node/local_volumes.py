@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Sequence
 
+from kubeboot.components.node import placement
 from kubeboot.components.node.drain import kubelet_reports
+from kubeboot.components.workloads.places import read_volume_terms
 from kubeboot.engine.step import Blocked, Check, Ok, Step, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.kube.clients.api import ApiView, Object
-from kubeboot.kube.objects.cluster import without_images
+from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects.names import shortened
-from kubeboot.kube.objects.selectors import selects_node
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -41,27 +40,10 @@ class RequireNoLocalVolumes(Step):
 
 def claims_on(api: ApiView, node: str) -> Sequence[str]:
     """Return the claims (namespace/name) whose volumes no other Node can mount."""
-    return [claim for claim, holder in local_claims(api).items() if holder == node]
-
-
-def local_claims(api: ApiView) -> Mapping[str, str]:
-    """Map each claim (namespace/name) whose volume only one Node can mount to that Node."""
-    volumes = [volume for volume in api.list("v1", "PersistentVolume") if _is_bound(volume)]
-    if not volumes:
-        return {}
-    nodes = {str(each["metadata"]["name"]): each for each in api.list("v1", "Node", keep=without_images)}
-    return {
-        f"{volume['spec']['claimRef']['namespace']}/{volume['spec']['claimRef']['name']}": holders[0]
-        for volume in volumes
-        if (terms := _terms(volume))
-        and len(holders := [name for name in nodes if selects_node(terms, nodes[name])]) == 1
-    }
-
-
-def _is_bound(volume: Object) -> bool:
-    return bool(volume["spec"].get("claimRef")) and volume.get("status", {}).get("phase") == "Bound"
-
-
-def _terms(volume: Object) -> Sequence[Mapping[str, Any]]:
-    required = (volume["spec"].get("nodeAffinity") or {}).get("required") or {}
-    return required.get("nodeSelectorTerms") or ()
+    volumes = read_volume_terms(api)
+    nodes = placement.read_nodes(api) if volumes else ()
+    return [
+        claim
+        for claim, terms in volumes.items()
+        if [each.name for each in nodes if each.satisfies(terms)] == [node]
+    ]

@@ -1,15 +1,23 @@
-"""Whether the pods of a drained Node can run elsewhere. Free capacity and affinities are not considered."""
+"""The state of Nodes, and what pods require of them. Free capacity is not considered."""
 
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
 
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, kubelet_version
+from kubeboot.kube.objects.selectors import selects_labels, selects_node
 from kubeboot.kube.records.upgrade_record import CORDONED
 from kubeboot.steps import waits
 
+Terms = Sequence[Mapping[str, Any]]
+"""The terms of a required node affinity."""
+
+CORDON_TAINT = "node.kubernetes.io/unschedulable"
+_OWN_CORDONS = "kubeboot.io/cordoned-by-"
+_REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 _SOFT = "PreferNoSchedule"
 _WHILE_AWAY = frozenset(
     f"node.kubernetes.io/{name}" for name in ("not-ready", "unreachable", "unschedulable")
@@ -32,27 +40,77 @@ class NodeState:
     """Whether the kubelet reports its status. Otherwise it cannot terminate evicted pods."""
     is_upgrading: bool = False
     """Whether an upgrade has cordoned the Node."""
+    is_in_maintenance: bool = False
+    """Whether any of kubeboot's commands has cordoned it."""
 
     def back_in_service(self) -> NodeState:
         """Return the state of the Node once it is Ready and uncordoned."""
         return dataclasses.replace(self, problem=None, is_schedulable=True, taints=self.taints - _WHILE_AWAY)
 
+    def after_maintenance(self) -> NodeState:
+        """Return the state once it works again. A cordon or a taint that the user has set stays."""
+        taints = frozenset(key for key in self.taints if not key.startswith("node.kubernetes.io/"))
+        is_schedulable = self.is_schedulable or self.is_in_maintenance
+        return dataclasses.replace(self, problem=None, is_schedulable=is_schedulable, taints=taints)
+
     def can_take_pods_of(self, other: NodeState) -> bool:
         """Return whether the other Node's pods can run here, which requires no additional taints here."""
-        return self._is_alternative_to(other.name) and self.taints <= other.taints
+        is_usable = self.problem is None and self.is_schedulable
+        return is_usable and self.name != other.name and self.taints <= other.taints
 
-    def can_take(self, pod: Object) -> bool:
-        """Return whether the tolerations and the node selector of another Node's pod allow it here."""
-        spec = pod["spec"]
-        tolerated = {each.get("key", "") for each in spec.get("tolerations") or ()}
-        return (
-            self._is_alternative_to(spec["nodeName"])
-            and ("" in tolerated or self.taints <= tolerated)
-            and (spec.get("nodeSelector") or {}).items() <= self.labels.items()
+    def satisfies(self, terms: Terms) -> bool:
+        return not terms or selects_node(terms, {"metadata": {"name": self.name, "labels": self.labels}})
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Constraints:
+    """What a pod requires of its Node."""
+
+    tolerated: tuple[str, ...]
+    """The keys of taints; an empty key stands for all."""
+    labels: Mapping[str, str] | None
+    terms: Terms
+    apart_by: tuple[str, ...]
+    """The topology keys by which the pod must keep away from the other replicas."""
+    claims: tuple[str, ...]
+    """The PersistentVolumeClaims, as namespace/name."""
+
+    @classmethod
+    def of(cls, pod: Object) -> Constraints:
+        meta, spec = pod["metadata"], pod["spec"]
+        affinity, labels = spec.get("affinity") or {}, meta.get("labels") or {}
+        avoided = (affinity.get("podAntiAffinity") or {}).get(_REQUIRED) or ()
+        return cls(
+            tuple(each.get("key", "") for each in spec.get("tolerations") or () if not _is_default(each)),
+            spec.get("nodeSelector"),
+            ((affinity.get("nodeAffinity") or {}).get(_REQUIRED) or {}).get("nodeSelectorTerms") or (),
+            tuple(
+                term["topologyKey"] for term in avoided if selects_labels(term.get("labelSelector"), labels)
+            ),
+            tuple(f"{meta['namespace']}/{name}" for name in claim_names(pod)),
         )
 
-    def _is_alternative_to(self, name: str) -> bool:
-        return self.problem is None and self.is_schedulable and self.name != name
+    def obstacle_on(self, node: NodeState) -> str:
+        """Return why the scheduler would not choose this Node, or "" if it may."""
+        if "" not in self.tolerated:
+            if not node.is_schedulable and CORDON_TAINT not in self.tolerated:
+                return f"{node.name} is cordoned"
+            if taints := node.taints.difference(self.tolerated):
+                return f"{node.name} has the taint {min(taints)}"
+        if lacking := (self.labels or {}).items() - node.labels.items():
+            return f"{node.name} lacks the label {'='.join(min(lacking))}"
+        return "" if node.satisfies(self.terms) else f"{node.name} does not match its node affinity"
+
+
+def _is_default(toleration: Mapping[str, Any]) -> bool:
+    """Return whether this is one of the tolerations that the API server gives to every pod."""
+    return toleration.get("key") in _WHILE_AWAY and toleration.get("effect") == "NoExecute"
+
+
+def claim_names(pod: Object) -> Iterator[str]:
+    """Yield the names of the pod's PersistentVolumeClaims, without the ephemeral ones."""
+    volumes = pod["spec"].get("volumes") or ()
+    return (each["persistentVolumeClaim"]["claimName"] for each in volumes if "persistentVolumeClaim" in each)
 
 
 def read_nodes(api: ApiView) -> tuple[NodeState, ...]:
@@ -65,11 +123,6 @@ def can_move_pods(node: NodeState, nodes: Iterable[NodeState]) -> bool:
     return any(other.can_take_pods_of(node) for other in nodes)
 
 
-def is_stranded(pod: Object, nodes: Iterable[NodeState]) -> bool:
-    """Return whether the pod's replacement would stay Pending while its Node is cordoned."""
-    return not any(node.can_take(pod) for node in nodes)
-
-
 def reports(node: Object) -> bool:
     """Return whether the Node's kubelet reports its status, even if that is NotReady."""
     return waits.condition_status(node, "Ready") in ("True", "False")
@@ -77,6 +130,7 @@ def reports(node: Object) -> bool:
 
 def _read_node(node: Object) -> NodeState:
     spec, labels = node.get("spec") or {}, node["metadata"].get("labels") or {}
+    annotations = node["metadata"].get("annotations") or {}
     problem = waits.condition_message(node, "Ready") or "the kubelet has not reported its status"
     return NodeState(
         node["metadata"]["name"],
@@ -87,5 +141,6 @@ def _read_node(node: Object) -> NodeState:
         frozenset(taint["key"] for taint in spec.get("taints") or () if taint["effect"] != _SOFT),
         labels,
         reports(node),
-        CORDONED in (node["metadata"].get("annotations") or {}),
+        CORDONED in annotations,
+        bool(spec.get("unschedulable")) and any(key.startswith(_OWN_CORDONS) for key in annotations),
     )

@@ -16,7 +16,7 @@ from kubeboot.components.network import packet_rules, policy_labels, restricted_
 from kubeboot.components.node import cleanup
 from kubeboot.components.runtime import containerd as runtime_steps
 from kubeboot.components.upgrade import kubelet_restart, upgrade_steps
-from kubeboot.config import containerd
+from kubeboot.config import containerd, versions
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
@@ -139,7 +139,7 @@ class AdoptedMachine:
             requires=frozenset({control_plane_pods.READY}),
             components=frozenset({"etcd"}),
         )
-        keeps_readiness = not held_endpoints.is_needed(self.spec.kubernetes_version)
+        keeps_readiness = not versions.resets_readiness(self.spec.kubernetes_version)
         restarted = (restart,) if is_only_control_plane and keeps_readiness else ()
         seen = waits.Await(
             id=f"{PHASE}/etcd-pod",

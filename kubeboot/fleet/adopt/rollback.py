@@ -6,7 +6,9 @@ import dataclasses
 from collections.abc import Iterator, Mapping
 
 from kubeboot import errors
+from kubeboot.actions.options import NO_WAIT, WorkloadOptions
 from kubeboot.components.kubelet.config import LOCAL_LB
+from kubeboot.config import versions
 from kubeboot.engine import journal
 from kubeboot.engine.events import Emit
 from kubeboot.engine.undo import Undo
@@ -25,11 +27,16 @@ from kubeboot.kube.clients.api import Object, describe_object
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records.adoption_record import Adoption
 
+_BRIEF_WAIT = WorkloadOptions(seconds=60.0, stops=False)
+"""The wait while the endpoints of Services are held. No workload can stop a rollback."""
+
 
 def undo(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:
     """Restore all machines and objects to their state before the adoption, or raise ConfigInvalid."""
 
     def change(run: FleetRun, locks: Locks) -> None:
+        holds = versions.resets_readiness(staged_run.require_cluster(run).facts.spec.kubernetes_version)
+        run.options = dataclasses.replace(run.options, workloads=_BRIEF_WAIT if holds else NO_WAIT)
         rollback = _prepare(run)
         rollback.run(rollback.stages(), locks)
 
@@ -160,6 +167,7 @@ class AdoptionRollback(KubeletRestarts):
     def restore_objects(self) -> None:
         """Record the rollback, and restore the cluster's objects."""
         lead = self._tasks[self._lead]
+        self._run.disruptions.begin(())
         if self._record.started_at:
             self._run_on_lead(plans.plan_record(lead.on, lead.plan, self._record), "recording")
         former = adopted_objects.read_former(self._cluster.api)

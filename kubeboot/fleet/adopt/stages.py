@@ -6,6 +6,8 @@ A failure stops the run. The next run resumes there, because each stage checks t
 from __future__ import annotations
 
 import dataclasses
+import itertools
+import math
 from collections.abc import Mapping, Sequence
 
 from kubeboot.actions.setup import kubelet_verification
@@ -16,7 +18,7 @@ from kubeboot.engine.events import Notice
 from kubeboot.engine.step import Step
 from kubeboot.fleet.adopt import plans
 from kubeboot.fleet.adopt.begin import FoundCluster
-from kubeboot.fleet.adopt.kubelet_restarts import KubeletRestarts, in_batches
+from kubeboot.fleet.adopt.kubelet_restarts import KubeletRestarts
 from kubeboot.fleet.adopt.plans import AdoptedMachine
 from kubeboot.fleet.adopt.steps import adopted_machine
 from kubeboot.fleet.discovery import discover
@@ -29,6 +31,9 @@ from kubeboot.host import batch_reads
 from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.pki.build import KeyPair
 from kubeboot.plans.upgrade import plan_snapshot
+
+SHARE = 0.1
+"""The fraction of the workers whose kubelets restart at the same time."""
 
 
 class ClusterAdoption(KubeletRestarts):
@@ -85,6 +90,7 @@ class ClusterAdoption(KubeletRestarts):
 
     def finish_kubelets(self) -> None:
         """Finish replacing the kubelets that an interrupted run left stopped, before any health check."""
+        self._run.disruptions.begin(task for task in self._tasks.values() if task.name in self._found.foreign)
         if stopped := self._find_stopped() if self._was_interrupted else []:
             self._replace_kubelets(stopped)
 
@@ -126,7 +132,9 @@ class ClusterAdoption(KubeletRestarts):
     def replace_kubelets(self) -> None:
         """Replace the kubelets of one worker, of the others, then of each control plane."""
         self._announce("replacing the kubelets while pods keep running")
-        for batch in (*in_batches(self._with_role("worker")), *([task] for task in self._control_planes())):
+        workers = self._with_role("worker")
+        batches = self._run.disruptions.batches(workers, math.ceil(len(workers) * SHARE))
+        for batch in itertools.chain(batches, ([task] for task in self._control_planes())):
             self._require_healthy()
             self._replace_kubelets(batch)
 
@@ -179,6 +187,7 @@ class ClusterAdoption(KubeletRestarts):
 
     def finish(self) -> None:
         """Record the cluster's settings and the inventory, and mark the adoption as finished."""
+        self._require_recovered()
         self._apply_objects()
         self._report_other_daemon_sets()
         if not all(machine.access.local for machine in self._run.machines):

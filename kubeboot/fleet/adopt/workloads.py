@@ -9,7 +9,7 @@ from decimal import Decimal
 from typing import Any
 
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
-from kubeboot.config import syntax
+from kubeboot.config import syntax, versions
 from kubeboot.fleet.adopt.steps import held_endpoints
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects.names import full_name, shortened
@@ -158,7 +158,7 @@ def _number(quantity: str) -> Decimal:
 
 def find_lone_services(api: ApiView, nodes: Iterable[str], version: str) -> Iterator[Finding]:
     """Report the Services that are modified briefly because all of their pods are on one of these Nodes."""
-    if not held_endpoints.is_needed(version):
+    if not versions.resets_readiness(version):
         return
     services = held_endpoints.read_services(api)
     by_node = (held_endpoints.read_probed_pods(api, (node,)) for node in nodes)

@@ -215,7 +215,7 @@ class RestoredCluster(NewCluster):
 
         pending = only(lambda plan, host: restore.with_pending(plan, host, "kubelet", self._backup.sha256))
         run.run_tasks(pending, lambda task: "preparing", last=())
-        workers.replace(run, run.results.without_failed(tasks), self._locks, self._upgrade, last=False)
+        workers.replace(run, run.results.without_failed(tasks), self._locks, self._upgrade, is_restore=True)
         run.run_tasks(only(restore.without_pending), lambda task: "finishing")
 
     @property

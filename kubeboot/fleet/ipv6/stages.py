@@ -6,6 +6,7 @@ A failure stops the run. The next `up` resumes there, because each stage checks 
 from __future__ import annotations
 
 import dataclasses
+import itertools
 from collections.abc import Mapping
 
 from kubeboot.components.network import wireguard
@@ -13,7 +14,6 @@ from kubeboot.config.node import NODE_ROLES
 from kubeboot.engine.events import Notice
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.ipv6 import checks, node_ranges, plans
-from kubeboot.fleet.runs.batches import worker_batches
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import RunStopped, Stage, StagedRun, node_of
 from kubeboot.fleet.runs.tasks import Task
@@ -55,15 +55,18 @@ class ClusterIpv6(StagedRun):
 
     def change_control_planes(self) -> None:
         """Give API servers, controller managers and kubelets both ranges and addresses."""
+        self._run.disruptions.begin(self._tasks.values())
         for task in self._control_planes():
-            self._run_when_healthy(task, plans.plan_machine(task.plan), "adding IPv6")
+            with self._disrupting([task]):
+                self._run_when_healthy(task, plans.plan_machine(task.plan), "adding IPv6")
 
     def change_others(self) -> None:
         """Give the other machines both addresses: one worker first, then all."""
         others = ([task] for task in self._with_role("etcd", "load_balancer"))
-        for batch in (*others, *worker_batches(self._with_role("worker"))):
+        for batch in itertools.chain(others, self._run.disruptions.batches(self._with_role("worker"))):
             self._require_healthy()
-            self._run_all(batch, "adding IPv6", lambda task: plans.plan_machine(task.plan))
+            with self._disrupting(batch):
+                self._run_all(batch, "adding IPv6", lambda task: plans.plan_machine(task.plan))
 
     def add_ranges(self) -> None:
         """Replace each Node's object by one with both ranges, if all machines reach each other over IPv6."""

@@ -8,7 +8,8 @@ from collections.abc import Mapping
 from kubeboot.components.control_plane import availability, control_plane_pods
 from kubeboot.components.etcd import etcd_version
 from kubeboot.components.load_balancer import haproxy
-from kubeboot.components.node import drain
+from kubeboot.components.node import drain, volumes
+from kubeboot.components.workloads.recovery import Recovery
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
@@ -30,16 +31,21 @@ def plan_record(host: str, record: Maintenance) -> Plan:
     return Plan(PHASE, record.sentence, (step,), {host: "control_plane"})
 
 
-def plan_request(node: NodeSettings) -> Plan:
-    """Record on the machine that it needs a reboot."""
+def plan_request(node: NodeSettings, *, is_drained: bool = False) -> Plan:
+    """Record on the machine that it needs a reboot. A drained one first waits for its volumes to detach."""
     step = os_update_steps.RequestReboot(id="os/request", title="Request a reboot", on=node.name)
-    return _in_order(node, "request a reboot", step)
+    released = volumes.VolumesReleased(node.name, "use --no-drain to reboot with them attached")
+    wait = waits.Await(
+        id="os/volumes", title="Wait for the volumes to detach", on=node.name, condition=released
+    )
+    return _in_order(node, "request a reboot", *((wait, step) if is_drained else (step,)))
 
 
-def plan_drain(node: NodeSettings, seconds: float) -> Plan:
+def plan_drain(node: NodeSettings, seconds: float, recovery: Recovery | None) -> Plan:
     """Cordon the Node, and move its pods."""
     bypass = "use --no-drain to update and reboot machines without evicting their pods"
-    return _in_order(node, "drain it", *drain.steps(PHASE, node.name, seconds, mark=CORDONED, bypass=bypass))
+    steps = drain.steps(PHASE, node.name, seconds, mark=CORDONED, bypass=bypass, recovery=recovery)
+    return _in_order(node, "drain it", *steps)
 
 
 def plan_packages(

@@ -54,6 +54,7 @@ class ClusterMaintenance(StagedRun):
         record, stored = self._record, survey.read_record(self._run)
         if (stored.machines, stored.current) != (record.machines, record.current):
             raise RunStopped("another run has changed machines since the plan was made")
+        self._run.disruptions.begin(each.task for each in self._needs.values() if each.has_work)
         requested = {*record.requested}
         if self._options.reboot == "always":
             new = (task for task in self._tasks.values() if task.name not in requested)
@@ -73,6 +74,7 @@ class ClusterMaintenance(StagedRun):
 
     def finish(self) -> None:
         """Update the record. It stays unfinished for interrupted machines that --limit has left out."""
+        self._require_recovered()
         if any(each.drains for each in self._needs.values()):
             self._spread_dns()
         self._save(self._record.only({*self._record.machines} - self._tasks.keys()))
@@ -94,8 +96,8 @@ class ClusterMaintenance(StagedRun):
         return plans.runs_etcd(self._cluster.facts.spec, node_of(task)) and self._leads_etcd(task)
 
     def _change_in_batches(self, tasks: Sequence[Task], size: int) -> None:
-        for start in range(0, len(tasks), size):
-            self._change_together(tasks[start : start + size])
+        for batch in self._run.disruptions.split(tasks, size):
+            self._change_together(batch)
 
     def _change_in_turn(self, tasks: Sequence[Task]) -> None:
         """Change one machine at a time, choosing the next each time, since etcd may elect a new leader."""
@@ -107,10 +109,10 @@ class ClusterMaintenance(StagedRun):
         """Change a batch. An interrupted machine need not be healthy, because finishing it repairs it."""
         self._require_healthy(except_for={task.on for task in batch if self._needs[task.name].is_interrupted})
         needs = {task.name: self._needs[task.name] for task in batch}
-        self._save(dataclasses.replace(self._record, current=sorted({*self._record.current, *needs})))
-        _, failed = connect.map_parallel(needs, self._change)
-        self._run.results.fail(failed)
-        self._stop_at_failure()
+        with self._disrupting(batch):
+            self._save(dataclasses.replace(self._record, current=sorted({*self._record.current, *needs})))
+            _, failed = connect.map_parallel(needs, self._change)
+            self._run.results.fail(failed)
         self._save(dataclasses.replace(self._record, current=sorted({*self._record.current} - needs.keys())))
 
     def _change(self, needs: Needs) -> None:
@@ -123,7 +125,8 @@ class ClusterMaintenance(StagedRun):
         """Yield the plans one by one, because only the updates show whether a reboot is needed."""
         machine, node, spec = needs.task.machine, node_of(needs.task), self._cluster.facts.spec
         run, options, updates = self._run, self._options, needs.updates.names
-        drain = [("draining", plans.plan_drain(node, options.drain_seconds))] if needs.drains else []
+        guard, seconds = run.disruptions.guard, run.options.drain_seconds
+        drain = [("draining", plans.plan_drain(node, seconds, guard.recovery))] if needs.drains else []
         drains_first = bool(updates) and needs.can_move_pods
         if drains_first:
             yield from drain
@@ -135,7 +138,8 @@ class ClusterMaintenance(StagedRun):
             if node.role != "worker":  # the drain and the updates may have taken a long time
                 self._require_healthy(except_for={node.name})
             self._require_unmanaged_etcd()
-            yield "requesting a reboot", plans.plan_request(node)
+            yield "requesting a reboot", plans.plan_request(node, is_drained=needs.drains)
+            guard.before_reboot(node.name)
             has_peers = node.role != "worker" and len(run.options.inventory.with_role(node.role)) > 1
             yield "rebooting", plans.plan_reboot(spec, node, shares_virtual_ip=has_peers)
             reboots.disconnect(machine.host)

@@ -247,10 +247,12 @@ def find_problems(
 
 def _find_drain_problems(run: FleetRun, options: MaintenanceOptions, work: list[Needs]) -> Iterator[Finding]:
     drained = frozenset(each.task.on for each in work if each.drains)
-    if not drained:
+    nodes = (each.task.on for each in work if each.task.machine.role in NODE_ROLES)
+    undrained = frozenset(nodes if options.reboot != "never" else ()) - drained
+    if not (drained or undrained):
         return
-    api = require_cluster(run).api
-    context = _DrainContext(api, "", "", None, machines=drained, drain_seconds=options.drain_seconds)
+    api, seconds = require_cluster(run).api, run.options.drain_seconds
+    context = _DrainContext(api, "", "", None, machines=drained, drain_seconds=seconds, undrained=undrained)
     yield from checks.find_drain_problems(context)
     if silent := [node.name for node in context.nodes if node.name in drained and not node.reports]:
         message = f"{shortened(silent)} cannot be drained while the kubelet does not report its status"
@@ -292,12 +294,6 @@ def _find_reboot_problems(run: FleetRun, work: list[Needs]) -> Iterator[Finding]
     yield from outages.find(run, {each.task.name for each in work}, "reboots")
     yield from unmanaged_etcd.find_unhealthy(run)
     yield from unmanaged_etcd.find_outages(run, [each.task.name for each in work if each.has_unmanaged_etcd])
-    nodes = (each for each in work if each.task.machine.role in NODE_ROLES)
-    if undrained := [each.task.on for each in nodes if not each.drains]:
-        yield Finding(
-            "PodOutage", f"all pods of {shortened(undrained)} are unavailable during a reboot",
-            "plan for the outage; only a drain to another Node avoids it", "warning",
-        )  # fmt: skip
     for task in (each.task for each in work if each.task.machine.entry.access.local):
         yield Finding(
             "OwnMachine", f"{task.name} is this computer, so its reboot will terminate this command",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 
+from kubeboot.actions.options import NO_WAIT
 from kubeboot.engine.events import Notice
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.network_switch import checks, plans
@@ -40,6 +41,8 @@ def switch(run: FleetRun) -> bool:
     """
     spec = network_change.with_only(run, "encryption", "mtu")
     spec = spec.model_copy(update={"open_firewall": spec.open_firewall or run.options.spec.open_firewall})
+    if (earlier := _unfinished(run)) and earlier.encryption != spec.networking.encryption:
+        run.options = dataclasses.replace(run.options, workloads=NO_WAIT)  # Going back is a rollback.
     staged = _prepare(run, network_change.plan_tasks(run, spec))
     with Locks(run.lead, run.purpose.name) as locks:
         return staged.run(staged.stages(), locks)

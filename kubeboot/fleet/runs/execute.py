@@ -9,6 +9,8 @@ import time
 
 from kubeboot import errors, unknown
 from kubeboot.actions.machine.run_plan import dry_run_in_batches, publish_progress, without_frame
+from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.runtime import containerd
 from kubeboot.engine import failpoints, journal
 from kubeboot.engine.events import (
     Emit,
@@ -50,6 +52,14 @@ class Preview:
     def imports_images(self) -> bool:
         """Whether an image would be imported or replaced."""
         return any(step.step.startswith("images/") and step.state == "drift" for step in self.steps)
+
+    @property
+    def disrupts_pods(self) -> bool:
+        """Whether the kubelet or containerd would restart."""
+        services = (kubelet_service.SERVICE, containerd.SERVICE)
+        return any(
+            step.step in services and step.impact != "none" for step in self.steps if step.state == "drift"
+        )
 
     @property
     def repairs_node(self) -> bool:

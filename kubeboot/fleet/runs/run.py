@@ -11,6 +11,7 @@ from typing import TypeVar
 from kubeboot import errors
 from kubeboot.actions.machine import affiliation, damage, endpoint_check, stored_version
 from kubeboot.actions.setup import packages, preflight
+from kubeboot.actions.workloads.guard import WorkloadGuard
 from kubeboot.artifacts import sources
 from kubeboot.components.cluster import identity
 from kubeboot.components.load_balancer import haproxy
@@ -36,6 +37,7 @@ from kubeboot.fleet.discovery.members import Member, Members
 from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.fleet.runs import etcd, execute, hooks, last_task, moves, run_settings
 from kubeboot.fleet.runs.delivery import ArtifactSources
+from kubeboot.fleet.runs.disruptions import Disruptions
 from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.hooks import Hooks
@@ -46,6 +48,7 @@ from kubeboot.fleet.runs.tasks import Task, TaskFactory
 from kubeboot.host.model import Facts
 from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
 from kubeboot.inventory.model import Machine
+from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.clients.cached import ReadCache
 from kubeboot.kube.records import kubeboot_version, unfinished_changes
 from kubeboot.plans import revival
@@ -228,6 +231,13 @@ class FleetRun:
         if found is None:
             return Members()
         return cluster_members.read(found.api, found.facts.spec, found.lead.view(), found.surroundings.peers)
+
+    @functools.cached_property
+    def disruptions(self) -> Disruptions:
+        """The guard of the applications. Related commands, such as those of `os`, share its record."""
+        api, command = self.cluster.api if self.cluster else NoApi(), self.purpose.command.split()[0]
+        guard = WorkloadGuard(api, command, self.options.workloads, self.runner.emit)
+        return Disruptions(guard, self.results, self.lead.name)
 
     @functools.cached_property
     def departed(self) -> tuple[Machine, ...]:
@@ -438,8 +448,12 @@ class FleetRun:
         if preview.refusal is not None:
             raise preview.refusal
         if not preview.clean:
-            images, is_broken = preview.imports_images, preview.repairs_node
-            return dataclasses.replace(preview.task, lacks_images=images, repairs_node=is_broken)
+            return dataclasses.replace(
+                preview.task,
+                lacks_images=preview.imports_images,
+                repairs_node=preview.repairs_node,
+                disrupts_pods=preview.disrupts_pods,
+            )
         self.results.add(HostFinished(task.name, "ok", ok=len(preview.steps)))
         return None
 

@@ -10,7 +10,7 @@ import contextlib
 import dataclasses
 import threading
 import time
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 
 from kubeboot import errors, read_only, unknown
 from kubeboot.actions.machine.run_plan import ClusterAccess, interruptible
@@ -227,6 +227,18 @@ class StagedRun:
         self._run_plan(task, plan, stage)
         self._stop_at_failure()
 
+    @contextlib.contextmanager
+    def _disrupting(self, batch: Sequence[Task]) -> Iterator[None]:
+        """Let the block disrupt these machines. Raise RunStopped if it fails, or workloads do not recover."""
+        stop_for(self._run.disruptions.before(batch))
+        yield
+        self._stop_at_failure()
+        stop_for(self._run.disruptions.after(batch))
+
+    def _require_recovered(self) -> None:
+        """Wait for the workloads that an earlier run has left. Raise RunStopped if they do not recover."""
+        stop_for(self._run.disruptions.finish())
+
     def _run_plan(self, task: Task, plan: Plan, stage: str) -> None:
         result = self._run.runner.run(dataclasses.replace(task, plan=plan), stage)
         self._run.results.add(result, last=False)
@@ -274,7 +286,7 @@ class StagedRun:
     def _report_other_daemon_sets(self) -> None:
         """Warn about unfinished rollouts of user-managed DaemonSets, which the run does not wait for."""
         if text := upgrade_steps.describe_other_daemon_sets(self._cluster.api):
-            message = f"the run does not wait for these DaemonSets, which kubeboot does not manage: {text}"
+            message = f"the run does not wait for the rollouts of these user-managed DaemonSets: {text}"
             self._run.runner.emit(Notice("warning", message))
 
     @property
@@ -329,6 +341,12 @@ class StagedRun:
             raise RunStopped(f"the run stopped because {', '.join(failed)} failed")
         if self._run.runner.stop.is_set():
             raise RunStopped("the run was interrupted")
+
+
+def stop_for(problem: str | None) -> None:
+    """Raise RunStopped if there is a problem."""
+    if problem is not None:
+        raise RunStopped(problem)
 
 
 def node_of(task: Task) -> NodeSettings:

@@ -66,6 +66,8 @@ class Task:
     """Whether the member's plan imports an image."""
     repairs_node: bool = False
     """Whether the member's Node is not working, and its plan changes the machine."""
+    disrupts_pods: bool = False
+    """Whether the member's plan restarts its kubelet or containerd."""
 
     @property
     def name(self) -> str:

@@ -98,6 +98,7 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
                     update.remove_machines()
                     update.update_server_lists()
                     update.save_inventory()
+                    update.wait_for_workloads()
             health.report_missing_network(run)
             run.check_endpoint()
             pod_traffic.check(run)

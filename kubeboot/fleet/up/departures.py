@@ -49,7 +49,7 @@ def _verified(run: FleetRun, cluster: Cluster, departure: Departure) -> Departur
     """Drop the connection if it leads to a machine that this cluster must not reset."""
     reached = departure.reached
     if reached is None:
-        return departure
+        return dataclasses.replace(departure, is_silent=True)
     as_member = dataclasses.replace(reached, entry=departure.machine)
     if departed.is_still_there(cluster, as_member, run.options.inventory):
         return departure

@@ -6,12 +6,14 @@ import contextlib
 import dataclasses
 from collections.abc import Callable
 
-from kubeboot import errors, timeouts
+from kubeboot import errors
 from kubeboot.components.etcd import local_member, snapshots
+from kubeboot.components.node import volumes
 from kubeboot.components.node.server_clients import CheckedClients
 from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.components.other_software.scope import ResetScope
-from kubeboot.config.node import Role
+from kubeboot.components.workloads.recovery import Recovery
+from kubeboot.config.node import NODE_ROLES, Role
 from kubeboot.engine.events import Emit, Event, HostFinished, HostStage, Notice
 from kubeboot.engine.step import View
 from kubeboot.fleet.access import locks
@@ -21,9 +23,9 @@ from kubeboot.fleet.discovery.departed import find_node, known_addresses
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.discovery.machine_state import address_of
 from kubeboot.fleet.runs.etcd import EtcdMachines
-from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.hooks import Hooks
 from kubeboot.fleet.runs.results import MachineResults
+from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host.model import machine_addresses
 from kubeboot.inventory.model import Machine
@@ -54,6 +56,8 @@ class Departure:
     """The reason why `reached` is None."""
     abandoned_node: NodeInfo | None = None
     """The Node of a machine that now serves another cluster. After a restore, it may still seem Ready."""
+    is_silent: bool = False
+    """Whether no login at its address succeeded, so that it may still be running."""
 
     @property
     def name(self) -> str:
@@ -71,18 +75,13 @@ class Departure:
 
 
 def remove_machine(
-    cluster: Cluster,
-    etcd: EtcdMachines | None,
-    departure: Departure,
-    runner: TaskRunner,
-    hooks: Hooks,
-    release: Callable[[], CheckedClients] = CheckedClients,
+    run: FleetRun, cluster: Cluster, departure: Departure, release: Callable[[], CheckedClients]
 ) -> HostFinished:
     """Remove a machine from the cluster, and reset it if it was reached. The outcome is not emitted.
 
     `release` moves the machine's clients to other servers, or raises.
     """
-    machine, reached = departure.machine, departure.reached
+    machine, reached, runner, guard = departure.machine, departure.reached, run.runner, run.disruptions.guard
 
     def emit(event: Event) -> None:
         """Report stages for the machine that leaves, although another one does the work."""
@@ -92,15 +91,26 @@ def remove_machine(
     results.add(HostFinished(machine.name, "changed"))
     try:
         with locks.locked(reached, "up") if reached else contextlib.nullcontext():
-            tasks = leave_tasks(cluster, etcd, departure, release())
+            clients = release()
+            tasks = leave_tasks(run, cluster, departure, clients)
             for task in tasks:
                 leave.require_possible(task.plan, View(task.machine.host, task.api, task.access.etcd))
-            reset = [reset_task(reached, hooks, read_scope(reached, emit))] if reached else []
-            for task in (*tasks, *reset):
+            node = departure.find_node(cluster).name if departure.role in NODE_ROLES else ""
+            if reached is not None:
+                guard.begin({node})
+                guard.before({machine.name: node}, leaves=True)
+                tasks = leave_tasks(run, cluster, departure, clients, guard.recovery)
+            stages = [(task, task.plan.title) for task in (*_stop_tasks(cluster, departure, node), *tasks)]
+            if reached is not None:
+                stages.append(
+                    (reset_task(reached, run.factory.hooks, read_scope(reached, emit)), "resetting")
+                )
+            for task, stage in stages:
                 if results.is_good(machine.name):
-                    stage = task.plan.title if task in tasks else "resetting"
                     result = dataclasses.replace(runner, emit=emit).run(task, stage)
                     results.add(dataclasses.replace(result, host=machine.name))
+        if reached is not None and results.is_good(machine.name):
+            guard.after()
     except errors.KubebootError as error:
         results.fail({machine.name: error})
     if reached is None and results.is_good(machine.name):
@@ -109,18 +119,29 @@ def remove_machine(
     return results.in_order((machine.name,))[0]
 
 
+def _stop_tasks(cluster: Cluster, departure: Departure, node: str) -> tuple[Task, ...]:
+    """Return the task that stops a running machine's pods, if its volumes are about to be forced off it."""
+    reached, api = departure.reached, cluster.api
+    if not (reached and node and volumes.needs_force(api, node) and volumes.attachments(api, node)):
+        return ()
+    plan = leave.plan_stop(reached.host.name, reached.host.cri_socket() or "")
+    return (Task(reached, reached.host.name, plan, NoApi()),)
+
+
 def leave_tasks(
+    run: FleetRun,
     cluster: Cluster,
-    etcd: EtcdMachines | None,
     departure: Departure,
     clients: CheckedClients | None = None,
+    recovery: Recovery | None = None,
 ) -> tuple[Task, ...]:
     """Return the tasks to run on other machines."""
     if departure.role == "load_balancer":
         return (_leave_load_balancers(cluster, departure),)
     if departure.role == "etcd":
-        return (_leave_etcd(etcd, departure.machine, departure.reached),)
-    return (_leave_cluster(cluster, departure, clients),)
+        return (_leave_etcd(run.etcd, departure.machine, departure.reached),)
+    draining = leave.Draining(run.options.drain_seconds, run.factory.ignored, recovery, departure.is_silent)
+    return (_leave_cluster(cluster, departure, clients, draining),)
 
 
 def _leave_load_balancers(cluster: Cluster, departure: Departure) -> Task:
@@ -168,13 +189,15 @@ def successor_address(cluster: Cluster) -> str:
     return next((at for at, _ in cluster.facts.control_planes if at in own), address_of(cluster.lead))
 
 
-def _leave_cluster(cluster: Cluster, departure: Departure, clients: CheckedClients | None) -> Task:
+def _leave_cluster(
+    cluster: Cluster, departure: Departure, clients: CheckedClients | None, draining: leave.Draining
+) -> Task:
     node, lead = departure.find_node(cluster), cluster.lead
     staying, clients = successor_address(cluster), clients if node.control_plane else None
     authority, has_stacked_etcd = cluster.shared_files["ca.crt"], cluster.facts.spec.etcd.external is None
     identity = MachineIdentity(node.name, addresses=node.addresses)
     going = leave.LeavingMachine(node.name, identity, staying, authority, has_stacked_etcd, clients)
-    plan = leave.plan_removal(lead.name, going, None if departure.abandoned_node else timeouts.DRAIN_SECONDS)
+    plan = leave.plan_removal(lead.name, going, None if departure.abandoned_node else draining)
     plan = dataclasses.replace(plan, title="leaving the cluster")
     return Task(lead, lead.name, plan, cluster.api, cluster.access(lead.name))
 

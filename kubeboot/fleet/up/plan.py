@@ -93,6 +93,7 @@ def _report_revival(run: FleetRun) -> bool:
 
 def _report_update(run: FleetRun, cluster: Cluster, listed: _ListedSteps) -> None:
     removed = update.removed_machines(run)
+    update.warn_of_storage(run, cluster, removed)
     demoted = departed.find_demoted(cluster, run.pending, run.connector)
     run.pending = tuple(machine for machine in run.pending if machine not in demoted)
     with departures.connecting(run, cluster, removed, demoted) as leaving:

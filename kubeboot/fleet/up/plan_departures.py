@@ -47,7 +47,7 @@ def report(clients: Clients, departure: Departure) -> HostFinished:
 def _leave(clients: Clients, departure: Departure) -> Iterator[StepFinished]:
     run, checked = clients.run, clients.release(departure, None)
     dead = [d.name for d in clients.departures if d.role == departure.role and not d.is_working]
-    for task in leaving.leave_tasks(clients.cluster, run.etcd, departure, checked):
+    for task in leaving.leave_tasks(run, clients.cluster, departure, checked):
         with ReadCache() as answers:
             steps = execute.preview(_with_other_departures(task, clients), answers).steps
         for step in steps:

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence, Set
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot import errors
 from kubeboot.actions.setup import moved_machine
+from kubeboot.components.node import volumes
 from kubeboot.components.node.leave import endpoint_outage
-from kubeboot.config.node import Role
+from kubeboot.config.node import NODE_ROLES, Role
 from kubeboot.engine.events import HostFinished, Notice
 from kubeboot.fleet.access.connect import DISCOVERY_ROLES
 from kubeboot.fleet.access.locks import Locks
-from kubeboot.fleet.discovery import departed, discover
+from kubeboot.fleet.discovery import departed, discover, members
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.runs import health, workers
 from kubeboot.fleet.runs.batches import worker_batches
@@ -49,6 +50,9 @@ class ClusterUpdate:
         self._changes: dict[str, Task] = {}
         self._new: dict[str, Task] = {}
         self._has_changes = False
+        self._newcomers: set[str] = set()
+        self._stopped: str | None = None
+        """Why no further worker is removed."""
 
     @contextlib.contextmanager
     def connecting_leaving_machines(self) -> Iterator[None]:
@@ -96,6 +100,7 @@ class ClusterUpdate:
         """
         newcomers = workers.new_machines(self._cluster, self._run.pending)
         turns = workers.NewcomersFirst(machine.name for machine in newcomers)
+        self._newcomers |= {machine.name for machine in newcomers}
         with ReadCache() as answers, ThreadPoolExecutor(1) as background:
             joining = background.submit(workers.join, self._run, self._cluster, self._locks, answers, turns)
             yield turns, answers
@@ -143,9 +148,12 @@ class ClusterUpdate:
             run.results.without_failed(others),
             run.results.without_failed(new_members),
             reinstalled,
+            run.disruptions.guard.is_unfinished,
         )
         problem = self._refused_member() or self._announce_endpoint() or self._import_images()
         broken = {task.on for task in self._changes.values() if _is_broken(task)}
+        if disruptive := [task for task in self._changes.values() if task.disrupts_pods]:
+            run.disruptions.begin(disruptive)
         for wave in waves:
             if problem is None and _is_vital(wave[0]):
                 # A reinstalled etcd machine replaces its own dead member.
@@ -155,9 +163,7 @@ class ClusterUpdate:
             if problem is not None:
                 run.results.skip([task.name for task in wave], problem)
                 continue
-            tasks = {task.name: task for task in wave}
-            run.run_tasks(tasks, _stage, last=tasks.keys() - postponed.keys())
-            problem = _failure_of(run, wave)
+            problem = self._run_wave(wave, postponed.keys())
             if wave[0].name in reinstalled and any(map(_is_etcd, others.values())):
                 # The plan could not allow the other members to restart while this one was missing.
                 problem = problem or f"{wave[0].name} had to join etcd again first"
@@ -165,8 +171,26 @@ class ClusterUpdate:
             worker_versions.replace(run, replaced, self._locks)
         else:
             run.results.skip(replaced, problem)
+        self._stopped = self._stopped or _failure_of(run, disruptive)
         # A worker's failure does not stop these, because an object may be what it lacks.
         run.run_tasks(run.results.without_failed(postponed), lambda task: "updating the cluster's objects")
+
+    def _run_wave(self, wave: Sequence[Task], postponed: Set[str]) -> str | None:
+        """Change these machines, in batches if pods are at risk. Return the reason to skip the others."""
+        run = self._run
+        guarded = {task.name: task for task in wave if task.disrupts_pods}
+        at_once = {task.name: task for task in wave if task.name not in guarded}
+        run.run_tasks(at_once, _stage, last=at_once.keys() - postponed)
+        for batch in run.disruptions.split([*guarded.values()]):
+            problem = _failure_of(run, wave) or run.disruptions.before(batch)
+            if problem is None:
+                tasks = {task.name: task for task in batch}
+                run.run_tasks(tasks, _stage, last=tasks.keys() - postponed)
+                problem = _failure_of(run, batch) or run.disruptions.after(batch)
+            if problem is not None:
+                run.results.skip(guarded, problem)
+                return problem
+        return _failure_of(run, wave)
 
     def _refused_member(self) -> str | None:
         """Return the reason to skip the rollout if a control plane or an etcd member has failed preflight.
@@ -215,14 +239,22 @@ class ClusterUpdate:
         self._run.join_all(self._run.results.without_failed(new))
 
     def remove_machines(self) -> None:
-        """Drain and reset machines that left the inventory. A server stays if one of its peers has failed."""
-        run = self._run
+        """Drain and reset machines that left the inventory, unless what should replace them has failed."""
+        run, new = self._run, self._newcomers | self._new.keys()
         for departure in self._late:
-            peers = run.options.inventory.with_role(departure.role) if departure.role != "worker" else ()
-            if problem := _failure_of(run, peers):
+            peers = run.options.inventory.with_role(departure.role)
+            if departure.role == "worker":
+                peers = tuple(machine for machine in run.machines if machine.name in new)
+            is_node = departure.role in NODE_ROLES
+            if problem := _failure_of(run, peers) or (self._stopped if is_node else None):
                 self._report(HostFinished(departure.name, "skipped", message=problem, hint=TRY_AGAIN))
             else:
                 self._remove(departure)
+
+    def wait_for_workloads(self) -> None:
+        """Wait for the workloads that an earlier run has left, unless this one has failed."""
+        if all(result.state in GOOD for result in self._run.final_results()):
+            self._run.disruptions.finish()
 
     def update_server_lists(self) -> None:
         """Update every haproxy if control planes have joined or left, instead of waiting for its timer."""
@@ -251,13 +283,10 @@ class ClusterUpdate:
         self._locks.lock_fleet()
         clients = departures.Clients(run, cluster, self._departures)
         result = leaving.remove_machine(
-            cluster,
-            run.etcd,
-            departure,
-            run.runner,
-            run.factory.hooks,
-            lambda: clients.release(departure, self._locks),
+            run, cluster, departure, lambda: clients.release(departure, self._locks)
         )
+        if result.state not in GOOD and departure.is_working:
+            self._stopped = f"the run stopped because {departure.name} failed"
         if departure.role == "control_plane" and result.state in GOOD:
             self._removed_servers |= departure.addresses
         if departure.new_role:
@@ -297,9 +326,17 @@ def removed_machines(run: FleetRun) -> tuple[Machine, ...]:
     return removed
 
 
+def warn_of_storage(run: FleetRun, cluster: Cluster, removed: Iterable[Machine]) -> None:
+    """Name the CSI drivers of the machines that are about to be removed."""
+    for machine in (each for each in removed if each.role in NODE_ROLES):
+        if text := volumes.describe_drivers(cluster.api, members.recorded_name(machine)):
+            run.runner.emit(Notice("warning", text))
+
+
 def _confirm_removal(run: FleetRun, cluster: Cluster, removed: tuple[Machine, ...]) -> tuple[Machine, ...]:
     """Return the machines if the user agrees to remove them, or else none."""
     names = tuple(machine.name for machine in removed)
+    warn_of_storage(run, cluster, removed)
     if not removed or run.options.confirm_reset(names, cluster.known.name):
         return removed
     if pending := [name for name in names if name not in run.members.removed]:
@@ -337,7 +374,8 @@ def _waves(
     cluster: Cluster,
     changes: Mapping[str, Task],
     new_members: Mapping[str, Task],
-    reinstalled: Container[str] = (),
+    reinstalled: Container[str],
+    is_unfinished: Callable[[str], bool],
 ) -> Iterator[list[Task]]:
     """Return groups of tasks that run in parallel. Only workers change together, after a first one.
 
@@ -350,6 +388,7 @@ def _waves(
     )
     balancers = [task for task in tasks if task.machine.role == "load_balancer"]
     workers = [task for task in tasks if task.machine.role == "worker"]
+    workers.sort(key=lambda task: not (task.repairs_node or is_unfinished(task.on)))
     waves = (
         [task for task in new_members.values() if task.name in reinstalled],
         *([task] for task in tasks if _is_etcd(task)),

@@ -6,6 +6,7 @@ import dataclasses
 from collections.abc import Callable
 
 from kubeboot import errors
+from kubeboot.actions.options import NO_WAIT
 from kubeboot.engine.events import Emit
 from kubeboot.fleet.access import login
 from kubeboot.fleet.access.locks import Locks
@@ -33,6 +34,7 @@ def apply(
 
 def abort(options: UpgradeOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:
     """Roll the cluster back to the version that it had before the upgrade."""
+    options = dataclasses.replace(options, fleet=dataclasses.replace(options.fleet, workloads=NO_WAIT))
     return _run_stages(UPGRADE_ROLLBACK, options, emit, opener, begin.begin_rollback)[0]
 
 

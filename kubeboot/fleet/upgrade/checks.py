@@ -53,6 +53,8 @@ from kubeboot.steps.objects import (
     object_key,
 )
 
+NEW_PODS = frozenset({"PodDenied", "PodCannotStart"})
+"""The findings that stop neither a rollback nor a restore, because those may be the repair."""
 _SPARE = 1 << 30
 """Bytes that remain free after everything new has been copied."""
 _EXTERNAL_ETCD = Finding(
@@ -92,7 +94,7 @@ def find_problems(
         health.find_etcd(run, cluster),
         _etcd_version(run),
         frozenset(nodes if options.drains else ()),
-        options.drain_seconds,
+        run.options.drain_seconds,
         any(task.machine.facts.selinux == "enforcing" for task in tasks),
         correction,
     )
@@ -119,7 +121,8 @@ def find_problems(
         *owners_parts.find_for_upgrade(cluster.api, spec, change.source, changes[-1].target),
         *([_EXTERNAL_ETCD] if run.etcd is None and spec.etcd.external is not None else ()),
     )
-    return tuple(with_level(finding, run.factory.ignored) for finding in found)
+    ignored = run.factory.ignored | (NEW_PODS if record.aborted else frozenset())
+    return tuple(with_level(finding, ignored) for finding in found)
 
 
 def find_snapshot_place(

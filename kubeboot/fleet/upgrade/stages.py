@@ -7,7 +7,6 @@ there, because each stage checks the state of the machines.
 from __future__ import annotations
 
 import dataclasses
-import functools
 from collections.abc import Collection, Mapping, Sequence
 from typing import NoReturn
 
@@ -26,7 +25,6 @@ from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connect import ConnectedMachine
 from kubeboot.fleet.options import UpgradeOptions
 from kubeboot.fleet.runs import execute
-from kubeboot.fleet.runs.batches import worker_batches
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import RunStopped, Stage, StagedRun, node_of
 from kubeboot.fleet.runs.tasks import Task
@@ -120,6 +118,9 @@ class ClusterUpgrade(StagedRun):
     def prepare_machines(self) -> None:
         """Copy the images and executables to all machines."""
         self._announce("copying images and executables to all machines; nothing is restarted")
+        nodes, version = placement.read_nodes(self._cluster.api), self._record.destination
+        behind = {node.name for node in nodes if node.version != version or node.is_upgrading}
+        self._run.disruptions.begin(task for task in self._tasks.values() if task.on in behind)
         self._prepare_all(self._plan_preparation)
 
     def _plan_preparation(self, task: Task) -> Plan:
@@ -208,8 +209,9 @@ class ClusterUpgrade(StagedRun):
         # Workers that an interrupted run has cordoned come first, so that they can take the others' pods.
         cordoned = {node.name for node in placement.read_nodes(self._cluster.api) if node.is_upgrading}
         workers = sorted(self._with_role("worker"), key=lambda task: task.on not in cordoned)
-        balancers = ([task] for task in self._with_role("load_balancer"))
-        for batch in (*balancers, *worker_batches(workers, self._options.batch_size(len(workers)))):
+        for task in self._with_role("load_balancer"):
+            self._replace_together([task])
+        for batch in self._run.disruptions.batches(workers, self._options.batch_size(len(workers))):
             self._replace_together(batch)
         if not self._restarts_pods:
             self.replace_control_planes()
@@ -281,6 +283,7 @@ class ClusterUpgrade(StagedRun):
     def finish(self) -> None:
         """Clean up, store the inventory, and record that the upgrade has finished."""
         record = self._record
+        self._require_recovered()
         self.clean_up()
         if not self._options.is_local:
             self._spread_dns()
@@ -310,10 +313,18 @@ class ClusterUpgrade(StagedRun):
         self._require_healthy()
         if draining := self._find_draining(batch):
             self._wait_for_proxies()
-        replace = functools.partial(self._replace_kubelet, draining=draining)
-        _, failed = connect.map_parallel({task.name: task for task in batch}, replace)
+        tasks = {task.name: task for task in batch}
+        changes, failed = connect.map_parallel(
+            tasks, lambda task: task.name in draining or _has_changes(task, self._plan_machine(task))
+        )
         self._run.results.fail(failed)
         self._stop_at_failure()
+        is_unfinished = self._run.disruptions.guard.is_unfinished
+        with self._disrupting([task for task in batch if changes[task.name] or is_unfinished(task.on)]):
+            _, failed = connect.map_parallel(
+                tasks, lambda task: self._replace_kubelet(task, task.name in draining, changes[task.name])
+            )
+            self._run.results.fail(failed)
 
     def _wait_for_proxies(self) -> None:
         """Wait until a user-managed Service proxy watches again, or it would send traffic to evicted pods.
@@ -325,18 +336,19 @@ class ClusterUpgrade(StagedRun):
             self._run.runner.stop.wait(seconds)
             self._require_healthy()
 
-    def _replace_kubelet(self, task: Task, draining: Collection[str]) -> None:
-        """Replace everything on one machine. `draining` are the machines that are drained first."""
-        version = self._run.factory.spec.kubernetes_version
-        plan = plans.plan_machine(
-            task.plan, node_of(task), version, self._port, restarts_pods=self._restarts_pods
-        )
-        name, drains = node_of(task).name, task.name in draining
+    def _plan_machine(self, task: Task) -> Plan:
+        version, restarts = self._run.factory.spec.kubernetes_version, self._restarts_pods
+        return plans.plan_machine(task.plan, node_of(task), version, self._port, restarts_pods=restarts)
+
+    def _replace_kubelet(self, task: Task, drains: bool, has_changes: bool) -> None:
+        """Replace everything on one machine."""
+        run, name = self._run, node_of(task).name
         if drains:
             self._report_slow_pods(task)
-            self._run_plan(task, plans.plan_drain(task.on, name, self._options.drain_seconds), "draining")
-        if (drains or _has_changes(task, plan)) and self._run.results.is_good(task.name):
-            self._run_plan(task, plan, "replacing the kubelet")
+            plan = plans.plan_drain(task.on, name, run.options.drain_seconds, run.disruptions.guard.recovery)
+            self._run_plan(task, plan, "draining")
+        if has_changes and run.results.is_good(task.name):
+            self._run_plan(task, self._plan_machine(task), "replacing the kubelet")
             if not self._run.results.is_good(task.name):
                 return  # a Node whose kubelet failed keeps its cordon, and gets no pods
         if task.machine.role in NODE_ROLES:
@@ -366,7 +378,7 @@ class ClusterUpgrade(StagedRun):
 
     def _report_slow_pods(self, task: Task) -> None:
         pods = drain.evictable(self._cluster.api, node_of(task).name)
-        if text := drain.describe_slow_pods(pods, self._options.drain_seconds):
+        if text := drain.describe_slow_pods(pods, self._run.options.drain_seconds):
             self._run.runner.emit(Notice("info", f"waiting for pods to terminate: {text}", task.name))
 
     # Properties and checks that the stages use.

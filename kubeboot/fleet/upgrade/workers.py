@@ -5,7 +5,7 @@ A worker has another version if it was down during an upgrade, or if the cluster
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Set
 
 from kubeboot import errors
 from kubeboot.actions.setup import preflight
@@ -17,6 +17,7 @@ from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import Stage, require_cluster
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.upgrade.begin import NextUpgrade
+from kubeboot.fleet.upgrade.checks import NEW_PODS
 from kubeboot.fleet.upgrade.stages import ClusterUpgrade
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.records.upgrade_record import CORDONED, Upgrade
@@ -48,25 +49,33 @@ def replace(
     locks: Locks,
     options: UpgradeOptions | None = None,
     *,
-    last: bool = True,
+    is_restore: bool = False,
 ) -> None:
-    """Apply these machines' plans in batches, after their drains. `last`: they are finished afterwards."""
+    """Apply these machines' plans in batches, after their drains. A restore has more to do on them."""
     if not tasks:
         return
     version = run.factory.spec.kubernetes_version
     upgrade = NextUpgrade(Upgrade(version, version))
     change = _WorkerUpgrade(run, tasks, upgrade, options or UpgradeOptions(run.options))
-    stages = (change.reconnect_workers, change.check, change.prepare_machines, change.replace_kubelets)
-    change.run((*map(Stage, stages), Stage(lambda: change.clean_up(last=last))), locks)
+    warnings = {"BlockedBudget", *(NEW_PODS if is_restore else ())}
+    stages = (
+        Stage(change.reconnect_workers),
+        Stage(lambda: change.check_drains(warnings)),
+        Stage(change.prepare_machines),
+        Stage(change.replace_kubelets),
+        Stage(lambda: change.clean_up(last=not is_restore)),
+    )
+    change.run(stages, locks)
 
 
 class _WorkerUpgrade(ClusterUpgrade):
-    def check(self) -> None:
+    def check_drains(self, warnings: Set[str]) -> None:
         """Check the drains. A budget only warns, as it may not count the pods of reconnected Nodes yet."""
         version = self._record.target
         nodes = frozenset(task.on for task in self._tasks.values() if self._options.drains)
-        context = UpgradeContext(self._cluster.api, version, version, None, machines=nodes)
-        ignored = self._run.factory.ignored | {"BlockedBudget"}
+        api, seconds = self._cluster.api, self._run.options.drain_seconds
+        context = UpgradeContext(api, version, version, None, machines=nodes, drain_seconds=seconds)
+        ignored = self._run.factory.ignored | warnings
         found = (with_level(finding, ignored) for finding in checks.find_drain_problems(context))
         try:
             preflight.raise_for_findings(found, self._run.runner.emit, emit_errors=True)

@@ -15,8 +15,6 @@ BUSY_STATUSES = frozenset({429, 503, 504})
 
 def is_temporary(answer: Response) -> bool:
     """Return whether a retry may succeed soon."""
-    if answer.status == 429:
-        return DISRUPTION_BUDGET not in cause_reasons(answer.body)
     asked = answer.status >= 500 and answer.retry_after is not None
     electing = answer.status == 500 and is_election_error(status_message(answer.body))
     return asked or electing or answer.status in BUSY_STATUSES
@@ -100,8 +98,8 @@ def not_kubernetes(server: str) -> ApiUnavailable:
 
 # Text from Status objects and from /readyz.
 
-DISRUPTION_BUDGET, NAMESPACE_TERMINATING = "DisruptionBudget", "NamespaceTerminating"
-"""Cause types in a Status (k8s.io/api, policy/v1 and core/v1)."""
+NAMESPACE_TERMINATING = "NamespaceTerminating"
+"""A cause type in a Status (k8s.io/api, core/v1)."""
 _LEADER_ERRORS = tuple(
     f"etcdserver: {words}"
     for words in ("no leader", "leader changed", "server stopped", "request timed out", "too many requests")

@@ -182,7 +182,7 @@ class Api(ApiView, Protocol):
     def evict(self, name: str, namespace: str, uid: str = "") -> str | None:
         """Evict a pod; None when it is accepted or the pod is gone, else why it is refused for now.
 
-        Reasons are a PodDisruptionBudget, and a namespace that is being deleted together with the pod.
+        Reasons are any 429, as from a budget or a webhook, and a namespace that is being deleted.
         `uid`: only this pod, not a later one of the same name.
         """
         ...

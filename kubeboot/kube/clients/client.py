@@ -14,7 +14,6 @@ from urllib.parse import urlencode
 from kubeboot import read_only, retries, unknown
 from kubeboot.kube.clients import http, kinds, kubeconfig, pod_exec, port_forward
 from kubeboot.kube.clients.answers import (
-    DISRUPTION_BUDGET,
     NAMESPACE_TERMINATING,
     cause_reasons,
     is_temporary,
@@ -290,8 +289,8 @@ class Client:
         meta = {"name": name, "namespace": namespace}
         eviction: Object = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": meta}
         eviction = {**eviction, "deleteOptions": _precondition(uid)} if uid else eviction
-        answer = self._request("POST", path, data=eviction, content=JSON)
-        if answer.status == 409 or cause_reasons(answer.body) & {DISRUPTION_BUDGET, NAMESPACE_TERMINATING}:
+        answer = self._retry(lambda: self._send("POST", path, data=eviction, content=JSON), final=429)
+        if answer.status in (409, 429) or NAMESPACE_TERMINATING in cause_reasons(answer.body):
             return message_with_causes(answer.body)
         if answer.status != 404:
             self._decode(answer)
@@ -339,13 +338,13 @@ class Client:
         """An idempotent request, with retries. `accept`: the type of the answer, if it is not JSON."""
         return self._retry(lambda: self._send(method, path, query, data, content, accept, timeout))
 
-    def _retry(self, send: Callable[[], Response], *, is_optional: bool = False) -> Response:
-        """Return the first response that is not a temporary error."""
+    def _retry(self, send: Callable[[], Response], *, is_optional: bool = False, final: int = 0) -> Response:
+        """Return the first response that is not a temporary error, or that has the status `final`."""
 
         def attempt() -> Response:
             answer = send()
             retries.record_response(self._session.route)
-            if is_temporary(answer):
+            if answer.status != final and is_temporary(answer):
                 raise response_error(self.server, answer)
             return answer
 

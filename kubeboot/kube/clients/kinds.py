@@ -50,6 +50,8 @@ _BUILT_IN = (
     ("admissionregistration.k8s.io/v1", "ValidatingAdmissionPolicy", "validatingadmissionpolicies", False),
     ("apps/v1", "DaemonSet", "daemonsets", True),
     ("apps/v1", "Deployment", "deployments", True),
+    ("apps/v1", "ReplicaSet", "replicasets", True),
+    ("apps/v1", "StatefulSet", "statefulsets", True),
     ("certificates.k8s.io/v1", "CertificateSigningRequest", "certificatesigningrequests", False),
     ("coordination.k8s.io/v1", "Lease", "leases", True),
     ("discovery.k8s.io/v1", "EndpointSlice", "endpointslices", True),

@@ -104,7 +104,9 @@ class Kubelet(Program):
                 pod = parsed(program.manifest)
                 annotations = {**pod["metadata"].get("annotations", {}), "kubernetes.io/config.mirror": name}
                 uid = store.get("nodes", self.node)["metadata"]["uid"]
-                owners = [{"kind": "Node", "name": self.node, "uid": uid, "controller": True}]
+                owners = [
+                    {"apiVersion": "v1", "kind": "Node", "name": self.node, "uid": uid, "controller": True}
+                ]
                 meta = {
                     **pod["metadata"],
                     "name": f"{name}-{self.node}",

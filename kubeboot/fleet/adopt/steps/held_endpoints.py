@@ -11,39 +11,23 @@ import dataclasses
 from collections import defaultdict
 from collections.abc import Collection, Mapping
 
-from kubeboot.config import versions
+from kubeboot.components.workloads.replicas import replica_of
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects.endpoint_slices import ready_endpoints
 from kubeboot.kube.objects.names import full_name, shortened
-from kubeboot.steps import waits
 
 MARK = "kubeboot.io/endpoints-held"
 """The label of such a Service, by which any later run finds it."""
-KEEPS_READINESS = 35
-"""The first minor version whose kubelet preserves readiness across a restart."""
 _OWNER = "kubernetes.io/service-name"
 
 
-def is_needed(kubernetes_version: str) -> bool:
-    """Return whether kubelets of this version lose the readiness of containers when they restart."""
-    version = versions.parse(kubernetes_version)
-    return version is not None and version.minor < KEEPS_READINESS
-
-
-def read_probed_pods(api: ApiView, nodes: Collection[str]) -> dict[str, str]:
-    """Return when each ready pod (namespace/name) with a readiness probe on these Nodes became ready."""
-    found = (api.list("v1", "Pod", fields=f"spec.nodeName={node}", keep=_ready_since) for node in nodes)
-    return {name: since for pods in found for name, since in pods if since}
-
-
-def _ready_since(pod: Object) -> tuple[str, str]:
-    is_probed = any("readinessProbe" in each for each in pod["spec"]["containers"])
-    if not (is_probed and waits.is_ready(pod)) or "deletionTimestamp" in pod["metadata"]:
-        return full_name(pod), ""
-    ready = next(each for each in pod["status"]["conditions"] if each["type"] == "Ready")
-    return full_name(pod), str(ready.get("lastTransitionTime") or "always")
+def read_probed_pods(api: ApiView, nodes: Collection[str]) -> frozenset[str]:
+    """Return the ready pods (namespace/name) with a readiness probe on these Nodes."""
+    found = (api.list("v1", "Pod", fields=f"spec.nodeName={node}", keep=replica_of) for node in nodes)
+    pods = (pod for listed in found for pod in listed if pod.is_ready and pod.is_probed)
+    return frozenset(f"{pod.workload.namespace}/{pod.name}" for pod in pods)
 
 
 @dataclasses.dataclass(frozen=True)

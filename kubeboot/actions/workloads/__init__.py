@@ -1,0 +1,1 @@
+"""What a command does around each machine that it disrupts, so that applications keep running."""

@@ -1,0 +1,148 @@
+"""Detaches the volumes of a drained Node, before its machine reboots or leaves the cluster."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Iterator
+
+from kubeboot.components.kubelet import serving
+from kubeboot.components.node import drain, placement
+from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.host.api import HostView
+from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.objects.names import shortened
+from kubeboot.steps import waits
+
+OUT_OF_SERVICE = {"key": "node.kubernetes.io/out-of-service", "value": "removed", "effect": "NoExecute"}
+"""The taint for a machine that is down, so that its volumes can be attached to other machines at once."""
+_TAINT = "{key}={value}:{effect}".format_map(OUT_OF_SERVICE)
+_PORTS = (22, serving.PORT)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class DetachVolumes(Step):
+    """No volume is attached to the machine, except those of pods that stay on it.
+
+    If the Node were deleted before that, the volumes would count as mounted for six more minutes.
+    """
+
+    node: str
+    addresses: tuple[str, ...] = ()
+    """Where the machine responds if it is running. Empty if its containers are known to be stopped."""
+
+    def check(self, view: View, values: Values) -> Check:
+        count = len(attachments(view.api, self.node))
+        if not count:
+            return Ok()
+        if needs_force(view.api, self.node) and (address := self._responding_address(view.host)):
+            return Blocked(
+                f"the kubelet of {self.node} does not report, but its machine responds at {address}, so "
+                "containers may still write to the volumes that the removal would give to other machines",
+                "start its kubelet again, or switch the machine off, and run the same command again; if you "
+                f"know that its containers are stopped, run `kubectl taint node {self.node} {_TAINT}` first",
+                "KB_VOLUMES_IN_USE",
+            )
+        return Drift(f"detach {count} volume{'s' if count > 1 else ''} of {self.node}", "remove")
+
+    def _responding_address(self, host: HostView) -> str | None:
+        return next((at for at in self.addresses if any(_responds(host, at, port) for port in _PORTS)), None)
+
+    def apply(self, target: Target, values: Values) -> None:
+        """Taint the Node if its machine is down. `settle` then waits for the cluster's controllers."""
+        if needs_force(target.api, self.node):
+            taints = [*_taints(target.api.get("v1", "Node", self.node)), OUT_OF_SERVICE]
+            target.api.patch_merge("v1", "Node", self.node, {"spec": {"taints": taints}})
+
+
+def needs_force(api: ApiView, name: str) -> bool:
+    """Return whether no kubelet can unmount the Node's volumes, and nobody has declared its machine off."""
+    node = api.get("v1", "Node", name)
+    is_off = any(taint["key"] == OUT_OF_SERVICE["key"] for taint in _taints(node))
+    return node is not None and not placement.reports(node) and not is_off
+
+
+def _taints(node: Object | None) -> list[Object]:
+    return list((node["spec"].get("taints") if node else None) or ())
+
+
+def _responds(host: HostView, address: str, port: int) -> bool:
+    """A refusal shows a running machine too. Through SSH, only the text tells it from other failures."""
+    try:
+        host.dial(address, port).close()
+    except OSError as error:
+        return "connection refused" in str(error).lower()
+    return True
+
+
+@dataclasses.dataclass(frozen=True)
+class VolumesDetached:
+    """The drained Node has no VolumeAttachment, except those of pods that are still on it."""
+
+    node: str
+    bypass: str = "run `kubeboot node remove` with --force to skip detaching"
+    deadline: float = 120.0
+
+    @property
+    def sentence(self) -> str:
+        return f"the volumes of {self.node} to be detached"
+
+    def unmet_reason(self, view: View, values: Values) -> str | None:
+        attached = attachments(view.api, self.node, is_drained=True)
+        return f"still attached: {shortened(attached)}" if attached else None
+
+    def explain(self, view: View) -> str:
+        return (
+            "the kubelet unmounts volumes, and kube-controller-manager and the CSI driver detach them: "
+            f"see their logs, or {self.bypass}"
+        )
+
+
+@dataclasses.dataclass(frozen=True)
+class VolumesReleased(VolumesDetached):
+    """The same before a reboot. A silent kubelet releases nothing, and the reboot may be its repair."""
+
+    def unmet_reason(self, view: View, values: Values) -> str | None:
+        return super().unmet_reason(view, values) if drain.kubelet_reports(view.api, self.node) else None
+
+
+def attachments(api: ApiView, node: str, *, is_drained: bool = False) -> list[str]:
+    """Return the Node's VolumeAttachments, except those of pods that a drain leaves, or has left."""
+    if api.get("v1", "Node", node) is None:
+        return []
+    listed = api.list("storage.k8s.io/v1", "VolumeAttachment", keep=read_attachment)
+    found = [(name, volume) for on, name, volume in listed if on == node]
+    kept = _kept_volumes(api, node, is_drained) if found and drain.kubelet_reports(api, node) else ()
+    return [name for name, volume in found if volume not in kept]
+
+
+def read_attachment(attachment: Object) -> tuple[str, str, str]:
+    """Return the names of the Node, the VolumeAttachment and the PersistentVolume."""
+    spec = attachment["spec"]
+    volume = spec.get("source", {}).get("persistentVolumeName") or ""
+    return spec["nodeName"], attachment["metadata"]["name"], volume
+
+
+def _kept_volumes(api: ApiView, node: str, is_drained: bool) -> frozenset[str]:
+    claims = (
+        api.get("v1", "PersistentVolumeClaim", claim, pod["metadata"]["namespace"])
+        for pod in drain.pods_on_node(api, node)
+        if drain.stays(pod) or (is_drained and "deletionTimestamp" not in pod["metadata"])
+        if not waits.has_ended(pod)
+        for claim in _claims(pod)
+    )
+    return frozenset(filter(None, (claim["spec"].get("volumeName") for claim in claims if claim)))
+
+
+def _claims(pod: Object) -> Iterator[str]:
+    """Yield the names of the pod's PersistentVolumeClaims. An ephemeral one is named POD-VOLUME."""
+    yield from placement.claim_names(pod)
+    volumes = pod["spec"].get("volumes") or ()
+    yield from (f"{pod['metadata']['name']}-{each['name']}" for each in volumes if "ephemeral" in each)
+
+
+def describe_drivers(api: ApiView, node: str) -> str:
+    """Warn of the Node's CSI drivers, if it has any. The API does not show where they keep their data."""
+    found = api.get("storage.k8s.io/v1", "CSINode", node) or {}
+    names = ", ".join(driver["name"] for driver in found.get("spec", {}).get("drivers") or ())
+    return names and f"{node} runs the CSI drivers {names}; move any data that they keep on its disks first"

@@ -1,0 +1,53 @@
+"""What a command is waiting for, which it stores in the cluster so that a resumed run can go on waiting."""
+
+from __future__ import annotations
+
+import base64
+import dataclasses
+import gzip
+import json
+from collections.abc import Sequence
+
+from kubeboot.components.workloads.replicas import Workload
+from kubeboot.components.workloads.shortfalls import Expectation
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.clients.api import Api, ApiView
+
+_NAME = "kubeboot-workloads-{}"
+_KEY = "awaited.json.gz"
+"""It is compressed, because a ConfigMap holds 1 MiB, and a network switch concerns all workloads."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Awaited:
+    """The Nodes that were `disrupted`, their workloads, and all Nodes that were `ready` during the run."""
+
+    disrupted: Sequence[str] = ()
+    workloads: Sequence[Expectation] = ()
+    ready: Sequence[str] = ()
+
+
+def read(api: ApiView, command: str) -> Awaited | None:
+    """Return what the last run of this command has left. A damaged record is an empty one."""
+    stored = api.get("v1", "ConfigMap", _NAME.format(command), KUBE_SYSTEM)
+    if stored is None:
+        return None
+    try:
+        data = json.loads(gzip.decompress(base64.b64decode(stored["binaryData"][_KEY])))
+        rows = ({**row, "workload": Workload(**row["workload"])} for row in data["workloads"])
+        return Awaited(data["disrupted"], [Expectation(**row) for row in rows], data["ready"])
+    except (EOFError, KeyError, OSError, TypeError, ValueError):
+        return Awaited()
+
+
+def write(api: Api, command: str, awaited: Awaited) -> None:
+    """Replace the record."""
+    data = gzip.compress(json.dumps(dataclasses.asdict(awaited)).encode(), mtime=0)
+    meta = {"name": _NAME.format(command), "namespace": KUBE_SYSTEM}
+    content = {_KEY: base64.b64encode(data).decode()}
+    api.apply({"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta, "binaryData": content})
+
+
+def delete(api: Api, command: str) -> None:
+    """Delete the record, once nothing is left to wait for."""
+    api.delete("v1", "ConfigMap", _NAME.format(command), KUBE_SYSTEM)

@@ -1,0 +1,83 @@
+"""Names the workloads that are unavailable during the work on a machine, and why."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+
+from kubeboot.components.node import volumes
+from kubeboot.components.workloads import replicas
+from kubeboot.components.workloads.replicas import Replica
+from kubeboot.kube.objects.names import shortened
+from kubeboot.preflight.model import Finding
+from kubeboot.preflight.upgrade_context import UpgradeContext
+
+
+def evicted_workloads(context: UpgradeContext) -> Iterator[Finding]:
+    """Check for workloads that lose their only ready pod, or pods that cannot move to another Node."""
+    pods = [pod.replica for pod in context.moving if pod.replica.is_ready]
+    stranded = [pod for pod in pods if not context.places.can_move(pod)]
+    if local := [pod for pod in stranded if context.places.volume_terms(pod)]:
+        yield Finding(
+            "LocalVolumes",
+            "the pods of these workloads have local volumes, so they are down while their Node is drained: "
+            f"{_describe(context, local)}",
+            "plan for the outage; the volumes keep their data", "warning",
+        )  # fmt: skip
+    if others := [pod for pod in stranded if not context.places.volume_terms(pod)]:
+        yield Finding(
+            "PodOutage",
+            "no other Node can take the pods of these workloads, so they are down during the work on"
+            f" {shortened(sorted({pod.node for pod in others}))}: {_describe(context, others)}",
+            "add a Node that can run these pods, or plan for the outage", "warning",
+        )  # fmt: skip
+    lasting = {pod.workload for pod in pods if pod.is_lasting and pod.workload.kind != "Pod"}
+    movable = lasting - {pod.workload for pod in stranded}
+    if single := sorted(each for each in movable if _count_ready(context.workloads[each]) == 1):
+        yield Finding(
+            "SingleReplica",
+            "these workloads have only one ready pod, so they are unavailable while it is rescheduled: "
+            f"{', '.join(map(str, single))}",
+            "run two replicas, with a preStop delay", "warning",
+        )  # fmt: skip
+
+
+def undrained_reboots(context: UpgradeContext) -> Iterator[Finding]:
+    """Check for Nodes that reboot with their pods and volumes."""
+    if not context.undrained:
+        return
+    pods = (pod.replica for pod in context.pods if pod.replica.node in context.undrained)
+    lost = [pod for pod in pods if pod.is_ready and pod.is_lasting and not pod.workload.is_daemon_set]
+    workloads = f": {_describe(context, lost)}" if lost else ""
+    yield Finding(
+        "PodOutage",
+        f"all pods of {shortened(sorted(context.undrained))} are unavailable during a reboot{workloads}",
+        "plan for the outage; only a drain to another Node avoids it", "warning",
+    )  # fmt: skip
+    listed = context.api.list("storage.k8s.io/v1", "VolumeAttachment", keep=volumes.read_attachment)
+    if nodes := sorted(context.undrained.intersection(node for node, _, _ in listed)):
+        yield Finding(
+            "AttachedVolumes",
+            f"{shortened(nodes)} will reboot with attached volumes, which can hang the shutdown, and which "
+            "no other Node can use meanwhile",
+            "drain the Node, or stop the pods that use these volumes first", "warning",
+        )  # fmt: skip
+
+
+def _describe(context: UpgradeContext, pods: Iterable[Replica]) -> str:
+    """List the workloads, each with the most pods that it loses with one Node."""
+    parts = []
+    for workload, lost in sorted(replicas.by_workload(pods).items()):
+        most, ready = (
+            max(Counter(pod.node for pod in lost).values()),
+            _count_ready(context.workloads[workload]),
+        )
+        parts.append(f"{workload} ({'unavailable' if most == ready else f'{most} of {ready} ready pods'})")
+    return ", ".join(parts)
+
+
+def _count_ready(pods: Iterable[Replica]) -> int:
+    return sum(pod.is_ready for pod in pods)
+
+
+CHECKS = (evicted_workloads, undrained_reboots)

@@ -1,0 +1,188 @@
+"""Finds running pods whose replacements could not start, by creating one for each controller in a dry run.
+
+A pod outlives the conditions under which it started: a policy may be new, or a Secret may have been deleted.
+"""
+
+from __future__ import annotations
+
+import functools
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Literal, NamedTuple
+
+from kubeboot import unknown
+from kubeboot.components.workloads import replicas
+from kubeboot.components.workloads.places import Places
+from kubeboot.components.workloads.replicas import Replica, Workload
+from kubeboot.config import syntax
+from kubeboot.kube.clients import built_in_kinds
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiError, ApiView, Object
+from kubeboot.kube.clients.cached import CONCURRENT_READS
+from kubeboot.preflight.model import Finding
+
+_FAILED = re.compile(r'failed calling webhook "[^"]+": .*', re.DOTALL)
+_DENIED = re.compile(r'admission webhook "[^"]+" denied the request.*|(?<= is forbidden: ).*', re.DOTALL)
+_NO_DENIAL = re.compile(r'User "[^"]+" cannot |because it is being terminated|status unknown for quota')
+_QUOTA = re.compile(r"exceeded quota: .*, used: (\S+), limited: (\S+)")
+_REFERENCES = {
+    **dict.fromkeys(("configMap", "configMapRef", "configMapKeyRef"), "ConfigMap"),
+    **dict.fromkeys(("secret", "secretRef", "secretKeyRef"), "Secret"),
+    "persistentVolumeClaim": "PersistentVolumeClaim",
+}
+"""The fields of containers and volumes that refer to an object, with its kind."""
+_BROKEN = re.compile("BackOff|ErrImage|ConfigError")
+
+
+class _Obstacle(NamedTuple):
+    kind: Literal["webhook", "denial", "start"]
+    reason: str
+
+
+def find_obstacles(api: ApiView, pods: Iterable[Replica]) -> Iterator[Finding]:
+    """Check one pod of each controller. What is not ready now has nothing to lose."""
+    ordered = sorted((pod for pod in pods if _is_replaced(pod)), key=lambda pod: (len(pod.name), pod.name))
+    samples = {pod.controller: pod for pod in ordered}.values()  # A StatefulSet's highest ordinal is last.
+    with ThreadPoolExecutor(CONCURRENT_READS, thread_name_prefix="admission") as pool:
+        found = pool.map(_Trial(api).run, samples)
+        yield from _findings(zip(samples, found, strict=True))
+
+
+def find_homeless(places: Places, pods: Iterable[Replica]) -> Iterator[Finding]:
+    """Check for pods that neither their own Node nor another one would accept."""
+    reasons = ((pod, places.why_homeless(pod)) for pod in pods if _is_replaced(pod))
+    return _findings(
+        (pod, _Obstacle("start", f"{why}, and no other Node fits")) for pod, why in reasons if why
+    )
+
+
+def _is_replaced(pod: Replica) -> bool:
+    return pod.is_ready and pod.is_lasting and pod.controller.kind != "Pod"
+
+
+def _findings(found: Iterable[tuple[Replica, _Obstacle | None]]) -> Iterator[Finding]:
+    affected: dict[_Obstacle, set[Workload]] = defaultdict(set)
+    for pod, obstacle in found:
+        if obstacle is not None:
+            affected[obstacle].add(pod.workload)
+    for (kind, reason), workloads in sorted(affected.items()):
+        names = ", ".join(map(str, sorted(workloads)))
+        if kind == "webhook":
+            message = f"a webhook does not respond, so no pod of {names} can be created: {reason}"
+            yield Finding("WebhookDown", message, "start the webhook's pods, or delete its configuration")
+        elif kind == "denial":
+            message = f"a new pod of {names} would be denied: {reason}"
+            yield Finding("PodDenied", message, "change the workload, or the rule that denies its pods")
+        else:
+            message = f"a new pod of {names} could not start: {reason}"
+            yield Finding("PodCannotStart", message, "provide what the pod needs, or change the workload")
+
+
+class _Trial:
+    """Tries the replacements of pods. Each object to which they refer is read once."""
+
+    def __init__(self, api: ApiView) -> None:
+        self._api = api
+        self._read_keys = functools.cache(self._read_keys_once)
+
+    def run(self, pod: Replica) -> _Obstacle | None:
+        live = self._api.get("v1", "Pod", pod.name, pod.workload.namespace)
+        is_custom = built_in_kinds.is_custom(pod.controller.api_version)
+        controller = {} if is_custom else pod.controller.get(self._api) or {}
+        if live is None:
+            return None
+        new = _replacement(live, controller.get("spec") or {})
+        admitted = unknown.attempt(lambda: self._api.dry_run(new), ApiError, ApiAccessDenied)
+        if isinstance(admitted, unknown.Unknown) and (denial := _read_denial(admitted.why, new)):
+            return denial
+        spec = (new if isinstance(admitted, unknown.Unknown) else admitted)["spec"]
+        problems = (*self._missing(pod.workload.namespace, spec), *self._broken_predecessors(pod, controller))
+        return _Obstacle("start", problems[0]) if problems else None
+
+    def _missing(self, namespace: str, spec: Mapping[str, Any]) -> Iterator[str]:
+        containers = (*(spec.get("initContainers") or ()), *(spec.get("containers") or ()))
+        mounts = (each.get(field) or () for each in containers for field in ("volumeMounts", "volumeDevices"))
+        used = {mount["name"] for listed in mounts for mount in listed}
+        volumes = [volume for volume in spec.get("volumes") or () if volume["name"] in used]
+        for kind, reference in _find_references([*containers, *volumes]):
+            name = reference.get("name") or reference.get("secretName") or reference.get("claimName")
+            if not name or reference.get("optional"):
+                continue
+            keys, subject = self._read_keys(kind, namespace, name), f"{kind} {namespace}/{name}"
+            needed = {each["key"] for each in (reference, *(reference.get("items") or ())) if "key" in each}
+            if isinstance(keys, str):
+                yield f"{subject} {keys}"
+            elif keys is not None and needed - keys:
+                yield f"{subject} has no key {min(needed - keys)}"
+
+    def _read_keys_once(self, kind: str, namespace: str, name: str) -> frozenset[str] | str | None:
+        """Return the object's keys, or what is wrong with it; None if the user may not read it."""
+        obj = unknown.attempt(lambda: self._api.get("v1", kind, name, namespace), ApiAccessDenied)
+        if isinstance(obj, unknown.Unknown):
+            return None
+        if obj is None:
+            return "does not exist"
+        if kind == "PersistentVolumeClaim" and "deletionTimestamp" in obj["metadata"]:
+            return "has been deleted, and disappears with the pod"
+        return frozenset((*(obj.get("data") or ()), *(obj.get("binaryData") or ())))
+
+    def _broken_predecessors(self, pod: Replica, controller: Object) -> Iterator[str]:
+        """By default, a StatefulSet creates no pod while one with a lower ordinal is not ready."""
+        spec, ready = controller.get("spec") or {}, (controller.get("status") or {}).get("readyReplicas", 0)
+        if spec.get("podManagementPolicy") == "OrderedReady" and ready < spec.get("replicas", 1):
+            state = replicas.read(self._api, pod.workload, pod.node, pod.owner_label)
+            for other in state.pods if state else ():
+                if _BROKEN.search(other.problem) and (len(other.name), other.name) < (
+                    len(pod.name),
+                    pod.name,
+                ):
+                    yield f"it is created only once {other.name} is ready: {other.problem}"
+
+
+def _replacement(pod: Object, controller: Mapping[str, Any]) -> Object:
+    """Return the pod that the controller's template describes, or else an unbound copy of the pod."""
+    meta = pod["metadata"]
+    kept = {
+        key: meta[key] for key in ("namespace", "labels", "annotations", "ownerReferences") if key in meta
+    }
+    spec = {
+        key: value for key, value in pod["spec"].items() if key not in ("nodeName", "ephemeralContainers")
+    }
+    keeps_revision = ((controller.get("updateStrategy") or {}).get("rollingUpdate") or {}).get("partition")
+    if (template := controller.get("template")) and not keeps_revision:
+        claims = {each["metadata"]["name"] for each in controller.get("volumeClaimTemplates") or ()}
+        volumes = [each for each in template["spec"].get("volumes") or () if each["name"] not in claims]
+        volumes += [each for each in spec.get("volumes") or () if each["name"] in claims]
+        spec = {**template["spec"], "volumes": volumes}
+        kept["annotations"] = template.get("metadata", {}).get("annotations") or {}
+    name = f"{meta['name'][:200].rstrip('.-')}-dry-run"
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": {**kept, "name": name}, "spec": spec}
+
+
+def _read_denial(message: str, pod: Object) -> _Obstacle | None:
+    """Return what admission has objected to. A quota counts only if it is exceeded without the old pod."""
+    if failed := _FAILED.search(message):
+        return _Obstacle("webhook", failed[0].removesuffix(" (500)"))
+    denied = _DENIED.search(message)
+    if denied is None or _NO_DENIAL.search(message):
+        return None
+    if quota := _QUOTA.search(message):
+        used, limited = (dict(pair.split("=") for pair in listed.split(",")) for listed in quota.groups())
+        amounts = ((syntax.parse_quantity(used[key]), syntax.parse_quantity(limited[key])) for key in used)
+        if not any(have is not None and most is not None and have > most for have, most in amounts):
+            return None
+    reason = re.sub(r" \(\d{3}\)$", "", denied[0]).replace(pod["metadata"]["name"], "NAME")
+    return _Obstacle("denial", " ".join(reason.split()))
+
+
+def _find_references(value: object) -> Iterator[tuple[str, Mapping[str, Any]]]:
+    if isinstance(value, list):
+        for item in value:
+            yield from _find_references(item)
+    elif isinstance(value, dict):
+        for field, inner in value.items():
+            if field in _REFERENCES and isinstance(inner, dict):
+                yield _REFERENCES[field], inner
+            else:
+                yield from _find_references(inner)
