@@ -329,18 +329,22 @@
       Unchecked: An error stopped a check of the cluster or of a drain.
 
 - title: Drains and outages
-  text: "`upgrade` and `os` check what their drains and restarts would interrupt."
-  sources: [preflight/evictions.py, preflight/admission.py, fleet/runs/outages.py]
+  text: >-
+    `upgrade` and `os` check what their drains and restarts would interrupt. Removals and `doctor` also look for
+    [pods that could not start again](applications.md#what-the-plan-reports).
+  sources: [preflight/evictions.py, preflight/admission.py, preflight/outages.py, preflight/replacements.py, fleet/runs/outages.py]
   tables:
     "":
-      BlockedBudget: A PodDisruptionBudget would block a drain.
+      BlockedBudget: A PodDisruptionBudget would block a drain. It is a warning if an operator manages the budget or its pods.
       SeveralBudgets: A pod matches several PodDisruptionBudgets, so Kubernetes refuses to evict it.
       UnmanagedPods: No controller would recreate some evicted pods.
       WebhookDown: A required admission webhook does not respond, so pods cannot be recreated.
-      PodDenied: An admission webhook would deny a pod when it is recreated.
+      PodDenied: Admission would deny a pod when it is recreated.
+      PodCannotStart: A recreated pod would lack an object that it needs, or a Node that accepts it.
       SingleWebhook: A required webhook has one ready pod, so requests are rejected while it moves.
-      SingleReplica: A Service has one ready pod, and is unavailable while it moves.
-      PodOutage: No other Node can take some pods, so they are down until their Node returns.
+      SingleReplica: A workload has one ready pod, and is unavailable while it moves.
+      PodOutage: Some pods are down until their Node returns, because no other Node can take them, or it reboots without a drain.
+      AttachedVolumes: A Node reboots without a drain while volumes are attached to it.
       PodsStay: No other Node can run a Node's pods, so its kubelet changes its minor version without a drain.
       LocalVolumes: Pods with local volumes are down while their Node is drained. The data is kept.
       LocalData: Evicted pods lose the data in their emptyDir volumes.
@@ -360,7 +364,6 @@
       ProtectedPackages: kubeboot leaves out updates of packages that the cluster runs on, such as your own runtime or etcd.
       EtcdUnhealthy: A member of your own etcd is unhealthy, so a reboot could break its quorum.
       ApiOutage: Your own etcd runs on a machine that reboots, and has fewer than three endpoints.
-      PodOutage: A Node reboots without a drain, so all of its pods are down.
       OwnMachine: The computer that runs the command reboots, so you must run the command again.
       ResumedRun: This run resumes an unfinished one, and does not repeat its reboots.
 

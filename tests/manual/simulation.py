@@ -14,7 +14,7 @@ from typing import Any
 from unittest import mock
 
 from kubeboot.kube.clients import kubeconfig
-from tests.fakes.datacentre import controllers
+from tests.fakes.datacentre import applications, controllers, pods
 from tests.fakes.datacentre.centre import DataCentre
 from tests.fakes.datacentre.machine import Machine
 from tests.fakes.datacentre.threads import Threads
@@ -94,6 +94,11 @@ class Simulation(DataCentre):
             case ["updates", "are", "published"]:
                 for name in pages.MACHINES:
                     self[name].outdated = pages.UPDATES
+            case [name, "is", "deployed"]:
+                (store,) = self.stores.values()
+                store.put("deployments", applications.workload("Deployment", name))
+            case ["the", "image", "of", name, "is", "deleted"]:
+                self.hazards.images[name] = pods.Image(can_be_pulled=False)
             case _:
                 raise ValueError(f"unknown event: {event.text}")
         self.wait()
