@@ -229,12 +229,9 @@ def _drain(leaving: LeavingMachine, draining: Draining) -> tuple[Step, ...]:
 
 def plan_stop(host: str, cri_socket: str) -> Plan:
     """Stop the kubelet and the pods of a machine, and unmount their volumes, as a reset does first."""
-    wanted = ("sweep/kubelet", "sweep/pods", "sweep/mounts")
-    steps = [
-        step
-        for step in cleanup.steps(host, cri_socket=cri_socket, keeps_containerd=True)
-        if step.id in wanted
-    ]
+    wanted = ("sweep/kubelet", "sweep/pods", "sweep/slice", "sweep/mounts")
+    sweep = cleanup.steps(host, cri_socket=cri_socket, keeps_containerd=True, keeps_slice=True)
+    steps = [step for step in sweep if step.id in wanted]
     ordered = (
         dataclasses.replace(step, after=frozenset(), requires=frozenset(wanted[:index]))
         for index, step in enumerate(steps)

@@ -5,24 +5,24 @@ from __future__ import annotations
 import itertools
 from collections.abc import Iterator
 
-from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
+from kubeboot.components.workloads import recovery
+from kubeboot.components.workloads.replicas import Workload
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.preflight import replacements
 from kubeboot.preflight.model import Finding
-from kubeboot.preflight.upgrade_context import PodState, UpgradeContext
+from kubeboot.preflight.upgrade_context import UpgradeContext
 
 KINDS = ("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration")
+_COREDNS = Workload(KUBE_SYSTEM, "coredns", "Deployment", "apps/v1")
 
 
 def new_pods(context: UpgradeContext) -> Iterator[Finding]:
     """Check that the evicted pods, and in an upgrade the addons' pods, can be created and started."""
     evicted = [pod.replica for pod in context.moving]
-    addons = (pod.replica for pod in context.pods if context.source != context.target and _is_addon(pod))
+    own = {*recovery.own_daemon_sets(), _COREDNS} if context.source != context.target else ()
+    addons = (pod.replica for pod in context.pods if pod.replica.workload in own)
     yield from replacements.find_obstacles(context.api, (*evicted, *addons))
     yield from replacements.find_homeless(context.places, evicted)
-
-
-def _is_addon(pod: PodState) -> bool:
-    return pod.namespace in SYSTEM_NAMESPACES and pod.replica.controller.kind in ("DaemonSet", "ReplicaSet")
 
 
 def webhooks(context: UpgradeContext) -> Iterator[Finding]:

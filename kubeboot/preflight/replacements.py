@@ -6,6 +6,7 @@ A pod outlives the conditions under which it started: a policy may be new, or a 
 from __future__ import annotations
 
 import functools
+import itertools
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
@@ -23,9 +24,25 @@ from kubeboot.kube.clients.cached import CONCURRENT_READS
 from kubeboot.preflight.model import Finding
 
 _FAILED = re.compile(r'failed calling webhook "[^"]+": .*', re.DOTALL)
-_DENIED = re.compile(r'admission webhook "[^"]+" denied the request.*|(?<= is forbidden: ).*', re.DOTALL)
-_NO_DENIAL = re.compile(r'User "[^"]+" cannot |because it is being terminated|status unknown for quota')
-_QUOTA = re.compile(r"exceeded quota: .*, used: (\S+), limited: (\S+)")
+_DENIED = re.compile(
+    r'admission webhook "[^"]+" denied the request.*|(?<= is forbidden: ).*'
+    r"|(?<= is invalid: )\[?spec\.\w+\[\d+\]\.resources.*",  # a LimitRange's default is below the request
+    re.DOTALL,
+)
+_NO_DENIAL = re.compile(
+    r'User "[^"]+" cannot |because it is being terminated|not yet ready to handle|status unknown for quota'
+    r"|denied the request.*[Qq]uota"
+)
+_QUOTA = re.compile(r"is forbidden: exceeded quota: .*, used: (\S+), limited: (\S+)")
+_COMPUTED = ("nodeName", "ephemeralContainers", "priority", "preemptionPolicy", "overhead")
+"""The fields of a live pod that a new one must not bring along."""
+_LIST_KEYS = {
+    "env": ("name",),
+    "hostAliases": ("ip",),
+    "imagePullSecrets": ("name",),
+    "ports": ("containerPort", "protocol"),
+}
+"""The lists in which a pod may repeat a key, but a server-side apply may not."""
 _REFERENCES = {
     **dict.fromkeys(("configMap", "configMapRef", "configMapKeyRef"), "ConfigMap"),
     **dict.fromkeys(("secret", "secretRef", "secretKeyRef"), "Secret"),
@@ -42,7 +59,7 @@ class _Obstacle(NamedTuple):
 
 def find_obstacles(api: ApiView, pods: Iterable[Replica]) -> Iterator[Finding]:
     """Check one pod of each controller. What is not ready now has nothing to lose."""
-    ordered = sorted((pod for pod in pods if _is_replaced(pod)), key=lambda pod: (len(pod.name), pod.name))
+    ordered = sorted((pod for pod in pods if _is_replaced(pod)), key=_ordinal)
     samples = {pod.controller: pod for pod in ordered}.values()  # A StatefulSet's highest ordinal is last.
     with ThreadPoolExecutor(CONCURRENT_READS, thread_name_prefix="admission") as pool:
         found = pool.map(_Trial(api).run, samples)
@@ -83,7 +100,7 @@ class _Trial:
     """Tries the replacements of pods. Each object to which they refer is read once."""
 
     def __init__(self, api: ApiView) -> None:
-        self._api = api
+        self._api, self._is_webhook_down = api, False
         self._read_keys = functools.cache(self._read_keys_once)
 
     def run(self, pod: Replica) -> _Obstacle | None:
@@ -93,12 +110,21 @@ class _Trial:
         if live is None:
             return None
         new = _replacement(live, controller.get("spec") or {})
-        admitted = unknown.attempt(lambda: self._api.dry_run(new), ApiError, ApiAccessDenied)
-        if isinstance(admitted, unknown.Unknown) and (denial := _read_denial(admitted.why, new)):
-            return denial
-        spec = (new if isinstance(admitted, unknown.Unknown) else admitted)["spec"]
-        problems = (*self._missing(pod.workload.namespace, spec), *self._broken_predecessors(pod, controller))
-        return _Obstacle("start", problems[0]) if problems else None
+        admitted: Object | unknown.Unknown = new
+        if not self._is_webhook_down:  # Each further request might wait for the webhook's timeout.
+            admitted = unknown.attempt(lambda: self._api.dry_run(new), ApiError, ApiAccessDenied)
+        if isinstance(admitted, unknown.Unknown):
+            if denial := _read_denial(admitted.why, new):
+                self._is_webhook_down |= denial.kind == "webhook"
+                return denial
+            admitted = new
+        # A webhook may remove a reference, or add one to an object that it creates only outside a dry run.
+        namespace, spec = pod.workload.namespace, admitted["spec"]
+        missing = (
+            each for each in self._missing(namespace, new["spec"]) if each in self._missing(namespace, spec)
+        )
+        problem = next(itertools.chain(missing, self._broken_siblings(pod, controller)), None)
+        return _Obstacle("start", problem) if problem else None
 
     def _missing(self, namespace: str, spec: Mapping[str, Any]) -> Iterator[str]:
         containers = (*(spec.get("initContainers") or ()), *(spec.get("containers") or ()))
@@ -127,17 +153,28 @@ class _Trial:
             return "has been deleted, and disappears with the pod"
         return frozenset((*(obj.get("data") or ()), *(obj.get("binaryData") or ())))
 
-    def _broken_predecessors(self, pod: Replica, controller: Object) -> Iterator[str]:
-        """By default, a StatefulSet creates no pod while one with a lower ordinal is not ready."""
-        spec, ready = controller.get("spec") or {}, (controller.get("status") or {}).get("readyReplicas", 0)
-        if spec.get("podManagementPolicy") == "OrderedReady" and ready < spec.get("replicas", 1):
-            state = replicas.read(self._api, pod.workload, pod.node, pod.owner_label)
-            for other in state.pods if state else ():
-                if _BROKEN.search(other.problem) and (len(other.name), other.name) < (
-                    len(pod.name),
-                    pod.name,
-                ):
-                    yield f"it is created only once {other.name} is ready: {other.problem}"
+    def _broken_siblings(self, pod: Replica, controller: Object) -> Iterator[str]:
+        """Find a StatefulSet's pod that holds up the later ones, or that shows a broken new revision."""
+        spec, status = controller.get("spec") or {}, controller.get("status") or {}
+        if pod.controller.kind != "StatefulSet" or status.get("readyReplicas", 0) >= spec.get("replicas", 1):
+            return
+        is_rolling = status.get("currentRevision") != status.get("updateRevision") and not _partition(spec)
+        state = replicas.read(self._api, pod.workload, pod.node, pod.owner_label)
+        ordered = sorted(state.pods if state else (), key=_ordinal)
+        for other in (each for each in ordered if _BROKEN.search(each.problem)):
+            if spec.get("podManagementPolicy") == "OrderedReady" and _ordinal(other) < _ordinal(pod):
+                yield f"it is created only once {other.name} is ready: {other.problem}"
+            elif is_rolling and other is ordered[-1]:
+                yield f"it would get the new revision, with which {other.name} fails: {other.problem}"
+
+
+def _ordinal(pod: Replica) -> tuple[int, str]:
+    """Order the pods of a StatefulSet."""
+    return len(pod.name), pod.name
+
+
+def _partition(controller: Mapping[str, Any]) -> int:
+    return int(((controller.get("updateStrategy") or {}).get("rollingUpdate") or {}).get("partition") or 0)
 
 
 def _replacement(pod: Object, controller: Mapping[str, Any]) -> Object:
@@ -146,18 +183,32 @@ def _replacement(pod: Object, controller: Mapping[str, Any]) -> Object:
     kept = {
         key: meta[key] for key in ("namespace", "labels", "annotations", "ownerReferences") if key in meta
     }
-    spec = {
-        key: value for key, value in pod["spec"].items() if key not in ("nodeName", "ephemeralContainers")
-    }
-    keeps_revision = ((controller.get("updateStrategy") or {}).get("rollingUpdate") or {}).get("partition")
-    if (template := controller.get("template")) and not keeps_revision:
+    spec = {key: value for key, value in pod["spec"].items() if key not in _COMPUTED}
+    if (template := controller.get("template")) and not _partition(controller):
         claims = {each["metadata"]["name"] for each in controller.get("volumeClaimTemplates") or ()}
         volumes = [each for each in template["spec"].get("volumes") or () if each["name"] not in claims]
         volumes += [each for each in spec.get("volumes") or () if each["name"] in claims]
         spec = {**template["spec"], "volumes": volumes}
         kept["annotations"] = template.get("metadata", {}).get("annotations") or {}
     name = f"{meta['name'][:200].rstrip('.-')}-dry-run"
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": {**kept, "name": name}, "spec": spec}
+    return {
+        "apiVersion": "v1",
+        "kind": "Pod",
+        "metadata": {**kept, "name": name},
+        "spec": _without_repeats(spec),
+    }
+
+
+def _without_repeats(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the spec of a pod or a container, in which the last entry of a list with each key remains."""
+    result = dict(fields)
+    for name in _LIST_KEYS.keys() & fields.keys():
+        result[name] = [
+            *{tuple(map(each.get, _LIST_KEYS[name])): each for each in fields[name] or ()}.values()
+        ]
+    for name in {"containers", "initContainers"} & fields.keys():
+        result[name] = [_without_repeats(each) for each in fields[name] or ()]
+    return result
 
 
 def _read_denial(message: str, pod: Object) -> _Obstacle | None:

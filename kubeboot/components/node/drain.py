@@ -134,10 +134,18 @@ class Drain(Step):
         listed = unknown.attempt(lambda: placement.read_nodes(api), ApiAccessDenied)
         if isinstance(listed, unknown.Unknown):  # a kubelet may read only its own Node
             return f"the other Nodes cannot be listed, so the pods of {self.node} may have nowhere to run"
-        places, evicted = Places(api, listed), map(replicas.replica_of, pods)
-        stranded = sorted({pod.workload for pod in evicted if not places.can_move(pod, self.leaving)})
-        names = ", ".join(map(str, stranded))
-        return f"no other Node can take the pods that {self.node} runs for {names}" if stranded else ""
+        places, evicted = Places(api, listed), [replicas.replica_of(pod) for pod in pods]
+        stranded = {pod.workload for pod in evicted if not places.can_move(pod, self.leaving)}
+        others = [pod for pod in evicted if pod.workload not in stranded and self.mark == BY_REMOVAL]
+        outages = {
+            f"no other Node can take the pods that {self.node} runs for": stranded,
+            "these have no other ready pod meanwhile:": {
+                pod.workload for pod in others if _is_alone(api, pod)
+            },
+        }  # Upgrades and OS updates name single replicas in their plans.
+        return "; ".join(
+            f"{text} {', '.join(map(str, sorted(named)))}" for text, named in outages.items() if named
+        )
 
     def apply(self, target: Target, values: Values) -> None:
         def read_pods() -> list[Object]:
@@ -287,6 +295,13 @@ def evictable(api: ApiView, node: str) -> list[Object]:
     return [pod for pod in pods_on_node(api, node) if not stays(pod)]
 
 
+def _is_alone(api: ApiView, pod: replicas.Replica) -> bool:
+    """Return whether this is the only ready pod of a workload that keeps running."""
+    is_replaced = pod.is_ready and pod.is_lasting and pod.workload.kind != "Pod"
+    state = replicas.read(api, pod.workload, pod.node, pod.owner_label) if is_replaced else None
+    return state is not None and state.ready == 1
+
+
 def _budgets_of(api: ApiView, pod: Object) -> list[Object]:
     return selectors.budgets_of(
         pod, api.list("policy/v1", "PodDisruptionBudget", pod["metadata"]["namespace"])
@@ -303,17 +318,10 @@ def stays(pod: Object) -> bool:
 
 
 def _obeys_cordon(api: ApiView, pod: Object) -> bool:
-    """Return whether the scheduler placed the pod, and would not have if it had known of the cordon.
-
-    A nodeName from the pod's template has a field manager, but one from the scheduler's binding has none.
-    """
-    if any(
-        each.get("key", "") in ("", placement.CORDON_TAINT) for each in pod["spec"].get("tolerations") or ()
-    ):
+    """Return whether the scheduler placed the pod, and would not have if it had known of the cordon."""
+    if {"", placement.CORDON_TAINT}.intersection(placement.Constraints.of(pod).tolerated):
         return False
-    live = api.get("v1", "Pod", pod["metadata"]["name"], pod["metadata"]["namespace"]) or pod
-    fields = [entry.get("fieldsV1") or {} for entry in live["metadata"].get("managedFields") or ()]
-    return bool(fields) and not any("f:nodeName" in each.get("f:spec", {}) for each in fields)
+    return placement.is_pinned(api, pod["metadata"]["namespace"], pod["metadata"]["name"]) is False
 
 
 def _is_deleted(pod: Object) -> bool:

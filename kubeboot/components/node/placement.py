@@ -72,6 +72,8 @@ class Constraints:
     terms: Terms
     apart_by: tuple[str, ...]
     """The topology keys by which the pod must keep away from the other replicas."""
+    spread: tuple[tuple[str, int], ...]
+    """The topology key and maxSkew of each required spread in which a cordoned Node still counts."""
     claims: tuple[str, ...]
     """The PersistentVolumeClaims, as namespace/name."""
 
@@ -80,13 +82,20 @@ class Constraints:
         meta, spec = pod["metadata"], pod["spec"]
         affinity, labels = spec.get("affinity") or {}, meta.get("labels") or {}
         avoided = (affinity.get("podAntiAffinity") or {}).get(_REQUIRED) or ()
+        spread = (
+            (each["topologyKey"], each["maxSkew"])
+            for each in spec.get("topologySpreadConstraints") or ()
+            if each["whenUnsatisfiable"] == "DoNotSchedule" and each.get("nodeTaintsPolicy") != "Honor"
+            if selects_labels(each.get("labelSelector"), labels)
+        )
         return cls(
-            tuple(each.get("key", "") for each in spec.get("tolerations") or () if not _is_default(each)),
+            tuple(each.get("key", "") for each in spec.get("tolerations") or () if _affects_scheduling(each)),
             spec.get("nodeSelector"),
             ((affinity.get("nodeAffinity") or {}).get(_REQUIRED) or {}).get("nodeSelectorTerms") or (),
             tuple(
                 term["topologyKey"] for term in avoided if selects_labels(term.get("labelSelector"), labels)
             ),
+            tuple(spread),
             tuple(f"{meta['namespace']}/{name}" for name in claim_names(pod)),
         )
 
@@ -97,14 +106,29 @@ class Constraints:
                 return f"{node.name} is cordoned"
             if taints := node.taints.difference(self.tolerated):
                 return f"{node.name} has the taint {min(taints)}"
+        return self.mismatch_of(node)
+
+    def mismatch_of(self, node: NodeState) -> str:
+        """The same for the node selector and the node affinity alone."""
         if lacking := (self.labels or {}).items() - node.labels.items():
             return f"{node.name} lacks the label {'='.join(min(lacking))}"
         return "" if node.satisfies(self.terms) else f"{node.name} does not match its node affinity"
 
 
-def _is_default(toleration: Mapping[str, Any]) -> bool:
-    """Return whether this is one of the tolerations that the API server gives to every pod."""
-    return toleration.get("key") in _WHILE_AWAY and toleration.get("effect") == "NoExecute"
+def _affects_scheduling(toleration: Mapping[str, Any]) -> bool:
+    """Leave out those that only let a pod stay, such as the two that the API server gives to every pod."""
+    is_general = not toleration.get("key") or toleration["key"] in _WHILE_AWAY
+    return not (is_general and toleration.get("effect") in ("NoExecute", _SOFT))
+
+
+def is_pinned(api: ApiView, namespace: str, name: str) -> bool | None:
+    """Return whether a pod's creator has named its Node, or None if that is not recorded.
+
+    Such a nodeName has a field manager, but one from the scheduler's binding has none.
+    """
+    entries = (api.get("v1", "Pod", name, namespace) or {"metadata": {}})["metadata"].get("managedFields")
+    specs = [(entry.get("fieldsV1") or {}).get("f:spec", {}) for entry in entries or ()]
+    return any("f:nodeName" in spec for spec in specs) if specs else None
 
 
 def claim_names(pod: Object) -> Iterator[str]:

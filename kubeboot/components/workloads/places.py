@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+from collections import Counter
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 
 from kubeboot.components.node.placement import NodeState, Terms
@@ -36,16 +37,28 @@ class Places:
         self._api, self._siblings = api, siblings or self._read_siblings
         self.nodes = {node.name: node for node in nodes}
 
-    def can_move(self, pod: Replica, away: Container[str] = ()) -> bool:
-        """Return whether another Node can take the pod, apart from those that are `away`."""
+    def can_move(self, pod: Replica, away: Container[str] = (), *, is_removed: bool = False) -> bool:
+        """Return whether another Node can take the pod, apart from those that are `away`.
+
+        `is_removed`: the pod's own Node is not merely cordoned, and no longer counts in a spread.
+        """
         needs, volumes = pod.constraints, self.volume_terms(pod)
-        others = (each for each in self._siblings(pod) if each.uid != pod.uid) if needs.apart_by else ()
-        occupied = [self.nodes[each.node] for each in others if each.node in self.nodes]
-        taken = {(key, node.labels[key]) for node in occupied for key in needs.apart_by if key in node.labels}
+        spread = () if is_removed else needs.spread
+        siblings = self._siblings(pod) if needs.apart_by or spread else ()
+        others = (each.node for each in siblings if each.node != pod.node and not each.has_ended)
+        occupied = [self.nodes[name] for name in others if name in self.nodes]
+        full = {(key, node.labels[key]) for node in occupied for key in needs.apart_by if key in node.labels}
+        for key, skew in spread:
+            counts = Counter(node.labels.get(key) for node in occupied)
+            domains = {
+                n.labels[key] for n in self.nodes.values() if key in n.labels and not needs.mismatch_of(n)
+            }
+            least = min((counts[domain] for domain in domains), default=0)
+            full |= {(key, domain) for domain in domains if counts[domain] + 1 - least > skew}
         return any(
             not needs.obstacle_on(node)
             and all(map(node.satisfies, volumes))
-            and not any((key, node.labels.get(key)) in taken for key in needs.apart_by)
+            and not any((key, node.labels.get(key)) in full for key in (*needs.apart_by, *dict(spread)))
             for node in self.nodes.values()
             if node.problem is None and node.name != pod.node and node.name not in away
         )

@@ -6,6 +6,7 @@ import base64
 import dataclasses
 import gzip
 import json
+import zlib
 from collections.abc import Sequence
 
 from kubeboot.components.workloads.replicas import Workload
@@ -36,7 +37,7 @@ def read(api: ApiView, command: str) -> Awaited | None:
         data = json.loads(gzip.decompress(base64.b64decode(stored["binaryData"][_KEY])))
         rows = ({**row, "workload": Workload(**row["workload"])} for row in data["workloads"])
         return Awaited(data["disrupted"], [Expectation(**row) for row in rows], data["ready"])
-    except (EOFError, KeyError, OSError, TypeError, ValueError):
+    except (EOFError, KeyError, OSError, TypeError, ValueError, zlib.error):
         return Awaited()
 
 

@@ -11,6 +11,7 @@ from typing import TypeVar
 
 from kubeboot import timeouts, waiting
 from kubeboot.components.cluster import addons
+from kubeboot.components.node import placement
 from kubeboot.components.node.placement import NodeState
 from kubeboot.components.workloads import replicas, shortfalls
 from kubeboot.components.workloads.places import Places
@@ -100,8 +101,16 @@ class Recovery:
             return expectation
         known = self._known.get(expectation.key)
         ready = max(state.ready, known.target(state) if known else 0)
-        stranded = [pod for pod in pods if _is_pinned(state) or not places.can_move(pod, batch)]
-        homeless = sum(leaves or bool(places.why_homeless(pod)) for pod in stranded)
+        is_pinned = (leaves or len(pods) > 1) and placement.is_pinned(
+            self._api, workload.namespace, first.name
+        )
+        stranded = [pod for pod in pods if is_pinned or not places.can_move(pod, batch)]
+        homeless = sum(
+            is_pinned or not places.can_move(pod, is_removed=True)
+            if leaves
+            else bool(places.why_homeless(pod))
+            for pod in stranded
+        )
         at_once = 0 if stranded else 1 if state.size <= SMALL else max(1, ready // 2)
         return dataclasses.replace(expectation, ready=ready - homeless, at_once=at_once)
 
@@ -195,12 +204,6 @@ class Recovery:
 def own_daemon_sets() -> frozenset[Workload]:
     """Return kubeboot's DaemonSets, for which the steps of each machine wait."""
     return frozenset(Workload(*each, "DaemonSet", "apps/v1") for each in addons.daemon_sets())
-
-
-def _is_pinned(state: State) -> bool:
-    """Return whether the workload's template names a Node, which its pods do not show."""
-    template = state.spec.get("template") if state.wanted is not None else None
-    return bool(template and template["spec"].get("nodeName"))
 
 
 def _map(read: Callable[[T], R], items: Sequence[T]) -> list[R]:

@@ -66,6 +66,7 @@ class Replica:
     """Identifies the kubelet's report. It changes when a container restarts or the readiness changes."""
     is_probed: bool
     has_crashed: bool
+    has_ended: bool
     has_custom_owner: bool
     constraints: Constraints
 
@@ -127,6 +128,7 @@ def replica_of(pod: Object) -> Replica:
         hash((meta.get("uid"), *since, *(each.get("containerID") for each in containers))),
         any("readinessProbe" in each for each in spec.get("containers") or ()),
         any(map(_has_crashed, containers)),
+        waits.has_ended(pod),
         has_custom_owner(pod),
         Constraints.of(pod),
     )

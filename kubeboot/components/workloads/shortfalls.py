@@ -54,12 +54,12 @@ class Shortfall:
     ready: int
     target: int
     pod: Replica | None
-    """A pod that is not ready, preferably one that is not terminating."""
+    """A pod that is not ready, preferably one that is still trying to start."""
 
     @classmethod
     def of(cls, expectation: Expectation, state: State) -> Shortfall:
         unready = (pod for pod in state.pods if not pod.is_ready)
-        pod = min(unready, key=lambda each: each.problem.startswith(("Terminating", "Evicted")), default=None)
+        pod = min(unready, key=lambda each: (each.has_ended, each.problem == "Terminating"), default=None)
         return cls(expectation, state.ready, expectation.target(state), pod)
 
     def __str__(self) -> str:
@@ -136,7 +136,7 @@ def _find_cause(api: ApiView, shortfall: Shortfall) -> str:
             or "its controller has created no new pod"
         )
     event, where = _last_warning(api, workload, pod.uid), f" on {pod.node}" if pod.node else ""
-    is_new = event.partition(": ")[2] not in pod.problem
+    is_new = event[-30:] not in pod.problem  # A status and an Event may quote the same error.
     return f"pod {pod.name}{where}: {pod.problem}{f'; {event}' if is_new else ''}"
 
 

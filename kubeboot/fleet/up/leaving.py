@@ -100,7 +100,7 @@ def remove_machine(
                 guard.begin({node})
                 guard.before({machine.name: node}, leaves=True)
                 tasks = leave_tasks(run, cluster, departure, clients, guard.recovery)
-            stages = [(task, task.plan.title) for task in (*_stop_tasks(cluster, departure, node), *tasks)]
+            stages = [(task, task.plan.title) for task in tasks]
             if reached is not None:
                 stages.append(
                     (reset_task(reached, run.factory.hooks, read_scope(reached, emit)), "resetting")
@@ -119,15 +119,6 @@ def remove_machine(
     return results.in_order((machine.name,))[0]
 
 
-def _stop_tasks(cluster: Cluster, departure: Departure, node: str) -> tuple[Task, ...]:
-    """Return the task that stops a running machine's pods, if its volumes are about to be forced off it."""
-    reached, api = departure.reached, cluster.api
-    if not (reached and node and volumes.needs_force(api, node) and volumes.attachments(api, node)):
-        return ()
-    plan = leave.plan_stop(reached.host.name, reached.host.cri_socket() or "")
-    return (Task(reached, reached.host.name, plan, NoApi()),)
-
-
 def leave_tasks(
     run: FleetRun,
     cluster: Cluster,
@@ -135,13 +126,26 @@ def leave_tasks(
     clients: CheckedClients | None = None,
     recovery: Recovery | None = None,
 ) -> tuple[Task, ...]:
-    """Return the tasks to run on other machines."""
+    """Return the tasks that precede the machine's reset."""
     if departure.role == "load_balancer":
         return (_leave_load_balancers(cluster, departure),)
     if departure.role == "etcd":
         return (_leave_etcd(run.etcd, departure.machine, departure.reached),)
-    draining = leave.Draining(run.options.drain_seconds, run.factory.ignored, recovery, departure.is_silent)
-    return (_leave_cluster(cluster, departure, clients, draining),)
+    stop = _stop_pods(cluster, departure)
+    may_be_running = departure.is_silent or (departure.reached is not None and not stop)
+    draining = leave.Draining(run.options.drain_seconds, run.factory.ignored, recovery, may_be_running)
+    return (*stop, _leave_cluster(cluster, departure, clients, draining))
+
+
+def _stop_pods(cluster: Cluster, departure: Departure) -> tuple[Task, ...]:
+    """Stop a worker's pods if its volumes must be forced off. A control plane's etcd member has to run on."""
+    reached, node, api = departure.reached, departure.find_node(cluster), cluster.api
+    if reached is None or node.control_plane:
+        return ()
+    if not (volumes.needs_force(api, node.name) and volumes.attachments(api, node.name)):
+        return ()
+    plan = leave.plan_stop(reached.host.name, reached.host.cri_socket() or "")
+    return (Task(reached, reached.host.name, plan, NoApi()),)
 
 
 def _leave_load_balancers(cluster: Cluster, departure: Departure) -> Task:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import json
+import re
 import socket
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
@@ -379,7 +380,7 @@ class Client:
         accept: str = "",
         timeout: float = http.ANSWER,
     ) -> Response:
-        body = json.dumps(data).encode() if data is not None else None
+        body = _encode(data) if data is not None else None
         target = f"{path}?{urlencode(query)}" if query else path
         named = {"Content-Type": content, "Accept": accept}
         headers = {name: value for name, value in named.items() if value}
@@ -408,6 +409,12 @@ class Client:
         answer = self._request("GET", path)
         rows: Sequence[Mapping[str, Any]] = () if answer.status == 404 else self._decode(answer)["resources"]
         return rows
+
+
+def _encode(data: Object) -> bytes:
+    """Return JSON without surrogate pairs, which the YAML parser of a server-side apply rejects."""
+    text = json.dumps(data, ensure_ascii=False)
+    return re.sub("[\x7f-\uffff]", lambda found: f"\\u{ord(found[0]):04x}", text).encode()
 
 
 def _is_reusable(answer: Response) -> bool:
