@@ -30,12 +30,12 @@ from tests.fakes.typed_worlds import made_with
 pytestmark = pytest.mark.sim
 
 
-@pytest.mark.parametrize("drain_seconds", [None, 60.0])
+@pytest.mark.parametrize("draining", [None, leave.Draining(60.0)])
 def test_the_kubelet_is_refused_once_the_removal_is_certain_and_before_its_node_is_deleted(
-    drain_seconds: float | None,
+    draining: leave.Draining | None,
 ) -> None:
     leaving = leave.LeavingMachine("w-1", MachineIdentity("w-1"), "192.0.2.11", b"")
-    steps = {step.id: step for step in leave.plan_removal("cp-1", leaving, drain_seconds).steps}
+    steps = {step.id: step for step in leave.plan_removal("cp-1", leaving, draining).steps}
     assert "remove/access" in steps["remove/node"].requires
     assert "remove/endpoint" in steps["remove/access"].requires
 

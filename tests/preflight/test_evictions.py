@@ -8,7 +8,7 @@ import pytest
 
 from kubeboot.preflight import evictions
 from kubeboot.preflight.model import Finding
-from tests.preflight.cluster import context, node, pod
+from tests.preflight.cluster import context, controller, edited, node, owned_by, pod
 
 
 def budget(allowed: int, name: str = "web", policy: str = "", app: str = "web", **status: Any) -> Any:
@@ -18,13 +18,6 @@ def budget(allowed: int, name: str = "web", policy: str = "", app: str = "web", 
     meta = {"name": name, "namespace": "default"}
     return {"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": meta, "spec": spec,
             "status": {**counts, **status}}  # fmt: skip
-
-
-def backends(count: int) -> Any:
-    meta = {"name": "web-1", "namespace": "default", "labels": {"kubernetes.io/service-name": "web"}}
-    endpoints = [{"conditions": {"ready": True}}] * count
-    return {"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": meta,
-            "endpoints": endpoints}  # fmt: skip
 
 
 def findings(*objects: Any, **changed: Any) -> list[Finding]:
@@ -52,8 +45,6 @@ CRASHING = {"currentHealthy": 0, "desiredHealthy": 1}
         ((pod("a", owner=""),), {"UnmanagedPods": "error"}),
         ((pod("a", terminationGracePeriodSeconds=3600),), {"SlowPods": "warning"}),
         ((pod("a", volumes=[{"name": "x", "emptyDir": {}}]),), {"LocalData": "warning"}),
-        ((pod("a"), backends(1)), {"SingleReplica": "warning"}),
-        ((pod("a"), backends(2)), {}),
     ],
 )  # fmt: skip
 def test_blocked_and_disruptive_evictions_are_reported(
@@ -84,7 +75,7 @@ def test_the_finding_explains_why_a_budget_allows_no_disruption(status: dict[str
 
 
 def test_pods_that_are_not_evicted_cause_no_findings() -> None:
-    stays = (pod("a", owner=""), budget(0), backends(1))
+    stays = (pod("a", owner=""), budget(0))
     assert findings(*stays, machines=frozenset()) == []
     new = (node("cp-1", version="v1.37.3"), node("w-1", version="v1.37.3"))
     assert findings(*stays, *new) == []
@@ -111,21 +102,42 @@ def test_a_warning_names_the_node_whose_pods_no_other_node_can_take() -> None:
     assert findings(tainted, pod("a"), target="v1.36.9") == []
 
 
-def test_pods_that_cannot_leave_a_drained_node_are_reported() -> None:
+def test_a_budget_must_allow_all_pods_that_cannot_leave_a_drained_node() -> None:
     pinned = [pod(name, nodeSelector={"gpu": "yes"}) for name in "ab"]
-    assert [each.name for each in findings(*pinned, budget(2))] == ["PodOutage"]
-    assert [each.name for each in findings(*pinned, budget(1))] == ["BlockedBudget", "PodOutage"]
-    term = {"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["w-1"]}]}
-    spec = {
-        "claimRef": {"namespace": "default", "name": "db"},
-        "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}},
-    }
-    volume = {
-        "apiVersion": "v1",
-        "kind": "PersistentVolume",
-        "metadata": {"name": "v"},
-        "spec": spec,
-        "status": {"phase": "Bound"},
-    }
-    user = pod("a", volumes=[{"persistentVolumeClaim": {"claimName": "db"}}])
-    assert [each.name for each in findings(volume, user)] == ["LocalVolumes"]
+    assert findings(*pinned, budget(2)) == []
+    (finding,) = findings(*pinned, budget(1))
+    assert (finding.name, finding.level) == ("BlockedBudget", "error")
+    assert "would block the drain of w-1" in finding.message
+
+
+OPERATED = {"ownerReferences": [owned_by("Cluster")]}
+OF_DEPLOYMENT = {
+    "labels": {"pod-template-hash": "5d78"},
+    "ownerReferences": [owned_by("ReplicaSet", "x-5d78")],
+}
+OSDS = [edited(pod(name, nodeSelector={"osd": "yes"}), metadata=OF_DEPLOYMENT) for name in "ab"]
+
+
+@pytest.mark.parametrize(
+    ("objects", "level"),
+    [
+        ((pod("a"), edited(budget(0), metadata=OPERATED)), "warning"),
+        ((pod("a", owner="InstanceManager"), budget(0)), "warning"),
+        ((*OSDS, edited(controller("Deployment"), metadata=OPERATED), budget(1)), "warning"),
+        ((*OSDS, controller("Deployment"), budget(1)), "error"),
+        ((pod("a"), edited(budget(0), metadata={"ownerReferences": [owned_by("Deployment")]})), "error"),
+    ],
+    ids=["of the budget", "of the pod", "of the workload", "none", "built in"],
+)
+def test_a_closed_budget_is_waited_for_only_if_a_custom_kind_is_an_owner(
+    objects: tuple[Any, ...], level: str
+) -> None:
+    (finding,) = findings(*objects)
+    assert (finding.name, finding.level) == ("BlockedBudget", level)
+    if level == "warning":
+        assert "--drain-timeout" in finding.hint and "--no-drain" not in finding.hint
+
+
+def test_an_operators_pod_with_two_budgets_is_still_refused() -> None:
+    found = findings(pod("a", owner="Cluster"), budget(1), budget(1, "all"))
+    assert [(each.name, each.level) for each in found] == [("SeveralBudgets", "error")]

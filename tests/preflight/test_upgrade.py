@@ -16,6 +16,7 @@ from kubeboot.preflight.upgrade_context import Correction
 from tests.fakes.api import FakeApi
 from tests.fakes.etcd import FakeEtcd, member
 from tests.preflight.cluster import context, node, pod
+from tests.preflight.test_admission import webhook
 
 
 def workload(version: str = "v1alpha2") -> Any:
@@ -31,7 +32,7 @@ def found(*objects: Any, etcd: FakeEtcd | None = None, **changed: Any) -> dict[s
 def test_a_healthy_cluster_has_no_findings() -> None:
     etcd = FakeEtcd(member(1), member(2), member(3))
     etcd.versions = dict.fromkeys(("cp-1", "cp-2", "cp-3"), "3.6.16")
-    assert found(pod("a"), etcd=etcd) == {}
+    assert found(pod("a"), pod("b", nodeName="cp-1"), etcd=etcd) == {}
 
 
 @pytest.mark.parametrize(
@@ -92,7 +93,7 @@ class _CountingApi(FakeApi):
 
 def test_every_list_is_read_once_for_all_checks() -> None:
     api = _CountingApi()
-    upgrade.find_problems(context(pod("a"), api=api))
+    upgrade.find_problems(context(pod("a"), webhook(), api=api))
     assert sorted(api.lists) == sorted(set(api.lists))
     assert {"Pod", "Node", "EndpointSlice"} <= set(api.lists)
 

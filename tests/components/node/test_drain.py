@@ -9,14 +9,7 @@ from typing import Any
 import pytest
 
 from kubeboot import errors
-from kubeboot.components.node.drain import (
-    OUT_OF_SERVICE,
-    Cordon,
-    DeletePods,
-    DetachVolumes,
-    Drain,
-    VolumesDetached,
-)
+from kubeboot.components.node.drain import Cordon, DeletePods, Drain
 from kubeboot.engine.execute import RunContext, execute_step
 from kubeboot.engine.journal import Journal
 from kubeboot.engine.step import Drift, Ok, Step
@@ -28,13 +21,14 @@ from tests.fakes import cluster as clusters
 from tests.fakes import pauses
 from tests.fakes.api import Change, FakeApi
 from tests.fakes.host import FakeHost
+from tests.preflight.cluster import owned_by
 
 pytestmark = pytest.mark.sim
 
 BUDGET = "Cannot evict pod as it would violate the pod's disruption budget. The budget web needs 2 pods"
-STRANDED = "no other Node can take these pods of cp-1: here/web"
-OF_SET = {"ownerReferences": [{"kind": "ReplicaSet", "name": "web", "controller": True}]}
-OF_DAEMON = {"ownerReferences": [{"kind": "DaemonSet", "name": "proxy", "controller": True}]}
+STRANDED = "no other Node can take the pods that cp-1 runs for ReplicaSet here/web"
+OF_SET = {"ownerReferences": [owned_by("ReplicaSet", "web")]}
+OF_DAEMON = {"ownerReferences": [owned_by("DaemonSet", "proxy")]}
 MIRROR = {"annotations": {"kubernetes.io/config.mirror": "x"}}
 
 
@@ -127,6 +121,16 @@ def test_a_drain_timeout_shows_the_apis_reason_for_refusing_the_eviction() -> No
     assert "cp-1 is not drained after 10s: here/web" in caught.value.message
 
 
+@pytest.mark.parametrize(("owner", "offers_force"), [("ReplicaSet", True), ("Cluster", False)])
+def test_a_timeout_offers_no_way_around_an_operator(owner: str, offers_force: bool) -> None:
+    api = FakeApi(clusters.a_node(), pod("web", ownerReferences=[owned_by(owner)]))
+    api.protected["here/web"] = BUDGET
+    with pytest.raises(errors.TimedOut) as caught:
+        draining().apply(clusters.on(api), Values())
+    hint = str(caught.value.hint)
+    assert "--drain-timeout" in hint and ("--force" in hint) is offers_force
+
+
 def test_a_pod_that_does_not_terminate_is_evicted_once_and_reported() -> None:
     api = FakeApi(clusters.a_node(), pod("web", **OF_SET))
     api.ending = True
@@ -158,67 +162,11 @@ def test_the_cordon_step_converges() -> None:
     assert step.check(do.view, Values()) == Ok()
 
 
-def attachment(node: str) -> dict[str, Any]:
-    meta = {"name": f"csi-{node}"}
-    return {
-        "apiVersion": "storage.k8s.io/v1",
-        "kind": "VolumeAttachment",
-        "metadata": meta,
-        "spec": {"nodeName": node},
-    }
-
-
-def test_volumes_of_a_dead_machine_are_released_with_the_out_of_service_taint() -> None:
-    api = FakeApi(clusters.a_node(ready="Unknown"), attachment("cp-1"), attachment("cp-2"))
-    step, do = on(DetachVolumes), clusters.on(api)
-    assert isinstance(step.check(do.view, Values()), Drift)
-    step.apply(do, Values())
-    step.apply(do, Values())
-    node = api.get("v1", "Node", "cp-1")
-    assert node is not None and node["spec"]["taints"] == [OUT_OF_SERVICE]
-    assert VolumesDetached("cp-1").unmet_reason(do.view, Values()) == "still attached: csi-cp-1"
-    api.delete("storage.k8s.io/v1", "VolumeAttachment", "csi-cp-1")
-    assert VolumesDetached("cp-1").unmet_reason(do.view, Values()) is None
-    assert step.check(do.view, Values()) == Ok()
-
-
-def claimed(name: str) -> dict[str, Any]:
-    meta = {"name": name, "namespace": "here"}
-    return {
-        "apiVersion": "v1",
-        "kind": "PersistentVolumeClaim",
-        "metadata": meta,
-        "spec": {"volumeName": name},
-    }
-
-
-def test_the_step_waits_for_a_running_machine_to_unmount_its_volumes() -> None:
-    """A volume that a DaemonSet's pod has mounted stays attached."""
-    kept, gone = attachment("cp-1"), attachment("cp-1")
-    kept["metadata"], kept["spec"]["source"] = {"name": "csi-log"}, {"persistentVolumeName": "log"}
-    gone["spec"]["source"] = {"persistentVolumeName": "db"}
-    logs = pod("logs", **OF_DAEMON)
-    logs["spec"]["volumes"] = [{"name": "v", "persistentVolumeClaim": {"claimName": "log"}}]
-    api = FakeApi(clusters.a_node(), kept, gone, logs, claimed("log"), claimed("db"))
-    step, do = on(DetachVolumes), clusters.on(api)
-    assert step.check(do.view, Values()) == Drift("detach 1 volume of cp-1", "remove")
-    step.apply(do, Values())
-    node = api.get("v1", "Node", "cp-1")
-    assert node is not None and not node["spec"].get("taints")
-    assert VolumesDetached("cp-1").unmet_reason(do.view, Values()) == "still attached: csi-cp-1"
-    api.delete("storage.k8s.io/v1", "VolumeAttachment", "csi-cp-1")
-    assert VolumesDetached("cp-1").unmet_reason(do.view, Values()) is None
-    assert step.check(do.view, Values()) == Ok()
-
-
 def test_a_not_ready_node_whose_kubelet_still_reports_is_drained_normally() -> None:
-    api = FakeApi(clusters.a_node(ready="False"), pod("web", **OF_SET), attachment("cp-1"))
+    api = FakeApi(clusters.a_node(ready="False"), pod("web", **OF_SET))
     assert isinstance(on(Cordon).check(clusters.on(api).view, Values()), Drift)
     draining().apply(clusters.on(api), Values())
     assert evicted(api) == ["Pod here/web"]
-    on(DetachVolumes).apply(clusters.on(api), Values())
-    node = api.get("v1", "Node", "cp-1")
-    assert node is not None and not node["spec"].get("taints"), "its containers run: no volume is torn away"
 
 
 def test_the_check_warns_about_the_loss_of_empty_dir_data() -> None:
@@ -370,5 +318,6 @@ def test_the_remaining_pods_of_the_node_are_force_deleted() -> None:
 def test_a_forced_removal_skips_the_cordon_drain_and_volume_steps() -> None:
     going = leave.LeavingMachine("cp-1", MachineIdentity("cp-1"), "192.0.2.12", b"")
     forced = {s.id for s in leave.plan_removal("cp-2", going, None).steps}
-    asked = {s.id for s in leave.plan_removal("cp-2", going, 300.0).steps}
-    assert asked - forced == {leave.LOCAL_VOLUMES, "remove/cordon", "remove/drain", "remove/volumes"}
+    asked = {s.id for s in leave.plan_removal("cp-2", going, leave.Draining(300.0)).steps}
+    checks = {leave.LOCAL_VOLUMES, "remove/workloads"}
+    assert asked - forced == {*checks, "remove/cordon", "remove/drain", "remove/volumes"}

@@ -71,8 +71,8 @@ def test_a_dead_machine_may_be_removed_and_its_claims_are_listed() -> None:
 def test_a_removal_checks_for_local_volumes_before_any_change() -> None:
     identity = leave.MachineIdentity("worker-1")
     leaving = leave.LeavingMachine("worker-1", identity, "192.0.2.11", b"")
-    steps = {step.id: step for step in leave.plan_removal("cp-1", leaving, 10.0).steps}
-    assert leave.LOCAL_VOLUMES in steps["remove/cordon"].requires
+    steps = {step.id: step for step in leave.plan_removal("cp-1", leaving, leave.Draining(10.0)).steps}
+    assert {leave.LOCAL_VOLUMES, "remove/workloads"} <= steps["remove/cordon"].requires
     assert {"remove/cordon", leave.LOCAL_VOLUMES} <= steps["remove/endpoint"].requires | steps[
         "remove/etcd"
     ].requires

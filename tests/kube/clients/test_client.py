@@ -279,6 +279,21 @@ def test_an_eviction_blocked_by_a_disruption_budget_names_the_budget() -> None:
         ]
 
 
+@pytest.mark.parametrize(
+    ("answer", "reason"),
+    [
+        (failure(429, 'admission webhook "vm.example.org" denied the request: migrating'), "migrating"),
+        (Reply(429, b"Too many requests, try again later.\n", headers={"Retry_After": "1"}), "again later."),
+    ],
+    ids=["a webhook", "flow control"],
+)
+def test_every_429_postpones_an_eviction(answer: Reply, reason: str) -> None:
+    """The drain asks again for as long as --drain-timeout allows."""
+    with talking(always(answer)) as (api, server):
+        assert str(api.evict("x", "here")).endswith(reason)
+    assert len(server.requests) == 1
+
+
 def test_an_eviction_does_not_affect_a_newer_pod_of_the_same_name() -> None:
     """A StatefulSet's replacement pod has the same name, on another machine."""
     with talking(always(failure(409, "the UID in the precondition does not match"))) as (api, server):
@@ -297,7 +312,6 @@ def test_an_eviction_from_a_terminating_namespace_returns_a_reason_so_that_the_d
     "busy",
     [
         Reply(503, headers={"Retry_After": "1"}),
-        Reply(429, headers={"Retry_After": "1"}),
         failure(500, "etcdserver: leader changed"),
     ],
 )

@@ -1,0 +1,102 @@
+"""Whether an evicted pod of w-1 can run on another Node, or at least on its own afterwards."""
+
+from __future__ import annotations
+
+import random
+from typing import Any
+
+import pytest
+
+from kubeboot.components.node import placement
+from kubeboot.components.workloads.places import Places
+from kubeboot.components.workloads.replicas import replica_of
+from tests.every import every
+from tests.fakes.api import FakeApi
+from tests.preflight.cluster import claiming, controller, edited, local_volume, node, pod
+
+HOST, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"
+REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
+CORDON = {
+    "unschedulable": True,
+    "taints": [{"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}],
+}
+GPU = {"nodeSelector": {"gpu": "yes"}}
+
+
+def worker(name: str, zone: str = "a", **options: Any) -> Any:
+    return edited(node(name, **options), metadata={"labels": {HOST: name, ZONE: zone}})
+
+
+def apart(key: str, app: str = "web") -> dict[str, Any]:
+    term = {"topologyKey": key, "labelSelector": {"matchLabels": {"app": app}}}
+    return {"affinity": {"podAntiAffinity": {REQUIRED: [term]}}}
+
+
+def places(*objects: Any) -> Places:
+    api = FakeApi(worker("w-1"), worker("w-2"), controller("ReplicaSet"), *objects)
+    return Places(api, placement.read_nodes(api))
+
+
+TAINTED = worker("w-2", taint="db")
+SIBLING = pod("b", nodeName="w-2")
+
+
+@pytest.mark.parametrize(
+    ("spec", "objects", "can_move"),
+    [
+        ({}, (), True),
+        ({}, (worker("w-2", ready=False),), False),
+        ({}, (edited(worker("w-2"), spec=CORDON),), False),
+        ({}, (TAINTED,), False),
+        ({}, (edited(TAINTED, spec={"taints": [{"key": "db", "effect": "PreferNoSchedule"}]}),), True),
+        ({"tolerations": [{"key": "db", "operator": "Exists"}]}, (TAINTED,), True),
+        ({"tolerations": [{"operator": "Exists"}]}, (TAINTED,), True),
+        ({"tolerations": [{"operator": "Exists", "effect": "NoExecute"}]}, (TAINTED,), False),
+        ({"nodeSelector": {HOST: "w-1"}}, (), False),
+        ({"nodeSelector": {ZONE: "a"}}, (), True),
+        ({"volumes": claiming("db")}, (local_volume("db", "w-1"),), False),
+        ({"volumes": claiming("db")}, (local_volume("other", "w-1"),), True),
+        (apart(HOST), (), True),
+        (apart(HOST), (SIBLING,), False),
+        (apart(HOST), (edited(SIBLING, status={"phase": "Failed", "conditions": None}),), True),
+        (apart(HOST, "cache"), (SIBLING,), True),
+        (apart(HOST), (SIBLING, worker("w-3")), True),
+        (apart(ZONE), (worker("w-2", "b"), SIBLING, worker("w-3", "b")), False),
+        (apart(ZONE), (worker("w-2", "b"), SIBLING, worker("w-3", "a")), True),
+    ],
+)
+def test_a_pod_moves_only_where_the_scheduler_may_put_it(spec: Any, objects: Any, can_move: bool) -> None:
+    assert places(*objects).can_move(replica_of(pod("a", **spec))) is can_move
+
+
+@every("seed", range(60))
+def test_a_pod_can_move_if_and_only_if_a_node_passes_every_test(seed: int) -> None:
+    draw = random.Random(seed)  # noqa: S311
+    names = [f"w-{number}" for number in range(2, 6)]
+    down, tainted, far, occupied, away = (set(draw.sample(names, draw.randint(0, 2))) for _ in range(5))
+    nodes = (
+        worker(name, "b" if name in far else "a", ready=name not in down, taint="db" * (name in tainted))
+        for name in names
+    )
+    found = places(*nodes, *(pod(f"on-{name}", nodeName=name) for name in occupied))
+    evicted = replica_of(pod("a", nodeSelector={ZONE: "a"}, **apart(HOST)))
+    assert found.can_move(evicted, away) is bool({*names} - down - tainted - far - occupied - away)
+
+
+OWN_CORDON = {"annotations": {"kubeboot.io/cordoned-by-removal": "true"}}
+
+
+@pytest.mark.parametrize(
+    ("spec", "own", "reason"),
+    [
+        ({}, worker("w-1"), ""),
+        ({}, worker("w-1", ready=False, taint="node.kubernetes.io/unreachable"), ""),
+        ({}, edited(worker("w-1"), spec=CORDON, metadata=OWN_CORDON), ""),
+        ({}, edited(worker("w-1"), spec=CORDON), "w-1 is cordoned"),
+        ({}, worker("w-1", taint="new"), "w-1 has the taint new"),
+        ({"tolerations": [{"key": "db"}]}, worker("w-1", taint="new"), ""),
+        (GPU, worker("w-1"), "w-1 lacks the label gpu=yes"),
+    ],
+)
+def test_a_pod_is_homeless_if_not_even_its_own_node_takes_it_back(spec: Any, own: Any, reason: str) -> None:
+    assert places(own, TAINTED).why_homeless(replica_of(pod("a", **spec))) == reason
