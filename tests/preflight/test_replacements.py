@@ -10,6 +10,7 @@ import pytest
 from kubeboot.components.workloads import replicas
 from kubeboot.kube.clients import answers
 from kubeboot.kube.clients.api import ApiAccessDenied, Object
+from kubeboot.kube.clients.cached import CONCURRENT_READS
 from kubeboot.kube.clients.http import Response
 from kubeboot.preflight import replacements
 from kubeboot.preflight.model import Finding
@@ -95,9 +96,16 @@ def test_a_refusal_that_concerns_only_the_dry_run_is_no_finding(status: int, mes
 
 
 def test_workloads_with_the_same_obstacle_share_a_finding() -> None:
-    (finding,) = findings(Admitting(500, DOWN), pod("a"), pod("b", owner="StatefulSet"))
-    assert finding.name == "WebhookDown" and finding.message.endswith("connection refused")
+    (finding,) = findings(Admitting(400, f"{DENIED}: no"), pod("a"), pod("b", owner="StatefulSet"))
     assert "ReplicaSet default/x, StatefulSet default/x" in finding.message
+
+
+def test_a_webhook_that_is_down_is_not_asked_for_every_controller() -> None:
+    """Each request may take 30 seconds."""
+    api = Admitting(500, DOWN)
+    (finding,) = findings(api, *(pod(f"p-{number}", owner=f"Kind{number}") for number in range(100)))
+    assert finding.name == "WebhookDown" and finding.message.endswith("connection refused")
+    assert len(api.tried) <= CONCURRENT_READS
 
 
 def test_one_ready_and_lasting_pod_of_each_controller_is_tried() -> None:
@@ -153,6 +161,13 @@ def test_an_operators_pod_is_copied_without_what_the_cluster_has_added() -> None
     (new,) = tried(pod("a", owner="Cluster", containers=[MAIN], **added), controller("Cluster", template="t"))
     assert new["spec"] == {"containers": [MAIN]}
     assert not {"uid", "resourceVersion"} & set(new["metadata"]) and "status" not in new
+
+
+def test_a_repeated_key_is_sent_once_because_a_server_side_apply_would_fail_before_admission() -> None:
+    env = [{"name": "A", "value": value} for value in "12"]
+    ports = [{"containerPort": 53, "protocol": protocol} for protocol in ("TCP", "UDP", "UDP")]
+    (new,) = tried(pod("a", containers=[{**MAIN, "env": env, "ports": ports}]))
+    assert new["spec"]["containers"] == [{**MAIN, "env": env[1:], "ports": ports[:2]}]
 
 
 def stored(kind: str, **fields: Any) -> Any:
@@ -217,19 +232,22 @@ def test_a_secret_that_a_webhook_creates_only_for_a_real_pod_is_not_missing() ->
 
 
 @pytest.mark.parametrize(
-    ("policy", "broken", "reason", "is_refused"),
+    ("policy", "revision", "broken", "reason", "is_refused"),
     [
-        ("OrderedReady", "x-0", "CrashLoopBackOff", True),
-        ("OrderedReady", "x-0", "ContainerCreating", False),
-        ("OrderedReady", "x-10", "CrashLoopBackOff", False),
-        ("Parallel", "x-0", "CrashLoopBackOff", False),
+        ("OrderedReady", "old", "x-0", "CrashLoopBackOff", True),
+        ("OrderedReady", "old", "x-0", "ContainerCreating", False),
+        ("OrderedReady", "old", "x-10", "CrashLoopBackOff", False),
+        ("Parallel", "old", "x-0", "CrashLoopBackOff", False),
+        ("Parallel", "new", "x-0", "CrashLoopBackOff", False),
+        ("Parallel", "new", "x-10", "ImagePullBackOff", True),
     ],
 )
-def test_a_statefulset_creates_no_pod_behind_a_broken_one(
-    policy: str, broken: str, reason: str, is_refused: bool
+def test_a_statefulsets_pod_cannot_start_behind_a_broken_one_or_with_a_broken_revision(
+    policy: str, revision: str, broken: str, reason: str, is_refused: bool
 ) -> None:
-    status = {"containerStatuses": [{"name": "main", "state": {"waiting": {"reason": reason}}}]}
     owner = controller("StatefulSet", replicas=11, podManagementPolicy=policy)
+    owner["status"] = {"readyReplicas": 1, "currentRevision": "old", "updateRevision": revision}
+    status = {"containerStatuses": [{"name": "main", "state": {"waiting": {"reason": reason}}}]}
     other = edited(pod(broken, owner="StatefulSet", ready=False), status=status)
     found = findings(Admitting(), owner, other, pod("x-2", owner="StatefulSet"))
     assert [each.name for each in found] == (["PodCannotStart"] if is_refused else [])

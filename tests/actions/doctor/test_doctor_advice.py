@@ -41,7 +41,8 @@ def causes(machine: Machine) -> dict[str, Any]:
 def add_coredns(machine: Machine, *servers: str) -> None:
     """Add a pod of which only the sandbox runs."""
     meta, spec = {"name": LOOPING, "namespace": "kube-system"}, {"nodeName": "cp-1", "dnsPolicy": "Default"}
-    machine.centre.cluster_of("cp-1").ensure("v1", "Pod", meta, spec={**spec, "containers": []})
+    containers = [{"name": "coredns", "image": "registry.example.org/coredns"}]
+    machine.centre.cluster_of("cp-1").ensure("v1", "Pod", meta, spec={**spec, "containers": containers})
     machine.leave(f"/var/log/pods/kube-system_{LOOPING}_12-34/coredns/0.log")
     machine.process_table[77] = Process(77, "pause", "/kubepods.slice/kubepods-pod12_34.slice/a")
     machine.leave("/proc/77/root/etc/resolv.conf", "".join(f"nameserver {s}\n" for s in servers).encode())

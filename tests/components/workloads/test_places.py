@@ -69,6 +69,34 @@ def test_a_pod_moves_only_where_the_scheduler_may_put_it(spec: Any, objects: Any
     assert places(*objects).can_move(replica_of(pod("a", **spec))) is can_move
 
 
+@pytest.mark.parametrize(
+    ("rule", "others", "is_removed", "can_move"),
+    [
+        ({}, "w-1 w-2", False, True),
+        ({}, "w-1 w-2 w-2 w-3 w-3", False, False),
+        ({}, "w-1 w-2 w-2 w-3 w-3", True, True),
+        ({}, "w-2 w-3", False, False),
+        ({"maxSkew": 2}, "w-2 w-3", False, True),
+        ({"nodeTaintsPolicy": "Honor"}, "w-2 w-3", False, True),
+        ({"whenUnsatisfiable": "ScheduleAnyway"}, "w-2 w-3", False, True),
+        ({"topologyKey": ZONE}, "w-2 w-3", False, True),
+    ],
+)
+def test_a_cordoned_node_still_counts_in_a_spread(
+    rule: Any, others: str, is_removed: bool, can_move: bool
+) -> None:
+    selector = {"matchLabels": {"app": "web"}}
+    usual = {
+        "topologyKey": HOST,
+        "maxSkew": 1,
+        "whenUnsatisfiable": "DoNotSchedule",
+        "labelSelector": selector,
+    }
+    found = places(worker("w-3"), *(pod(f"p-{n}", nodeName=on) for n, on in enumerate(others.split())))
+    evicted = replica_of(pod("a", topologySpreadConstraints=[usual | rule]))
+    assert found.can_move(evicted, is_removed=is_removed) is can_move
+
+
 @every("seed", range(60))
 def test_a_pod_can_move_if_and_only_if_a_node_passes_every_test(seed: int) -> None:
     draw = random.Random(seed)  # noqa: S311

@@ -135,6 +135,15 @@ def test_apply_is_server_side_and_forced() -> None:
     assert json.loads(request.body) == MAP
 
 
+def test_an_applied_object_has_only_characters_that_the_servers_yaml_parser_accepts() -> None:
+    """It rejects escaped surrogate pairs and raw control characters."""
+    obj = {**MAP, "data": {"text": "\U0001f600\x7f\x85"}}
+    with talking(always(reply(MAP))) as (api, server):
+        api.apply(obj)
+    assert json.loads(server.requests[0].body) == obj
+    assert '"\U0001f600\\u007f\\u0085"'.encode() in server.requests[0].body
+
+
 def test_a_dry_run_sets_the_dry_run_parameter() -> None:
     with talking(always(reply(MAP))) as (api, server):
         api.dry_run(MAP)
