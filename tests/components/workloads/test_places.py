@@ -32,6 +32,12 @@ def apart(key: str, app: str = "web") -> dict[str, Any]:
     return {"affinity": {"podAntiAffinity": {REQUIRED: [term]}}}
 
 
+def spread(**rule: Any) -> dict[str, Any]:
+    usual = {"topologyKey": HOST, "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}
+    selected = {"labelSelector": {"matchLabels": {"app": "web"}}}
+    return {"topologySpreadConstraints": [usual | selected | rule]}
+
+
 def places(*objects: Any) -> Places:
     api = FakeApi(worker("w-1"), worker("w-2"), controller("ReplicaSet"), *objects)
     return Places(api, placement.read_nodes(api))
@@ -85,16 +91,17 @@ def test_a_pod_moves_only_where_the_scheduler_may_put_it(spec: Any, objects: Any
 def test_a_cordoned_node_still_counts_in_a_spread(
     rule: Any, others: str, is_removed: bool, can_move: bool
 ) -> None:
-    selector = {"matchLabels": {"app": "web"}}
-    usual = {
-        "topologyKey": HOST,
-        "maxSkew": 1,
-        "whenUnsatisfiable": "DoNotSchedule",
-        "labelSelector": selector,
-    }
     found = places(worker("w-3"), *(pod(f"p-{n}", nodeName=on) for n, on in enumerate(others.split())))
-    evicted = replica_of(pod("a", topologySpreadConstraints=[usual | rule]))
-    assert found.can_move(evicted, is_removed=is_removed) is can_move
+    assert found.can_move(replica_of(pod("a", **spread(**rule))), is_removed=is_removed) is can_move
+
+
+def test_a_tainted_node_limits_a_spread_even_after_a_removal() -> None:
+    found = places(worker("cp-1", taint="control-plane"), SIBLING)
+    assert not found.can_move(replica_of(pod("a", **spread())), is_removed=True)
+
+
+def test_a_node_without_the_topology_key_takes_no_pod_of_a_spread() -> None:
+    assert not places(node("w-2")).can_move(replica_of(pod("a", **spread(topologyKey=ZONE))))
 
 
 @every("seed", range(60))
