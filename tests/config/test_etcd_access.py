@@ -181,7 +181,7 @@ def test_removing_a_machine_removes_no_etcd_member() -> None:
     plan = leave_plan.plan_removal(
         "cp-1",
         leave_plan.LeavingMachine("cp-2", MachineIdentity("cp-2"), "192.0.2.11", b"", stacked=False),
-        60.0,
+        leave_plan.Draining(60.0),
     )
     assert "remove/etcd" not in ids(plan)
     assert {"remove/drain"} <= plans_before(plan, "remove/node")

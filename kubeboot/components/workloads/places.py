@@ -43,22 +43,24 @@ class Places:
         `is_removed`: the pod's own Node is not merely cordoned, and no longer counts in a spread.
         """
         needs, volumes = pod.constraints, self.volume_terms(pod)
-        spread = () if is_removed else needs.spread
-        siblings = self._siblings(pod) if needs.apart_by or spread else ()
+        siblings = self._siblings(pod) if needs.apart_by or needs.spread else ()
         others = (each.node for each in siblings if each.node != pod.node and not each.has_ended)
         occupied = [self.nodes[name] for name in others if name in self.nodes]
-        full = {(key, node.labels[key]) for node in occupied for key in needs.apart_by if key in node.labels}
-        for key, skew in spread:
-            counts = Counter(node.labels.get(key) for node in occupied)
+        full: set[tuple[str, str | None]] = {
+            (key, node.labels[key]) for node in occupied for key in needs.apart_by if key in node.labels
+        }
+        for key, skew in needs.spread:
+            counted = (node for node in self.nodes.values() if not (is_removed and node.name == pod.node))
             domains = {
-                n.labels[key] for n in self.nodes.values() if key in n.labels and not needs.mismatch_of(n)
+                node.labels[key] for node in counted if key in node.labels and not needs.mismatch_of(node)
             }
+            counts = Counter(node.labels.get(key) for node in occupied)
             least = min((counts[domain] for domain in domains), default=0)
-            full |= {(key, domain) for domain in domains if counts[domain] + 1 - least > skew}
+            full |= {(key, None), *((key, each) for each in domains if counts[each] + 1 - least > skew)}
         return any(
             not needs.obstacle_on(node)
             and all(map(node.satisfies, volumes))
-            and not any((key, node.labels.get(key)) in full for key in (*needs.apart_by, *dict(spread)))
+            and not any((key, node.labels.get(key)) in full for key in (*needs.apart_by, *dict(needs.spread)))
             for node in self.nodes.values()
             if node.problem is None and node.name != pod.node and node.name not in away
         )
