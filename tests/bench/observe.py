@@ -13,6 +13,7 @@ import ssl
 import tempfile
 import threading
 import time
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -86,6 +87,15 @@ class Api:
             connection.request(method, path, sent, {"Content-Type": "application/json"})
             answer = connection.getresponse()
             return answer.status, json.loads(answer.read())
+        finally:
+            connection.close()
+
+    def watch(self, path: str, seconds: int) -> Iterator[dict[str, Any]]:
+        """Yield the events of a collection as they arrive, beginning with its current objects."""
+        connection = self._connect(seconds)
+        try:
+            connection.request("GET", f"{path}?watch=true&timeoutSeconds={seconds}")
+            yield from map(json.loads, connection.getresponse())
         finally:
             connection.close()
 
