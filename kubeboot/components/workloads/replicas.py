@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
+import functools
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -102,16 +103,20 @@ class State:
         return self.obj.get("spec") or {}
 
 
+_shared = functools.lru_cache(maxsize=256)(Workload)
+"""A list has the pods of a workload next to each other, so they can share one value."""
+
+
 def replica_of(pod: Object) -> Replica:
     """Return the facts about a pod."""
     meta, spec, status = pod["metadata"], pod["spec"], pod.get("status") or {}
     labels, owners = meta.get("labels") or {}, meta.get("ownerReferences") or ()
     itself = {"name": meta["name"], "kind": "Pod", "apiVersion": "v1"}
     owner = next((each for each in owners if each.get("controller")), itself)
-    controller = Workload(meta["namespace"], owner["name"], owner["kind"], owner["apiVersion"])
+    controller = _shared(meta["namespace"], owner["name"], owner["kind"], owner["apiVersion"])
     workload, suffix = controller, f"-{labels.get('pod-template-hash')}"
     if controller.kind == "ReplicaSet" and controller.name.endswith(suffix):
-        workload = dataclasses.replace(controller, kind="Deployment", name=controller.name[: -len(suffix)])
+        workload = _shared(meta["namespace"], controller.name.removesuffix(suffix), "Deployment", "apps/v1")
     containers = status.get("containerStatuses") or ()
     since = [
         each.get("lastTransitionTime") for each in status.get("conditions") or () if each["type"] == "Ready"

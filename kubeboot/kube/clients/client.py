@@ -165,6 +165,7 @@ class Client:
             body = self._decode(answer)
             values.extend(map(read, body.get("items") or ()))
             token = _next_page(body)
+            del answer, body  # Otherwise, two pages would be in memory while the next one is read.
             if not token:
                 return values
 
