@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import itertools
+from collections import defaultdict
 from collections.abc import Iterator
 
 from kubeboot.components.workloads import recovery
 from kubeboot.components.workloads.replicas import Workload
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.objects.names import shortened
 from kubeboot.preflight import replacements
 from kubeboot.preflight.model import Finding
 from kubeboot.preflight.upgrade_context import UpgradeContext
@@ -28,17 +30,21 @@ def new_pods(context: UpgradeContext) -> Iterator[Finding]:
 def webhooks(context: UpgradeContext) -> Iterator[Finding]:
     """Check for required webhooks that will reject requests while their only pod is evicted."""
     lists = (context.api.list("admissionregistration.k8s.io/v1", kind) for kind in KINDS if context.drained)
+    required: dict[str, list[str]] = defaultdict(list)
     for configuration in itertools.chain.from_iterable(lists):
         for webhook in configuration.get("webhooks") or ():
             service = (webhook.get("clientConfig") or {}).get("service")
-            is_required = webhook.get("failurePolicy", "Fail") == "Fail"
-            if service and is_required and context.backends[f"{service['namespace']}/{service['name']}"] == 1:
-                yield Finding(
-                    "SingleWebhook",
-                    f"webhook {webhook['name']} of {configuration['metadata']['name']} has only one ready"
-                    " pod, so API requests that need the webhook are rejected while that pod is rescheduled",
-                    "run the webhook with two replicas", "warning",
-                )  # fmt: skip
+            if service and webhook.get("failurePolicy", "Fail") == "Fail":
+                name = f"{webhook['name']} of {configuration['metadata']['name']}"
+                required[f"{service['namespace']}/{service['name']}"].append(name)
+    for service, names in required.items():
+        if context.backends[service] == 1:
+            yield Finding(
+                "SingleWebhook",
+                f"Service {service} has only one ready pod, so API requests that need its webhooks are"
+                f" rejected while that pod is rescheduled: {shortened(names, 2)}",
+                "run the webhook with two replicas", "warning",
+            )  # fmt: skip
 
 
 CHECKS = (new_pods, webhooks)

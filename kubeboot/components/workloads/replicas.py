@@ -154,7 +154,8 @@ def _problems(pod: Object) -> Iterator[str]:
         if "running" not in state and not container.get("ready") and (ended or "waiting" in state):
             last = f" (container {container['name']} exited with code {ended['exitCode']})" if ended else ""
             yield _reason(state.get("waiting") or ended or {}) + last
-    yield f"{status.get('phase', 'Pending')}: {waits.condition_message(pod, 'Ready') or 'it is not ready'}"
+    phase = "NotReady" if status.get("phase") == "Running" else "Pending"
+    yield f"{phase}: {waits.condition_message(pod, 'Ready') or 'it is not ready'}"
 
 
 def _reason(state: Mapping[str, Any]) -> str:

@@ -107,8 +107,10 @@ def explain(
     text = unknown.attempt(describe)
     state = expired.state if isinstance(text, unknown.Unknown) else text or expired.state
     if lacking:
-        workload = lacking[0].expectation.workload
+        workload, pod = lacking[0].expectation.workload, lacking[0].pod
         repair, annotate = f"repair it (see `{workload.kubectl('describe')}`)", workload.kubectl("annotate")
+        if pod and pod.problem.startswith("Unschedulable"):
+            repair = "make room for its pod, for example with another Node"
     else:
         repair, annotate = "repair or remove that Node", "kubectl annotate node NAME"
     return errors.TimedOut(
