@@ -32,11 +32,13 @@ def workload(
     namespace: str = "default",
     starts_in: int = 0,
     container: Any = None,
-    **pod: object,
+    **pod: Any,
 ) -> dict[str, Any]:
     """Return a Deployment, StatefulSet, DaemonSet, Job or Database. Its image and `app` are its name."""
     probe = {"readinessProbe": {"tcpSocket": {"port": 80}, "initialDelaySeconds": starts_in}}
-    containers = [{"name": name, "image": name, **(probe if starts_in else {}), **(container or {})}]
+    mounts = [{"name": each["name"], "mountPath": f"/{each['name']}"} for each in pod.get("volumes", ())]
+    main = {"name": name, "image": name, "volumeMounts": mounts}
+    containers = [main | (probe if starts_in else {}) | (container or {})]
     labels, policy = {"app": name}, "Never" if kind == "Job" else "Always"
     own = {"containers": containers, "restartPolicy": policy, **pod}
     spec: dict[str, Any] = {"template": {"metadata": {"labels": labels}, "spec": own}}
@@ -46,6 +48,7 @@ def workload(
         spec |= {"selector": {"matchLabels": labels}} | (
             {} if kind in ("DaemonSet", "Job") else {"replicas": replicas}
         )
+    spec |= {"podManagementPolicy": "OrderedReady"} if kind == "StatefulSet" else {}
     meta = {"name": name, "namespace": namespace}
     return {"apiVersion": _VERSIONS.get(kind, "apps/v1"), "kind": kind, "metadata": meta, "spec": spec}
 

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any
 import kubeboot
 from kubeboot import log, user_files
 from kubeboot.actions.etcd import local as etcd_local
+from kubeboot.actions.workloads import health_check
 from kubeboot.artifacts import sources
 from kubeboot.components.kubelet import serving
 from kubeboot.fleet.access import login
@@ -161,6 +162,7 @@ def connected(centre: DataCentre, here: Machine) -> contextlib.AbstractContextMa
         (http.Session, "request", request),
         (http.Session, "stream", stream),
         (pod_exec, "execute", execute),
+        (health_check, "run_once", lambda command, machine, _: centre.shell(command, machine)),
         (serving, "problem", _kubelet_problem),
         (ansible, "_run_ansible_inventory", lambda path: json.loads(path.read_text())),
         (sources, "select_source", releases.select),

@@ -137,6 +137,8 @@ class DataCentre:
         """How many containers the kubelets have started."""
         self.watch: Callable[[], None] | None = None
         """Called during a command, whenever programs may have started or stopped."""
+        self.shell: Callable[[str, str], tuple[int, str]] = lambda *_: (127, "not found")
+        """Returns the exit code and the output of a health check, for its command and a machine."""
         self._number, self._is_settled, self._is_watched = 0, True, True
         self._addresses = 0
         self._known: dict[object, Any] = {}

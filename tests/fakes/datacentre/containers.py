@@ -171,8 +171,10 @@ def _running(kubelet: Kubelet, store: Store, pod: Any, container: PodContainer) 
     if container.restarts or has_crashed:
         is_faulty = container.crash < math.inf
         ended = {"exitCode": 1, "reason": "Error"} if is_faulty else {"exitCode": 255, "reason": "Unknown"}
-        finished = pods.timestamp(container.crash if has_crashed else container.started)
-        own["lastState"] = {"terminated": {**ended, "finishedAt": finished}}
+        end = container.crash if has_crashed else container.started
+        start = end - container.delay - container.image.crashes_after if is_faulty else 0
+        ended |= {"startedAt": pods.timestamp(start), "finishedAt": pods.timestamp(end)}
+        own["lastState"] = {"terminated": ended}
     if has_crashed:
         message = f"back-off {container.backoff}s restarting failed container={own['name']}"
         own["state"] = {"waiting": {"reason": "CrashLoopBackOff", "message": message}}

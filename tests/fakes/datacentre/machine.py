@@ -76,6 +76,7 @@ _IPV6_SYSCTLS = {
 }
 _BOOT_SECONDS = 20.0
 _RESTART_SECONDS = 1.0
+_POD_PIDS = 10**6
 
 
 class Machine(FakeHost):
@@ -186,7 +187,8 @@ class Machine(FakeHost):
 
     def power_off(self) -> None:
         self.unreachable, self.boots_at = True, None
-        self._end_pods()
+        self.pod_containers = {}
+        self.centre.count_replicas()
         for program in tuple(self.programs.values()):
             self.end(program)
         for unit in (KUBELET_UNIT, CONTAINERD_UNIT):
@@ -196,10 +198,6 @@ class Machine(FakeHost):
         self.route_table, self.rule_table, self.tunnel_peers = [], [], {}
         self.nft = [table for table in self.nft if table not in (handover.NFT_TABLE, api_shortcut.TABLE)]
         self.locks.clear()
-
-    def _end_pods(self) -> None:
-        self.pod_containers = {}
-        self.centre.count_replicas()
 
     def power_on(self) -> None:
         self.unreachable, self.boots_at = False, None
@@ -278,8 +276,6 @@ class Machine(FakeHost):
         pid = self.systemd.units[KUBELET_UNIT].pid if self.is_active(KUBELET_UNIT) else 0
         if "kubelet" in self.programs and self.programs["kubelet"].pid != pid:
             self.end(self.programs["kubelet"])
-        if not pid and self.pod_containers and kubeconfig.PATH not in self.files:
-            self._end_pods()
         if pid and "kubelet" not in self.programs:
             self._start_kubelet(pid)
         if "kubelet" in self.programs and self.is_active(CONTAINERD_UNIT):
@@ -469,11 +465,18 @@ class Machine(FakeHost):
         return None if data is None else Stat("file", 0o600, 0, 0, len(data))
 
     def processes(self) -> tuple[Process, ...]:
-        """Nothing can end the processes of `pod_containers`, so they disappear with the kubelet."""
+        """The processes of `pod_containers` disappear with the kubelet, because no signal ends them."""
         running = self.pod_containers.items() if "kubelet" in self.programs else ()
         return super().processes() + tuple(
-            Process(10**6 + each.number, "main", f"/kubepods.slice/pod{uid}.slice/{each.id}.scope", ())
+            Process(_POD_PIDS + each.number, "main", f"/kubepods.slice/pod{uid}.slice/{each.id}.scope", ())
             for uid, each in running
+        )
+
+    def containers(self) -> tuple[Container, ...]:
+        applications = (each for each in self.pod_containers.values() if each.workload)
+        return super().containers() + tuple(
+            Container(each.id, "", "main", *reversed(each.pod.split("/")), pid=_POD_PIDS + each.number)
+            for each in applications
         )
 
     def listeners(self) -> tuple[Listener, ...]:
@@ -512,6 +515,8 @@ class Machine(FakeHost):
     def _drop(self, id: str) -> None:
         if id in self.programs:
             self.end(self.programs[id])
+        self.pod_containers = {uid: each for uid, each in self.pod_containers.items() if each.id != id}
+        self.centre.count_replicas()
         super()._drop(id)
 
     def start_container(self, container: StandaloneContainer) -> None:
