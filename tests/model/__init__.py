@@ -9,6 +9,7 @@
 | `comparison` | Do the machines have them? |
 | `obstacles` | Must the command succeed or be refused, and does its error name the true cause? |
 | `invariants` | Did it harm anything, or surprise someone who had read its dry run? |
+| `applications` | Did the user's applications lose more than one replica, or stay behind? |
 | `output`, `hints` | Did it say what it should, and does its advice work? |
 | `session` | It asks these questions for each command, and lets one of its requests fail. |
 | `planted` | Would the model notice a bug? |

@@ -5,13 +5,18 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable
 from pathlib import Path
+from typing import Any
 
-from tests.fakes.datacentre import earlier
+from tests.fakes.datacentre import applications, earlier
 from tests.fakes.datacentre.api_server import ApiServer
 from tests.fakes.datacentre.centre import DataCentre
+from tests.fakes.datacentre.store import name_of, plural
 from tests.model import facts, sites
 from tests.model.commands import CONTROL_PLANE, ETCD, LB, WORKSTATION, Inventory
 from tests.model.truth import Cluster
+
+_SLOW_START = 30
+"""Seconds. This is longer than a reboot."""
 
 
 @dataclasses.dataclass
@@ -23,6 +28,7 @@ class Estate:
     def of(cls, topology: str, neighbour: str = "") -> Estate:
         estate = cls(sites.built(topology, neighbour).fork())
         estate._describe(Cluster("a"), sites.TOPOLOGIES[topology])
+        estate._deploy_slow_applications(estate.clusters[0])
         if neighbour:
             estate._describe(Cluster("b", sites.NEIGHBOURS[neighbour]), sites.TOPOLOGIES[neighbour])
         return estate
@@ -101,20 +107,20 @@ class Estate:
 
     def deploy(self, cluster: Cluster, name: str) -> None:
         """Create a Secret and a Deployment, which must exist from now on."""
-        pod = {"metadata": {"labels": {"app": name}}, "spec": {"containers": [{"name": name, "image": name}]}}
-        objects = {
-            "secrets": {"apiVersion": "v1", "kind": "Secret", "data": {"key": "eA=="}},
-            "deployments": {
-                "apiVersion": "apps/v1",
-                "kind": "Deployment",
-                "spec": {"replicas": 2, "template": pod},
-            },
-        }
-        for resource, obj in objects.items():
-            self.api_servers(cluster)[0].write(
-                resource, {**obj, "metadata": {"name": name, "namespace": "default"}}
-            )
-            cluster.wanted[facts.exists(resource, f"default/{name}")] = frozenset({True})
+        meta = {"name": name, "namespace": "default"}
+        secret = {"apiVersion": "v1", "kind": "Secret", "metadata": meta, "data": {"key": "eA=="}}
+        self._create(cluster, secret, applications.workload("Deployment", name, 2))
+
+    def _deploy_slow_applications(self, cluster: Cluster) -> None:
+        """They have no budget. The Deployment has more replicas than any cluster has workers at first."""
+        database = applications.workload("StatefulSet", "db", 2, starts_in=_SLOW_START)
+        self._create(cluster, database, applications.workload("Deployment", "api", 3, starts_in=_SLOW_START))
+        self.centre.wait()
+
+    def _create(self, cluster: Cluster, *objects: dict[str, Any]) -> None:
+        for obj in objects:
+            self.api_servers(cluster)[0].write(plural(obj["kind"]), obj)
+            cluster.wanted[facts.exists(plural(obj["kind"]), name_of(obj))] = frozenset({True})
         self.centre.wait()
 
     def forget_identities(self) -> None:

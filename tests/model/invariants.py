@@ -16,7 +16,7 @@ from tests.fakes.datacentre.controllers import ControllerManager
 from tests.fakes.datacentre.etcd import Etcd, voters
 from tests.fakes.datacentre.kubelet import Kubelet
 from tests.fakes.datacentre.store import Store
-from tests.model import output
+from tests.model import applications, output
 from tests.model.commands import Command
 from tests.model.estate import Estate
 from tests.model.sites import OWN_FILES
@@ -50,6 +50,7 @@ class Witness:
         self.skew: set[str] = set()
         self.seen: list[str] = []
         self.undrained: list[Disruption] = []
+        self.cramped: set[Store] = set()
 
     def watch(self) -> None:
         """Check what must hold at every moment."""
@@ -60,6 +61,7 @@ class Witness:
             if is_switching and not pod_network.carrier(source, target):
                 self.seen.append(f"{source.name} lost the pods of {target.name} during the network switch")
         self.seen.extend(self._undrained_reboots())
+        self.cramped |= applications.without_room(self.centre)
         self.skew |= set(_skew(self.centre))
         for kubelet in self.centre.running(Kubelet):
             name = kubelet.machine.name
@@ -82,6 +84,8 @@ class Witness:
         command = self.command
         yield from self.harm(result)
         yield from nested_runs(result)
+        cramped = self.cramped | applications.without_room(self.centre)
+        yield from applications.losses(self.centre, command, result, cramped)
         # A run first starts the server that a killed run had paused. Until then, nothing can be checked.
         if not has_resumed_server(result):
             yield from changes_despite_refusal(result)

@@ -12,7 +12,7 @@ import pytest
 from kubeboot.actions.machine import affiliation
 from kubeboot.cli.cluster_sources import Choice
 from kubeboot.steps.files import EnsureFile
-from tests.model.commands import CONTROL_PLANE, Command, Source, Way
+from tests.model.commands import CONTROL_PLANE, WORKER, Command, Source, Way
 from tests.model.script import Script
 
 
@@ -75,9 +75,18 @@ def _only_kube_system(others: Any, *arguments: Any) -> Any:
     return (each for each in others(*arguments) if each[2] == "kube-system")
 
 
+def _without_evictions(plan: Any, *arguments: Any, **options: Any) -> Any:
+    return plan(*arguments, **options).only(lambda step: step.id != "os/drain")
+
+
 def _create_from_addresses(script: Script) -> None:
     new, machines = script.estate.new_cluster(), {script.estate.install(): CONTROL_PLANE}
     script.execute(Command("up", new, (Source(Way.ADDRESSES, new, machines),), members=machines))
+
+
+def _reboot_with_two_workers(script: Script) -> None:
+    script.fleet("up", script.cluster.members | {script.estate.install(): WORKER})
+    script.fleet("os reboot")
 
 
 BUGS = {
@@ -125,5 +134,14 @@ BUGS = {
         "rebooted without a drain",
         {"fleet.maintenance.plans.plan_drain": lambda plan, *more: plan(*more).only(lambda _: False)},
         lambda script: script.fleet("os reboot"),
+    ),
+    "a reboot follows the cordon without any eviction": Bug(
+        r"lost \d of its \d replicas at once",
+        {"fleet.maintenance.plans.plan_drain": _without_evictions},
+        _reboot_with_two_workers,
+    ),
+    "nothing waits for applications": Bug(
+        r"lost \d of its \d replicas at once|reported success while",
+        {"components.workloads.recovery.Recovery.wait": _nothing},
     ),
 }
