@@ -64,8 +64,9 @@ def taints(cp: Machine, node: str) -> list[str]:
 
 
 def names_cause(output: str, obstacle: applications.Obstacle) -> bool:
-    application = obstacle.application
-    return bool(re.search(f"{application.namespace}/{application.name}.*({obstacle.cause})", output))
+    """Return whether the cause follows the Deployment's name, before the next Deployment or line."""
+    name = f"{obstacle.application.namespace}/{obstacle.application.name}"
+    return any(re.match(f"{name}.*({obstacle.cause})", each) for each in output.split("Deployment "))
 
 
 @contextmanager
@@ -99,10 +100,12 @@ def without_lost_rows(lab: Lab, cp: Machine, command: str) -> Iterator[None]:
     assert moves > 0 and len(writer.acknowledged) > 100
 
 
-def test_the_database_replicates_synchronously(lab: Lab, cp: Machine, place: Path, hosts: Path) -> None:
+def test_the_applications_start(lab: Lab, cp: Machine, place: Path, hosts: Path) -> None:
     containers = [container(lab, machine) for machine in lab.machines]
     subprocess.run(("docker", "update", "--restart=always", *containers), check=True)  # in place of firmware
     make_old_cluster(lab, place, hosts)
+    apply(cp, AGENT.manifest("DaemonSet"))
+    applications.deploy(cp, [SLOW], "worker-1", "worker-1", "worker-2")  # its cordons would move a primary
     workers = [lab[name] for name in FIRST[1:]]
     cloudnative_pg.install(cp, workers)
     cloudnative_pg.create_database(cp, workers)
@@ -113,8 +116,6 @@ def test_the_database_replicates_synchronously(lab: Lab, cp: Machine, place: Pat
 def test_the_applications_survive_a_reboot_of_all_machines(
     lab: Lab, cp: Machine, hosts: Path, tmp_path: Path
 ) -> None:
-    apply(cp, AGENT.manifest("DaemonSet"))
-    applications.deploy(cp, [SLOW], "worker-1", "worker-1", "worker-2")
     assert sorted(places(cp, SLOW).values()) == ["worker-1", "worker-1", "worker-2"]
     kubectl(cp, "rollout", "status", "daemonset/agent", "--timeout=120s")
     log = tmp_path / "checked"
