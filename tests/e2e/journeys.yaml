@@ -24,7 +24,7 @@ encrypt_traffic: {minutes: 9, core: true, paths: [kubeboot/actions/doctor/tunnel
 follow_advice: {minutes: 8, paths: [kubeboot/actions/doctor/, kubeboot/fleet/examine.py]}
 follow_manual: {minutes: 35, paths: [docs/quick-start.md, docs/add-machines.md, docs/publish.md, docs/repair.md, docs/remove.md]}
 init_and_join: {minutes: 3, core: true, default: true, paths: [kubeboot/actions/setup/, kubeboot/actions/removal/, kubeboot/actions/support/, kubeboot/steps/, .ci/package, kubeboot/plans/early_network.py, kubeboot/plans/new_machine.py, kubeboot/components/network/api_shortcut.py, kubeboot/components/network/pod_gate.py, templates/flannel/pod-gate.sh, kubeboot/components/control_plane/serving_certificate.py, kubeboot/cli/preloading.py, .ci/build_hook.py]}
-keep_applications: {minutes: 25, paths: [kubeboot/components/node/drain.py, kubeboot/preflight/admission.py, kubeboot/preflight/evictions.py]}
+keep_applications: {minutes: 25, paths: [kubeboot/actions/workloads/, kubeboot/components/workloads/, kubeboot/components/node/volumes.py, kubeboot/fleet/runs/disruptions.py, kubeboot/preflight/replacements.py]}
 lifecycle: {minutes: 9, core: true, default: true, paths: [kubeboot/fleet/, kubeboot/components/control_plane/serving_certificate.py]}
 make_release: {minutes: 2, core: true, paths: [.ci/release, .ci/packagelib/release.py, .ci/init-single, .ci/as-root]}
 manage_fleet: {minutes: 5, core: true, default: true, paths: [kubeboot/cli/cluster_, kubeboot/fleet/up/, kubeboot/fleet/runs/, kubeboot/fleet/discovery/, kubeboot/inventory/, kubeboot/host/, kubeboot/components/etcd/, kubeboot/read_only.py, kubeboot/retries.py, kubeboot/plans/new_machine.py]}

@@ -110,7 +110,7 @@ HIDDEN = (
         Application(
             "crashing", {"env": _SWITCH, "command": ["sh", "-c", '[ -z "$BROKEN" ] && httpd-foreground']}
         ),
-        "CrashLoopBackOff|exit",
+        "exited with code 1|has crashed",
     ),
     Obstacle(
         Application(
