@@ -38,7 +38,7 @@ def evicted_workloads(context: UpgradeContext) -> Iterator[Finding]:
             "SingleReplica",
             "these workloads have only one ready pod, so they are unavailable while it is rescheduled: "
             f"{', '.join(map(str, single))}",
-            "run two replicas, with a preStop delay", "warning",
+            "keep two replicas ready, with a preStop delay", "warning",
         )  # fmt: skip
 
 

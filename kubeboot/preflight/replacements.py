@@ -68,10 +68,11 @@ def find_obstacles(api: ApiView, pods: Iterable[Replica]) -> Iterator[Finding]:
 
 def find_homeless(places: Places, pods: Iterable[Replica]) -> Iterator[Finding]:
     """Check for pods that neither their own Node nor another one would accept."""
-    reasons = ((pod, places.why_homeless(pod)) for pod in pods if _is_replaced(pod))
-    return _findings(
-        (pod, _Obstacle("start", f"{why}, and no other Node fits")) for pod, why in reasons if why
-    )
+    found: dict[Workload, tuple[Replica, _Obstacle]] = {}
+    for pod in pods:
+        if pod.workload not in found and _is_replaced(pod) and (why := places.why_homeless(pod)):
+            found[pod.workload] = pod, _Obstacle("start", f"{why}, and no other Node fits")
+    return _findings(found.values())
 
 
 def _is_replaced(pod: Replica) -> bool:
