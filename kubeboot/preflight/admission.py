@@ -7,21 +7,18 @@ from collections import defaultdict
 from collections.abc import Iterator
 
 from kubeboot.components.workloads import recovery
-from kubeboot.components.workloads.replicas import Workload
-from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.objects.names import shortened
 from kubeboot.preflight import replacements
 from kubeboot.preflight.model import Finding
 from kubeboot.preflight.upgrade_context import UpgradeContext
 
 KINDS = ("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration")
-_COREDNS = Workload(KUBE_SYSTEM, "coredns", "Deployment", "apps/v1")
 
 
 def new_pods(context: UpgradeContext) -> Iterator[Finding]:
     """Check that the evicted pods, and in an upgrade the addons' pods, can be created and started."""
     evicted = [pod.replica for pod in context.moving]
-    own = {*recovery.own_daemon_sets(), _COREDNS} if context.source != context.target else ()
+    own = recovery.own_workloads() if context.source != context.target else ()
     addons = (pod.replica for pod in context.pods if pod.replica.workload in own)
     yield from replacements.find_obstacles(context.api, (*evicted, *addons))
     yield from replacements.find_homeless(context.places, evicted)

@@ -14,6 +14,7 @@ from kubeboot.components.node import drain
 from kubeboot.engine.step import Blocked, Drift, View
 from kubeboot.engine.values import Values
 from tests.fakes.api import FakeApi
+from tests.fakes.datacentre import applications
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre, Result
 from tests.fakes.etcd import FakeEtcd, member
 from tests.fakes.host import FakeHost
@@ -39,7 +40,7 @@ def created(machines: str) -> DataCentre:
 def upgraded() -> DataCentre:
     """Return an upgraded cluster with a pod on each worker, and a backup from before the upgrade."""
     centre = created("cp-1 w-1 w-2").fork()
-    spec = {"replicas": 2, "template": {"metadata": {}, "spec": {"containers": []}}}
+    spec = applications.workload("Deployment", "web", 2)["spec"]
     centre.cluster_of("cp-1").ensure(
         "apps/v1", "Deployment", {"name": "web", "namespace": "default", "generation": 1}, spec=spec
     )
@@ -169,10 +170,11 @@ def test_a_quorum_that_cannot_be_checked_is_a_warning() -> None:
 
 
 def test_a_drain_names_the_pods_that_no_other_node_can_take() -> None:
-    api = FakeApi(node("cp-1", taint="cp"), node("w-1"), pod("web"), pod("dns", tolerations=[{"key": "cp"}]))
+    dns = pod("dns", owner="StatefulSet", tolerations=[{"key": "cp"}])
+    api = FakeApi(node("cp-1", taint="cp"), node("w-1"), pod("web"), dns)
     result = drain.steps("remove", "w-1", 1.0)[1].check(View(FakeHost("cp-1"), api), Values())
     assert isinstance(result, Drift) and result.warning == result.outage
-    assert result.outage == "no other Node can take these pods of w-1: default/web"
+    assert result.outage == "no other Node can take the pods that w-1 runs for ReplicaSet default/x"
 
 
 @pytest.mark.slow

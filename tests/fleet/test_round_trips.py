@@ -20,7 +20,7 @@ MORE_WORKERS = "cp-1 w-1 w-2 w-3 w-4"
 COMMANDS = {
     "status": (19, "kube-apiserver-cp-1"),
     "plan": (33, "cp-1  unchanged"),
-    "doctor": (38, "examined over SSH: cp-1"),
+    "doctor": (39, "examined over SSH: cp-1"),
     "verify": (46, "removing the namespace"),
     "upgrade plan": (27, "nothing to do"),
     "token list": (12, "using the control plane"),

@@ -24,7 +24,7 @@ def workloads(api: ApiView) -> Iterator[Finding]:
     pods = unknown.attempt(lambda: api.list("v1", "Pod", keep=replicas.replica_of), ApiAccessDenied)
     if isinstance(pods, unknown.Unknown):
         return
-    groups = replicas.by_workload(pod for pod in pods if pod.workload not in recovery.own_daemon_sets())
+    groups = replicas.by_workload(pod for pod in pods if pod.workload not in recovery.own_workloads())
     places = Places(api, placement.read_nodes(api), lambda pod: groups[pod.workload])
     tried = itertools.chain.from_iterable(itertools.islice(groups.values(), _MOST_TRIED))
     scheduled = (pod for each, listed in groups.items() if not each.is_daemon_set for pod in listed)

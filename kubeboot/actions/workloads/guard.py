@@ -40,6 +40,8 @@ class WorkloadGuard:
         self._has_begun = self._is_recorded = False
         self._nodes: Mapping[str, NodeState] = {}
         self._ready: set[str] = set()
+        self._silent: set[str] = set()
+        """The Nodes that were lost shortly before the run, and still look Ready."""
         self._awaited: dict[tuple[Workload, str], Expectation] = {}
         self._disrupted: set[str] = set()
         self._unfinished: set[str] = set()
@@ -59,11 +61,18 @@ class WorkloadGuard:
                 self._recovery.remember(earlier.workloads)
                 self._awaited = {each.key: each for each in earlier.workloads}
                 self._disrupted, self._ready = {*earlier.disrupted}, {*earlier.ready}
+                self._leave_out(self._disrupted.difference(upcoming))
             else:
                 self._forget()
         self._unfinished |= self._disrupted.intersection(upcoming)
         if upcoming and self._options.waits:
             self._read_nodes()
+
+    def _leave_out(self, nodes: set[str]) -> None:
+        """Stop waiting for those of these Nodes that never came back, because the user has excluded them."""
+        lost = nodes.intersection(node.name for node in placement.read_nodes(self._api) if node.problem)
+        self._ready -= lost
+        self._awaited = {key: each for key, each in self._awaited.items() if key[1] not in lost}
 
     def is_unfinished(self, node: str) -> bool:
         """Return whether an earlier run has stopped at this Node, which must therefore come first."""
@@ -96,7 +105,12 @@ class WorkloadGuard:
                     health_check.require(command, machine, self._options.seconds, self._tell)
             self._read_nodes()
         if self._options.waits:
-            found = self._recovery.expect(nodes & self._nodes.keys(), self._nodes.values(), leaves=leaves)
+            lost = self._silent - nodes
+            known = (
+                dataclasses.replace(n, problem="silent") if n.name in lost else n
+                for n in self._nodes.values()
+            )
+            found = self._recovery.expect(nodes & self._nodes.keys(), known, leaves=leaves)
             self._batch = _Batch(nodes, found, bool(resumed))
             self._awaited |= {each.key: each for each in found}
             self._disrupted |= nodes
@@ -149,8 +163,11 @@ class WorkloadGuard:
 
     def _read_nodes(self) -> None:
         self._nodes = {node.name: node for node in placement.read_nodes(self._api)}
-        if self._options.waits:
-            self._ready |= {name for name, node in self._nodes.items() if node.problem is None}
+        new = {name for name, node in self._nodes.items() if node.problem is None} - self._ready
+        if new and self._options.waits:
+            self._silent = new & placement.find_silent(self._api)
+            self._ready |= new - self._silent
+        self._silent -= self._ready
 
     def _save(self) -> None:
         if self._options.stops:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import datetime
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -18,6 +19,7 @@ Terms = Sequence[Mapping[str, Any]]
 CORDON_TAINT = "node.kubernetes.io/unschedulable"
 _OWN_CORDONS = "kubeboot.io/cordoned-by-"
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
+_TWO_RENEWALS = datetime.timedelta(seconds=20)
 _SOFT = "PreferNoSchedule"
 _WHILE_AWAY = frozenset(
     f"node.kubernetes.io/{name}" for name in ("not-ready", "unreachable", "unschedulable")
@@ -140,6 +142,18 @@ def claim_names(pod: Object) -> Iterator[str]:
 def read_nodes(api: ApiView) -> tuple[NodeState, ...]:
     """Return the state of all Nodes."""
     return tuple(api.list("v1", "Node", keep=_read_node))
+
+
+def find_silent(api: ApiView) -> set[str]:
+    """Return the Nodes that have stopped renewing their Leases. They stay Ready for up to a minute."""
+    leases = api.list("coordination.k8s.io/v1", "Lease", "kube-node-lease", keep=_read_lease)
+    renewed = {name: datetime.datetime.fromisoformat(time) for name, time in leases if time}
+    newest = max(renewed.values(), default=None)
+    return {name for name, time in renewed.items() if newest and newest - time > _TWO_RENEWALS}
+
+
+def _read_lease(lease: Object) -> tuple[str, str | None]:
+    return lease["metadata"]["name"], lease.get("spec", {}).get("renewTime")
 
 
 def can_move_pods(node: NodeState, nodes: Iterable[NodeState]) -> bool:

@@ -65,6 +65,10 @@ class Places:
             if node.problem is None and node.name != pod.node and node.name not in away
         )
 
+    def is_down(self, node: str) -> bool:
+        """Return whether the Node does not work, whatever the status of its pods says."""
+        return node not in self.nodes or self.nodes[node].problem is not None
+
     def why_homeless(self, pod: Replica) -> str:
         """Return why an evicted pod has no Node even when its own is back in service, or else ""."""
         own = self.nodes.get(pod.node)

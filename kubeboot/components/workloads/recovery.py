@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import math
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -18,6 +19,7 @@ from kubeboot.components.workloads.places import Places
 from kubeboot.components.workloads.replicas import Replica, State, Workload
 from kubeboot.components.workloads.shortfalls import Expectation, Shortfall
 from kubeboot.config import versions
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.clients.cached import CONCURRENT_READS
 from kubeboot.kube.objects import selectors
@@ -95,12 +97,14 @@ class Recovery:
                 break
         if state is None or replicas.is_exempt(state.obj):
             return None
-        self._needed |= {pod.report: 0.0 for pod in state.pods}
-        expectation = Expectation(workload, first.node, state.ready, state.generation, first.owner_label)
+        down = [pod for pod in state.pods if pod.is_ready and places.is_down(pod.node)]
+        self._needed |= {pod.report: math.inf if pod in down else 0.0 for pod in state.pods}
+        ready = state.ready - len(down)
+        expectation = Expectation(workload, first.node, ready, state.generation, first.owner_label)
         if workload.is_daemon_set:
             return expectation
         known = self._known.get(expectation.key)
-        ready = max(state.ready, known.target(state) if known else 0)
+        ready = max(ready, known.target(state) if known else 0)
         is_pinned = (leaves or len(pods) > 1) and placement.is_pinned(
             self._api, workload.namespace, first.name
         )
@@ -204,6 +208,12 @@ class Recovery:
 def own_daemon_sets() -> frozenset[Workload]:
     """Return kubeboot's DaemonSets, for which the steps of each machine wait."""
     return frozenset(Workload(*each, "DaemonSet", "apps/v1") for each in addons.daemon_sets())
+
+
+@functools.cache
+def own_workloads() -> frozenset[Workload]:
+    """Return the workloads that kubeboot installs in every cluster."""
+    return own_daemon_sets() | {Workload(KUBE_SYSTEM, "coredns", "Deployment", "apps/v1")}
 
 
 def _map(read: Callable[[T], R], items: Sequence[T]) -> list[R]:

@@ -286,7 +286,7 @@ class StagedRun:
     def _report_other_daemon_sets(self) -> None:
         """Warn about unfinished rollouts of user-managed DaemonSets, which the run does not wait for."""
         if text := upgrade_steps.describe_other_daemon_sets(self._cluster.api):
-            message = f"the run does not wait for the rollouts of these user-managed DaemonSets: {text}"
+            message = f"the run does not wait for these rollouts, which kubeboot does not manage: {text}"
             self._run.runner.emit(Notice("warning", message))
 
     @property

@@ -95,8 +95,8 @@ def remove_machine(
             tasks = leave_tasks(run, cluster, departure, clients)
             for task in tasks:
                 leave.require_possible(task.plan, View(task.machine.host, task.api, task.access.etcd))
-            node = departure.find_node(cluster).name if departure.role in NODE_ROLES else ""
             if reached is not None:
+                node = departure.find_node(cluster).name if departure.role in NODE_ROLES else ""
                 guard.begin({node})
                 guard.before({machine.name: node}, leaves=True)
                 tasks = leave_tasks(run, cluster, departure, clients, guard.recovery)

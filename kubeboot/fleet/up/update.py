@@ -178,7 +178,8 @@ class ClusterUpdate:
     def _run_wave(self, wave: Sequence[Task], postponed: Set[str]) -> str | None:
         """Change these machines, in batches if pods are at risk. Return the reason to skip the others."""
         run = self._run
-        guarded = {task.name: task for task in wave if task.disrupts_pods}
+        is_repair = self._cluster.moved or any(map(_is_broken, self._changes.values()))
+        guarded = {task.name: task for task in wave if task.disrupts_pods and not is_repair}
         at_once = {task.name: task for task in wave if task.name not in guarded}
         run.run_tasks(at_once, _stage, last=at_once.keys() - postponed)
         for batch in run.disruptions.split([*guarded.values()]):

@@ -87,7 +87,7 @@ CRASHED = {"terminated": {"exitCode": 3, "reason": "Error"}}
          "Error (container init exited with code 3)"),
         ({**main({"running": {}}, lastState=CRASHED),
           "conditions": [{"type": "Ready", "status": "False", "message": "unready: [main]"}]},
-         "Running: unready: [main]"),
+         "NotReady: unready: [main]"),
     ],
 )  # fmt: skip
 def test_the_most_specific_reason_explains_an_unready_pod(status: Any, problem: str) -> None:

@@ -160,6 +160,8 @@ class ApiServer(Program):
             for name, each in sorted(self.store.tables[resource].items())
             if name.startswith(prefix)
         )
+        if (resource, prefix) == ("leases", "kube-node-lease/"):
+            entries = (self._with_renewal(each) for each in entries)
         fields = query.get("fieldSelector", "").split(",")
         labels = pods.parse_selector(query.get("labelSelector", ""))
         items = (
@@ -169,6 +171,10 @@ class ApiServer(Program):
             and all(has_field(each.obj, term.replace("!=", "=")) != ("!=" in term) for term in fields)
         )
         return Response(200, b'{"metadata":{},"items":[%s]}' % b",".join(items))
+
+    def _with_renewal(self, lease: Entry) -> Entry:
+        time = pods.timestamp(self.store.renewed.get(lease.obj["metadata"]["name"], 0.0))
+        return Entry(merge(lease.obj, {"spec": {"renewTime": time}}))
 
     def _modified(self, request: Request, resource: str, entry: Any) -> Entry:
         if "apply" in request.content_type:

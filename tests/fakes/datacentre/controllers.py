@@ -31,6 +31,7 @@ def settle(
     """Let the programs of one cluster react until nothing changes."""
     now = servers[0].machine.centre.now
     store.heard |= {each.node: now for each in kubelets}
+    store.renewed |= {each.node: now for each in kubelets}
     programs = [
         (each.pid, each.is_ready()) for kubelet in kubelets for each in kubelet.machine.programs.values()
     ]

@@ -64,6 +64,8 @@ class Store:
     log_index: int = 0
     has_v2_requests: bool = False
     """Whether etcd 3.5 has written to the log since the last raft snapshot."""
+    renewed: dict[str, float] = dataclasses.field(default_factory=dict)
+    """When each kubelet last renewed its Lease. It is added to a list, so that renewals are no changes."""
     heard: dict[str, float] = dataclasses.field(default_factory=dict)
     """When each Node's kubelet last reported."""
     settled: object = None

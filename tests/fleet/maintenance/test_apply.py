@@ -13,6 +13,7 @@ import pytest
 
 from kubeboot.host.model import Listener, Nic, PackageUpdates
 from kubeboot.kube.records.maintenance_record import Maintenance
+from tests.fakes.datacentre.applications import budget
 from tests.fakes.datacentre.centre import KILLED
 from tests.fakes.datacentre.clusters import (
     DEDICATED,
@@ -30,7 +31,6 @@ from tests.fleet.operations import (
     after,
     before,
 )
-from tests.preflight.test_evictions import budget
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -182,7 +182,7 @@ def test_a_disruption_budget_that_would_block_a_drain_is_found_first(
     """The pods of the only worker cannot start elsewhere, so its second eviction would never be allowed."""
     cluster = outdated(machines)
     cluster.deploy()
-    cluster.put(budget(allowed))
+    cluster.put(budget("web", minAvailable=3 - allowed))
     cluster.run(line).require_refusal("KB_PREFLIGHT", "BlockedBudget")
 
 
@@ -211,7 +211,10 @@ def test_the_plan_shows_the_outages_of_reboots() -> None:
     cluster = outdated(SMALL)
     cluster.deploy()
     found = cluster.run(f"{UPDATE_OS} --dry-run").findings
-    assert "w-1: default/web-" in found["PodOutage"] and "cp-1 reboots" in found["ApiOutage"]
+    assert (
+        "w-1: Deployment default/web (unavailable)" in found["PodOutage"]
+        and "cp-1 reboots" in found["ApiOutage"]
+    )
     plan = cluster.run(f"{UPDATE_OS} --reboot never --dry-run")
     assert (plan.findings, plan.last["drained"]) == ({}, ["cp-1"])
 

@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
-from kubeboot.fleet.adopt import kubelet_restarts
+from kubeboot.actions.options import WorkloadOptions
+from kubeboot.actions.workloads.guard import WorkloadGuard
 from kubeboot.fleet.options import UpgradeOptions
 from kubeboot.fleet.runs.batches import worker_batches
+from kubeboot.fleet.runs.disruptions import Disruptions
+from kubeboot.fleet.runs.results import MachineResults
 from tests.every import every
+from tests.fakes.api import FakeApi
 
 
 @every(
@@ -24,7 +29,9 @@ def test_max_unavailable_sets_the_worker_batch_size(share: str, at_once: int) ->
     assert UpgradeOptions(fleet, max_unavailable=share).batch_size(10) == at_once
 
 
-@every(("workers", "sizes"), [(0, []), (1, [1]), (3, [1, 1, 1]), (21, [1, 3, 3, 3, 3, 3, 3, 2])])
-def test_an_adoption_changes_one_worker_and_then_a_tenth_at_a_time(workers: int, sizes: list[int]) -> None:
-    tasks: Any = range(workers)
-    assert [len(batch) for batch in kubelet_restarts.in_batches(tasks)] == sizes
+@every(("workers", "sizes"), [(0, []), (1, [1]), (21, [1, 3, 3, 3, 3, 3, 3, 2])])
+def test_without_workloads_a_canary_is_followed_by_full_batches(workers: int, sizes: list[int]) -> None:
+    tasks: Any = [SimpleNamespace(on=f"w-{number}") for number in range(workers)]
+    guard = WorkloadGuard(FakeApi(), "adopt", WorkloadOptions(), lambda event: None)
+    batches = Disruptions(guard, MachineResults(lambda event: None), "cp-1").batches(tasks, 3)
+    assert [len(batch) for batch in batches] == sizes

@@ -6,15 +6,20 @@ import contextlib
 import dataclasses
 import threading
 from collections.abc import Iterator
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
 from kubeboot import errors
 from kubeboot.actions.etcd import member as etcd_member
 from kubeboot.actions.machine import cluster_access
+from kubeboot.actions.options import WorkloadOptions
+from kubeboot.actions.workloads.guard import WorkloadGuard
 from kubeboot.components.etcd import local_member
 from kubeboot.components.etcd.etcd_machine import DESCRIPTION
 from kubeboot.components.node.leave import MEMBER_OUTAGE
+from kubeboot.components.node.server_clients import CheckedClients
 from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd
 from kubeboot.engine import journal
@@ -33,6 +38,7 @@ from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.clients.api import NoApi
 from tests.fakes import tls
+from tests.fakes.api import FakeApi
 from tests.fakes.entries import File
 from tests.fakes.etcd import FakeEtcd, manifest, member
 from tests.fakes.host import FakeHost
@@ -149,9 +155,20 @@ def test_control_planes_get_the_new_url_of_a_member_that_has_moved(
     assert urls(spec) == ("https://192.0.2.61:2379", "https://192.0.2.12:2379")
 
 
+def fleet_run(etcd: EtcdMachines | None) -> Any:
+    """Return the parts of a run that the removal of an etcd machine uses."""
+    guard = WorkloadGuard(FakeApi(), "up", WorkloadOptions(), lambda event: None)
+    return SimpleNamespace(
+        etcd=etcd,
+        runner=TaskRunner(lambda event: None, threading.Event()),
+        factory=SimpleNamespace(hooks=hooks.Hooks(INVENTORY, lambda event: None)),
+        disruptions=SimpleNamespace(guard=guard),
+    )
+
+
 def test_a_member_is_removed_from_etcd_by_name_before_it_is_reset(etcd: FakeEtcd) -> None:
     departure = Departure(Machine("cp-2", ETCD), machine("cp-2"))
-    (task,) = leaving.leave_tasks(None, machines(), departure)  # type: ignore[arg-type]
+    (task,) = leaving.leave_tasks(fleet_run(machines()), None, departure)  # type: ignore[arg-type]
     (step,) = task.plan.steps
     see = View(task.machine.host, NoApi(), task.access.etcd)
     assert step.check(see, Values()) == REMOVAL
@@ -179,13 +196,9 @@ def departs(
 
     monkeypatch.setattr(host, "lock", lock)
     monkeypatch.setattr(TaskRunner, "run", run)
-    shift, books = (
-        TaskRunner(lambda event: None, threading.Event()),
-        hooks.Hooks(INVENTORY, lambda event: None),
-    )
     leaver = Machine("cp-2", ETCD)
     who = ConnectedMachine(leaver, host, host.facts())
-    end = leaving.remove_machine(None, etcd, Departure(leaver, who), shift, books)  # type: ignore[arg-type]
+    end = leaving.remove_machine(fleet_run(etcd), None, Departure(leaver, who), CheckedClients)  # type: ignore[arg-type]
     return worked, end, held
 
 
@@ -214,9 +227,9 @@ def test_a_machine_locked_by_another_run_is_not_removed(
 
 def test_a_member_with_another_name_is_removed_by_address_only_if_it_is_down(etcd: FakeEtcd) -> None:
     gone = Machine("old", ETCD, address="192.0.2.12")
-    (task,) = leaving.leave_tasks(None, machines(), Departure(gone, None))  # type: ignore[arg-type]
+    (task,) = leaving.leave_tasks(fleet_run(machines()), None, Departure(gone, None))  # type: ignore[arg-type]
     assert task.plan.steps[0].check(View(task.machine.host, NoApi(), etcd), Values()) == Ok()
     etcd.down = {"cp-2"}
-    (task,) = leaving.leave_tasks(None, machines(), Departure(gone, None))  # type: ignore[arg-type]
+    (task,) = leaving.leave_tasks(fleet_run(machines()), None, Departure(gone, None))  # type: ignore[arg-type]
     see = View(task.machine.host, NoApi(), task.access.etcd)
     assert task.plan.steps[0].check(see, Values()) == REMOVAL

@@ -135,7 +135,9 @@ def test_a_move_is_detected_from_the_node_or_api_server_address(
 def test_machines_that_have_moved_are_changed_first() -> None:
     changes = {name: task(name, *former) for name, former in {"cp-1": (), "cp-2": (), "cp-3": (OLD,)}.items()}
     lead: Any = SimpleNamespace(lead=SimpleNamespace(name="cp-2"))
-    assert [[each.name for each in wave] for wave in update._waves(lead, changes, {})] == [
+    assert [
+        [each.name for each in wave] for wave in update._waves(lead, changes, {}, (), lambda node: False)
+    ] == [
         ["cp-3"],
         ["cp-2"],
         ["cp-1"],

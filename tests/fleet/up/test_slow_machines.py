@@ -92,7 +92,7 @@ def test_a_machine_dropped_from_the_inventory_is_removed_first_if_dead_and_else_
 ) -> None:
     dead, living = (Machine(name, frozenset({"control_plane"})) for name in ("cp-8", "cp-9"))
     monkeypatch.setattr(departed, "find_removed", lambda *_: (living, dead))
-    monkeypatch.setattr(leaving, "leave_tasks", lambda cluster, etcd, going, _: (leave_task(going.machine),))
+    monkeypatch.setattr(leaving, "leave_tasks", lambda run, cluster, going, *_: (leave_task(going.machine),))
     world.addresses["cp-9"] = "10.0.0.9"
     monkeypatch.setattr(leaving, "reset_task", lambda who, *_: world.task(who, command="reset"))
 

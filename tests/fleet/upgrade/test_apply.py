@@ -142,7 +142,8 @@ def test_a_node_is_drained_if_the_minor_changes_and_another_node_can_take_its_po
     assert sorted(after(machines, line).report.drained) == drained.split()
 
 
-def test_nodes_are_read_once_to_decide_on_the_drains_of_a_batch(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_nodes_are_read_for_a_batch_and_not_for_each_drain(monkeypatch: pytest.MonkeyPatch) -> None:
+    """They are read after the previous batch, to choose the drains, and to record the workloads."""
     respond, lists, counts = ApiServer.respond, [], []
 
     def count(server: ApiServer, request: Any) -> Any:
@@ -158,7 +159,7 @@ def test_nodes_are_read_once_to_decide_on_the_drains_of_a_batch(monkeypatch: pyt
 
     monkeypatch.setattr(ApiServer, "respond", count)
     created(WORKERS).run(UPGRADE, listen=listen)
-    assert counts == [1, 0]
+    assert counts == [3, 0]
 
 
 def test_a_warning_names_the_unmanaged_daemon_sets_that_are_not_waited_for() -> None:

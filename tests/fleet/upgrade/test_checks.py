@@ -90,7 +90,7 @@ class Cluster:
         )
         facts = SimpleNamespace(spec=self.spec, upgrade=self.current)
         run.cluster = cluster = SimpleNamespace(api=self.api, facts=facts, lead=reached)
-        given = FleetOptions(self.spec, Inventory("hosts", ()))
+        run.options = given = FleetOptions(self.spec, Inventory("hosts", ()))
         return run, cluster, (task,), upgrade, UpgradeOptions(given, **options)
 
 
