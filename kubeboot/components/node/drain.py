@@ -247,6 +247,8 @@ class Drain(Step):
             f"command again; or allow more time with --drain-timeout; or {self.bypass}"
         )
         cause = f"; {full_name(held[0])}: {blocked[full_name(held[0])]}" if held else ""
+        unready = unknown.attempt(lambda: self.recovery.explain_budgets(held) if self.recovery else [])
+        cause += "" if isinstance(unready, unknown.Unknown) else "".join(f"; {each}" for each in unready)
         ending = [
             f"{full_name(pod)}: is still terminating{_finalizers(pod)}"
             for pod in pods

@@ -17,6 +17,7 @@ Terms = Sequence[Mapping[str, Any]]
 """The terms of a required node affinity."""
 
 CORDON_TAINT = "node.kubernetes.io/unschedulable"
+_HOSTNAME = "kubernetes.io/hostname"
 _OWN_CORDONS = "kubeboot.io/cordoned-by-"
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 _TWO_RENEWALS = datetime.timedelta(seconds=20)
@@ -73,7 +74,7 @@ class Constraints:
     labels: Mapping[str, str] | None
     terms: Terms
     apart_by: tuple[str, ...]
-    """The topology keys by which the pod must keep away from the other replicas."""
+    """The topology keys by which the pod must keep away from the other replicas, also for a host port."""
     spread: tuple[tuple[str, int], ...]
     """The topology key and maxSkew of each required spread in which a cordoned Node still counts."""
     claims: tuple[str, ...]
@@ -84,6 +85,8 @@ class Constraints:
         meta, spec = pod["metadata"], pod["spec"]
         affinity, labels = spec.get("affinity") or {}, meta.get("labels") or {}
         avoided = (affinity.get("podAntiAffinity") or {}).get(_REQUIRED) or ()
+        apart = (term["topologyKey"] for term in avoided if selects_labels(term.get("labelSelector"), labels))
+        ports = (port for each in spec.get("containers") or () for port in each.get("ports") or ())
         spread = (
             (each["topologyKey"], each["maxSkew"])
             for each in spec.get("topologySpreadConstraints") or ()
@@ -94,9 +97,7 @@ class Constraints:
             tuple(each.get("key", "") for each in spec.get("tolerations") or () if _affects_scheduling(each)),
             spec.get("nodeSelector"),
             ((affinity.get("nodeAffinity") or {}).get(_REQUIRED) or {}).get("nodeSelectorTerms") or (),
-            tuple(
-                term["topologyKey"] for term in avoided if selects_labels(term.get("labelSelector"), labels)
-            ),
+            (*apart, *([_HOSTNAME] if any(port.get("hostPort") for port in ports) else ())),
             tuple(spread),
             tuple(f"{meta['namespace']}/{name}" for name in claim_names(pod)),
         )

@@ -147,6 +147,14 @@ class Recovery:
         budgets = self._api.list("policy/v1", "PodDisruptionBudget", expectation.workload.namespace)
         return not all(selectors.budgets_of(pod, budgets) for pod in pods)
 
+    def explain_budgets(self, pods: Iterable[Object]) -> list[str]:
+        """Describe the replacements that have not started, for which budgets may be holding these pods."""
+        keys = {shortfalls.key_of(pod.workload, pod.node) for pod in map(replicas.replica_of, pods)}
+        found = (self._find_shortfall(self._known[key]) for key in sorted(keys & self._known.keys()))
+        return [
+            shortfalls.describe_cause(self._api, each) for each in found if each and each.ready < each.target
+        ]
+
     def doubt_reports(self, node: str) -> None:
         """Note that a machine is about to reboot. Its pods look ready until its kubelet reports again."""
         for pod in self._read_pods((node,)):

@@ -148,6 +148,8 @@ def _problems(pod: Object) -> Iterator[str]:
         yield _reason({"reason": status["phase"], **status})
     if waits.condition_status(pod, "PodScheduled") == "False":
         yield f"Unschedulable: {waits.condition_message(pod, 'PodScheduled')}"
+    if not pod["spec"].get("nodeName"):
+        yield f"Pending: {pod['spec'].get('schedulerName', 'the scheduler')} has not placed it"
     for container in (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())):
         state = container.get("state") or {}
         ended = state.get("terminated") or (container.get("lastState") or {}).get("terminated")

@@ -100,7 +100,7 @@ def explain(
 
     def describe() -> str:
         others = shortened(str(each.expectation.workload) for each in lacking[_EXPLAINED:])
-        causes = (f"{each}: {_find_cause(api, each)}" for each in lacking[:_EXPLAINED])
+        causes = (describe_cause(api, each) for each in lacking[:_EXPLAINED])
         failed = shortened(find_failed_nodes(api, nodes), _EXPLAINED)
         return "; ".join(filter(None, (failed, *causes, others and f"also not recovered: {others}")))
 
@@ -119,6 +119,11 @@ def explain(
         f"--workload-timeout; or continue without it after `{annotate} {SKIP_WAIT}=true`",
         reason=REASON,
     )
+
+
+def describe_cause(api: ApiView, shortfall: Shortfall) -> str:
+    """Describe a shortfall with the reason that Kubernetes gives."""
+    return f"{shortfall}: {_find_cause(api, shortfall)}"
 
 
 def _find_cause(api: ApiView, shortfall: Shortfall) -> str:

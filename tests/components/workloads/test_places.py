@@ -64,6 +64,8 @@ SIBLING = pod("b", nodeName="w-2")
         ({"volumes": claiming("db")}, (local_volume("other", "w-1"),), True),
         (apart(HOST), (), True),
         (apart(HOST), (SIBLING,), False),
+        ({"containers": [{"ports": [{"hostPort": 80}]}]}, (SIBLING,), False),
+        ({"containers": [{"ports": [{"containerPort": 80}]}]}, (SIBLING,), True),
         (apart(HOST), (edited(SIBLING, status={"phase": "Failed", "conditions": None}),), True),
         (apart(HOST, "cache"), (SIBLING,), True),
         (apart(HOST), (SIBLING, worker("w-3")), True),

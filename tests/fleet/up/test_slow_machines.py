@@ -15,6 +15,7 @@ from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up import apply, down, leaving
 from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Machine
+from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.plans import leave
 from tests.fakes.fleet import PLANES, WORKERS, Silent, World, done
 
@@ -93,7 +94,9 @@ def test_a_machine_dropped_from_the_inventory_is_removed_first_if_dead_and_else_
     dead, living = (Machine(name, frozenset({"control_plane"})) for name in ("cp-8", "cp-9"))
     monkeypatch.setattr(departed, "find_removed", lambda *_: (living, dead))
     monkeypatch.setattr(leaving, "leave_tasks", lambda run, cluster, going, *_: (leave_task(going.machine),))
-    world.addresses["cp-9"] = "10.0.0.9"
+    world.addresses["cp-9"], world.living = "10.0.0.9", ("10.0.0.9",)
+    nodes = {"cp-8": NodeInfo("cp-8"), "cp-9": NodeInfo("cp-9", addresses=("10.0.0.9",))}
+    monkeypatch.setattr(leaving.Departure, "find_node", lambda going, cluster: nodes[going.name])
     monkeypatch.setattr(leaving, "reset_task", lambda who, *_: world.task(who, command="reset"))
 
     def leave_task(machine: Machine) -> Task:

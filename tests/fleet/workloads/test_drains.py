@@ -8,6 +8,7 @@ import pytest
 
 from tests.fakes.datacentre.applications import DATABASES, budget, local_volume, one_per_node
 from tests.fakes.datacentre.clusters import Cluster
+from tests.fakes.datacentre.pods import Image
 from tests.fleet.workloads.scenes import (
     LIMIT,
     REBOOT,
@@ -49,6 +50,14 @@ def test_an_operators_budget_that_never_opens_names_the_time_limit() -> None:
     require_stop(report, REBOOT, "KB_DRAIN", "--drain-timeout")
     assert "--no-drain" not in report.text
     assert report.replicas("web") == (1, 1, 1) and not cluster.cordoned
+
+
+def test_a_budget_that_waits_for_a_broken_replacement_names_its_cause() -> None:
+    cluster = REBOOT.cluster(web(6), budget("web", maxUnavailable=1))
+    cluster.centre.hazards.images["web"] = Image(can_be_pulled=False)
+    report = REBOOT.run(cluster, "--drain-timeout 1m")
+    require_stop(report, REBOOT, "KB_DRAIN", "ImagePullBackOff")
+    assert report.replicas("web").lowest == 5
 
 
 def test_the_users_own_closed_budget_is_still_refused() -> None:
