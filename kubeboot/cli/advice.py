@@ -28,7 +28,14 @@ HOST_FIELDS = {
 }
 """Over SSH, these replace the flags that describe the local machine."""
 _IN_INVENTORY = {"hosts[].address": "`ip`", "hosts[].name": "the host's name"}
-_OPTIONAL = ("--kubeconfig", "--token", "--no-drain", "--external-etcd", "--ignore-preflight-errors")
+_OPTIONAL = (
+    "--kubeconfig",
+    "--token",
+    "--no-drain",
+    "--drain-timeout",
+    "--external-etcd",
+    "--ignore-preflight-errors",
+)
 """A command that lacks one of these flags leaves out the alternative that needs it."""
 
 CLAUSES = r"(?=; |, or |\n)"

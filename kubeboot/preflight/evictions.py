@@ -69,7 +69,8 @@ def _operated(context: UpgradeContext, budget: Object, pods: Sequence[PodState])
         "BlockedBudget",
         f"PodDisruptionBudget {full_name(budget)} holds {_names(pods)} now, so the drain will wait until"
         " their operator allows the eviction",
-        f"if the operator needs more than {context.drain_seconds:.0f} s for that, raise --drain-timeout",
+        f"no action is needed if that takes less than {context.drain_seconds:.0f} s; or allow more time with"
+        " --drain-timeout",
         "warning",
     )
 

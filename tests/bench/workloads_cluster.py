@@ -149,6 +149,11 @@ class Cluster:
         if name:
             workload = self._workloads[name]
             return reply(objects.workload(workload, sum(pod.is_ready for pod in self._of[workload])))
+        if resource == "leases":
+            spec = {"renewTime": time.strftime("%Y-%m-%dT%H:%M:%S.000000Z", time.gmtime())}
+            return _page(
+                self._names, query, lambda node: json.dumps({"metadata": {"name": node}, "spec": spec})
+            )
         if resource == "pods":
             return _page(self._select(namespace, query), query, self._send_pod)
         return _page(

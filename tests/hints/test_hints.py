@@ -27,6 +27,11 @@ EXCEPTIONS = {
         "fleet.discovery.from_cluster.require_listed --from",
         "pki.kubeconfig._PRINT_KUBECONFIG --kubeconfig",
     ),
+    "a command without the flag never waits for workloads": (
+        "actions.workloads.health_check.require --health-check",
+        "actions.workloads.health_check.require --workload-timeout",
+        "components.workloads.shortfalls.explain --workload-timeout",
+    ),
     "it completes a command from another string": (
         "actions.doctor.packet_filters.bypassed_tables --open-firewall",
         "actions.etcd.space.RoomAdvice --config",

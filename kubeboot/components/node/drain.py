@@ -241,7 +241,7 @@ class Drain(Step):
         )
         hint = (
             "the operator of these pods holds them until it is safe to evict them: check its status, and run "
-            "the same command again, if necessary with a longer --drain-timeout"
+            "the same command again; or allow more time with --drain-timeout"
             if is_operated is True
             else "free up capacity on other Nodes or resolve what blocks the evictions, and run the same "
             f"command again; or allow more time with --drain-timeout; or {self.bypass}"
