@@ -22,7 +22,7 @@ from kubeboot.actions.support import archive
 from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.config.spec import ClusterSpec, NodeOptions
 from kubeboot.fleet.access import admin_api, connect, login
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import left_out, members, read_ahead, record
 from kubeboot.fleet.discovery.members import Member
 from kubeboot.fleet.runs.delivery import ArtifactSources

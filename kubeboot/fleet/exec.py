@@ -11,7 +11,7 @@ from typing import BinaryIO, cast
 from kubeboot import errors
 from kubeboot.engine.events import HostFinished
 from kubeboot.fleet.access import connect, login
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.options import ExecOptions
 from kubeboot.fleet.runs.results import MachineResults
 from kubeboot.host.local import LocalHost, run

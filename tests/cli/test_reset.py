@@ -10,7 +10,8 @@ import pytest
 
 from kubeboot.actions.options import ResetResult
 from kubeboot.components.other_software import scope
-from kubeboot.fleet.access.connect import ConnectedMachine, Connector
+from kubeboot.fleet.access.connect import Connector
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.options import FleetResult
 from kubeboot.host.model import Facts
 from tests.cli.actions import Actions, replaced

@@ -22,7 +22,8 @@ from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd, LoadBalancer
 from kubeboot.engine.events import Event, HostFinished, StepFinished, StepStarted
 from kubeboot.engine.plan import Plan
-from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult
+from kubeboot.fleet.access.connect import ConnectResult
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import departed, discover, machine_state
 from kubeboot.fleet.discovery.machine_state import ControlPlaneState
 from kubeboot.fleet.options import FleetOptions, FleetResult

@@ -17,7 +17,8 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd
 from kubeboot.engine import plan
 from kubeboot.engine.events import Event, StepFinished
-from kubeboot.fleet.access.connect import ConnectedMachine, SshDialler
+from kubeboot.fleet.access.connect import SshDialler
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import topology
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.options import FleetOptions

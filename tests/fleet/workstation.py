@@ -12,7 +12,7 @@ from pathlib import Path
 from kubeboot import errors
 from kubeboot.engine import journal
 from kubeboot.fleet.access import locks
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.host.model import Facts
 from kubeboot.host.ssh.host import SshHost
 from kubeboot.inventory.model import Machine

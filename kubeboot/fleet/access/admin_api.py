@@ -11,7 +11,7 @@ from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.cluster import drill_machine, identity
 from kubeboot.fleet.access import connect, login
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.inventory.model import Inventory
 from kubeboot.kube.clients import client, kubeconfig, readiness
 from kubeboot.kube.clients.client import Client

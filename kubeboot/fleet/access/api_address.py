@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 from kubeboot.actions.machine import endpoint_check
 from kubeboot.actions.setup import existing_settings
 from kubeboot.config.spec import LoadBalancer
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.host.ssh.host import SshHost
 from kubeboot.pki import addresses, profiles
 from kubeboot.pki.kubeconfig import Kubeconfig

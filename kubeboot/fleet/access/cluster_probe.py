@@ -15,7 +15,8 @@ from concurrent.futures import FIRST_COMPLETED, Future, wait
 from kubeboot import errors
 from kubeboot.actions.machine import named_cluster
 from kubeboot.actions.machine.named_cluster import Found, Named
-from kubeboot.fleet.access.connect import GRACE, ConnectedMachine, Connector
+from kubeboot.fleet.access.connect import GRACE, Connector
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.access.login import LoginPrompter
 from kubeboot.inventory.model import Machine
 

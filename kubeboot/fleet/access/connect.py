@@ -10,18 +10,15 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import AbstractContextManager
 from types import TracebackType
 from typing import TypeVar
 
 from kubeboot import clocks, errors
 from kubeboot.config.node import Role
 from kubeboot.engine.events import Emit, HostStage
-from kubeboot.fleet.access.login import InteractiveOpener, LoginPrompter, OpenHost, open_host
+from kubeboot.fleet.access.connected import ConnectedMachine
+from kubeboot.fleet.access.login import LoginPrompter, OpenHost, open_host
 from kubeboot.host.api import HostTarget, HostView
-from kubeboot.host.local import LocalHost, LocalView
-from kubeboot.host.model import Facts
-from kubeboot.host.ssh.batch import BatchView
 from kubeboot.host.ssh.host import SshHost
 from kubeboot.host.ssh.sessions import MAX_CONNECTIONS, Pool
 from kubeboot.inventory.model import Machine
@@ -41,42 +38,6 @@ DISCOVERY_ROLES: tuple[Role, ...] = ("control_plane", "etcd")
 
 K = TypeVar("K")
 T = TypeVar("T")
-
-
-@dataclasses.dataclass(frozen=True)
-class ConnectedMachine:
-    """A machine to which the connection succeeded."""
-
-    entry: Machine
-    """The machine's entry in the inventory."""
-    host: HostTarget
-    facts: Facts
-    clock_offset: float = 0.0
-    """The minimum number of seconds by which its clock is ahead of this computer's; negative if behind."""
-
-    @property
-    def name(self) -> str:
-        """The machine's name in the inventory."""
-        return self.entry.name
-
-    @property
-    def role(self) -> Role:
-        """The machine's main role in the inventory."""
-        return self.entry.role
-
-    def view(self) -> HostView:
-        """Return a read-only view of the machine. Over SSH, it reads in batches."""
-        if isinstance(self.host, SshHost):
-            return BatchView(self.host.connection)
-        return LocalView(self.host.name) if isinstance(self.host, LocalHost) else self.host
-
-    def keep_connected(self) -> AbstractContextManager[None]:
-        """Keep the machine's connection open, even if other machines are waiting for one."""
-        return (
-            self.host.connection.keep_connected()
-            if isinstance(self.host, SshHost)
-            else contextlib.nullcontext()
-        )
 
 
 @dataclasses.dataclass(frozen=True)
@@ -178,7 +139,7 @@ class Connector:
             try:
                 return self._log_in(machine, host)
             except errors.KubebootError as error:
-                if not (isinstance(self.opener, InteractiveOpener) and self.opener.ask_about(error)):
+                if not (isinstance(self.opener, LoginPrompter) and self.opener.ask_about(error)):
                     raise
                 _close(host)
         return self._log_in(machine, self._open(machine))

@@ -11,7 +11,7 @@ from types import TracebackType
 from kubeboot import errors
 from kubeboot.actions.machine.run_plan import describe_lock_holder
 from kubeboot.engine import journal
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 
 MAX_MACHINES = 200
 """The most machines that one run changes besides the primary, since each lock keeps a connection open."""

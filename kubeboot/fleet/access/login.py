@@ -7,9 +7,9 @@ import dataclasses
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
 from kubeboot import errors, system, timeouts
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.host.api import HostTarget
 from kubeboot.host.local import LocalHost
 from kubeboot.host.model import Facts
@@ -19,9 +19,6 @@ from kubeboot.host.ssh.errors import EncryptedKey, SudoPasswordNeeded, UnknownHo
 from kubeboot.host.ssh.host import SshHost
 from kubeboot.host.ssh.login import Deadlines, Login
 from kubeboot.inventory.model import Machine
-
-if TYPE_CHECKING:
-    from kubeboot.fleet.access.connect import ConnectedMachine
 
 _SSH_CONFIG_FILES = ("~/.ssh/config", "/etc/ssh/ssh_config")
 
@@ -42,15 +39,6 @@ class LoginSettings:
 
 
 DEFAULTS = LoginSettings()
-
-
-@runtime_checkable
-class InteractiveOpener(Protocol):
-    """Opens machines, and can ask the user when a login fails."""
-
-    def ask_about(self, error: errors.KubebootError) -> bool:
-        """Ask the user about the error, and return whether the login should be retried."""
-        ...
 
 
 def _login(machine: Machine, settings: LoginSettings = DEFAULTS) -> Login:

@@ -12,7 +12,7 @@ from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config import containerd, cri
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.access import connect
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.adopt import kept_settings, settings
 from kubeboot.fleet.adopt.comparison import kubelets, requested, static_pods
 from kubeboot.fleet.adopt.comparison.differences import Rule

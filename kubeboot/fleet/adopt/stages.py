@@ -23,7 +23,7 @@ from kubeboot.fleet.adopt.plans import AdoptedMachine
 from kubeboot.fleet.adopt.steps import adopted_machine
 from kubeboot.fleet.discovery import discover
 from kubeboot.fleet.discovery.machine_state import SUPER_ADMIN
-from kubeboot.fleet.runs import staged_run
+from kubeboot.fleet.runs import staged_run, stored_inventory
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import Stage, node_of
 from kubeboot.fleet.runs.tasks import Task
@@ -191,7 +191,7 @@ class ClusterAdoption(KubeletRestarts):
         self._apply_objects()
         self._report_other_daemon_sets()
         if not all(machine.access.local for machine in self._run.machines):
-            self._run.save_inventory(self._cluster)
+            stored_inventory.save_inventory(self._run, self._cluster)
         lead, ended = self._tasks[self._lead], dataclasses.replace(self._record, finished=True)
         self._run_on_lead(plans.plan_record(lead.on, lead.plan, ended), "recording")
         self.report_finished()

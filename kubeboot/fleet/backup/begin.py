@@ -10,7 +10,8 @@ from kubeboot.actions.machine import affiliation
 from kubeboot.components.cluster import identity
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
-from kubeboot.fleet.access.connect import ConnectedMachine, Connector, ConnectResult
+from kubeboot.fleet.access.connect import Connector, ConnectResult
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.backup import current, original, settings, survey
 from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.backup.tasks import RestoreTasks
@@ -19,7 +20,8 @@ from kubeboot.fleet.runs import etcd as fleet_etcd
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.execute import TaskRunner
-from kubeboot.fleet.runs.run import FleetRun, Request
+from kubeboot.fleet.runs.request import Request
+from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.inventory.host_keys import KnownHostsLines
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.objects.cluster import read_identity

@@ -16,7 +16,8 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access import login
-from kubeboot.fleet.access.connect import ConnectedMachine, Connector
+from kubeboot.fleet.access.connect import Connector
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.backup import backup_file, contents, gaps
 from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.discovery import left_out, machine_state, members

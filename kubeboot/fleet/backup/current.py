@@ -16,7 +16,7 @@ from kubeboot.components.etcd import local_member
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.engine.events import Emit, Notice
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.rotate.plans.rotation import COMMAND as ROTATE

@@ -15,7 +15,8 @@ from kubeboot.components.cluster import drill_machine, foreign_cluster
 from kubeboot.engine import journal
 from kubeboot.engine.events import Emit, HostFinished, HostStage, Notice, StepFinished
 from kubeboot.fleet.access import locks, login
-from kubeboot.fleet.access.connect import ConnectedMachine, Connector, ConnectResult
+from kubeboot.fleet.access.connect import Connector, ConnectResult
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.backup import gaps, restored_objects
 from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.backup.create import require_root
@@ -24,7 +25,7 @@ from kubeboot.fleet.backup.plans.drill import drill_spec
 from kubeboot.fleet.backup.restored_objects import Objects, Secrets
 from kubeboot.fleet.discovery import record
 from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.fleet.runs import execute
+from kubeboot.fleet.runs import execute, machine_preflight
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.hooks import Hooks
 from kubeboot.fleet.runs.results import run_started
@@ -84,13 +85,13 @@ def drill(options: DrillOptions, emit: Emit, opener: login.OpenHost = login.open
         connected = ConnectResult((machine,), {})
         run = FleetRun(fleet, (entry,), factory, runner, connector, connected, None, machine)
         task = factory.start_drill(machine)
-        run.run_preflight({task.name: task}, None)
+        machine_preflight.run_preflight(run, {task.name: task}, None)
         if run.results.is_good(task.name) and options.dry_run:
             _preview(run, task)
         elif run.results.is_good(task.name):
             with locks.locked(machine, _COMMAND):
                 _require_spare(machine, backup)  # another run may have set it up since the first check
-                run.install_packages(task)
+                machine_preflight.install_packages(run, task)
                 run.run_task(task, "restoring", last=False)
                 secrets = _read_secrets(run, task, backup)
                 objects = _read_objects(run, task)
@@ -130,7 +131,7 @@ def _require_spare(machine: ConnectedMachine, backup: Backup) -> None:
 
 def _preview(run: FleetRun, task: Task) -> None:
     with ReadCache() as answers:
-        planned = execute.preview(run.with_missing_packages(task), answers).steps
+        planned = execute.preview(machine_preflight.with_missing_packages(run, task), answers).steps
     title = "Decrypt every Secret, and read all other objects"
     steps = (*planned, StepFinished("drill/objects", task.on, title, "later", 0.0, 0.0))
     for step in steps:

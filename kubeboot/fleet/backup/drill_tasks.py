@@ -10,7 +10,7 @@ from kubeboot.actions.machine import cluster_access
 from kubeboot.components.backup import drill_api_server, restore_steps
 from kubeboot.components.cluster import drill_machine
 from kubeboot.components.etcd import repair
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.backup.plans import drill, restore
 from kubeboot.fleet.discovery.discover import Cluster

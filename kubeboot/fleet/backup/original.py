@@ -15,7 +15,7 @@ from kubeboot.components.load_balancer import haproxy
 from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.access import connect
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.backup.current import ReadValues
 from kubeboot.host.api import HostView

@@ -10,7 +10,8 @@ from kubeboot.components.cluster import identity
 from kubeboot.engine.events import HostFinished, Notice, StepFinished, UndoneProtection
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access import connect
-from kubeboot.fleet.access.connect import DISCOVERY_ROLES, ConnectedMachine
+from kubeboot.fleet.access.connect import DISCOVERY_ROLES
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.backup import protections, report, settings
 from kubeboot.fleet.backup.contents import Backup
@@ -20,7 +21,7 @@ from kubeboot.fleet.discovery import discover, machine_state, record
 from kubeboot.fleet.discovery import members as cluster_members
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.options import UpgradeOptions
-from kubeboot.fleet.runs import execute, health
+from kubeboot.fleet.runs import execute, health, machine_preflight
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up.create import FirstMachineFailed, NewCluster
@@ -106,7 +107,7 @@ class RestoredCluster(NewCluster):
         with ReadCache() as answers:
             previews, failed = connect.map_parallel(
                 run.results.without_failed(self._tasks),
-                lambda task: execute.preview(run.with_missing_packages(task), answers),
+                lambda task: execute.preview(machine_preflight.with_missing_packages(run, task), answers),
             )
         run.results.fail(failed)
         for name, preview in previews.items():

@@ -23,8 +23,8 @@ from kubeboot.fleet.discovery import departed
 from kubeboot.fleet.options import FleetOptions, FleetResult, UpgradeOptions
 from kubeboot.fleet.runs import pod_traffic
 from kubeboot.fleet.runs.execute import TaskRunner
+from kubeboot.fleet.runs.request import Request, check_request, without_user_managed_etcd
 from kubeboot.fleet.runs.results import run_finished, run_started
-from kubeboot.fleet.runs.run import Request, check_request, without_user_managed_etcd
 from kubeboot.fleet.up import server_lists
 from kubeboot.fleet.up.packages import RequireIp
 

@@ -10,11 +10,11 @@ from kubeboot.actions.setup import endpoint_network
 from kubeboot.config import endpoint, own_address, removals
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.backup import contents
 from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.discovery import record
-from kubeboot.fleet.runs.run import Request
+from kubeboot.fleet.runs.request import Request
 from kubeboot.inventory.model import Inventory
 from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.pki import addresses

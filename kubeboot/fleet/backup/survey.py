@@ -17,7 +17,8 @@ from kubeboot.components.network import restricted_ports, wireguard
 from kubeboot.config.spec import ClusterSpec, ExternalEtcd
 from kubeboot.engine import journal
 from kubeboot.fleet.access import connect
-from kubeboot.fleet.access.connect import ConnectedMachine, Connector
+from kubeboot.fleet.access.connect import Connector
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.backup.create import require_root
 from kubeboot.fleet.discovery import record

@@ -18,7 +18,8 @@ from kubeboot.config import versions
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
-from kubeboot.fleet.access.connect import DISCOVERY_ROLES, ConnectedMachine
+from kubeboot.fleet.access.connect import DISCOVERY_ROLES
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.backup import settings, survey
 from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.backup.original import Original

@@ -11,7 +11,8 @@ from kubeboot import errors
 from kubeboot.actions.machine import affiliation, membership
 from kubeboot.config import syntax
 from kubeboot.config.node import NODE_ROLES
-from kubeboot.fleet.access.connect import ConnectedMachine, Connector
+from kubeboot.fleet.access.connect import Connector
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import discover, members, record
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.discovery.members import Members

@@ -21,12 +21,12 @@ from kubeboot.components.etcd import external_etcd, local_member
 from kubeboot.fleet.access.connect import (
     DISCOVERY_ROLES,
     GRACE,
-    ConnectedMachine,
     Connector,
     ConnectResult,
     SshDialler,
     map_parallel,
 )
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import moved_together, read_ahead, silent_cluster
 from kubeboot.fleet.discovery.machine_state import (
     ControlPlaneState,

@@ -12,7 +12,7 @@ from kubeboot.actions.setup import endpoint_network
 from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec, HostEntry
 from kubeboot.fleet.access import api_address, connect, login
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.host.model import machine_addresses
 from kubeboot.host.ssh.host import SshHost
 from kubeboot.inventory.model import Access, Machine

@@ -17,6 +17,7 @@ from kubeboot.components.cluster import drill_machine, identity
 from kubeboot.config import included_files
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.access import connect, login
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import departed, members, reachable, read_ahead, record
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts, machine_addresses
@@ -159,7 +160,7 @@ def machine_at(where: str) -> Machine:
 
 
 def _read_machines(
-    api: ApiView, spec: ClusterSpec, plane: connect.ConnectedMachine, opener: login.OpenHost
+    api: ApiView, spec: ClusterSpec, plane: ConnectedMachine, opener: login.OpenHost
 ) -> tuple[Machine, ...]:
     """Return the cluster's machines. Those that `up` has not stored get the control plane's login."""
     view, now = plane.view(), time.time() + plane.clock_offset

@@ -10,7 +10,8 @@ from kubeboot import errors
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access import admin_api
-from kubeboot.fleet.access.connect import ConnectedMachine, Connector, map_parallel
+from kubeboot.fleet.access.connect import Connector, map_parallel
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import members
 from kubeboot.fleet.discovery.members import Member, Members
 from kubeboot.host.model import Facts

@@ -12,7 +12,8 @@ from kubeboot.components.cluster import drill_machine, foreign_cluster
 from kubeboot.components.cluster.foreign_cluster import ForeignCluster
 from kubeboot.components.etcd import external_etcd, local_member, moved_members
 from kubeboot.components.load_balancer import haproxy_machine
-from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult, map_parallel
+from kubeboot.fleet.access.connect import ConnectResult, map_parallel
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.host import batch_reads, model
 from kubeboot.host.api import HostView
 from kubeboot.steps.restarts import API_SERVER, has_api_server

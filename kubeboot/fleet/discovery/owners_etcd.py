@@ -15,7 +15,8 @@ from kubeboot.components.etcd import external_etcd
 from kubeboot.config import cri
 from kubeboot.config.spec import ExternalEtcd
 from kubeboot.engine import journal
-from kubeboot.fleet.access.connect import ConnectedMachine, Connector
+from kubeboot.fleet.access.connect import Connector
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.host import batch_reads
 from kubeboot.host.model import machine_addresses
 from kubeboot.inventory.model import Inventory, Machine

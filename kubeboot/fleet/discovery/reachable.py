@@ -12,7 +12,7 @@ from kubeboot.config import endpoint
 from kubeboot.config.node import NODE_ROLES
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.access import connect, login
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import members, record
 from kubeboot.fleet.discovery.members import Member, Members
 from kubeboot.inventory.model import Access, Machine

@@ -12,7 +12,7 @@ from kubeboot.actions.machine import unfinished_repair
 from kubeboot.components.cluster import succession
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.etcd import etcd_machine
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery.machine_state import ControlPlaneState
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.objects.names import shortened

@@ -14,7 +14,7 @@ from kubeboot.config import derived
 from kubeboot.config.node import NODE_ROLES, NodeSettings
 from kubeboot.engine.events import HostStage
 from kubeboot.fleet.access import connect
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import machine_state
 from kubeboot.fleet.maintenance import os_update_steps, plans, unmanaged_etcd
 from kubeboot.fleet.maintenance.options import MaintenanceOptions

@@ -6,7 +6,7 @@ import urllib.parse
 from collections.abc import Iterator, Sequence
 
 from kubeboot import waiting
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.runs import health
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import require_cluster

@@ -19,7 +19,7 @@ from kubeboot.artifacts.source import Places, Published, ReleaseSource
 from kubeboot.config import addons
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.runs.machine_downloads import PATIENCE, MachineDownloads
 from kubeboot.fleet.runs.transfers import Transfers
 from kubeboot.host.downloads import Download, Downloadable

@@ -12,7 +12,8 @@ from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.components.etcd import etcd_machine, local_member
 from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult, SshDialler, map_parallel
+from kubeboot.fleet.access.connect import ConnectResult, SshDialler, map_parallel
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import topology
 from kubeboot.fleet.discovery.machine_state import read_etcd_machine
 from kubeboot.fleet.discovery.moved_together import moved_addresses

@@ -22,7 +22,7 @@ from kubeboot.engine.events import (
 )
 from kubeboot.engine.scheduler import HostContext, Outcome, run
 from kubeboot.engine.step import CLUSTER, Target, View
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.runs.results import failure
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host.api import ConnectionLost

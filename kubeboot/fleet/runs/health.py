@@ -16,12 +16,14 @@ from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.network import other_pod_network
 from kubeboot.engine.events import Notice
 from kubeboot.fleet.access import connect
-from kubeboot.fleet.access.connect import ConnectedMachine, Connector
+from kubeboot.fleet.access.connect import Connector
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery.discover import Cluster, ReadForeign, first_ready_api, require_signing_keys
 from kubeboot.fleet.discovery.machine_state import read_control_plane
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.purpose import UPGRADE
-from kubeboot.fleet.runs.run import FleetRun, Request
+from kubeboot.fleet.runs.request import Request
+from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.host import batch_reads
 from kubeboot.kube.clients.api import ApiError, NoApi
 from kubeboot.kube.etcd.etcd_api import Etcd, EtcdRefused, Member

@@ -24,7 +24,7 @@ from kubeboot.engine.events import Emit, State, StepFinished, StepStarted
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Step, StepRef
 from kubeboot.fleet.access import login
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.host.ssh.host import SshHost
 from kubeboot.inventory import ansible, ansible_programs, ansible_values, kubespray_groups
 from kubeboot.inventory.model import Inventory, Machine

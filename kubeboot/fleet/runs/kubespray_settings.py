@@ -13,7 +13,7 @@ from kubeboot.config.rules import all_rules
 from kubeboot.config.spec import ClusterSpec, tuples_to_lists
 from kubeboot.config.validate import validate
 from kubeboot.engine.events import Emit, Notice
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.inventory.kubespray import Translated
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.plans import settings

@@ -33,8 +33,10 @@ from kubeboot.fleet.runs import edited_manifests, health
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.purpose import Purpose
+from kubeboot.fleet.runs.request import Request, check_request
 from kubeboot.fleet.runs.results import TRY_AGAIN, run_started
-from kubeboot.fleet.runs.run import FleetRun, Request, check_request, discover_cluster
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.start import discover_cluster
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.etcd.etcd_api import Etcd
 from kubeboot.kube.objects.machine_identity import MachineIdentity

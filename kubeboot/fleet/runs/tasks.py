@@ -17,7 +17,7 @@ from kubeboot.config import etcd_access
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec, NodeOptions, Taint
 from kubeboot.engine.plan import Plan
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.discovery.machine_state import SUPER_ADMIN
 from kubeboot.fleet.runs import kubespray_settings

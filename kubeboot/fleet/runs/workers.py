@@ -16,10 +16,11 @@ from kubeboot.components.cluster import foreign_cluster
 from kubeboot.config import endpoint
 from kubeboot.engine.events import Emit, Event, StepStarted
 from kubeboot.fleet.access import connect
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.discovery import discover
 from kubeboot.fleet.discovery.discover import Cluster
+from kubeboot.fleet.runs import machine_changes, machine_preflight
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
@@ -60,9 +61,9 @@ def prepare(run: FleetRun, locks: Locks) -> dict[str, ConnectedMachine]:
 
     def prepare_one(machine: ConnectedMachine) -> ConnectedMachine:
         task = preparation_task(run, machine)
-        run.check_machine(task, None)
+        machine_preflight.check_machine(run, task, None)
         locks.lock(machine)
-        run.install_packages(task)
+        machine_preflight.install_packages(run, task)
         run.run_task(task, "preparing", last=False)
         return machine
 
@@ -79,13 +80,13 @@ def join(
     def join_or_compare(machine: ConnectedMachine) -> Task | None:
         task = run.join_task(machine, cluster)
         if task.is_member:
-            return run.find_change(task, answers, cluster)
+            return machine_changes.find_change(run, task, answers, cluster)
         new.add(machine.name)
-        run.check_machine(task, cluster)
+        machine_preflight.check_machine(run, task, cluster)
         if task.is_control_plane or (workers_need_balancer and machine.role == "worker"):
             return task
         locks.lock(machine)
-        run.install_packages(task)
+        machine_preflight.install_packages(run, task)
         runner = dataclasses.replace(run.runner, emit=turns.watch(machine.name, run.runner.emit))
         run.results.add(runner.run(task, "joining"))
         return None

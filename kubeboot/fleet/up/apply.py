@@ -22,8 +22,10 @@ from kubeboot.fleet.network_switch import apply as network_switch
 from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.fleet.runs import health, pod_traffic, workers
 from kubeboot.fleet.runs.execute import TaskRunner
+from kubeboot.fleet.runs.request import check_request
 from kubeboot.fleet.runs.results import run_started
-from kubeboot.fleet.runs.run import FleetRun, check_request, discover_cluster
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.start import discover_cluster
 from kubeboot.fleet.up import address_checks, moved_members, revival, server_lists
 from kubeboot.fleet.up.create import NewCluster
 from kubeboot.fleet.up.packages import RequireIp

@@ -9,11 +9,11 @@ from concurrent.futures import ThreadPoolExecutor
 from types import TracebackType
 from typing import Self
 
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.discovery import discover
 from kubeboot.fleet.runs import etcd as fleet_etcd
-from kubeboot.fleet.runs import hooks, workers
+from kubeboot.fleet.runs import hooks, machine_preflight, stored_inventory, workers
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host import model
@@ -56,7 +56,7 @@ class NewCluster:
                 etcd, run.factory.spec, () if etcd.invitation else self._etcd_addresses()
             )
         self._tasks = run.plan_tasks(self._machines, self._first_task)
-        run.run_preflight(self._tasks, None)
+        machine_preflight.run_preflight(run, self._tasks, None)
         self._require_first_machines()
 
     def _require_first_machines(self) -> None:
@@ -73,7 +73,7 @@ class NewCluster:
     def install_packages(self) -> None:
         """Install what preflight has found missing, and check those machines again."""
         if self._run.installs_packages:
-            self._run.install_all_packages(self._tasks)
+            machine_preflight.install_all_packages(self._run, self._tasks)
             self._require_first_machines()
 
     @contextlib.contextmanager
@@ -139,7 +139,7 @@ class NewCluster:
     def save_inventory(self) -> None:
         """Store the inventory in the cluster, for later runs and other workstations."""
         if self._run.cluster is not None:
-            self._run.save_inventory(self._run.cluster)
+            stored_inventory.save_inventory(self._run, self._run.cluster)
 
     def _first_task(self, machine: ConnectedMachine) -> Task:
         """Return a machine's task before the cluster exists. A running etcd can already be joined."""

@@ -12,7 +12,8 @@ from kubeboot.components.cluster.succession import Vacancy
 from kubeboot.components.node import first_boot
 from kubeboot.engine.events import Emit, HostFinished, Notice
 from kubeboot.fleet.access import connect, locks, login
-from kubeboot.fleet.access.connect import ConnectedMachine, Connector, ConnectResult
+from kubeboot.fleet.access.connect import Connector, ConnectResult
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.fleet.runs import execute, hooks
 from kubeboot.fleet.runs.execute import TaskRunner

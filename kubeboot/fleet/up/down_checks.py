@@ -19,7 +19,8 @@ from kubeboot.config.node import NODE_ROLES
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.engine.events import Emit, Notice
-from kubeboot.fleet.access.connect import DISCOVERY_ROLES, ConnectedMachine, map_parallel
+from kubeboot.fleet.access.connect import DISCOVERY_ROLES, map_parallel
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import departed, left_out
 from kubeboot.fleet.discovery import members as cluster_members
 from kubeboot.fleet.options import FleetOptions

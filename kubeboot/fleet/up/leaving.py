@@ -17,7 +17,7 @@ from kubeboot.config.node import NODE_ROLES, Role
 from kubeboot.engine.events import Emit, Event, HostFinished, HostStage, Notice
 from kubeboot.engine.step import View
 from kubeboot.fleet.access import locks
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import members
 from kubeboot.fleet.discovery.departed import find_node, known_addresses
 from kubeboot.fleet.discovery.discover import Cluster

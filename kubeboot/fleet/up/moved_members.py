@@ -17,7 +17,7 @@ from kubeboot.components.kubelet import serving
 from kubeboot.engine.events import Notice
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access import connect
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.discovery import topology
 from kubeboot.fleet.discovery.machine_state import ControlPlaneState

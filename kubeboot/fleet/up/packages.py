@@ -7,7 +7,7 @@ import dataclasses
 from kubeboot import errors
 from kubeboot.actions.setup import packages, preflight
 from kubeboot.engine.events import Emit
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.options import FleetOptions
 from kubeboot.plans import up
 

@@ -13,18 +13,20 @@ from kubeboot.config.node import Role
 from kubeboot.engine.events import Emit, HostFinished, Notice, StepFinished
 from kubeboot.engine.step import CLUSTER
 from kubeboot.fleet.access import connect, login
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import departed, members
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.ipv6 import apply as add_ipv6
 from kubeboot.fleet.ipv6 import begin as ipv6
 from kubeboot.fleet.network_switch import apply as network_switch
 from kubeboot.fleet.options import FleetOptions, FleetResult
-from kubeboot.fleet.runs import execute, workers
+from kubeboot.fleet.runs import execute, machine_changes, stored_inventory, workers
 from kubeboot.fleet.runs.execute import Preview, TaskRunner
 from kubeboot.fleet.runs.purpose import PLAN
+from kubeboot.fleet.runs.request import check_request
 from kubeboot.fleet.runs.results import run_finished, run_started
-from kubeboot.fleet.runs.run import FleetRun, check_request, discover_cluster
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.start import discover_cluster
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up import address_checks, departures, plan_departures, revival, update
 from kubeboot.fleet.up.packages import RequireIp
@@ -166,7 +168,7 @@ def _previews(run: FleetRun, tasks: Mapping[str, Task], leaving: Iterable[Machin
 
     def examine(machine: Machine) -> Preview:
         task = tasks.get(machine.name) or make_task(run.connector.connect(machine))
-        return run.examine(task, answers, cluster)
+        return machine_changes.examine(run, task, answers, cluster)
 
     def make_task(reached: ConnectedMachine) -> Task:
         return run.join_task(reached, run.cluster) if run.cluster else workers.preparation_task(run, reached)
@@ -237,7 +239,7 @@ _ROLES: Mapping[Role, str] = {
 
 def _report_last_task(run: FleetRun, cluster: Cluster, listed: _ListedSteps) -> tuple[HostFinished, ...]:
     """Return an outcome for `@cluster` if the stored inventory or the placement of CoreDNS would change."""
-    preview = listed.without_repeats(run.preview_inventory(cluster))
+    preview = listed.without_repeats(stored_inventory.preview_inventory(run, cluster))
     if run.options.limit or preview.clean:
         return ()
     for step in preview.steps:

@@ -10,9 +10,11 @@ from kubeboot.actions.removal import own_cluster
 from kubeboot.actions.setup import moved_machine
 from kubeboot.engine.events import HostFinished, Notice
 from kubeboot.fleet.access import connect
-from kubeboot.fleet.access.connect import ConnectedMachine, SshDialler
+from kubeboot.fleet.access.connect import SshDialler
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.discovery import discover, machine_state
+from kubeboot.fleet.runs import machine_preflight
 from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.results import GOOD, failure
 from kubeboot.fleet.runs.run import FleetRun
@@ -66,13 +68,13 @@ def revive(run: FleetRun) -> tuple[HostFinished, ...] | None:
     lead, tasks = run.lead, plan_tasks(run)
     if lead.name in tasks:
         has_etcd_machines = bool(run.options.inventory.with_role("etcd"))
-        run.run_preflight(
-            {lead.name: dataclasses.replace(tasks[lead.name], etcd_is_later=has_etcd_machines)}, None
+        machine_preflight.run_preflight(
+            run, {lead.name: dataclasses.replace(tasks[lead.name], etcd_is_later=has_etcd_machines)}, None
         )
     with Locks(lead, "up") as locks:
         if run.results.is_good(lead.name):
             run.results.fail(locks.lock_all(task.machine for task in tasks.values()))
-            run.install_all_packages(tasks)
+            machine_preflight.install_all_packages(run, tasks)
         results = _run(run, run.results.without_failed(tasks)) if run.results.is_good(lead.name) else {}
         if results and not run.runner.stop.is_set() and _responds(run, results):
             restored = _restore_settings(run) if results[lead.name].state in GOOD else ()

@@ -18,7 +18,7 @@ from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Ok, View
 from kubeboot.engine.values import Values
 from kubeboot.fleet.access import connect
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task

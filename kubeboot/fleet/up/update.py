@@ -17,7 +17,7 @@ from kubeboot.fleet.access.connect import DISCOVERY_ROLES
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.discovery import departed, discover, members
 from kubeboot.fleet.discovery.discover import Cluster
-from kubeboot.fleet.runs import health, workers
+from kubeboot.fleet.runs import health, machine_changes, machine_preflight, stored_inventory, workers
 from kubeboot.fleet.runs.batches import worker_batches
 from kubeboot.fleet.runs.results import GOOD, TRY_AGAIN
 from kubeboot.fleet.runs.run import FleetRun
@@ -88,7 +88,9 @@ class ClusterUpdate:
         """Plan a task for each connected machine; new etcd machines must pass preflight first."""
         run, cluster = self._run, self._cluster
         members = run.plan_etcd_machines(cluster)
-        run.run_preflight({name: task for name, task in members.items() if not task.is_member}, cluster)
+        machine_preflight.run_preflight(
+            run, {name: task for name, task in members.items() if not task.is_member}, cluster
+        )
         tasks = run.plan_machines(cluster, run.results.without_failed(members), self._removed)
         self._tasks = expecting_new_members(tasks)
 
@@ -115,10 +117,10 @@ class ClusterUpdate:
         """Run preflight on new control planes, and compare existing machines with the description."""
         self._new = {name: task for name, task in self._tasks.items() if not task.is_member}
         unchecked = {name: task for name, task in self._new.items() if not _is_etcd(task)}
-        self._run.run_preflight(unchecked, self._cluster)
+        machine_preflight.run_preflight(self._run, unchecked, self._cluster)
         turns.wait()
         members = {name: task for name, task in self._tasks.items() if task.is_member}
-        self._changes |= self._run.find_changes(members, answers, self._cluster)
+        self._changes |= machine_changes.find_changes(self._run, members, answers, self._cluster)
 
     def lock_machines(self) -> None:
         """Lock the machines that will change against other runs."""
@@ -129,7 +131,7 @@ class ClusterUpdate:
 
     def install_packages(self) -> None:
         """Install what preflight has found missing on new machines, and check those again."""
-        self._run.install_all_packages(self._new)
+        machine_preflight.install_all_packages(self._run, self._new)
 
     def roll_out_changes(self) -> None:
         """Change etcd machines, control planes, load balancers, then workers; stop at a failure."""
@@ -274,10 +276,14 @@ class ClusterUpdate:
         reasons = {run.results.failure_reason(machine.name) for machine in run.machines}
         if moved_machine.IS_COPY in reasons:
             return
-        if not self._has_changes and not self._removed and run.preview_inventory(self._cluster).clean:
+        if (
+            not self._has_changes
+            and not self._removed
+            and stored_inventory.preview_inventory(run, self._cluster).clean
+        ):
             return
         self._locks.lock_fleet()
-        run.save_inventory(self._cluster)
+        stored_inventory.save_inventory(run, self._cluster)
 
     def _remove(self, departure: Departure) -> None:
         run, cluster = self._run, self._cluster

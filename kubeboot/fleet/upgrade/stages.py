@@ -22,9 +22,9 @@ from kubeboot.engine.events import Notice
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Step
 from kubeboot.fleet.access import connect
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.options import UpgradeOptions
-from kubeboot.fleet.runs import execute
+from kubeboot.fleet.runs import execute, stored_inventory
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import RunStopped, Stage, StagedRun, node_of
 from kubeboot.fleet.runs.tasks import Task
@@ -287,7 +287,7 @@ class ClusterUpgrade(StagedRun):
         self.clean_up()
         if not self._options.is_local:
             self._spread_dns()
-            self._run.save_inventory(self._cluster)
+            stored_inventory.save_inventory(self._run, self._cluster)
         if record.source != record.target:
             ended = dataclasses.replace(record, finished=True)
             self._run_on_lead(plans.plan_record(self._lead, ended), "recording")

@@ -18,7 +18,8 @@ from pathlib import Path
 from typing import Any
 
 from kubeboot import read_only
-from kubeboot.fleet.access import connect, login
+from kubeboot.fleet.access import login
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.command import Result
 from kubeboot.host.ssh import directories, many, sessions
@@ -170,7 +171,7 @@ def measure(centre: DataCentre, line: str) -> Trips:
             find = login.open_host
             with boundary.replacing(
                 (login, "open_host", lambda *given: _Distant(SshView(_Connection(find(*given), trips)))),
-                (connect.ConnectedMachine, "view", lambda each: _Distant(BatchView(each.host.connection))),
+                (ConnectedMachine, "view", lambda each: _Distant(BatchView(each.host.connection))),
                 (many, "run_each", _Connection.run_each),
                 (directories, "parse", _copy),
                 (http.Session, "request", _delayed(http.Session.request, trips)),

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from kubeboot.fleet.access import locks as fleet_locks
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Machine
 from tests.fakes.fleet import role_of

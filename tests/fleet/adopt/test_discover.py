@@ -6,7 +6,8 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.components.cluster.foreign_cluster import ForeignCluster
-from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult
+from kubeboot.fleet.access.connect import ConnectResult
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.adopt import settings
 from kubeboot.fleet.discovery import discover
 from kubeboot.fleet.discovery.machine_state import ControlPlaneState

@@ -12,7 +12,8 @@ from kubeboot.components.network import coredns
 from kubeboot.config import existing_cluster
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import plan as graph
-from kubeboot.fleet.access.connect import ConnectedMachine, Connector
+from kubeboot.fleet.access.connect import Connector
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.adopt import checks, settings
 from kubeboot.fleet.adopt.installers import cluster_configuration, recognition
 from kubeboot.fleet.discovery import discover, owners_etcd, owners_parts

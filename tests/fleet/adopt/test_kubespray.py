@@ -13,7 +13,7 @@ from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config import existing_cluster
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.plan import Plan
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.adopt.comparison import intended, machines, static_pods
 from kubeboot.fleet.adopt.comparison.differences import find_rule
 from kubeboot.fleet.adopt.installers import certificate_directory

@@ -13,7 +13,8 @@ import pytest
 from kubeboot import errors
 from kubeboot.actions.machine.affiliation import KnownCluster
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult
+from kubeboot.fleet.access.connect import ConnectResult
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import departed, members, record
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.host.model import Facts, Nic

@@ -12,7 +12,7 @@ from kubeboot import errors, render
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd, Hooks, NodeOptions
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import from_cluster, record, topology
 from kubeboot.fleet.runs import hooks, last_task
 from kubeboot.fleet.runs.delivery import ArtifactSources, KnownCatalog

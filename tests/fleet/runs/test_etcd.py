@@ -26,7 +26,8 @@ from kubeboot.engine import journal
 from kubeboot.engine.events import HostFinished
 from kubeboot.engine.step import Drift, Ok, View
 from kubeboot.engine.values import Values
-from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult, SshDialler
+from kubeboot.fleet.access.connect import ConnectResult, SshDialler
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.runs import etcd as fleet_etcd
 from kubeboot.fleet.runs import hooks
 from kubeboot.fleet.runs.etcd import EtcdMachines

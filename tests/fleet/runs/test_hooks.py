@@ -16,7 +16,7 @@ from kubeboot.engine.events import Event, StepFinished, StepStarted
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Drift, Ok, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.fleet.runs import hooks
 from kubeboot.fleet.runs.hooks import AnsibleEvents, AnsibleLogin, PlaybookRun

@@ -15,12 +15,13 @@ from kubeboot.components.load_balancer.haproxy import CONFIG
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.events import StepFinished
 from kubeboot.engine.plan import Plan
-from kubeboot.fleet.access.connect import ConnectedMachine, ConnectResult
+from kubeboot.fleet.access.connect import ConnectResult
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import discover, machine_state
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.discovery.machine_state import ControlPlaneState
 from kubeboot.fleet.discovery.moved_together import MovedTogether
-from kubeboot.fleet.runs import moves
+from kubeboot.fleet.runs import machine_changes, moves
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up import update
@@ -192,6 +193,6 @@ def test_the_address_of_a_cloned_machine_is_not_stored(world: World, monkeypatch
     world.up(*PLANES, "w-1", "w-2")
     assert ("kept", "finishing") in world.worked
     world.worked.clear()
-    monkeypatch.setattr(FleetRun, "_check_identity", refuse)
+    monkeypatch.setattr(machine_changes, "_check_identity", refuse)
     assert world.states(world.up(*PLANES, "w-1", "w-2"))["w-1"] == "failed"
     assert ("kept", "finishing") not in world.worked

@@ -15,7 +15,7 @@ from kubeboot.actions.machine import cluster_access
 from kubeboot.components.etcd import local_member
 from kubeboot.components.etcd.external_etcd import EnsureEtcdServers
 from kubeboot.engine.events import HostFinished
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery.machine_state import ControlPlaneState
 from kubeboot.fleet.discovery.moved_together import MovedTogether
 from kubeboot.fleet.runs import health

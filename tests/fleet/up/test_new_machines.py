@@ -11,8 +11,8 @@ from kubeboot import errors
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.events import Notice
 from kubeboot.engine.plan import Plan
-from kubeboot.fleet.access.connect import ConnectedMachine
-from kubeboot.fleet.runs import run, tasks
+from kubeboot.fleet.access.connected import ConnectedMachine
+from kubeboot.fleet.runs import new_machines, tasks
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Machine
@@ -82,16 +82,16 @@ def test_nothing_changes_if_the_workstation_clock_would_yield_invalid_certificat
 
 def test_a_duplicate_address_is_reported_on_the_later_machine() -> None:
     first, second = task("w-1", "10.0.2.15"), task("w-2", "10.0.2.15")
-    assert run.check_new_machines(first, (), frozenset()) == ()
-    (found,) = run.check_new_machines(second, (first,), frozenset())
+    assert new_machines.check_new_machines(first, (), frozenset()) == ()
+    (found,) = new_machines.check_new_machines(second, (first,), frozenset())
     assert (found.name, found.level, found.host) == ("DuplicateAddress", "error", "w-2")
-    (ignored,) = run.check_new_machines(second, (first,), frozenset({"DuplicateAddress"}))
+    (ignored,) = new_machines.check_new_machines(second, (first,), frozenset({"DuplicateAddress"}))
     assert ignored.level == "warning"
 
 
 def test_a_machine_is_compared_only_with_earlier_ones_even_if_added_twice() -> None:
     one, two = task("w-1"), task("w-2")
-    known = run.NewMachines()
+    known = new_machines.NewMachines()
     assert [known.add(each) for each in (one, two, one, two)] == [(), (one,), (), (one,)]
 
 

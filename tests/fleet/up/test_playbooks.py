@@ -11,7 +11,7 @@ import pytest
 
 from kubeboot.engine.events import Event, StepFinished
 from kubeboot.fleet.access import login
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.runs import hooks
 from kubeboot.fleet.runs.hooks import HookFailed, PlaybookRun
 from kubeboot.host.ssh.connection import Connection

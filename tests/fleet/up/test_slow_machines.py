@@ -7,7 +7,7 @@ import dataclasses
 import pytest
 
 from kubeboot.fleet import exec
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import departed, discover
 from kubeboot.fleet.options import ExecOptions
 from kubeboot.fleet.runs import workers

@@ -11,7 +11,7 @@ import pytest
 from kubeboot import errors
 from kubeboot.config.spec import Artifacts, ClusterSpec
 from kubeboot.engine.events import StepFinished
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import departed, discover
 from kubeboot.fleet.options import FleetResult
 from kubeboot.fleet.runs import moves

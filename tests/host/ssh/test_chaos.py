@@ -21,7 +21,7 @@ from kubeboot import errors
 from kubeboot.artifacts.api import Binary
 from kubeboot.engine.events import Event, HostStage
 from kubeboot.engine.plan import Plan
-from kubeboot.fleet.access.connect import ConnectedMachine
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host.model import Facts

@@ -1,0 +1,82 @@
+"""Finds out what a run would change on each machine, and whether preflight allows it."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Mapping
+
+from kubeboot import errors
+from kubeboot.actions.setup import preflight
+from kubeboot.components.load_balancer import haproxy
+from kubeboot.engine.events import HostFinished, HostStage
+from kubeboot.fleet.access import connect
+from kubeboot.fleet.discovery.discover import Cluster
+from kubeboot.fleet.runs import execute, machine_preflight, moves
+from kubeboot.fleet.runs.new_machines import find_duplicates
+from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.tasks import Task
+from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
+from kubeboot.kube.clients.cached import ReadCache
+from kubeboot.preflight.model import ClusterToJoin
+
+
+def find_changes(
+    run: FleetRun, members: Mapping[str, Task], answers: ReadCache, cluster: Cluster
+) -> dict[str, Task]:
+    """Return the tasks that would change something, and mark the other machines as finished."""
+    changes, failed = connect.map_parallel(
+        members, lambda task: find_change(run, task, answers, cluster), MAX_CONNECTIONS
+    )
+    run.results.fail(failed)
+    return {name: task for name, task in changes.items() if task is not None}
+
+
+def find_change(run: FleetRun, task: Task, answers: ReadCache, cluster: Cluster) -> Task | None:
+    """Return the task if it would change something, or else mark the machine as finished."""
+    preview = examine(run, task, answers, cluster)
+    if preview.refusal is not None:
+        raise preview.refusal
+    if not preview.clean:
+        return dataclasses.replace(
+            preview.task,
+            lacks_images=preview.imports_images,
+            repairs_node=preview.repairs_node,
+            disrupts_pods=preview.disrupts_pods,
+        )
+    run.results.add(HostFinished(task.name, "ok", ok=len(preview.steps)))
+    return None
+
+
+def examine(run: FleetRun, task: Task, answers: ReadCache, cluster: Cluster | None) -> execute.Preview:
+    """Return what the task would change, and whether preflight allows it.
+
+    Raises if the machine is a clone of a Node's machine, or if another machine has its address, because
+    the plan would then be wrong.
+    """
+    run.runner.emit(HostStage(task.name, "checking"))
+    _check_identity(run, task, cluster)
+    if cluster is not None:
+        plan = haproxy.with_all_servers(task.plan, cluster.surroundings.peers)
+        task = dataclasses.replace(task, plan=plan)
+    with task.machine.keep_connected():
+        has_packages = run.installs_packages
+        preview = execute.preview(machine_preflight.with_missing_packages(run, task), answers)
+        if task.former_addresses:
+            moves.require_no_conflict(preview.steps)
+        elif not preview.clean:
+            try:
+                machine_preflight.check_machine(run, task, cluster)
+            except errors.PreflightFailed as error:
+                return dataclasses.replace(preview, refusal=error)
+            if run.installs_packages and not has_packages:
+                preview = execute.preview(machine_preflight.with_missing_packages(run, task), answers)
+    return preview
+
+
+def _check_identity(run: FleetRun, task: Task, cluster: Cluster | None) -> None:
+    if cluster is not None and task.former_addresses:
+        known = moves.require_possible(task, cluster, run.options.inventory, run.connector)
+        machine_preflight.check_machine(run, task, known)
+    elif cluster is not None and not task.is_member:
+        findings = find_duplicates(task, ClusterToJoin(cluster.surroundings.peers), run.factory.ignored)
+        preflight.raise_for_findings(findings, run.runner.emit, emit_errors=True)
