@@ -31,12 +31,8 @@ def measure() -> float:
         return time.monotonic() - began
     finally:
         for process in reversed(processes):
-            process.terminate()
-            try:
-                process.wait(15)
-            except subprocess.TimeoutExpired:
-                process.kill()
-                process.wait()
+            process.kill()
+            process.wait()
         shutil.rmtree(room, ignore_errors=True)
 
 

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 import dataclasses
 import json
 import signal
+import subprocess
 import sys
 import tarfile
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -41,18 +44,19 @@ def main(argv: Sequence[str]) -> int:
     found = Results()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # the machines are removed on exit
     bundle = Bundle(build.build())
-    for number in range(1, given.samples + 1):
-        say(f"round {number} of {given.samples}, load {machines.load()}")
-        found.floors.append(floor.measure())
-        say(f"  floor: {found.floors[-1]:.2f} s")
-        for name in (*given.only, *(f"{EARLIER}{commit}" for commit in given.against)):
-            attempt(name, bundle, found, given)
-    for name, seconds in init_report.differences(found).items():
-        found.check_limit(name, seconds)
-    found.failed += init_report.missed(found)
-    for line in init_report.lines(found, given.steps):
-        print(line)
-    print(json.dumps(init_report.summary(found)))
+    names = [*given.only, *(f"{EARLIER}{commit}" for commit in given.against)]
+    try:
+        for number in range(given.samples):
+            say(f"round {number + 1} of {given.samples}, load {machines.load()}")
+            first = number % len(names)  # No contender always follows the same work.
+            one_round(names[first:] + names[:first], bundle, found, given)
+    finally:  # An interrupted run reports the samples that it has.
+        for name, seconds in init_report.differences(found).items():
+            found.check_limit(name, seconds)
+        found.failed += init_report.missed(found)
+        for line in (*init_report.lines(found, given.steps), *init_report.table(found)):
+            print(line)
+        print(json.dumps(init_report.summary(found)))
     return 1 if found.failed else 0
 
 
@@ -60,46 +64,87 @@ def arguments(argv: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/bench/init", description=__doc__)
     parser.add_argument("-n", "--samples", type=int, default=3, help="how often each is measured")
     parser.add_argument("--only", nargs="+", choices=list(RUN), default=list(ROUNDS), help="which peers")
-    parser.add_argument("--against", nargs="+", default=[], metavar="COMMIT", help="also earlier kubeboots")
+    parser.add_argument(
+        "--against", nargs="+", default=[], type=commit_of, metavar="COMMIT", help="also other kubeboots"
+    )
     parser.add_argument("--workers", type=int, default=1, help="0: no joins are measured")
     parser.add_argument("--steps", type=int, default=25, help="how many steps of ours are shown")
     parser.add_argument("--keep", type=Path, help="where journals, events and samples are kept")
     return parser.parse_args(argv)
 
 
-def attempt(name: str, bundle: Bundle, found: Results, given: argparse.Namespace) -> None:
-    """Run one sample, and record a failure as a result instead of raising it."""
+def commit_of(name: str) -> str:
+    """Return the hash of a commit or branch. Source trees are cached by it, and a branch may move."""
+    asked = ("git", "rev-parse", "--verify", "--quiet", "--short=8", f"{name}^{{commit}}")
+    done = subprocess.run(asked, cwd=machines.TOP, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise argparse.ArgumentTypeError(f"this clone has no commit {name}")
+    return done.stdout.strip()
+
+
+def one_round(names: Sequence[str], bundle: Bundle, found: Results, given: argparse.Namespace) -> None:
+    """Prepare all machines together, then measure the floor, and each contender while the others are idle.
+
+    A cluster is removed before the next sample. A failure is recorded as a result instead of being raised.
+    """
+    with contextlib.ExitStack() as everything:
+        began = time.monotonic()
+        owners = {name: everything.enter_context(contextlib.ExitStack()) for name in names}
+        with ThreadPoolExecutor() as pool:
+            labs = {name: pool.submit(prepared, name, owners[name], given.workers) for name in names}
+        say(f"  the machines were prepared in {time.monotonic() - began:.0f} s")
+        with recorded("floor", found):
+            found.floors.append(floor.measure())
+            say(f"  floor: {found.floors[-1]:.2f} s")
+        for name in names:
+            with recorded(name, found), owners[name]:
+                one(name, labs[name].result(), bundle, found, given)
+        say(f"  the round took {time.monotonic() - began:.0f} s")
+
+
+@contextlib.contextmanager
+def recorded(name: str, found: Results) -> Iterator[None]:
     try:
-        one(name, bundle, found, given)
+        yield
     except (machines.Failed, TimeoutError) as error:
         found.failed.append(f"FAILED {name}: {error}")
         say(f"  {found.failed[-1]}")
 
 
-def one(name: str, bundle: Bundle, found: Results, given: argparse.Namespace) -> None:
-    """Run one sample on fresh machines."""
+def prepared(name: str, owner: contextlib.ExitStack, workers: int) -> dict[str, Machine]:
+    """Boot and prepare the contender's machines. They are removed when `owner` is closed."""
     is_earlier = name.startswith(EARLIER)
     tree = earlier.source(name.removeprefix(EARLIER)) if is_earlier else machines.TOP
-    joins = given.workers if is_earlier or name in ("kubeboot", "kubeboot-open", "kubeadm") else 0
-    with machines.booted(joins, name, tree=tree) as lab:
-        cp = lab["cp-1"]
-        if name == "scripted":  # Here, warming kubeboot's caches cannot affect the sample.
-            found.check_limit("preflight", cp.timed("kubeboot", "preflight")[0])
-        made(name, lab, bundle, tree)
-        time.sleep(1.0)
-        try:
-            add(found, dataclasses.replace(peers.kubeboot(cp), peer=name) if is_earlier else RUN[name](cp))
-            if is_earlier:
-                found.earlier_second.setdefault(name, []).append(cp.timed("kubeboot", "init")[0])
-            if name in ("kubeboot", "kubeboot-open"):  # Both joins then meet a cluster of the same age.
-                again(cp, found)
-            for worker in (m for n, m in lab.items() if n != "cp-1"):
-                add(found, peers.join(name, cp, worker))
-                if name == "kubeboot":
-                    found.check_limit("second join", worker.timed(*peers.join_command(name, cp, worker))[0])
-        finally:
-            if given.keep:
-                keep(given.keep / f"{name}-{len(found.samples.get(name, ()))}", cp, found.samples.get(name))
+    joins = workers if is_earlier or name in ("kubeboot", "kubeboot-open", "kubeadm") else 0
+    lab = owner.enter_context(machines.booted(joins, name.removeprefix("kubeboot-"), tree=tree))
+    if name not in ("kubeboot-empty", "scripted"):
+        machines.prepare_all(lab.values(), name, tree)
+    return lab
+
+
+def one(
+    name: str, lab: dict[str, Machine], bundle: Bundle, found: Results, given: argparse.Namespace
+) -> None:
+    """Run one sample on prepared machines."""
+    cp, is_earlier = lab["cp-1"], name.startswith(EARLIER)
+    if name == "scripted":  # Here, warming kubeboot's caches cannot affect the sample.
+        found.check_limit("preflight", cp.timed("kubeboot", "preflight")[0])
+    place_tools(name, lab, bundle)
+    cp.run("sync")
+    time.sleep(1.0)
+    try:
+        add(found, dataclasses.replace(peers.kubeboot(cp), peer=name) if is_earlier else RUN[name](cp))
+        if is_earlier:
+            found.earlier_second.setdefault(name, []).append(cp.timed("kubeboot", "init")[0])
+        if name in ("kubeboot", "kubeboot-open"):  # Both joins then meet a cluster of the same age.
+            again(cp, found)
+        for worker in (m for n, m in lab.items() if n != "cp-1"):
+            add(found, peers.join(name, cp, worker))
+            if name == "kubeboot":
+                found.check_limit("second join", worker.timed(*peers.join_command(name, cp, worker))[0])
+    finally:
+        if given.keep:
+            keep(given.keep / f"{name}-{len(found.samples.get(name, ()))}", cp, found.samples.get(name))
 
 
 def add(found: Results, sample: Sample) -> None:
@@ -130,11 +175,9 @@ RUN: dict[str, Callable[[Machine], Sample]] = {
 }
 
 
-def made(name: str, lab: dict[str, Machine], bundle: Bundle, tree: Path) -> None:
-    """Bring the machines into the initial state for the named contender."""
+def place_tools(name: str, lab: dict[str, Machine], bundle: Bundle) -> None:
+    """Install what the contenders that use kubeadm need."""
     catalog, cp = bundle.catalog(), lab["cp-1"]
-    if name not in ("kubeboot-empty", "scripted"):
-        machines.prepare_all(lab.values(), name, tree)
     if name.startswith("kubeadm"):
         for machine in lab.values():
             tuned = name == "kubeadm-tuned"
@@ -160,7 +203,6 @@ def place_archive(machine: Machine, bundle: Bundle, catalog: Catalog) -> None:
             while chunk := source.read(1 << 22):
                 out.write(chunk)
     containerd_files(machine, catalog)
-    machine.run("sync")
 
 
 def containerd_files(machine: Machine, catalog: Catalog) -> None:

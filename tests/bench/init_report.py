@@ -8,7 +8,7 @@ import statistics
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from tests.bench.machines import BASELINE
+from tests.bench.machines import BASELINE, processor_name
 from tests.bench.peers import Sample
 
 RATIOS = {
@@ -96,6 +96,37 @@ def lines(found: Results, steps: int) -> Iterator[str]:
     if joins := found.samples.get("kubeboot-join"):
         yield "where the time of join goes, in seconds since the command"
         yield from (f"  {at:6.2f}  {what}" for what, at in milestones(joins, JOIN_MILESTONES).items())
+
+
+def table(found: Results) -> Iterator[str]:
+    """Yield the table of docs/performance.md, and the share of time that this checkout saves."""
+    yield f"{len(found.floors)} rounds on {processor_name()}; seconds, as medians (ranges)"
+    yield "| tool | `init`, until DNS | until it ends | `join`, until a pod | until it ends |"
+    yield "|---|---|---|---|---|"
+    founders = sorted((peer for peer in found.samples if not peer.endswith("-join")), key=_place)
+    for peer in founders:
+        yield f"| {peer} | {' | '.join(map(_spread, _columns(found, peer)))} |"
+    yield f"| floor | {_spread(found.floors)} | | | |"
+    for peer, second in {"kubeboot": found.second, **found.earlier_second}.items():
+        yield f"`init` with nothing to change, {peer}: {_spread(second)}"
+    for peer in (each for each in founders if each.startswith(EARLIER)):
+        pairs = zip(_columns(found, "kubeboot"), _columns(found, peer), strict=True)
+        shares = (f"{1 - _median(a) / _median(b):.1%}" if a and b else "-" for a, b in pairs)
+        yield f"this checkout saves, in the table's columns, of the time of {peer}: {', '.join(shares)}"
+
+
+def _place(peer: str) -> tuple[bool, str]:
+    return not peer.startswith("kubeboot"), peer
+
+
+def _columns(found: Results, peer: str) -> Iterator[list[float]]:
+    for name in (peer, f"{peer}-join"):
+        yield [sample.seconds for sample in found.samples.get(name, ())]
+        yield [sample.command for sample in found.samples.get(name, ())]
+
+
+def _spread(values: Sequence[float]) -> str:
+    return f"{_median(values):.1f} ({min(values):.1f}\N{EN DASH}{max(values):.1f})" if values else "-"
 
 
 def path(samples: Sequence[Sample], floor: float | None) -> Iterator[str]:

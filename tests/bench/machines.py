@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import os
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
-from lablib import build, lock, machine_share, machine_state
+from lablib import build, cache, lock, machine_share, machine_state
 
 TOP = Path(__file__).parents[2]
 LAB = TOP / "vagrant" / "lab"
@@ -23,6 +26,7 @@ HERE = Path(__file__).parent
 CURRENT = "kubeboot"
 BASELINE = "a4b2c445"
 """Bars are ratios to this commit in the same run, because ratios to kubeadm depend on the processor."""
+_WHEELS_LOCK = threading.Lock()
 
 
 def workstation(**more: str) -> dict[str, str]:
@@ -112,12 +116,35 @@ def booted(
     name = f"bench-{purpose}-{os.getpid()}"
     counts = ("--control-planes", str(control_planes), "--workers", str(workers), "--lb", str(balancers))
     try:
-        _lab("up", *counts, "--name", name)
+        with _wheel_reused(name, TOP):
+            _lab("up", *counts, "--name", name)
         if tree != TOP:
-            _install(name, tree)
+            with _wheel_reused(name, tree):
+                _install(name, tree)
         yield of(name)
     finally:
         _lab("down", "--name", name)
+
+
+@contextmanager
+def _wheel_reused(lab: str, tree: Path) -> Iterator[None]:
+    """Give the lab the code that an earlier lab of this process built, or keep what the block builds."""
+    share = machine_state.directory(lab) / "share"
+    others = set(share.glob("kubeboot-*"))
+    with _WHEELS_LOCK:
+        kept = Path(_wheels().name, cache.key_of(str(tree)))
+        if kept.exists():
+            shutil.copytree(kept, share, dirs_exist_ok=True)
+    yield
+    with _WHEELS_LOCK:
+        for code in set(share.glob("kubeboot-*")) - others:
+            if not (kept / code.name).exists():
+                shutil.copytree(code, kept / code.name)
+
+
+@functools.cache
+def _wheels() -> tempfile.TemporaryDirectory[str]:
+    return tempfile.TemporaryDirectory(prefix="kubeboot-wheels-")
 
 
 def _install(lab: str, tree: Path) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import dataclasses
 import json
 import os
 import subprocess
@@ -12,7 +14,7 @@ from unittest import mock
 import pytest
 from lablib import build
 
-from tests.bench import floor, init_main, init_report, observe, peers
+from tests.bench import floor, init_main, init_report, machines, observe, peers
 from tests.bench.init_report import Results
 from tests.bench.machines import ProcessorTime
 from tests.bench.peers import Sample
@@ -131,16 +133,66 @@ def test_step_times_are_read_from_the_events() -> None:
     assert found["steps"] == {"a": {"at": 1.5, "seconds": 0.5, "state": "ok"}}
 
 
-def test_a_run_builds_the_bundle_and_prints_json_last(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
+@pytest.fixture
+def happened(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Replace the machines and the measurements, and list what a run does with them."""
+    log: list[str] = []
+
+    def prepared(name: str, owner: contextlib.ExitStack, workers: int) -> None:
+        owner.callback(log.append, f"remove {name}")
+        if name == "scripted":
+            raise machines.Failed("no machine")
+
+    def one(name: str, lab: None, bundle: Path, found: Results, given: object) -> None:
+        if name == "kubeadm-tuned":
+            raise KeyboardInterrupt
+        log.append(f"measure {name}")
+        found.add(dataclasses.replace(ours(9.0), peer=name))
+
     monkeypatch.setattr(build, "build", mock.create_autospec(build.build, return_value=Path("bundle.tar")))
     monkeypatch.setattr("signal.signal", lambda *_: None)
     monkeypatch.setattr(init_main, "Bundle", lambda path: path)
     monkeypatch.setattr(floor, "measure", lambda: 3.0)
-    monkeypatch.setattr(init_main, "one", lambda name, bundle, found, given: found.add(ours(9.0)))
-    assert init_main.main(["-n", "1", "--only", "kubeboot"]) == 0
+    monkeypatch.setattr(init_main, "prepared", prepared)
+    monkeypatch.setattr(init_main, "one", one)
+    return log
+
+
+@pytest.mark.needs("linux")
+def test_contenders_take_turns_alone_and_json_is_printed_last(
+    happened: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert init_main.main(["-n", "2", "--only", "kubeboot", "kubeadm"]) == 0
+    turns = ("kubeboot", "kubeadm", "kubeadm", "kubeboot")
+    assert happened == [f"{act} {name}" for name in turns for act in ("measure", "remove")]
     assert json.loads(capsys.readouterr().out.splitlines()[-1])["kubeboot_seconds"] == 9.0
+
+
+@pytest.mark.needs("linux")
+def test_an_interrupted_run_removes_all_machines_and_reports_its_samples(
+    happened: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    names = ("scripted", "kubeboot", "kubeadm-tuned", "kubeadm")
+    with pytest.raises(KeyboardInterrupt):
+        init_main.main(["--only", *names])
+    assert {f"remove {name}" for name in names} < set(happened)
+    said = json.loads(capsys.readouterr().out.splitlines()[-1])
+    assert (said["kubeboot_seconds"], said["failed"]) == (9.0, ["FAILED scripted: no machine"])
+
+
+@pytest.mark.needs("linux")
+def test_the_table_has_medians_ranges_and_the_saving() -> None:
+    found = results()
+    found.add(Sample("kubeboot-at-0123abcd", 12.5, 20.0, 1.0))
+    found.add(Sample("kubeadm-join", 19.0, 2.0, 1.0))
+    shown = [line.replace("\N{EN DASH}", "-") for line in init_report.table(found)]
+    assert shown[3:7] == [
+        "| kubeboot | 10.0 (9.0-12.0) | 10.0 (9.0-12.0) | - | - |",
+        "| kubeboot-at-0123abcd | 12.5 (12.5-12.5) | 20.0 (20.0-20.0) | - | - |",
+        "| kubeadm | 30.0 (30.0-30.0) | 7.0 (7.0-7.0) | 19.0 (19.0-19.0) | 2.0 (2.0-2.0) |",
+        "| floor | 3.2 (3.0-4.0) | | | |",
+    ]
+    assert shown[-1].endswith("kubeboot-at-0123abcd: 20.0%, 50.0%, -, -")
 
 
 def test_only_a_missed_limit_is_a_failure() -> None:
