@@ -17,6 +17,15 @@ def test_first(): pass
 def test_second(): assert False, __name__
 def test_third(): pass
 """
+CLASSES = """
+import pytest
+pytestmark = pytest.mark.machines()
+class Stages:
+    def test_first(self): assert self.works
+    def test_second(self): pass
+class TestBad(Stages): works = False
+class TestGood(Stages): works = True
+"""
 
 
 def module_marks(path: Path) -> set[str]:
@@ -61,6 +70,12 @@ def test_a_failure_skips_the_rest_of_its_journey_and_keeps_its_own_logs(suite: p
 
 def test_a_selected_stage_runs_after_the_stages_before_it(suite: pytest.Pytester) -> None:
     suite.runpytest("-k", "test_one and second").assert_outcomes(passed=1, failed=1)
+
+
+def test_each_class_has_its_own_stages(suite: pytest.Pytester) -> None:
+    suite.makepyfile(test_classes=CLASSES)
+    suite.runpytest("test_classes.py").assert_outcomes(passed=2, failed=1, skipped=1)
+    suite.runpytest("-k", "TestGood and second").assert_outcomes(passed=2)
 
 
 def test_the_duration_of_a_journey_is_printed_beside_its_estimate(suite: pytest.Pytester) -> None:

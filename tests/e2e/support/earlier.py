@@ -26,8 +26,6 @@ BEFORE_NEW_PINS = "ce20b4fd"
 OLD_PATCH = "v1.37.1"
 BEFORE_IDENTITY = "874e1e2c"
 """This commit has backups, but its clusters have no cluster ID."""
-BEFORE_MEMBERS = "a4b2c445"
-"""This commit saves a Cluster file without `clusterID`, and its clusters do not record all members."""
 SNAPSHOT = "/root/earlier.db"
 KUBEBOOT = ("python3", "/root/kubeboot.pyz")
 CONFIG = "/root/cluster.yaml"

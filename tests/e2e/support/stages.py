@@ -12,10 +12,10 @@ from tests.runner import journeys
 _FAILED_STAGE = pytest.StashKey[str]()
 
 
-def _journey(item: pytest.Item) -> pytest.Module | None:
-    """Return the journey of which this test is a stage. Chaos tests are independent trials."""
+def _journey(item: pytest.Item) -> pytest.Class | pytest.Module | None:
+    """Return the class or module of which this test is a stage. Chaos tests are independent trials."""
     is_stage = item.get_closest_marker("machines") and not item.get_closest_marker("chaos")
-    return item.getparent(pytest.Module) if is_stage else None
+    return (item.getparent(pytest.Class) or item.getparent(pytest.Module)) if is_stage else None
 
 
 @pytest.hookimpl(wrapper=True)

@@ -1,0 +1,245 @@
+"""An operator updates kubeboot from each earlier release, beside the files that its `up` has saved.
+
+The files and the fields of the JSON output keep working, and nothing restarts. The control plane is then
+lost, and returns from the release's backup. Each class at the end is one release, with a lab of its own.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import fnmatch
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+import yaml
+from lablib import machine_state
+
+from tests.e2e.support import bare, earlier, json_fields, restoring, workstation
+from tests.e2e.support.earlier import cluster_id, processes
+from tests.e2e.support.harness import TOP, Done, Lab, Machine, await_health, difference, eventually, snapshot
+
+pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
+
+SAVED = "--config cluster.yaml"
+REPORTS = {
+    "version": (),
+    "status --kubeconfig kubeconfig": ("context",),
+    f"status {SAVED}": ("madeByKubeadm",),
+    f"doctor {SAVED}": (),
+    f"plan {SAVED}": (),
+    f"token list {SAVED}": (),
+    f"addon list {SAVED}": (),
+    f"access list {SAVED}": ("access",),
+    "backup show earlier.backup": ("createdAt", "kubebootVersion", "snapshot", "nodes", "inventory", "files"),
+}
+"""The commands whose JSON fields are compared, and the fields that must also keep their values."""
+DEFAULTS = (
+    "/etc/kubernetes/manifests/kube-apiserver.yaml",
+    "/etc/systemd/system/containerd.service",
+    "/etc/containerd/config.toml",
+    "/var/lib/kubelet/config.yaml",
+)
+"""Files of a control plane that would change if it got the defaults of a new cluster."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Release:
+    """An earlier release, and what the update notes in docs/versions.md say about its clusters."""
+
+    version: str
+    commit: str
+    saves_id: bool
+    rewritten: tuple[str, ...]
+    """Patterns for the files below /etc and /usr/local that the first `up` may add, change or remove."""
+
+
+@dataclasses.dataclass(frozen=True)
+class Version:
+    """The kubeboot of one source tree, which an ordinary user runs in the home directory."""
+
+    tree: Path
+    home: Path
+
+    def run(self, line: str, codes: tuple[int, ...] = (0,)) -> Done:
+        argv = ("unshare", "--map-user=nobody", sys.executable, "-m", "kubeboot", *shlex.split(line))
+        env = {
+            "PATH": os.defpath,
+            "HOME": str(self.home),
+            "PYTHONPATH": str(self.tree),
+            **restoring.PASSPHRASE,
+        }
+        ran = subprocess.run(argv, cwd=self.home, env=env, input="", capture_output=True, text=True)
+        assert ran.returncode in codes, f"{line}: {ran.returncode}\n{ran.stdout[-5000:]}\n{ran.stderr}"
+        return Done(ran.returncode, ran.stdout, ran.stderr)
+
+    def report(self, line: str) -> str:
+        """Return the JSON output. The errors that doctor finds include a full disk of the test host."""
+        codes = {"doctor": (0, 1), "plan": (0, 10)}.get(line.split()[0], (0,))
+        return self.run(f"{line} -o json", codes).out
+
+    def await_healthy_status(self) -> None:
+        eventually("a healthy status", 120, lambda: self.run(f"status {SAVED}", (0, 1)).code == 0, every=3)
+
+
+@pytest.fixture(scope="class")
+def lab(request: pytest.FixtureRequest) -> Iterator[Lab]:
+    with Lab.up(request, **request.node.get_closest_marker("machines").kwargs) as lab:
+        yield lab
+
+
+@pytest.fixture(scope="class")
+def cp(lab: Lab) -> Machine:
+    return lab["cp-1"]
+
+
+@pytest.fixture(scope="class")
+def place(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return tmp_path_factory.mktemp("workstation")
+
+
+@pytest.fixture(scope="class")
+def old(request: pytest.FixtureRequest, place: Path) -> Version:
+    return Version(earlier.source(request.cls.release.commit), place)
+
+
+@pytest.fixture(scope="class")
+def new(place: Path) -> Version:
+    return Version(TOP, place)
+
+
+@pytest.fixture(scope="class")
+def printed() -> dict[str, str]:
+    """Return the output of commands in the release's cluster, which the first stage fills in."""
+    return {}
+
+
+def first_command(lab: Lab) -> str:
+    plane, worker = (f"vagrant@{lab[name].address}" for name in ("cp-1", "worker-1"))
+    key = workstation.variables(lab)["cp-1"]["ansible_ssh_private_key_file"]
+    bundle = machine_state.directory(lab.name) / "share" / machine_state.BUNDLE
+    files = shlex.join(("--ssh-key", key, "--bundle", str(bundle)))
+    return f"up --control-plane {plane} --worker {worker} {files} --accept-new-host-keys"
+
+
+def saved(place: Path) -> dict[str, object]:
+    return dict(yaml.safe_load((place / "cluster.yaml").read_text()))
+
+
+def defaults(cp: Machine) -> str:
+    """Return the files in DEFAULTS, and the checksum of the ServiceAccount key."""
+    return cp.run("cat", *DEFAULTS).out + cp.run("sha256sum", "/etc/kubernetes/pki/sa.key").out
+
+
+def files(lab: Lab) -> dict[str, str]:
+    """Return the checksums of each machine's configuration and programs."""
+    return {machine.name: snapshot(machine)["contents"] for machine in lab.machines}
+
+
+def check_kubeconfigs(place: Path) -> None:
+    for name in ("kubeconfig", "alice.conf"):
+        argv = (bare.binary("kubectl"), "--kubeconfig", place / name, "get", "pod", "web-worker-1")
+        subprocess.run(argv, env={"HOME": str(place)}, check=True)
+
+
+class Stages:
+    """The stages that all releases share."""
+
+    release: Release
+
+    def test_the_release_creates_a_cluster_and_a_backup(
+        self, lab: Lab, cp: Machine, place: Path, old: Version, printed: dict[str, str]
+    ) -> None:
+        assert old.run("--version").out == f"kubeboot {self.release.version}\n"
+        printed["up"] = old.report(first_command(lab))
+        assert ("clusterID" in saved(place)) == self.release.saves_id
+        restoring.add_workloads(cp, "worker-1")
+        (place / "alice.conf").write_text(old.run(f"access issue alice --role view {SAVED}").out)
+        old.run(f"token create {SAVED}")
+        old.run(f"backup create earlier.backup {SAVED}")
+        earlier.await_dns_on(cp, "worker-1")
+        old.await_healthy_status()
+        printed.update({line: old.report(line) for line in REPORTS}, defaults=defaults(cp))
+
+    @pytest.mark.parametrize("line", REPORTS)
+    def test_the_json_output_keeps_its_fields(self, new: Version, printed: dict[str, str], line: str) -> None:
+        output = new.report(line)
+        assert json_fields.broken(printed[line], output) == []
+        before, after = json_fields.result(printed[line]), json_fields.result(output)
+        for name in ("apiVersion", *REPORTS[line]):
+            assert after[name] == before[name], name
+
+    def test_up_changes_only_what_is_announced_and_restarts_nothing(
+        self, lab: Lab, cp: Machine, place: Path, new: Version
+    ) -> None:
+        expected, running, before = {**saved(place), "clusterID": cluster_id(cp)}, processes(lab), files(lab)
+        print(new.run("plan", (10,)).out)
+        new.run(f"up {SAVED}")
+        new.run("plan")
+        assert saved(place) == expected
+        assert processes(lab) == running
+        changed = {line.split()[-1] for line in difference(before, files(lab))}
+        announced = {path for each in self.release.rewritten for path in fnmatch.filter(changed, each)}
+        assert changed == announced
+        check_kubeconfigs(place)
+
+    def test_the_first_command_changes_nothing(self, lab: Lab, new: Version, printed: dict[str, str]) -> None:
+        output = new.report(first_command(lab))
+        assert json_fields.broken(printed["up"], output) == []
+        before, after = json_fields.result(printed["up"]), json_fields.result(output)
+        assert (after["clusterFile"], after["kubeconfig"]) == (before["clusterFile"], before["kubeconfig"])
+        assert [host["state"] for host in after["hosts"]] == ["ok", "ok"]
+
+    def test_the_earlier_backup_restores_a_lost_control_plane(
+        self, lab: Lab, cp: Machine, place: Path, new: Version
+    ) -> None:
+        worker, was = lab["worker-1"], cluster_id(cp)
+        server = restoring.web_servers(worker)
+        cp.run("kubeboot", "reset", "--yes")
+        new.run(f"restore earlier.backup {SAVED}")
+        restoring.check_cluster(cp, "cp-1", "worker-1")
+        assert restoring.web_servers(worker) == server
+        assert cluster_id(cp) == cluster_id(worker) != was == saved(place)["clusterID"]
+        check_kubeconfigs(place)
+
+    def test_the_saved_files_manage_the_restored_cluster(self, lab: Lab, new: Version) -> None:
+        new.run("up")
+        new.run("plan")
+        await_health(*lab.machines)
+        new.run("verify --kubeconfig kubeconfig")
+
+
+class TestFrom11(Stages):
+    release = Release("1.1.0", "a4b2c445", saves_id=False, rewritten=("*",))
+
+
+class TestFrom12(Stages):
+    release = Release("1.2.0", "ef076053", saves_id=True, rewritten=("/usr/local/lib/kubeboot/backends",))
+
+    def test_the_restored_control_plane_keeps_its_defaults(
+        self, cp: Machine, printed: dict[str, str]
+    ) -> None:
+        assert defaults(cp) == printed["defaults"]
+
+    def test_a_file_with_cluster_state_creates_its_cluster_again(
+        self, lab: Lab, cp: Machine, place: Path, old: Version, new: Version
+    ) -> None:
+        new.run(f"down {SAVED} --yes")
+        for name in ("cluster.yaml", "kubeconfig"):
+            (place / name).unlink()
+        old.run(first_command(lab))
+        old.run(f"down {SAVED} --yes")
+        expected = saved(place)
+        assert expected.pop("clusterState") == "removed"
+        shutil.copy(place / "cluster.yaml", place / "committed.yaml")
+        new.run(f"up {SAVED}")
+        assert saved(place) == expected
+        assert cluster_id(cp) == cluster_id(lab["worker-1"]) != expected["clusterID"]
+        new.await_healthy_status()
+        new.run("status --kubeconfig kubeconfig")
+        new.run("plan --config committed.yaml")
