@@ -7,7 +7,7 @@ import threading
 from collections.abc import Hashable, Iterable, Mapping
 from typing import TypeVar
 
-from kubeboot import read_only
+from kubeboot import errors, read_only
 from kubeboot.config import cri
 from kubeboot.host import (
     commands,
@@ -24,6 +24,7 @@ from kubeboot.host import (
     selinux,
     sshd,
 )
+from kubeboot.host.api import CommandFailed
 from kubeboot.host.command import Command, Query, Result, Runner, require_answer
 from kubeboot.host.cri import commands as cri_commands
 from kubeboot.host.cri import logs
@@ -421,12 +422,16 @@ class CommandTarget(CommandView):
         self.remove_container(id)
 
     def unmount(self, point: str) -> None:
-        """Unmount; lazily if it is busy."""
-        result = self._runner(commands.unmount(point, lazily=False).argv, (), 30.0)
-        if b"busy" in result.err:
-            self._execute(commands.unmount(point, lazily=True))
-        else:
-            commands.unmount(point, lazily=False).verify(result, self._name)
+        """Unmount; lazily if it is busy, and by force if that hangs or fails, as when its server is gone."""
+        plain = commands.unmount(point, lazily=False)
+        try:
+            result = self._runner(plain.argv, (), 30.0)
+            if b"busy" in result.err:
+                self._execute(commands.unmount(point, lazily=True))
+            else:
+                plain.verify(result, self._name)
+        except (errors.TimedOut, CommandFailed):
+            self._execute(commands.force_unmount(point))
 
     def set_mtu(self, link: str, mtu: int) -> None:
         """Set the MTU of a network interface; of a pod's veth pair, at both ends."""

@@ -29,6 +29,7 @@ UNIT_PROPERTIES = ",".join(
 ABSENT_STATUS = 44
 """The exit status of our scripts for "does not exist"."""
 _WITHOUT_UNIT = (b"not loaded", b"does not exist")
+_NOT_MOUNTED = (b"not mounted", b"no mount point", b"not found")
 
 _ROUTE = f"""\
 found=$(getent ahosts "$1") || exit {ABSENT_STATUS}
@@ -126,7 +127,12 @@ def load_module(name: str) -> Command:
 
 def unmount(point: str, lazily: bool) -> Command:
     flags = ("-l",) if lazily else ()
-    return Command(("umount", *flags, "--", point), (b"not mounted", b"no mount point", b"not found"))
+    return Command(("umount", *flags, "--", point), _NOT_MOUNTED)
+
+
+def force_unmount(point: str) -> Command:
+    """Resolving the path (-c) and the file system's helper (-i) would both wait for the server."""
+    return Command(("umount", "-f", "-l", "-c", "-i", "--", point), _NOT_MOUNTED)
 
 
 def delete_link(name: str) -> Command:

@@ -83,6 +83,7 @@ TABLE: dict[str, tuple[Query[object] | Command, str]] = {
     ),
     "unmount": (commands.unmount("/a b", lazily=False), "umount -- '/a b'"),
     "unmount lazily": (commands.unmount("/a", lazily=True), "umount -l -- /a"),
+    "unmount by force": (commands.force_unmount("/a"), "umount -f -l -c -i -- /a"),
     "delete link": (commands.delete_link("cni0"), "ip link delete dev cni0"),
     "delete address": (
         commands.delete_address("10.0.0.100/32", "eth1"),
