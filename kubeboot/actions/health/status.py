@@ -24,7 +24,7 @@ from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM, SYSTEM_NAMESPACES
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
 from kubeboot.kube.objects import configmaps, serving_requests
-from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
+from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, node_addresses
 from kubeboot.kube.objects.serving_requests import ServingRequest
 from kubeboot.kube.records import maintenance_record, unfinished_changes
 from kubeboot.kube.records.upgrade_record import Upgrade
@@ -298,13 +298,12 @@ def read_requests(api: ApiView) -> tuple[ServingRequest, ...]:
 def _node(node: Object) -> NodeStatus:
     status: Mapping[str, Any] = node.get("status", {})
     info = status.get("nodeInfo", {})
-    addresses = {a["type"]: a["address"] for a in status.get("addresses", ())}
     return NodeStatus(
         name=node["metadata"]["name"],
         role="control-plane" if CONTROL_PLANE_LABEL in node["metadata"].get("labels", {}) else "worker",
         ready=_condition(status, "Ready"),
         version=info.get("kubeletVersion", ""),
-        address=addresses.get("InternalIP", ""),
+        address=next(iter(node_addresses(node)), ""),
         runtime=info.get("containerRuntimeVersion", ""),
         cordoned=bool(node.get("spec", {}).get("unschedulable")),
         reboot=maintenance_record.reboot_reasons(node),

@@ -228,6 +228,7 @@ def require_free_name(api: ApiView, name: str, own_id: str) -> None:
 # Nodes and the server's clock.
 
 CONTROL_PLANE_LABEL = "node-role.kubernetes.io/control-plane"
+_NODE_IP = "alpha.kubernetes.io/provided-node-ip"
 _CONTROLLERS_TAINTS = "node.kubernetes.io/"
 
 
@@ -264,9 +265,21 @@ def with_unavailable(cluster: ClusterFacts, peers: Iterable[NodeInfo]) -> Cluste
 
 
 def node_addresses(node: Object) -> tuple[str, ...]:
-    """Return a Node's internal addresses."""
+    """Return the addresses at which the cluster reaches a Node.
+
+    A cloud controller decides which are internal, and may name none. So those in the kubelet's --node-ip
+    count whatever their type. Without them, external addresses stand in for each IP family that lacks an
+    internal one.
+    """
     listed = (node.get("status") or {}).get("addresses") or ()
-    return tuple(str(entry["address"]) for entry in listed if entry.get("type") == "InternalIP")
+    internal, external = (
+        [str(entry["address"]) for entry in listed if entry.get("type") == kind]
+        for kind in ("InternalIP", "ExternalIP")
+    )
+    node_ip = (node["metadata"].get("annotations") or {}).get(_NODE_IP, "")
+    given = [each for each in node_ip.split(",") if each in (*internal, *external)]
+    families = {":" in each for each in internal}
+    return tuple(given or (*internal, *(each for each in external if (":" in each) not in families)))
 
 
 def machine_id(node: Object) -> str:

@@ -58,7 +58,9 @@ class Kubelet(Program):
         is_ready = cni_config.PATH in machine.files or cni_config.PATH in machine.symlinks
         families = len(self.flags.get("node-ip", "").split(","))
         status = {
-            "addresses": [{"type": "InternalIP", "address": each} for each in machine.addresses[:families]],
+            "addresses": [
+                {"type": machine.address_type, "address": each} for each in machine.addresses[:families]
+            ],
             "conditions": [
                 {
                     "type": "Ready",

@@ -108,6 +108,7 @@ class Machine(FakeHost):
         """The backend with which flannel has started, by the name of its pod."""
         self.tunnel_peers: dict[tuple[Backend, str], str] = {}
         """The Node address behind each tunnel address that a backend's device knows."""
+        self.address_type = "InternalIP"
         self.blocked_ports: set[int] = set()
         """The UDP ports that the provider's firewall drops."""
         self.broken_images: set[str] = set()
