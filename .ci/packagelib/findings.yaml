@@ -3,7 +3,7 @@
 - title: Preflight
   text: >-
     `preflight`, `up`, `init`, `join` and `restore` run [these checks](preflight.md) on each machine. `doctor` and `adopt`
-    run those that apply to a member, and `addon enable` checks the addon's addresses and ports.
+    run those that apply to a machine that has joined, and `addon enable` checks the addon's addresses and ports.
   sources: [preflight/, actions/addons/]
   tables:
     Machine:
@@ -49,10 +49,10 @@
     Swap, disks and mounts:
       Swap: Swap is on, and the kubelet's settings do not allow it.
       SwapReturns-…: This file, unit or zram device enables swap at the next boot.
-      DiskSpace-…: This directory has too little free space. It does not stop a member's `up`, `init` or `join`.
+      DiskSpace-…: This directory has too little free space. It does not stop `up`, `init` or `join` on a machine that has joined.
       DiskPressure-…: This directory's disk is so full that the kubelet evicts pods.
       Inodes: A file system that the cluster uses has few free inodes.
-      EtcdDisk: A synced write to etcd's disk takes over 10 ms. Over 100 ms is an error, but only a warning on a member.
+      EtcdDisk: A synced write to etcd's disk takes over 10 ms. Over 100 ms is an error, but only a warning on a machine that has joined.
       Filesystem-…: containerd's directory does not support overlayfs, or etcd's is not on a local, persistent disk.
       NoExec-…: This directory for programs is mounted `noexec`.
       NoSuid-…: containerd's directory is mounted `nosuid`.
@@ -152,7 +152,7 @@
       ClockSkew: The clock differs from the control plane's by over 2.5 seconds. Over 30 seconds is an error.
       VersionSkew: The kubelet's version is too old or too new for the API servers.
       DuplicateAddress: Another Node has this machine's address.
-      DuplicateMachineID: Another Node has the same machine ID. It is a warning if both are already members.
+      DuplicateMachineID: Another Node has the same machine ID. It is a warning if both have already joined.
       DuplicateProductUUID: Another Node has the same product UUID, because the virtual machine was cloned.
       MixedNetworks: This machine uses a public address and the control planes private ones, or the reverse.
       EvenControlPlanes: etcd would have an even number of members, which tolerates no more failures than one fewer.
@@ -175,9 +175,9 @@
   sources: [actions/doctor/, fleet/examine.py]
   tables:
     Services and files:
-      NotExamined: The machine could not be examined over SSH. It is a warning for a member that your list of machines lacks.
+      NotExamined: The machine could not be examined over SSH. It is a warning for a machine of the cluster that your list lacks.
       Check-…: An error stopped this check.
-      Unchecked-members: The cluster's members could not be read, so your list of machines may lack some.
+      Unchecked-members: The cluster's machines could not be listed, so your list may lack some.
       Unit-…: This service or timer is not active.
       Address: No interface has the address by which the cluster knows this machine.
       Image-…: This image's unpacked files are damaged, so its containers cannot run.
@@ -186,7 +186,7 @@
       File-…: This file, which kubeboot wrote, is missing or empty. A manual edit is a warning.
       StaleInput-…: A file [changed after this component started](doctor.md#stale-inputs), so it needs a restart.
       StaleInput-memory: The machine's memory size has changed since the kubelet started.
-      ChangeUnderWay: An upgrade or another staged change is unfinished. Steps are not checked for drift until it ends.
+      ChangeUnderWay: An upgrade, a rotation or a similar change is unfinished. Steps are not checked for drift until it ends.
     Certificates and keys:
       Certificate-…: This certificate is damaged, not valid yet, expired, or about to expire.
       CertificateRenewal: The last automatic renewal of this machine's certificates failed.
@@ -262,7 +262,7 @@
       PolicyPacketSocket: A [packet socket](security.md#policies-beside-an-ipv6-virtual-ip) keeps pods with a policy from connecting to other machines.
       RestrictedPorts: The table for [restricted ports](security.md#restricted-ports) is missing, or its service has stopped.
       RestrictedPorts-…: The restricted ports still accept this address, which belongs to no Node.
-      FirewallBypass: An earlier kubeboot's firewall script accepts packets ahead of rules that protect the machine.
+      FirewallBypass: The firewall script of kubeboot 1.0 accepts packets ahead of rules that protect the machine.
     WireGuard:
       TunnelBypass-…: Pod traffic leaves through this interface instead of the tunnel.
       TunnelRoute: Pod traffic is discarded instead of entering the tunnel.

@@ -101,7 +101,7 @@ def _describe(model: str, properties: dict[str, Any]) -> None:
 # Descriptions of all fields, for the JSON Schema and the reference.
 
 DESCRIPTIONS: Mapping[str, str] = {
-    "ClusterSpec.clusterID": "the ID of the cluster that this file may be used with, or of its predecessor",
+    "ClusterSpec.clusterID": "the ID of this file's cluster, or of one that this cluster has replaced",
     "ClusterSpec.clusterState": "from kubeboot 1.2; lets `up` create that cluster, and is then removed",
     "ClusterSpec.clusterName": "the cluster's name in certificates and kubeconfigs",
     "ClusterSpec.kubernetesVersion": "the Kubernetes version; a minor version such as `1.37` means its "
@@ -155,7 +155,7 @@ DESCRIPTIONS: Mapping[str, str] = {
     "Networking.restrictPorts": "accept traffic to unauthenticated internal ports only from the cluster's "
     "Nodes and pods; an existing or adopted cluster needs it set explicitly",
     "Networking.trustedRanges": "further ranges that may reach the restricted ports, in CIDR notation",
-    "ClusterSpec.hosts": "the machines of the fleet, if there is no Ansible inventory",
+    "ClusterSpec.hosts": "the cluster's machines, if there is no Ansible inventory",
     "ClusterSpec.hooks": "Ansible playbooks that `kubeboot up` runs, once on each machine",
     "Hooks.before_host": "runs before kubeboot changes anything on the machine",
     "Hooks.after_host": "runs after all changes on the machine",

@@ -228,7 +228,7 @@ class SshOptions(Model):
 
 
 class HostEntry(Model):
-    """A machine of the fleet. `address` is the address at which the other machines reach it."""
+    """A machine of the cluster. `address` is the address at which the other machines reach it."""
 
     name: str
     role: Literal["control-plane", "worker", "etcd", "lb"] = "worker"
