@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import contextlib
+import datetime
 from collections.abc import Iterator
 
 DRAIN_SECONDS = 300.0
 """How long PodDisruptionBudgets may block a drain, unless --drain-timeout says otherwise."""
 WORKLOAD_SECONDS = 600.0
 """How long workloads may take to recover after a machine, unless --workload-timeout says otherwise."""
+TOKEN_LIFETIME = datetime.timedelta(hours=24)
+"""How long a bootstrap token is valid, unless its command says otherwise. kubeadm has the same default."""
 
 _factors = [1.0]
 

@@ -51,7 +51,7 @@ class InitOptions(RunOptions):
 
     spec: ClusterSpec
     token: Secret[str] | None = None
-    token_ttl: datetime.timedelta = datetime.timedelta(hours=24)
+    token_ttl: datetime.timedelta = timeouts.TOKEN_LIFETIME
     certificate_key: Secret[str] | None = None
     etcd: EtcdAccess | None = None
     default_conflicts: tuple[Problem, ...] = ()
@@ -140,7 +140,7 @@ class TokenCreateOptions:
     """
 
     token: Secret[str] | None = None
-    ttl: datetime.timedelta = datetime.timedelta(hours=24)
+    ttl: datetime.timedelta = timeouts.TOKEN_LIFETIME
     description: str = ""
     usages: tuple[str, ...] = ()
     groups: tuple[str, ...] = ()

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import dataclasses
 import getpass
+import io
 import sys
 from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 import click
 
@@ -100,8 +101,16 @@ def _ask_secret(runtime: Runtime, question: str) -> str:
         if is_interactive:
             secret = getpass.getpass(f"{question}: ")
         else:
-            secret = sys.stdin.readline().rstrip("\r\n") if sys.stdin is not None else ""
+            secret = _read_line() if sys.stdin is not None else ""
     if not secret and not is_interactive:
         raise errors.UsageProblem(f"standard input has no line left for {question}")
     runtime.redactor.add_secret(secret)
     return secret
+
+
+def _read_line() -> str:
+    """Read byte by byte, because what follows the line belongs to the command of `kubeboot ssh`."""
+    stream, line = cast(io.BufferedReader, sys.stdin.buffer), b""
+    while (byte := stream.read1(1)) not in (b"", b"\n"):
+        line += byte
+    return line.decode(sys.stdin.encoding, sys.stdin.errors or "strict").rstrip("\r")

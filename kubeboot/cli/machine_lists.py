@@ -32,7 +32,6 @@ class MachineLists:
 
     @functools.cached_property
     def prompter(self) -> LoginPrompter:
-        preloading.import_paramiko()
         return logins.create_prompter(self._ctx)
 
     def use_logins(self, inventory: Inventory, cluster: str) -> LoginPrompter:

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import importlib
-import sys
-import types
 from collections.abc import Mapping
 
 import click
@@ -19,19 +17,7 @@ _BY_COMMAND: Mapping[str, tuple[str, ...]] = {
 }
 
 
-def import_paramiko() -> None:
-    """Import paramiko without invoke, which takes twice as long, and is needed only for `Match exec`."""
-    if "invoke" in sys.modules:
-        return
-    stand_in = sys.modules["invoke"] = types.ModuleType("invoke")
-    try:
-        importlib.import_module("paramiko")
-    finally:
-        del sys.modules["invoke"]
-    vars(stand_in)["__getattr__"] = lambda name: getattr(importlib.import_module("invoke"), name)
-
-
 def preload(ctx: click.Context) -> None:
-    import_paramiko()
+    importlib.import_module("paramiko")
     for module in (*_ALWAYS, *_BY_COMMAND.get(ctx.command_path.partition(" ")[2], ())):
         importlib.import_module(f"kubeboot.{module}")

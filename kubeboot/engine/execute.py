@@ -97,7 +97,7 @@ def require_allowed(step: Step, view: View, run: RunContext, result: Check | Non
 
 def execute_step(step: Step, target: Target, journal: StepJournal, run: RunContext) -> Drift | None:
     """Apply a step if its check finds a difference, and return that difference."""
-    cache = ReadCache(target.host)
+    cache = StepReadCache(target.host)
     view = dataclasses.replace(target.view, host=cache.view())
     result = _check(step, view, run)
     require_allowed(step, view, run, result)
@@ -149,7 +149,9 @@ def _warn(step: Step, run: RunContext, message: str) -> None:
     run.emit(Notice("warning", message, "" if step.on == CLUSTER else step.on))
 
 
-def _apply(step: Step, target: Target, cache: ReadCache, guard: EditGuard | None, run: RunContext) -> None:
+def _apply(
+    step: Step, target: Target, cache: StepReadCache, guard: EditGuard | None, run: RunContext
+) -> None:
     """Apply a step, and retry if only the connection was lost. Steps are safe to repeat.
 
     After an error, the machine is checked first: the change may have succeeded though the response was lost.
@@ -265,7 +267,7 @@ _ABSENT: Mapping[str, Any] = {"read": None, "sha256": None, "listdir": ()}
 """The results of these methods for a path that does not exist."""
 
 
-class ReadCache:
+class StepReadCache:
     """Results of reads on a machine, by method and arguments, for one step. Errors are not cached."""
 
     def __init__(self, host: HostTarget) -> None:

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from kubeboot.engine.step import CLUSTER, Drift, Later, Ok, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiAccessDenied, NoApi, Object
-from kubeboot.kube.clients.cached import CachedApi, ReadCache
+from kubeboot.kube.clients.cached import CachedApi, ClusterReadCache
 from kubeboot.kube.objects import edited_fields
 from kubeboot.steps import objects
 from tests.fakes.api import Change, FakeApi
@@ -197,7 +197,7 @@ def test_only_own_metadata_is_drift_if_others_write_after_a_cached_read(
     api, old, new = Pruning(), config_map(k="v"), config_map(k="v")
     old["metadata"][field], new["metadata"][field] = former, changed or former
     api.apply(old)
-    with ReadCache() as cache:
+    with ClusterReadCache() as cache:
         cached = CachedApi(api, cache)
         cached.get(*objects.object_key(old))
         api.patch_merge("v1", "ConfigMap", "motd", {"metadata": {field: foreign}}, "kube-system")

@@ -22,7 +22,7 @@ from kubeboot.engine.step import CLUSTER, Target, View
 from kubeboot.host.api import HostTarget, HostView
 from kubeboot.host.batch_reads import BatchedView
 from kubeboot.kube.clients.api import Api, ApiView
-from kubeboot.kube.clients.cached import CachedApi, CachedEtcd, ReadCache
+from kubeboot.kube.clients.cached import CachedApi, CachedEtcd, ClusterReadCache
 from kubeboot.kube.etcd.etcd_api import Etcd, NoEtcd
 
 
@@ -40,7 +40,7 @@ def dry_run(
     """Report what the plan would change. Return True if it would change nothing."""
     access = cluster or ClusterAccess()
     if isinstance(host, BatchedView):
-        with ReadCache() as answers:
+        with ClusterReadCache() as answers:
             return dry_run_in_batches(
                 plan, name, View(host, api, access.etcd), access.api or api, emit, answers
             )
@@ -49,7 +49,7 @@ def dry_run(
 
 
 def dry_run_in_batches(
-    plan: Plan, name: str, machine: View, cluster_api: ApiView, emit: Emit, answers: ReadCache
+    plan: Plan, name: str, machine: View, cluster_api: ApiView, emit: Emit, answers: ClusterReadCache
 ) -> bool:
     """Like `dry_run`, but send the reads of all checks together."""
     host, etcd = machine.host, CachedEtcd(machine.etcd, answers)

@@ -8,10 +8,10 @@ from collections.abc import Iterator
 
 from kubeboot.actions.protections.state import Comparison, Loss, State
 from kubeboot.components.cluster import default_rbac
-from kubeboot.kube.etcd.stored_objects import field, repeated_field
 from kubeboot.kube.objects import personal_access
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records import addon_records
+from kubeboot.protobuf import field, repeated_field
 
 _ENFORCE = "pod-security.kubernetes.io/enforce"
 _MANAGED_NAMES = ("kubeboot:", "kubeboot-", "system:", "kube-network-policies")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import datetime
 import re
 import shlex
 from collections.abc import Iterator
@@ -136,7 +135,7 @@ def _request(params: dict[str, Any], loaded: LoadedConfig, download: Download | 
     ignored = (*params["ignore_preflight_errors"], *run.ignore_preflight_errors)
     return Request(
         loaded.spec,
-        token_ttl=datetime.timedelta(hours=24) if ttl is None else ttl,
+        token_ttl=timeouts.TOKEN_LIFETIME if ttl is None else ttl,
         download=download,
         ca_key_command=params["ca_key_command"],
         init_flags=tuple(f"--skip-phases={name}" for name in run.skip_phases),

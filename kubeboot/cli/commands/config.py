@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from kubeboot import timeouts
 from kubeboot.cli import config_flags, options
 from kubeboot.cli.command import Group
 from kubeboot.cli.runtime import Runtime, current_runtime
@@ -77,7 +78,7 @@ def migrate(ctx: click.Context, files: tuple[str, ...], config: tuple[str, ...])
     """Print the document. For settings that it cannot express, print the equivalent flags on stderr."""
     from kubeboot.config import removals
     from kubeboot.config import schema as config_schema
-    from kubeboot.config.kubeadm import combine, convert
+    from kubeboot.config.kubeadm import combine
 
     runtime = current_runtime(ctx)
     files = (*config, *files)
@@ -85,7 +86,7 @@ def migrate(ctx: click.Context, files: tuple[str, ...], config: tuple[str, ...])
         raise click.MissingParameter(ctx=ctx, param_type="argument", param_hint="'FILE...'")
     loaded = config_flags.load_config(ctx, files, layers.MIGRATE, default_file=False)
     run = combine.without_disabled_parts(loaded.run)
-    ttl = None if run.token_ttl == convert.DEFAULT_TOKEN_TTL else run.token_ttl
+    ttl = None if run.token_ttl == timeouts.TOKEN_LIFETIME else run.token_ttl
     for line in config_schema.suggest_flags(dataclasses.replace(run, token=None, token_ttl=ttl)):
         runtime.say(f"{runtime.stderr.paint('warn', 'warning:')} {line}")
     # kubeadm writes a random token into every file that it converts, so this is only a note.

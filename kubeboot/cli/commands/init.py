@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.cli import config_flags, options, secret_options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
@@ -169,7 +169,7 @@ def _init_options(ctx: click.Context, params: dict[str, Any]) -> InitOptions:
     return InitOptions(
         spec=loaded.spec,
         token=token,
-        token_ttl=datetime.timedelta(hours=24) if ttl is None else ttl,
+        token_ttl=timeouts.TOKEN_LIFETIME if ttl is None else ttl,
         certificate_key=key,
         etcd=etcd,
         default_conflicts=loaded.default_conflicts,

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import os
 import re
 import shlex
@@ -54,9 +53,6 @@ def ssh(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's 
     """Run the shell or the command, and return its exit code."""
     from kubeboot.fleet.access import ssh_and_cp
 
-    if isinstance(sys.stdin, io.TextIOWrapper):
-        # A password is read from the first line. What follows belongs to the command, and must stay unread.
-        sys.stdin._CHUNK_SIZE = 1  # type: ignore[attr-defined]
     streams = (_binary(ctx, sys.stdin), _binary(ctx, sys.stdout), _binary(ctx, sys.stderr))
     has_terminal = streams[0].isatty() and streams[1].isatty() if params["tty"] is None else params["tty"]
     with _connect(ctx, params, params["machine"], root=params["sudo"] and not has_terminal) as connection:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.cli import options, secret_options
 from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Group
@@ -46,7 +46,7 @@ def token() -> None:
 @click.option(
     "--ttl",
     type=options.Duration(),
-    default="24h",
+    default=f"{timeouts.TOKEN_LIFETIME.total_seconds() / 3600:g}h",
     show_default=True,
     metavar="DURATION",
     help="how long the token is valid; 0 means that it never expires",

@@ -6,7 +6,7 @@ import dataclasses
 import datetime
 from collections.abc import Iterable
 
-from kubeboot import errors
+from kubeboot import errors, timeouts
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Key, Secret, Values
@@ -102,7 +102,7 @@ class EnsureToken(Step):
 def steps(
     node: NodeSettings,
     requested: RequestedToken = None,
-    ttl: datetime.timedelta = bootstrap_tokens.TTL,
+    ttl: datetime.timedelta = timeouts.TOKEN_LIFETIME,
     requires: Iterable[StepRef] = ("cluster/namespace-kube-system", "cluster/info"),
     clock: bootstrap_tokens.Clock = bootstrap_tokens.utc_now,
 ) -> tuple[Step, ...]:

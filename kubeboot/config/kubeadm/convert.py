@@ -102,7 +102,6 @@ class Conversion:
 
 
 Converter = Callable[[Conversion, FieldPath, object], None]
-DEFAULT_TOKEN_TTL = datetime.timedelta(hours=24)
 _TOKEN_DEFAULTS = {
     "usages": {"signing", "authentication"},
     "groups": {"system:bootstrappers:kubeadm:default-node-token"},

@@ -26,7 +26,7 @@ from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up.create import FirstMachineFailed, NewCluster
 from kubeboot.fleet.upgrade import workers
-from kubeboot.kube.clients.cached import ReadCache
+from kubeboot.kube.clients.cached import ClusterReadCache
 from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.kube.objects.names import shortened
 from kubeboot.plans.settings import over_node_options
@@ -104,7 +104,7 @@ class RestoredCluster(NewCluster):
     def preview(self) -> None:
         """Report the steps that can be planned before the cluster runs, and what follows them."""
         run = self._run
-        with ReadCache() as answers:
+        with ClusterReadCache() as answers:
             previews, failed = connect.map_parallel(
                 run.results.without_failed(self._tasks),
                 lambda task: execute.preview(machine_preflight.with_missing_packages(run, task), answers),

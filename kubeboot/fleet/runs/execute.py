@@ -26,7 +26,7 @@ from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.runs.results import failure
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host.api import ConnectionLost
-from kubeboot.kube.clients.cached import ReadCache
+from kubeboot.kube.clients.cached import ClusterReadCache
 from kubeboot.plans.parts import is_cluster_object
 from kubeboot.steps.waits import Await
 
@@ -71,7 +71,7 @@ class Preview:
         return "node/ready" in differing and any(step.id in differing for step in own)
 
 
-def preview(task: Task, answers: ReadCache) -> Preview:
+def preview(task: Task, answers: ClusterReadCache) -> Preview:
     """Run all checks of a task, on views that cannot change anything."""
     view = View(task.machine.view(), task.api, task.access.etcd)
     events: list[Event] = []

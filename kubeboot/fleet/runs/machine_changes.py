@@ -16,12 +16,12 @@ from kubeboot.fleet.runs.new_machines import find_duplicates
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
-from kubeboot.kube.clients.cached import ReadCache
+from kubeboot.kube.clients.cached import ClusterReadCache
 from kubeboot.preflight.model import ClusterToJoin
 
 
 def find_changes(
-    run: FleetRun, members: Mapping[str, Task], answers: ReadCache, cluster: Cluster
+    run: FleetRun, members: Mapping[str, Task], answers: ClusterReadCache, cluster: Cluster
 ) -> dict[str, Task]:
     """Return the tasks that would change something, and mark the other machines as finished."""
     changes, failed = connect.map_parallel(
@@ -31,7 +31,7 @@ def find_changes(
     return {name: task for name, task in changes.items() if task is not None}
 
 
-def find_change(run: FleetRun, task: Task, answers: ReadCache, cluster: Cluster) -> Task | None:
+def find_change(run: FleetRun, task: Task, answers: ClusterReadCache, cluster: Cluster) -> Task | None:
     """Return the task if it would change something, or else mark the machine as finished."""
     preview = examine(run, task, answers, cluster)
     if preview.refusal is not None:
@@ -47,7 +47,7 @@ def find_change(run: FleetRun, task: Task, answers: ReadCache, cluster: Cluster)
     return None
 
 
-def examine(run: FleetRun, task: Task, answers: ReadCache, cluster: Cluster | None) -> execute.Preview:
+def examine(run: FleetRun, task: Task, answers: ClusterReadCache, cluster: Cluster | None) -> execute.Preview:
     """Return what the task would change, and whether preflight allows it.
 
     Raises if the machine is a clone of a Node's machine, or if another machine has its address, because

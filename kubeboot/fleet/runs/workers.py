@@ -25,7 +25,7 @@ from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
 from kubeboot.inventory.model import Machine
-from kubeboot.kube.clients.cached import ReadCache
+from kubeboot.kube.clients.cached import ClusterReadCache
 
 T = TypeVar("T")
 
@@ -71,7 +71,7 @@ def prepare(run: FleetRun, locks: Locks) -> dict[str, ConnectedMachine]:
 
 
 def join(
-    run: FleetRun, cluster: Cluster, locks: Locks, answers: ReadCache, turns: NewcomersFirst
+    run: FleetRun, cluster: Cluster, locks: Locks, answers: ClusterReadCache, turns: NewcomersFirst
 ) -> WorkerResults:
     """Join new machines as soon as they respond, and compare existing ones with the configuration."""
     workers_need_balancer = not endpoint.runs_haproxy(run.factory.spec, "worker")

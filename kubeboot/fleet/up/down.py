@@ -21,7 +21,7 @@ from kubeboot.fleet.runs.results import MachineResults, run_finished, run_starte
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up import down_checks, leaving
 from kubeboot.host.api import CommandFailed
-from kubeboot.kube.clients.cached import ReadCache
+from kubeboot.kube.clients.cached import ClusterReadCache
 from kubeboot.plans import leave
 
 
@@ -73,7 +73,7 @@ def down(
 
         reached, empty = _split_by_work(connected.machines, results)
         if dry_run:
-            with ReadCache() as answers:
+            with ClusterReadCache() as answers:
                 previews, failed = connect.map_parallel(reached, lambda m: execute.preview(plan(m), answers))
             finished = {name: _report(preview, emit) for name, preview in previews.items()}
         else:

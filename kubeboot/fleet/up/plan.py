@@ -32,7 +32,7 @@ from kubeboot.fleet.up import address_checks, departures, plan_departures, reviv
 from kubeboot.fleet.up.packages import RequireIp
 from kubeboot.host.ssh.sessions import MAX_CONNECTIONS
 from kubeboot.inventory.model import Machine
-from kubeboot.kube.clients.cached import ReadCache
+from kubeboot.kube.clients.cached import ClusterReadCache
 from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.steps import playbooks
 
@@ -83,7 +83,7 @@ class _ListedSteps:
 
 def _report_revival(run: FleetRun) -> bool:
     """Show how `up` would bring back the API. Return False if it responds, and only lacks the settings."""
-    with ReadCache() as answers:
+    with ClusterReadCache() as answers:
         previews = [execute.preview(task, answers) for task in revival.plan_tasks(run).values()]
     if run.results.is_good(run.lead.name) and all(preview.clean for preview in previews):
         return False
@@ -173,7 +173,7 @@ def _previews(run: FleetRun, tasks: Mapping[str, Task], leaving: Iterable[Machin
     def make_task(reached: ConnectedMachine) -> Task:
         return run.join_task(reached, run.cluster) if run.cluster else workers.preparation_task(run, reached)
 
-    with ReadCache() as answers:
+    with ClusterReadCache() as answers:
         previews, failed = connect.map_parallel(machines, examine, MAX_CONNECTIONS)
     run.results.fail(failed)
     return previews.values()

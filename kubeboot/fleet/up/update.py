@@ -26,7 +26,7 @@ from kubeboot.fleet.up import departures, leaving, server_lists
 from kubeboot.fleet.up.leaving import Departure
 from kubeboot.fleet.upgrade import workers as worker_versions
 from kubeboot.inventory.model import GROUPS, Machine
-from kubeboot.kube.clients.cached import ReadCache
+from kubeboot.kube.clients.cached import ClusterReadCache
 from kubeboot.plans import up as plans
 
 _ESSENTIAL: Mapping[Role, tuple[str, str]] = {
@@ -80,7 +80,7 @@ class ClusterUpdate:
         run, pending = self._run, self._run.pending
         if departures.replaces_load_balancer(self._departures):
             run.pending = tuple(machine for machine in pending if machine.role == "load_balancer")
-            with ReadCache() as answers:
+            with ClusterReadCache() as answers:
                 self._add(workers.join(run, self._cluster, self._locks, answers, workers.NewcomersFirst(())))
             run.pending = tuple(machine for machine in pending if machine.role != "load_balancer")
 
@@ -95,7 +95,7 @@ class ClusterUpdate:
         self._tasks = expecting_new_members(tasks)
 
     @contextlib.contextmanager
-    def joining_new_workers(self) -> Iterator[tuple[workers.NewcomersFirst, ReadCache]]:
+    def joining_new_workers(self) -> Iterator[tuple[workers.NewcomersFirst, ClusterReadCache]]:
         """While the block runs, connect to the other machines, join new ones and compare existing ones.
 
         Yields their scheduling order, and the cache of reads from the cluster's servers.
@@ -103,7 +103,7 @@ class ClusterUpdate:
         newcomers = workers.new_machines(self._cluster, self._run.pending)
         turns = workers.NewcomersFirst(machine.name for machine in newcomers)
         self._newcomers |= {machine.name for machine in newcomers}
-        with ReadCache() as answers, ThreadPoolExecutor(1) as background:
+        with ClusterReadCache() as answers, ThreadPoolExecutor(1) as background:
             joining = background.submit(workers.join, self._run, self._cluster, self._locks, answers, turns)
             yield turns, answers
             self._add(joining.result())
@@ -113,7 +113,7 @@ class ClusterUpdate:
         self._new |= results.new
         self._has_changes |= results.any_new
 
-    def find_changes(self, turns: workers.NewcomersFirst, answers: ReadCache) -> None:
+    def find_changes(self, turns: workers.NewcomersFirst, answers: ClusterReadCache) -> None:
         """Run preflight on new control planes, and compare existing machines with the description."""
         self._new = {name: task for name, task in self._tasks.items() if not task.is_member}
         unchecked = {name: task for name, task in self._new.items() if not _is_etcd(task)}

@@ -33,7 +33,7 @@ from kubeboot.fleet.upgrade.begin import NextUpgrade
 from kubeboot.fleet.upgrade.next_commands import OthersFirst, other_api_servers
 from kubeboot.fleet.upgrade.snapshot_place import SnapshotPlace
 from kubeboot.kube.clients.api import Object
-from kubeboot.kube.clients.cached import ReadCache
+from kubeboot.kube.clients.cached import ClusterReadCache
 from kubeboot.kube.objects.cluster import kubelet_version
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records.upgrade_record import held_until
@@ -484,5 +484,5 @@ def _images(node: Object) -> set[str]:
 
 
 def _has_changes(task: Task, plan: Plan) -> bool:
-    with ReadCache() as answers:
+    with ClusterReadCache() as answers:
         return not execute.preview(dataclasses.replace(task, plan=plan), answers).clean

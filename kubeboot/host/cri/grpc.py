@@ -14,7 +14,7 @@ from kubeboot import timeouts
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.command import NOT_FOUND_STATUS, Query
 from kubeboot.host.commands import sh
-from kubeboot.host.cri.protobuf import Fields, Message, encode
+from kubeboot.protobuf import Fields, Message, encode
 
 UNKNOWN, UNIMPLEMENTED, UNAVAILABLE = 2, 12, 14
 """Status codes of gRPC."""

@@ -18,7 +18,6 @@ from kubeboot.pki.tokens import BootstrapToken
 
 Clock = Callable[[], datetime.datetime]
 
-TTL = datetime.timedelta(hours=24)
 USAGES = ("authentication", "signing")
 SIGNATURE_TIMEOUT = 30.0
 _USAGE_PREFIX = "usage-bootstrap-"

@@ -20,7 +20,7 @@ CONCURRENT_READS = 8
 """Equal to the number of connections of a client."""
 
 
-class ReadCache:
+class ClusterReadCache:
     """Results of reads, shared by any number of threads; an error is a result too."""
 
     def __init__(self) -> None:
@@ -28,7 +28,7 @@ class ReadCache:
         self._lock = threading.Lock()
         self._futures: dict[tuple[int, Hashable], tuple[object, Future[Any]]] = {}
 
-    def __enter__(self) -> ReadCache:
+    def __enter__(self) -> ClusterReadCache:
         return self
 
     def __exit__(
@@ -48,7 +48,7 @@ class ReadCache:
 class BackgroundReads:
     """One caller's reads from one server. While reads are collected, a pending one raises NotFetchedYet."""
 
-    def __init__(self, server: object, answers: ReadCache) -> None:
+    def __init__(self, server: object, answers: ClusterReadCache) -> None:
         self._server = server
         self._answers = answers
         self._pending: list[Future[Any]] = []
@@ -70,7 +70,7 @@ class BackgroundReads:
 class CachedApi:
     """Cached reads of the API. Credentials that do not exist yet are looked up once."""
 
-    def __init__(self, api: ApiView, answers: ReadCache) -> None:
+    def __init__(self, api: ApiView, answers: ClusterReadCache) -> None:
         self._source = api
         self.reads = BackgroundReads(api, answers)
 
@@ -111,7 +111,7 @@ class CachedApi:
 class CachedEtcd:
     """Cached reads of etcd."""
 
-    def __init__(self, etcd: EtcdView, answers: ReadCache) -> None:
+    def __init__(self, etcd: EtcdView, answers: ClusterReadCache) -> None:
         self._etcd = etcd
         self.reads = BackgroundReads(etcd, answers)
 

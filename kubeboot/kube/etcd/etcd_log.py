@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from kubeboot.kube.etcd import stored_objects
+from kubeboot import protobuf
 
 HEAD = 512
 """The number of bytes of a log file that hold its first records."""
@@ -26,8 +26,8 @@ def read_member_id(head: bytes) -> str:
             size, padding = length & ((1 << 56) - 1), (length >> 56) & 7
             position += _LENGTH
             record = head[position : position + size]
-            if size and stored_objects.first_number(record) == _METADATA:
-                return str(stored_objects.first_number(stored_objects.field(record, 3)) or "")
+            if protobuf.Message(record).integer(1) == _METADATA:
+                return str(protobuf.Message(protobuf.field(record, 3)).integer(1) or "")
             position += size + padding
     except ValueError:
         pass

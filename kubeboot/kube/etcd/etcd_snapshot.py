@@ -15,8 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import IO, BinaryIO
 
-from kubeboot import errors
-from kubeboot.kube.etcd import stored_objects
+from kubeboot import errors, protobuf
 from kubeboot.kube.etcd.etcd_api import Member
 
 CHECKSUM_SIZE = 32
@@ -128,11 +127,11 @@ def values_in(file: IO[bytes], name: str, is_wanted: Callable[[str], object]) ->
     seen: set[str] = set()
     with _parsing(name):
         for revision, entry in _Database(file).bucket(b"key"):
-            key = stored_objects.field(entry, 1).decode(errors="surrogateescape")
+            key = protobuf.field(entry, 1).decode(errors="surrogateescape")
             if key not in seen and is_wanted(key):
                 seen.add(key)
                 if len(revision) == _REVISION_SIZE:
-                    yield key, stored_objects.field(entry, 5)
+                    yield key, protobuf.field(entry, 5)
 
 
 def revision_in(file: IO[bytes], name: str) -> int:

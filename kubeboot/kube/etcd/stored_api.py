@@ -14,8 +14,8 @@ from typing import Any
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import NoApi, Object, whole
 from kubeboot.kube.etcd import stored_objects
-from kubeboot.kube.etcd.stored_objects import field, repeated_field
 from kubeboot.pki import stored_secret
+from kubeboot.protobuf import field, repeated_field
 
 KEYS = re.compile(rf"/(minions/|(configmaps|secrets)/{KUBE_SYSTEM}/kubeboot-)")
 """Matches the etcd keys of these objects."""

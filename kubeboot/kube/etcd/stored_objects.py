@@ -15,6 +15,7 @@ from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
 from kubeboot.kube.objects import configmaps, personal_access
 from kubeboot.kube.objects.personal_access import Holder
 from kubeboot.pki import build, kubeconfig, tokens
+from kubeboot.protobuf import field, repeated_field
 
 NODES = "minions/"
 NAMESPACE = f"namespaces/{KUBE_SYSTEM}"
@@ -141,55 +142,3 @@ def config_map_text(config_map: bytes, key: str) -> str:
 def unwrap(value: bytes) -> bytes:
     """Return the message in a stored value (runtime.Unknown.raw); empty if the value is not protobuf."""
     return field(value.removeprefix(_MARK), 2) if value.startswith(_MARK) else b""
-
-
-# The parts of the protobuf encoding that strings and embedded messages need.
-
-_VARINT, _FIXED_64, _BYTES, _FIXED_32 = 0, 1, 2, 5
-
-
-def field(message: bytes, *path: int) -> bytes:
-    """Return the field at a path of field numbers through embedded messages; empty if there is none."""
-    for number in path:
-        message = next((value for found, value in _fields(message) if found == number), b"")
-    return message
-
-
-def repeated_field(message: bytes, number: int) -> Iterator[bytes]:
-    """Yield the items of a list, or the entries of a map."""
-    return (value for found, value in _fields(message) if found == number)
-
-
-def first_number(message: bytes) -> int:
-    """Return the value of field 1 if it is a number and comes first, or else 0."""
-    return _varint(message, 1)[0] if message.startswith(b"\x08") else 0
-
-
-def _fields(message: bytes) -> Iterator[tuple[int, bytes]]:
-    """Yield the number and content of each string and embedded message. Raise ValueError if malformed."""
-    position = 0
-    while position < len(message):
-        tag, position = _varint(message, position)
-        kind = tag & 7
-        if kind == _VARINT:
-            _, position = _varint(message, position)
-        elif kind in (_FIXED_32, _FIXED_64):
-            position += 4 if kind == _FIXED_32 else 8
-        elif kind == _BYTES:
-            size, position = _varint(message, position)
-            yield tag >> 3, message[position : position + size]
-            position += size
-        else:
-            raise ValueError("it is not a protobuf message")
-
-
-def _varint(message: bytes, position: int) -> tuple[int, int]:
-    """Decode a varint, and return it with the position after it."""
-    number = shift = 0
-    while position < len(message):
-        byte = message[position]
-        number |= (byte & 0x7F) << shift
-        position, shift = position + 1, shift + 7
-        if byte < 0x80:
-            return number, position
-    raise ValueError("a protobuf message is truncated in the middle of a number")

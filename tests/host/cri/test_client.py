@@ -13,9 +13,9 @@ import pytest
 from kubeboot.host.command import Query
 from kubeboot.host.cri import grpc, logs
 from kubeboot.host.cri.client import Client, full_image_name
-from kubeboot.host.cri.protobuf import Fields, Message, encode, map_entries
 from kubeboot.host.local import LocalHost
 from kubeboot.host.model import Process, RuntimeStatus, StandaloneContainer
+from kubeboot.protobuf import Fields, Message, encode, map_entries
 from tests.every import every
 
 POD = map_entries({"io.kubernetes.pod.name": "web"})

@@ -24,7 +24,7 @@ from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.host import SshView
 from kubeboot.host.ssh.login import Login
 from kubeboot.kube.clients.api import ApiUnavailable, LazyApi
-from kubeboot.kube.clients.cached import BackgroundReads, CachedApi, ReadCache
+from kubeboot.kube.clients.cached import BackgroundReads, CachedApi, ClusterReadCache
 from kubeboot.preflight import checks, identity, kernel, machine
 from kubeboot.preflight.model import PreflightContext
 from tests.fakes import sshd as servers
@@ -217,7 +217,7 @@ def test_a_failed_read_is_cached_and_not_repeated() -> None:
         asked.append(1)
         raise errors.TimedOut("late")
 
-    with ReadCache() as answers:
+    with ClusterReadCache() as answers:
         for looker in (BackgroundReads("api", answers), BackgroundReads("api", answers)):
             with pytest.raises((errors.TimedOut, NotFetchedYet)), batch_reads.collecting():
                 looker.read(("get", "x"), fail)
@@ -229,7 +229,7 @@ def test_a_failed_read_is_cached_and_not_repeated() -> None:
 
 def test_an_api_read_is_deferred_only_while_reads_are_collected() -> None:
     answered = threading.Event()
-    with ReadCache() as answers:
+    with ClusterReadCache() as answers:
         reads = BackgroundReads("api", answers)
         with pytest.raises(NotFetchedYet), batch_reads.collecting():
             reads.read("slow", lambda: answered.wait(10))
@@ -239,7 +239,7 @@ def test_an_api_read_is_deferred_only_while_reads_are_collected() -> None:
 
 def test_missing_credentials_are_looked_up_once_per_read_cache() -> None:
     looks: list[int] = []
-    with ReadCache() as answers:
+    with ClusterReadCache() as answers:
         api = CachedApi(LazyApi(lambda: looks.append(1)), answers)
 
         def ask(name: str) -> str:

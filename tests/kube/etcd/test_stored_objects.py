@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from kubeboot import protobuf
 from kubeboot.kube.etcd import stored_objects
 from kubeboot.kube.objects import configmaps
 from kubeboot.pki import kubeconfig, pem
@@ -48,7 +49,7 @@ def test_a_node_without_a_pod_cidr_or_stored_as_json_has_no_pod_range() -> None:
     assert stored_objects.pod_range(stored.node("a")) == stored_objects.pod_range(b'{"kind": "Node"}') == ""
 
 
-@pytest.mark.parametrize("damaged", [b"\xff", b"\x0b"])
+@pytest.mark.parametrize("damaged", [b"\xff", b"\x0b", b"\x0a\x05abc", b"\x11\x00\x00"])
 def test_an_invalid_protobuf_message_is_an_error(damaged: bytes) -> None:
     with pytest.raises(ValueError, match="protobuf"):
-        stored_objects.field(damaged, 1)
+        protobuf.field(damaged, 1)

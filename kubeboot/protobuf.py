@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import TypeAlias
 
 Fields: TypeAlias = Mapping[int, "int | str | Fields | Sequence[str | Fields]"]
@@ -11,6 +11,7 @@ Fields: TypeAlias = Mapping[int, "int | str | Fields | Sequence[str | Fields]"]
 _VARINT, _LENGTH_DELIMITED = 0, 2
 _FIXED_SIZES = {1: 8, 5: 4}
 """The bytes of a value, by its wire type."""
+_TRUNCATED = "a protobuf message is truncated"
 
 
 def encode(fields: Fields) -> bytes:
@@ -31,28 +32,48 @@ def map_entries(pairs: Mapping[str, str]) -> list[Fields]:
     return [{1: key, 2: value} for key, value in pairs.items()]
 
 
+def _decode(data: bytes) -> Iterator[tuple[int, int | bytes]]:
+    """Yield each field's number and value, except for fixed-size numbers. Raise ValueError if malformed."""
+    position = 0
+    while position < len(data):
+        tag, position = _read_varint(data, position)
+        number, wire_type = divmod(tag, 8)
+        if wire_type == _VARINT:
+            value, position = _read_varint(data, position)
+            yield number, value
+        elif wire_type == _LENGTH_DELIMITED:
+            size, start = _read_varint(data, position)
+            position = _end(data, start, size)
+            yield number, data[start:position]
+        elif wire_type in _FIXED_SIZES:
+            position = _end(data, position, _FIXED_SIZES[wire_type])
+        else:
+            raise ValueError(f"a protobuf message has the unknown wire type {wire_type}")
+
+
+def field(message: bytes, *path: int) -> bytes:
+    """Return the field at a path of field numbers through embedded messages; empty if there is none."""
+    for number in path:
+        message = next(repeated_field(message, number), b"")
+    return message
+
+
+def repeated_field(message: bytes, number: int) -> Iterator[bytes]:
+    """Yield the items of a list, or the entries of a map."""
+    return (value for found, value in _decode(message) if found == number and isinstance(value, bytes))
+
+
 class Message:
     """A decoded message, in which absent fields have their default value. ValueError if it is malformed."""
 
     def __init__(self, data: bytes = b"") -> None:
         self._integers: dict[int, int] = {}
         self._bytes: dict[int, list[bytes]] = defaultdict(list)
-        position = 0
-        while position < len(data):
-            tag, position = _read_varint(data, position)
-            number, wire_type = divmod(tag, 8)
-            if wire_type == _VARINT:
-                self._integers[number], position = _read_varint(data, position)
-            elif wire_type == _LENGTH_DELIMITED:
-                size, start = _read_varint(data, position)
-                position = start + size
-                self._bytes[number].append(data[start:position])
-            elif wire_type in _FIXED_SIZES:
-                position += _FIXED_SIZES[wire_type]
+        for number, value in _decode(data):
+            if isinstance(value, int):
+                self._integers[number] = value
             else:
-                raise ValueError(f"the message has the unknown wire type {wire_type}")
-        if position > len(data):
-            raise ValueError("the message is truncated")
+                self._bytes[number].append(value)
 
     def integer(self, number: int) -> int:
         """Return an unsigned integer, a boolean or an enum."""
@@ -90,4 +111,10 @@ def _read_varint(data: bytes, position: int) -> tuple[int, int]:
         value |= (byte & 0x7F) << 7 * index
         if byte < 0x80:
             return value, position + index + 1
-    raise ValueError("the message is truncated")
+    raise ValueError(_TRUNCATED)
+
+
+def _end(data: bytes, start: int, size: int) -> int:
+    if start + size > len(data):
+        raise ValueError(_TRUNCATED)
+    return start + size
