@@ -283,12 +283,13 @@ def text_progress(
     clock: Callable[[], float] = time.monotonic,
     *,
     warn: Callable[[str], None] | None = None,
+    progress: Callable[[str], None] | None = None,
 ) -> ProgressCallbacks:
     """Report messages, each warning once, and progress every few seconds with the past-tense verb `done`."""
     return ProgressCallbacks(
         on_message=say,
         on_warning=functools.cache(warn or say),
-        on_progress=ProgressMeter(say, done, clock).update,
+        on_progress=ProgressMeter(progress or say, done, clock).update,
     )
 
 

@@ -32,7 +32,7 @@ _VERSION_2 = (
     "proxy-read-timeout", "proxy-refresh-interval", "proxy-write-timeout",
 )  # fmt: skip
 _WITHOUT_VERSION_2 = dict.fromkeys(_VERSION_2, "remove it: Kubernetes does not use the etcd v2 API")
-_NEW_NAMES = {
+NEW_NAMES = {
     **{f"experimental-{name}": f"use `{name}`" for name in _RENAMED},
     **{flag: f"use etcd.featureGates.{gate}" for gate, flag in _GATE_FLAGS.items()},
 }
@@ -43,14 +43,14 @@ REMOVED: Mapping[str, Mapping[str, str]] = {
     "3.6": _WITHOUT_VERSION_2,
     "3.7": {
         **_WITHOUT_VERSION_2,
-        **_NEW_NAMES,
+        **NEW_NAMES,
         **dict.fromkeys(("discovery", "discovery-proxy"), "remove it: an existing cluster does not use it"),
     },
 }
 """The flags that each etcd minor version lacks, with a fix that the previous minor version accepts too."""
 DOUBLED: Mapping[str, Mapping[str, str]] = {
     "3.6": {
-        name: _NEW_NAMES[name]
+        name: NEW_NAMES[name]
         for name in ("experimental-initial-corrupt-check", "experimental-watch-progress-notify-interval")
     }
 }

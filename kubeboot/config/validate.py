@@ -111,10 +111,10 @@ def _explain(detail: ErrorDetails, shown: str, path: FieldPath) -> tuple[str, st
     return f"{shown}: {detail['msg'][:1].lower()}{detail['msg'][1:]}", None
 
 
+_INTEGERS = ("int_type", "int_from_float")
 _TYPES = {
     "string_type": "a string",
-    "int_type": "a whole number",
-    "int_from_float": "a whole number",
+    **dict.fromkeys(_INTEGERS, "a whole number"),
     "bool_type": "true or false",
     "tuple_type": "a list",
     "dict_type": "a mapping",
@@ -131,13 +131,13 @@ def _wrong_type(kind: str, value: object, shown: str) -> tuple[str, str | None]:
     if value is None:
         return f"must be {expected}, but is empty", "set a value, or remove the line"
     message = f"must be {expected}, but {shown} is {yaml_document.type_name(value)} in YAML"
-    if isinstance(value, float) and expected == "a whole number":
+    if isinstance(value, float) and kind in _INTEGERS:
         return f"must be a whole number, but is {shown}", None
-    if expected == "a string" and not isinstance(value, dict | tuple):
+    if kind == "string_type" and not isinstance(value, dict | tuple):
         return message, f'quote it: "{shown.strip("`")}"'
-    if expected == "a list" and isinstance(value, str):
+    if kind == "tuple_type" and isinstance(value, str):
         return message, f"write `- {shown.strip('`')}` on a separate line"
-    if isinstance(value, str) and expected in ("a whole number", "true or false"):
+    if isinstance(value, str) and kind in (*_INTEGERS, "bool_type"):
         return message, "remove the quotes" if value.isdigit() or value in ("true", "false") else None
     return message, None
 

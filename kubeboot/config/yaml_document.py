@@ -37,6 +37,7 @@ class Misread:
     kind: str
 
 
+DATE = Misread("a date")
 UNREADABLE = Misread("broken")
 """The placeholder for a value that could not be read. A Problem reports the error."""
 
@@ -239,7 +240,7 @@ class _Reader:
         if kind == "value":
             return str(node.value)
         if kind in ("timestamp", "binary"):
-            return Misread("a date" if kind == "timestamp" else kind)
+            return DATE if kind == "timestamp" else Misread(kind)
         return self._unknown_tag(node, path)
 
     def _check_characters(

@@ -70,6 +70,10 @@ class Notice:
     host: str = ""
 
 
+class DownloadProgress(Notice):
+    """How much has been downloaded so far. A later one replaces it, so the output may leave it out."""
+
+
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class UndoneProtection(Notice):
     """A protection that a restore undoes, or may undo. The `commands` need `settings` in the Cluster file."""
@@ -80,6 +84,10 @@ class UndoneProtection(Notice):
     settings: Mapping[str, object] = dataclasses.field(hash=False)
 
 
+CHECKING_STAGES = CONNECTING, CHECKING, INSTALLING_PACKAGES, PREFLIGHT = (
+    "connecting", "checking", "installing packages", "preflight",
+)  # fmt: skip
+"""The stages of a machine whose checks may still add warnings."""
 STOPPING = Notice("warning", "stopping after the current steps; press Ctrl-C again to stop at once")
 """The response to the first Ctrl-C."""
 

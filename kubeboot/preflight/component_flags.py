@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Iterator, Mapping
 
-from kubeboot.config import command_line, component_schema
+from kubeboot.config import command_line, component_schema, etcd_flags
 from kubeboot.config.component_schema import Schema
 from kubeboot.config.problems import Problem, format_path
 from kubeboot.config.rules import all_rules, control_plane, feature_gates
@@ -99,7 +99,6 @@ def _new(before: Iterable[Problem], after: Iterable[Problem], change: Change) ->
 
 def _findings(name: str, component: str, problems: Iterable[Problem], place: Place) -> Iterator[Finding]:
     for problem in problems:
-        how = str(problem.fix)
-        fix = how if how.startswith("use ") else "remove it"
+        fix = problem.fix if problem.fix in etcd_flags.NEW_NAMES.values() else "remove it"
         message = f"{component} would not start: {problem.message} ({place.name})"
         yield Finding(name, message, f"{fix}{place.then}")

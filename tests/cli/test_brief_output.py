@@ -15,6 +15,7 @@ from kubeboot.artifacts import download
 from kubeboot.cli.console import Terminal
 from kubeboot.cli.output import brief, plain
 from kubeboot.engine.events import (
+    DownloadProgress,
     Emit,
     Event,
     Notice,
@@ -169,7 +170,7 @@ def test_download_progress_is_printed_less_often(verbose: bool, count: int) -> N
     clock, printed = Clock(), list[str]()
     lines = plain.LineFormatter(Terminal(), verbose, clock)
     progress = download.text_progress(
-        lambda text: printed.extend(lines.format_event(Notice("info", text))), clock=clock
+        lambda text: printed.extend(lines.format_event(DownloadProgress("info", text))), clock=clock
     )
     for number in range(20):
         clock.now += download.MESSAGE_INTERVAL

@@ -12,7 +12,7 @@ from kubeboot.artifacts.source import Inspect, ReleaseSource
 from kubeboot.components.runtime import containerd
 from kubeboot.config.node import Role
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.events import Emit, Notice
+from kubeboot.engine.events import DownloadProgress, Emit, Notice
 from kubeboot.host.transfer import AssembledOnMachine, FileSlice
 
 _NO_IMAGE = (
@@ -69,7 +69,9 @@ def open_source(
 ) -> Bundle | ReleaseSource:
     """Return the source of binaries and images for any machine. `stored` is a catalog of versions to use."""
     progress = download.text_progress(
-        lambda text: emit(Notice("info", text)), warn=lambda text: emit(Notice("warning", text))
+        lambda text: emit(Notice("info", text)),
+        warn=lambda text: emit(Notice("warning", text)),
+        progress=lambda text: emit(DownloadProgress("info", text)),
     )
     selected = sources.select_source(
         spec, arch, progress=progress, offline=dry, stored=stored, inspect=inspect

@@ -13,7 +13,7 @@ from kubeboot.components.node.placement import NodeState
 from kubeboot.components.workloads import record
 from kubeboot.components.workloads.recovery import Recovery
 from kubeboot.components.workloads.replicas import Workload
-from kubeboot.components.workloads.shortfalls import Expectation
+from kubeboot.components.workloads.shortfalls import Expectation, NotRecovered
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.kube.clients.api import Api
 
@@ -159,7 +159,8 @@ class WorkloadGuard:
             if self._options.stops:
                 self._save()
                 raise
-            self._emit(Notice("warning", f"continuing although {error.message.partition(', because ')[2]}"))
+            state = error.state if isinstance(error, NotRecovered) else error.message
+            self._emit(Notice("warning", f"continuing although {state}"))
 
     def _read_nodes(self) -> None:
         self._nodes = {node.name: node for node in placement.read_nodes(self._api)}

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import dataclasses
-import re
 
-from kubeboot.engine.events import Notice, StepFinished, StepStarted, StepWaiting
+from kubeboot.engine.events import DownloadProgress, Notice, StepFinished, StepStarted, StepWaiting
 
 
 @dataclasses.dataclass(frozen=True)
@@ -55,7 +54,6 @@ _PHASE_OF_GROUP = {group: phase for phase in PHASES for group in phase.groups}
 WAIT_THRESHOLD = 5.0
 """Seconds that a wait must last before it is reported."""
 _FIRST_PAUSE, _LONGEST_PAUSE = 30.0, 120.0
-_DOWNLOAD_PROGRESS = re.compile(r"downloaded \d+ MiB")
 
 
 def phase_of(step: str) -> Phase | None:
@@ -169,5 +167,4 @@ class WaitTracker:
 
     def should_print(self, notice: Notice, now: float) -> bool:
         """Return whether a notice gets a line. Only download progress is ever left out."""
-        is_progress = notice.level == "info" and _DOWNLOAD_PROGRESS.match(notice.message)
-        return not is_progress or self._downloads.take(now)
+        return not isinstance(notice, DownloadProgress) or self._downloads.take(now)

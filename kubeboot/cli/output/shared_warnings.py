@@ -10,14 +10,23 @@ from collections.abc import Callable
 
 from kubeboot.cli.output import text
 from kubeboot.cli.output.api import Reporter
-from kubeboot.engine.events import STOPPING, Event, HostFinished, HostStage, Notice, RunFinished, RunStarted
+from kubeboot.engine.events import (
+    CHECKING_STAGES,
+    PREFLIGHT,
+    STOPPING,
+    Event,
+    HostFinished,
+    HostStage,
+    Notice,
+    RunFinished,
+    RunStarted,
+)
 
 DELAY = 2.0
 """Seconds for which a warning is held, so that machines that work in parallel can report it too."""
 PREFLIGHT_DELAY = 20.0
 """The longest delay of a preflight warning while other machines have not been checked yet."""
 _POLL_INTERVAL = 0.25
-_CHECKING_STAGES = ("connecting", "checking", "installing packages", "preflight")
 _REMINDER_WIDTH = 60
 
 
@@ -75,7 +84,7 @@ class WarningGrouper:
                 self._reporter.close()
 
     def _hold(self, notice: Notice) -> None:
-        new = _Warning(self._clock(), self._unchecked.get(notice.host) == "preflight")
+        new = _Warning(self._clock(), self._unchecked.get(notice.host) == PREFLIGHT)
         warning = self._warnings.setdefault(notice.message, new)
         warning.held |= {notice.host} - warning.printed
         is_complete = bool(self._hosts) and self._hosts <= warning.held | warning.printed
@@ -92,7 +101,7 @@ class WarningGrouper:
                 self._hosts, self._unchecked = frozenset(event.hosts), dict.fromkeys(event.hosts, "")
             case RunFinished():
                 self._print_all()
-            case HostStage() if event.stage in _CHECKING_STAGES:
+            case HostStage() if event.stage in CHECKING_STAGES:
                 self._unchecked[event.host] = event.stage
             case HostStage() | HostFinished():
                 self._unchecked.pop(event.host, None)

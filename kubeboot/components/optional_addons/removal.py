@@ -64,11 +64,15 @@ class DeleteObjects(Step):
         return check_api(view, lambda: self._check(view.api))
 
     def _check(self, api: ApiView) -> Check:
-        objects = tuple(map(ObjectKey.of, self._objects_to_delete(api)))
+        objects = self.remaining(api)
         if not objects:
             return Ok()
         diff = "".join(f"-{key}\n" for key in objects)
         return Drift(f"delete {shortened(map(str, objects), _NAMES_SHOWN)}", "remove", diff)
+
+    def remaining(self, api: ApiView) -> tuple[ObjectKey, ...]:
+        """Return the objects that have yet to be deleted."""
+        return tuple(map(ObjectKey.of, self._objects_to_delete(api)))
 
     def _objects_to_delete(self, api: ApiView) -> tuple[Object, ...]:
         record = addon_records.read(api, self.addon)
@@ -126,9 +130,8 @@ class Gone:
         return f"the objects of {self.step.addon} to be deleted"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        result = self.step.check(view, values)
-        if isinstance(result, Drift):
-            return result.summary.replace("delete ", "not deleted yet: ", 1)
+        if objects := self.step.remaining(view.api):
+            return f"not deleted yet: {shortened(map(str, objects), _NAMES_SHOWN)}"
         if not self.wholly:
             return None
         left = _remaining_pods(view.api, f"{LABEL}={self.step.addon}")

@@ -19,6 +19,7 @@ MIRROR = "kubernetes.io/config.mirror"
 _LISTED = 200
 """The pods of a workload with more replicas are not listed. Its status has their number, with a delay."""
 _SHORT_RUN = datetime.timedelta(minutes=1)
+TERMINATING, UNSCHEDULABLE = "Terminating", "Unschedulable"
 
 
 @dataclasses.dataclass(frozen=True, slots=True, order=True)
@@ -61,8 +62,10 @@ class Replica:
     """A label that has the controller's name as its value, by which an operator's pods can be listed."""
     is_lasting: bool
     """Whether the pod is meant to keep running, unlike that of a Job. Static pods do not count."""
-    problem: str
-    """Why the pod is not ready, in the words of Kubernetes. It is empty for a ready pod."""
+    reason: str
+    """Why the pod is not ready, in one word of Kubernetes. It is empty for a ready pod."""
+    details: str
+    """The text that follows the reason."""
     report: int
     """Identifies the kubelet's report. It changes when a container restarts or the readiness changes."""
     is_probed: bool
@@ -73,7 +76,11 @@ class Replica:
 
     @property
     def is_ready(self) -> bool:
-        return not self.problem
+        return not self.reason
+
+    @property
+    def problem(self) -> str:
+        return self.reason + self.details
 
 
 @dataclasses.dataclass(frozen=True)
@@ -121,6 +128,8 @@ def replica_of(pod: Object) -> Replica:
     since = [
         each.get("lastTransitionTime") for each in status.get("conditions") or () if each["type"] == "Ready"
     ]
+    is_ready = waits.is_ready(pod) and "deletionTimestamp" not in meta
+    reason, details = ("", "") if is_ready else next(_problems(pod))
     return Replica(
         meta["name"],
         meta.get("uid", ""),
@@ -129,7 +138,8 @@ def replica_of(pod: Object) -> Replica:
         workload,
         next((f"{key}={value}" for key, value in labels.items() if value == controller.name), ""),
         spec.get("restartPolicy", "Always") == "Always" and MIRROR not in (meta.get("annotations") or {}),
-        "" if waits.is_ready(pod) and "deletionTimestamp" not in meta else next(_problems(pod)),
+        reason,
+        details,
         hash((meta.get("uid"), *since, *(each.get("containerID") for each in containers))),
         any("readinessProbe" in each for each in spec.get("containers") or ()),
         any(map(_has_crashed, containers)),
@@ -139,29 +149,30 @@ def replica_of(pod: Object) -> Replica:
     )
 
 
-def _problems(pod: Object) -> Iterator[str]:
-    """Yield the reasons why a pod is not ready, the most specific one first."""
+def _problems(pod: Object) -> Iterator[tuple[str, str]]:
+    """Yield the reasons why a pod is not ready with their details, the most specific one first."""
     status = pod.get("status") or {}
     if "deletionTimestamp" in pod["metadata"]:
-        yield "Terminating"
+        yield TERMINATING, ""
     if waits.has_ended(pod):
         yield _reason({"reason": status["phase"], **status})
     if waits.condition_status(pod, "PodScheduled") == "False":
-        yield f"Unschedulable: {waits.condition_message(pod, 'PodScheduled')}"
+        yield UNSCHEDULABLE, f": {waits.condition_message(pod, 'PodScheduled')}"
     if not pod["spec"].get("nodeName"):
-        yield f"Pending: {pod['spec'].get('schedulerName', 'the scheduler')} has not placed it"
+        yield "Pending", f": {pod['spec'].get('schedulerName', 'the scheduler')} has not placed it"
     for container in (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())):
         state = container.get("state") or {}
         ended = state.get("terminated") or (container.get("lastState") or {}).get("terminated")
         if "running" not in state and not container.get("ready") and (ended or "waiting" in state):
             last = f" (container {container['name']} exited with code {ended['exitCode']})" if ended else ""
-            yield _reason(state.get("waiting") or ended or {}) + last
+            yield _reason(state.get("waiting") or ended or {}, last)
     phase = "NotReady" if status.get("phase") == "Running" else "Pending"
-    yield f"{phase}: {waits.condition_message(pod, 'Ready') or 'it is not ready'}"
+    yield phase, f": {waits.condition_message(pod, 'Ready') or 'it is not ready'}"
 
 
-def _reason(state: Mapping[str, Any]) -> str:
-    return ": ".join(filter(None, (state.get("reason"), state.get("message")))) or "Waiting"
+def _reason(state: Mapping[str, Any], note: str = "") -> tuple[str, str]:
+    message = state.get("message")
+    return state.get("reason") or "Waiting", f": {message}{note}" if message else note
 
 
 def _has_crashed(container: Mapping[str, Any]) -> bool:

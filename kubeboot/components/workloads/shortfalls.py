@@ -59,7 +59,9 @@ class Shortfall:
     @classmethod
     def of(cls, expectation: Expectation, state: State) -> Shortfall:
         unready = (pod for pod in state.pods if not pod.is_ready)
-        pod = min(unready, key=lambda each: (each.has_ended, each.problem == "Terminating"), default=None)
+        pod = min(
+            unready, key=lambda each: (each.has_ended, each.reason == replicas.TERMINATING), default=None
+        )
         return cls(expectation, state.ready, expectation.target(state), pod)
 
     def __str__(self) -> str:
@@ -83,19 +85,28 @@ def find_failed_nodes(api: ApiView, names: Collection[str]) -> list[str]:
 
 
 def summarize(found: Sequence[Shortfall | str]) -> str:
-    """Return the progress line of a wait. It has only the first word of each cause, which rarely changes."""
+    """Return the progress line of a wait. It has only the reason of each pod, which rarely changes."""
 
     def describe(each: Shortfall | str) -> str:
         if isinstance(each, str) or each.pod is None:
             return str(each)
-        return f"{each} ({each.pod.problem.split()[0].rstrip(':')})"
+        return f"{each} ({each.pod.reason})"
 
     return shortened(map(describe, found), _EXPLAINED)
 
 
+class NotRecovered(errors.TimedOut):
+    """Workloads or Nodes have not recovered in time. `state` says which, and why."""
+
+    def __init__(self, state: str, waited: float, hint: str) -> None:
+        message = f"the run stopped after waiting {waited:.0f}s, because {state}"
+        super().__init__(message, hint=hint, reason=REASON)
+        self.state = state
+
+
 def explain(
     api: ApiView, lacking: Sequence[Shortfall], nodes: Collection[str], expired: waiting.Expired
-) -> errors.TimedOut:
+) -> NotRecovered:
     """Return the error of a wait that has expired, with the reasons that Kubernetes gives."""
 
     def describe() -> str:
@@ -109,15 +120,15 @@ def explain(
     if lacking:
         workload, pod = lacking[0].expectation.workload, lacking[0].pod
         repair, annotate = f"repair it (see `{workload.kubectl('describe')}`)", workload.kubectl("annotate")
-        if pod and pod.problem.startswith("Unschedulable"):
+        if pod and pod.reason == replicas.UNSCHEDULABLE:
             repair = "make room for its pod, for example with another Node"
     else:
         repair, annotate = "repair or remove that Node", "kubectl annotate node NAME"
-    return errors.TimedOut(
-        f"the run stopped after waiting {expired.waited:.0f}s, because {state}",
+    return NotRecovered(
+        state,
+        expired.waited,
         hint=f"{repair}, and run the same command again, which resumes this wait; or allow more time with "
         f"--workload-timeout; or continue without it after `{annotate} {SKIP_WAIT}=true`",
-        reason=REASON,
     )
 
 

@@ -148,9 +148,9 @@ def check_patch(path: FieldPath, kind: str, text: str) -> Iterator[Problem]:
     for document in documents:
         if not isinstance(document.data, type_) and document.data is not yaml_document.UNREADABLE:
             yield Problem(path, f"a {kind} patch must be {name}")
-        for problem in find_unusable_values((), tuples_to_lists(document.data)):
-            if "date" in problem.message:  # null removes a field
-                yield Problem(path, problem.message, problem.fix)
+        # In a patch, null removes a field.
+        for problem in find_unusable_values((), tuples_to_lists(document.data), only_dates=True):
+            yield Problem(path, problem.message, problem.fix)
 
 
 FEATURE_RULES: tuple[Callable[[ClusterSpec], Iterable[Problem]], ...] = (

@@ -17,6 +17,7 @@ class _Scalar:
 
     fits: Callable[[object], bool]
     name: str
+    kind: type = object
 
 
 def _is_number(value: object) -> bool:
@@ -29,7 +30,7 @@ def _whole(low: int, high: int) -> _Scalar:
             isinstance(value, int | float) and _is_number(value) and value % 1 == 0 and low <= value <= high
         )
 
-    return _Scalar(fits, "a whole number")
+    return _Scalar(fits, "a whole number", int)
 
 
 _DURATION = _Scalar(
@@ -37,8 +38,8 @@ _DURATION = _Scalar(
     "a duration like 30s, 5m or 1h30m (there is no unit for days)",
 )
 _SCALARS: Mapping[str, _Scalar] = {
-    "bool": _Scalar(lambda value: isinstance(value, bool), "true or false"),
-    "string": _Scalar(lambda value: isinstance(value, str), "a string"),
+    "bool": _Scalar(lambda value: isinstance(value, bool), "true or false", bool),
+    "string": _Scalar(lambda value: isinstance(value, str), "a string", str),
     "duration": _DURATION,
     "quantity": _Scalar(
         lambda value: (
@@ -46,8 +47,8 @@ _SCALARS: Mapping[str, _Scalar] = {
         ),
         "a quantity like 200m, 1.5 or 512Mi",
     ),
-    "float32": _Scalar(_is_number, "a number"),
-    "float64": _Scalar(_is_number, "a number"),
+    "float32": _Scalar(_is_number, "a number", float),
+    "float64": _Scalar(_is_number, "a number", float),
     **{f"int{bits}": _whole(-(2 ** (bits - 1)), 2 ** (bits - 1) - 1) for bits in (8, 16, 32, 64)},
     **{f"uint{bits}": _whole(0, 2**bits - 1) for bits in (8, 16, 32, 64)},
     "int": _whole(-(2**63), 2**63 - 1),
@@ -71,7 +72,7 @@ def check_type(path: FieldPath, type_: str, value: object, schema: Schema) -> It
         else:
             yield _type_problem(path, "a mapping", value)
     elif (scalar := _SCALARS.get(type_)) and not scalar.fits(value):
-        yield _type_problem(path, scalar.name, value)
+        yield _type_problem(path, scalar.name, value, scalar.kind)
 
 
 def _check_fields(
@@ -95,14 +96,14 @@ def _explain_unknown(type_: str, name: str, schema: Schema) -> str:
     return f"{type_} of {schema.minor} has no such field" + (f"; it exists in {others[0]}" if others else "")
 
 
-def _type_problem(path: FieldPath, expected: str, value: object) -> Problem:
+def _type_problem(path: FieldPath, expected: str, value: object, kind: type = object) -> Problem:
     message = f"must be {expected}, but {quote_value(value)} is {yaml_document.type_name(value)} in YAML"
-    if isinstance(value, int | float) and not isinstance(value, bool) and expected == "a whole number":
+    if isinstance(value, int | float) and not isinstance(value, bool) and kind is int:
         reason = "a fraction" if value % 1 else "out of range"
         message = f"must be {expected}, but {quote_value(value)} is {reason}"
-    if expected == "a string" and not isinstance(value, dict | list):
+    if kind is str and not isinstance(value, dict | list):
         return Problem(path, message, f'quote it: "{quote_value(value).strip("`")}"')
     if isinstance(value, str) and (value in ("true", "false") or value.lstrip("-").isdecimal()):
-        is_quoted = expected == "true or false" if value in ("true", "false") else "number" in expected
+        is_quoted = kind is bool if value in ("true", "false") else kind in (int, float)
         return Problem(path, message, "remove the quotes" if is_quoted else None)
     return Problem(path, message)

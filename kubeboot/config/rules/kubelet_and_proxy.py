@@ -138,15 +138,17 @@ def _check_section(
     yield from rules(settings, {str(problem.path[1]) for problem in problems if len(problem.path) > 1})
 
 
-def find_unusable_values(path: FieldPath, value: object) -> Iterator[Problem]:
+def find_unusable_values(path: FieldPath, value: object, *, only_dates: bool = False) -> Iterator[Problem]:
     """Report values that no field can have: empty values, and values that YAML reads as dates."""
+    if only_dates and value != yaml_document.DATE and not isinstance(value, dict | list):
+        return
     if value is None:
         yield Problem(path, "must have a value, but is empty", "set a value, or remove the line")
     elif isinstance(value, yaml_document.Misread) and value is not yaml_document.UNREADABLE:
         yield Problem(path, f"is {value.kind} in YAML", "quote it")
     items = value.items() if isinstance(value, dict) else enumerate(value) if isinstance(value, list) else ()
     for key, inner in items:
-        yield from find_unusable_values((*path, key), inner)
+        yield from find_unusable_values((*path, key), inner, only_dates=only_dates)
 
 
 def _max_pods(spec: ClusterSpec) -> Iterator[Problem]:

@@ -15,7 +15,7 @@ from typing import TypeVar
 
 from kubeboot import clocks, errors
 from kubeboot.config.node import Role
-from kubeboot.engine.events import Emit, HostStage
+from kubeboot.engine.events import CONNECTING, Emit, HostStage
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.access.login import LoginPrompter, OpenHost, open_host
 from kubeboot.host.api import HostTarget, HostView
@@ -129,7 +129,7 @@ class Connector:
 
     def _connect_with_prompts(self, machine: Machine) -> ConnectedMachine:
         """Connect, and try again as long as the user's answers help."""
-        self._emit(HostStage(machine.name, "connecting"))
+        self._emit(HostStage(machine.name, CONNECTING))
         if take_over := self._started.pop(machine, None):
             connected = take_over()
             self._hosts[machine.name] = connected.host

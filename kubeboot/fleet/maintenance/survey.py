@@ -12,7 +12,7 @@ from kubeboot.components.etcd import local_member
 from kubeboot.components.node import placement
 from kubeboot.config import derived
 from kubeboot.config.node import NODE_ROLES, NodeSettings
-from kubeboot.engine.events import HostStage
+from kubeboot.engine.events import CHECKING, HostStage
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import machine_state
@@ -85,7 +85,7 @@ def read_needs(run: FleetRun, options: MaintenanceOptions, record: Maintenance) 
     drained = movable if options.reboot == "never" or len(nodes) == 1 else {node.name for node in nodes}
 
     def read(machine: ConnectedMachine) -> Needs:
-        run.runner.emit(HostStage(machine.name, "checking"))
+        run.runner.emit(HostStage(machine.name, CHECKING))
         task = _task(run, machine)
         manager = _require_manager(machine) if options.updates_packages else None
         updates = _list_updates(machine, manager, proxy_of(run)) if manager else PackageUpdates()

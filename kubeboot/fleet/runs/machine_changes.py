@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from kubeboot import errors
 from kubeboot.actions.setup import preflight
 from kubeboot.components.load_balancer import haproxy
-from kubeboot.engine.events import HostFinished, HostStage
+from kubeboot.engine.events import CHECKING, HostFinished, HostStage
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.runs import execute, machine_preflight, moves
@@ -53,7 +53,7 @@ def examine(run: FleetRun, task: Task, answers: ClusterReadCache, cluster: Clust
     Raises if the machine is a clone of a Node's machine, or if another machine has its address, because
     the plan would then be wrong.
     """
-    run.runner.emit(HostStage(task.name, "checking"))
+    run.runner.emit(HostStage(task.name, CHECKING))
     _check_identity(run, task, cluster)
     if cluster is not None:
         plan = haproxy.with_all_servers(task.plan, cluster.surroundings.peers)

@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Mapping
 
 from kubeboot.actions.setup import packages, preflight
-from kubeboot.engine.events import HostFinished, HostStage
+from kubeboot.engine.events import INSTALLING_PACKAGES, PREFLIGHT, HostFinished, HostStage
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.discovery import (
     owners_parts,
@@ -62,7 +62,7 @@ def install_packages(run: FleetRun, task: Task) -> None:
         return
     step, cluster = run.installations.pop(task.name)
     runner, host = run.runner, task.machine.host
-    runner.emit(HostStage(task.name, "installing packages"))
+    runner.emit(HostStage(task.name, INSTALLING_PACKAGES))
     done = packages.install(step, host, runner.emit, runner.stop)
     run.results.add(HostFinished(task.name, "changed", done.ok, done.changed, done.seconds), last=False)
     task = dataclasses.replace(task, machine=dataclasses.replace(task.machine, facts=host.facts()))
@@ -89,7 +89,7 @@ def with_missing_packages(run: FleetRun, task: Task) -> Task:
 
 
 def _find_problems(run: FleetRun, task: Task, cluster: Cluster | None) -> tuple[Finding, ...]:
-    run.runner.emit(HostStage(task.name, "preflight"))
+    run.runner.emit(HostStage(task.name, PREFLIGHT))
     earlier = () if task.is_member else run.arrivals.add(task)
     findings = run.factory.run_preflight(task, cluster)
     if "preflight" not in run.factory.skip:

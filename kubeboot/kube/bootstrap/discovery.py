@@ -16,10 +16,15 @@ from collections.abc import Callable, Iterable, Sequence
 from kubeboot import errors, retries, timeouts, waiting
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients import client, http
-from kubeboot.kube.clients.api import AnswerTooLarge, ApiAccessDenied, ApiUnavailable, Object
+from kubeboot.kube.clients.api import (
+    AnswerTooLarge,
+    ApiAccessDenied,
+    ApiUnavailable,
+    CertificateRequired,
+    Object,
+)
 from kubeboot.kube.clients.http import (
     CERTIFICATE_DATES,
-    REQUIRES_CLIENT_CERTIFICATE,
     TLS_FAILED,
     UNTRUSTED_CERTIFICATE,
     Endpoint,
@@ -246,8 +251,8 @@ def unreachable(address: str, why: str) -> errors.Unreachable:
 def unverified_server(address: str, error: ApiUnavailable) -> errors.Unreachable:
     """The server's certificate is not issued by the pinned CA, or the server does not use TLS."""
     if error.reason == TLS_FAILED:
-        known = error.detail == REQUIRES_CLIENT_CERTIFICATE
-        return not_kubernetes(address, REQUIRES_CLIENT_CERTIFICATE if known else "it does not use TLS")
+        known = isinstance(error, CertificateRequired)
+        return not_kubernetes(address, error.detail if known else "it does not use TLS")
     return errors.Unreachable(
         f"{address} has a certificate that was not issued by the pinned CA: {error.message}",
         hint="someone may be intercepting the connection; investigate before you try again",

@@ -68,6 +68,10 @@ class NoApiServer(ApiUnavailable):
     """There is no server to ask, because this machine has no credentials yet."""
 
 
+class CertificateRequired(ApiUnavailable):
+    """The server has ended the TLS handshake with an alert about the client's certificate."""
+
+
 class AnswerTooLarge(ApiUnavailable):
     """A response exceeds the size limit of its request."""
 

@@ -21,7 +21,13 @@ from urllib.parse import unquote, urlsplit
 
 from kubeboot import errors, timeouts, tls
 from kubeboot.answer_limits import AnswerLimits, TooLarge, TooSlow, from_socket
-from kubeboot.kube.clients.api import AnswerTooLarge, ApiConnectionError, ApiTimeout, ApiUnavailable
+from kubeboot.kube.clients.api import (
+    AnswerTooLarge,
+    ApiConnectionError,
+    ApiTimeout,
+    ApiUnavailable,
+    CertificateRequired,
+)
 from kubeboot.pki import addresses
 
 if TYPE_CHECKING:
@@ -420,8 +426,6 @@ CERTIFICATE_DATES = "KB_CERTIFICATE_DATES"
 """The reason id when the server's certificate is not valid now, by this machine's clock."""
 TLS_FAILED = "KB_TLS"
 """The reason id when the TLS connection fails for another reason."""
-REQUIRES_CLIENT_CERTIFICATE = "it requires a client certificate, as etcd does"
-"""The meaning of a TLS alert about certificates."""
 
 _CHECK_ADDRESS = (
     "check that this address is the cluster's API server or load balancer, and that the CA is the cluster's"
@@ -456,12 +460,10 @@ def request_error(server: str, error: Exception) -> Exception:
         if isinstance(cause, TooSlow):
             return _no_answer(ApiTimeout, server, f"it is too slow, {cause}", hint=_CHECK_NETWORK)
         if isinstance(cause, ssl.SSLError) and not isinstance(cause, _CLOSED):
-            wants_certificate = "ALERT" in (cause.reason or "") and "CERTIFICATE" in cause.reason
-            why = (
-                REQUIRES_CLIENT_CERTIFICATE
-                if wants_certificate
-                else f"the TLS connection failed: {cause.reason or cause}"
-            )
+            if "ALERT" in (cause.reason or "") and "CERTIFICATE" in cause.reason:
+                why = "it requires a client certificate, as etcd does"
+                return _no_answer(CertificateRequired, server, why, hint=_CHECK_ADDRESS, reason=TLS_FAILED)
+            why = f"the TLS connection failed: {cause.reason or cause}"
             return _no_answer(ApiUnavailable, server, why, hint=_CHECK_ADDRESS, reason=TLS_FAILED)
     if any(isinstance(c, TimeoutError | httpcore2.TimeoutException) for c in causes):
         return _no_answer(ApiTimeout, server, "timed out", hint=_CHECK_ROUTE_OR_LOAD)
