@@ -81,7 +81,7 @@ def _sandbox() -> jinja2.Environment:
     environment = _environment_of(jinja2.sandbox.ImmutableSandboxedEnvironment)
     environment.loader = None
     environment.filters["tojson"] = json.dumps  # jinja2's own is for HTML
-    environment.filters["b64encode"] = lambda value: base64.b64encode(str(value).encode()).decode()
+    environment.filters["b64encode"] = lambda value: to_base64(str(value).encode())
     environment.filters["sha256"] = lambda value: hashlib.sha256(str(value).encode()).hexdigest()
     return environment
 
@@ -211,3 +211,8 @@ def _represent_text(dumper: _Dumper, value: str) -> yaml.ScalarNode:
 
 
 _Dumper.add_representer(str, _represent_text)
+
+
+def to_base64(data: bytes) -> str:
+    """Return bytes as they are written in JSON and YAML."""
+    return base64.b64encode(data).decode()

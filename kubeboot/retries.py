@@ -10,7 +10,7 @@ import contextvars
 import dataclasses
 import itertools
 import math
-from collections.abc import Callable, Hashable, Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable
 from typing import Generic, TypeVar
 
 from kubeboot import errors, timeouts, waiting
@@ -59,21 +59,17 @@ class _Command:
 
 _commands = [_Command()]
 _periods = contextvars.ContextVar[list[tuple[float, float]] | None]("periods", default=None)
+"""Collects the start and the length of the period that each of this thread's failed checks has."""
 _is_optional = contextvars.ContextVar("is_optional", default=False)
 
 
-@contextlib.contextmanager
-def command(*, is_brief: bool = False) -> Iterator[None]:
+def command(*, is_brief: bool = False) -> contextlib.AbstractContextManager[None]:
     """Start a command, which knows nothing about any server.
 
     A brief command reports an outage instead of waiting for its end: every server gets the SHORT period, and
     those that have never responded share it.
     """
-    _commands.append(_Command(is_brief))
-    try:
-        yield
-    finally:
-        _commands.pop()
+    return timeouts.pushed(_commands, _Command(is_brief))
 
 
 def is_brief() -> bool:
@@ -81,14 +77,9 @@ def is_brief() -> bool:
     return _commands[-1].is_brief
 
 
-@contextlib.contextmanager
-def briefly() -> Iterator[None]:
+def briefly() -> contextlib.AbstractContextManager[None]:
     """Within the block, this thread's requests get only the SHORT period."""
-    token = _is_optional.set(True)
-    try:
-        yield
-    finally:
-        _is_optional.reset(token)
+    return waiting.assigned(_is_optional, True)
 
 
 def _server(key: Hashable) -> _Server:
@@ -184,7 +175,8 @@ def first(candidates: Iterable[T], problem_of: Callable[[T], str | None]) -> T |
 
     def attempt() -> tuple[T] | waiting.NotYet:
         nonlocal latest_start
-        with _collected_periods() as periods:
+        periods: list[tuple[float, float]] = []
+        with waiting.assigned(_periods, periods):
             for position, candidate in enumerate(itertools.chain(tuple(checked), unchecked)):
                 if position and position in problems and not deadline.remaining:
                     break
@@ -207,14 +199,3 @@ def first(candidates: Iterable[T], problem_of: Callable[[T], str | None]) -> T |
     if not is_probe and outcome.waited >= 1.0:
         error.record_attempts(outcome.waited)
     return Unknown(error)
-
-
-@contextlib.contextmanager
-def _collected_periods() -> Iterator[list[tuple[float, float]]]:
-    """Collect the start and the length of the period that each of this thread's failed checks has."""
-    periods: list[tuple[float, float]] = []
-    token = _periods.set(periods)
-    try:
-        yield periods
-    finally:
-        _periods.reset(token)

@@ -5,6 +5,9 @@ from __future__ import annotations
 import contextlib
 import datetime
 from collections.abc import Iterator
+from typing import TypeVar
+
+T = TypeVar("T")
 
 DRAIN_SECONDS = 300.0
 """How long PodDisruptionBudgets may block a drain, unless --drain-timeout says otherwise."""
@@ -17,13 +20,18 @@ _factors = [1.0]
 
 
 @contextlib.contextmanager
-def scaled_by(factor: float) -> Iterator[None]:
-    """Multiply the timeouts of all threads within the block."""
-    _factors.append(factor)
+def pushed(stack: list[T], value: T) -> Iterator[None]:
+    """Within the block, the value is the last one of a stack that all threads share."""
+    stack.append(value)
     try:
         yield
     finally:
-        _factors.pop()
+        stack.pop()
+
+
+def scaled_by(factor: float) -> contextlib.AbstractContextManager[None]:
+    """Multiply the timeouts of all threads within the block."""
+    return pushed(_factors, factor)
 
 
 def factor() -> float:

@@ -99,33 +99,29 @@ _printers: list[Report] = [lambda line: None]
 _is_probing = contextvars.ContextVar("is_probing", default=False)
 
 
-@contextlib.contextmanager
-def _pushed(stack: list[T], value: T) -> Iterator[None]:
-    stack.append(value)
-    try:
-        yield
-    finally:
-        stack.pop()
-
-
 def interrupted_by(stop: threading.Event) -> contextlib.AbstractContextManager[None]:
     """Within the block, the waits of all threads raise Interrupted once `stop` is set."""
-    return _pushed(_stops, stop)
+    return timeouts.pushed(_stops, stop)
 
 
 def printed_by(print_line: Report) -> contextlib.AbstractContextManager[None]:
     """Within the block, this function prints the progress lines of all threads."""
-    return _pushed(_printers, print_line)
+    return timeouts.pushed(_printers, print_line)
 
 
 @contextlib.contextmanager
-def probing() -> Iterator[None]:
-    """Declare that this thread's caller asks again, so that a health check need not confirm a failure."""
-    token = _is_probing.set(True)
+def assigned(variable: contextvars.ContextVar[T], value: T) -> Iterator[None]:
+    """Within the block, the variable has this value for this thread."""
+    token = variable.set(value)
     try:
         yield
     finally:
-        _is_probing.reset(token)
+        variable.reset(token)
+
+
+def probing() -> contextlib.AbstractContextManager[None]:
+    """Declare that this thread's caller asks again, so that a health check need not confirm a failure."""
+    return assigned(_is_probing, True)
 
 
 def is_probing() -> bool:

@@ -146,7 +146,6 @@ class TokenCreateOptions:
     groups: tuple[str, ...] = ()
     join_command: bool = False
     certificate_key: Secret[str] | None = None
-    kubeconfig: str = ADMIN_CONF
 
 
 @dataclasses.dataclass(frozen=True)

@@ -12,6 +12,7 @@ from typing import IO
 
 from kubeboot import errors, user_files
 from kubeboot.artifacts import api, bundle, oci
+from kubeboot.artifacts.cache import read_chunks
 from kubeboot.artifacts.source import ReleaseSource
 
 
@@ -36,7 +37,7 @@ class Blob:
     def chunks(self) -> Iterator[bytes]:
         """Stream the content. Raise ConfigInvalid at the end if it no longer matches the digest."""
         checksum = hashlib.sha256()
-        for chunk in _read_chunks(self.source):
+        for chunk in read_chunks(self.source):
             checksum.update(chunk)
             yield chunk
         if f"sha256:{checksum.hexdigest()}" != self.digest:
@@ -207,12 +208,3 @@ def _annotations(binary: Binary) -> Mapping[str, str]:
         bundle.INSTALL_PATH: binary.path,
         bundle.MODE: f"{binary.mode:04o}",
     }
-
-
-def _read_chunks(source: Path | bytes) -> Iterator[bytes]:
-    if isinstance(source, bytes):
-        yield source
-        return
-    with source.open("rb") as file:
-        while chunk := file.read(api.CHUNK):
-            yield chunk

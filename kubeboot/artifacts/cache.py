@@ -37,6 +37,16 @@ def read_verified(path: Path, sha256: str) -> Iterator[bytes]:
         raise invalid_artifact(f"{path} cannot be read: {error.strerror}", "download it again") from None
 
 
+def read_chunks(source: Path | bytes) -> Iterator[bytes]:
+    """Yield the content of a file in pieces."""
+    if isinstance(source, bytes):
+        yield source
+        return
+    with source.open("rb") as file:
+        while chunk := file.read(CHUNK):
+            yield chunk
+
+
 def file_sha256(path: Path) -> str:
     """Return a file's sha256 in hex."""
     with path.open("rb") as file:

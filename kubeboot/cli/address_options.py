@@ -46,19 +46,17 @@ def _split_addresses(_ctx: click.Context, _param: click.Parameter, value: tuple[
     return tuple(part.strip() for text in value for part in text.split(","))
 
 
-def address_options(command: F) -> F:
-    """Add the options that list the machines."""
-    for option in (
-        options.spec_option("--single", field="single", is_flag=True,
-                            help="run workloads on control planes too; implied by --control-plane alone"),
-        click.option("--save-to", metavar="DIR",
-                     help="where `up` saves cluster.yaml and the kubeconfig; default: the current directory"),
-        click.option("--ssh-key", metavar="FILE",
-                     help="the private key for these addresses; default: ssh-agent and ~/.ssh"),
-    ):  # fmt: skip
-        command = option(command)
-    command = _machines_option("--worker", "a worker")(command)
-    return _machines_option("--control-plane", "a control plane")(command)
+address_options = options.combine(
+    _machines_option("--control-plane", "a control plane"),
+    _machines_option("--worker", "a worker"),
+    click.option("--ssh-key", metavar="FILE",
+                 help="the private key for these addresses; default: ssh-agent and ~/.ssh"),
+    click.option("--save-to", metavar="DIR",
+                 help="where `up` saves cluster.yaml and the kubeconfig; default: the current directory"),
+    options.spec_option("--single", field="single", is_flag=True,
+                        help="run workloads on control planes too; implied by --control-plane alone"),
+)  # fmt: skip
+"""The options that list the machines."""
 
 
 class AddressCommand(Command):

@@ -5,18 +5,17 @@ from __future__ import annotations
 import functools
 import getpass
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from kubeboot import errors
-from kubeboot.cli import prompt, secret_options
+from kubeboot.cli import options, prompt, secret_options
 from kubeboot.cli.runtime import Runtime
 
 if TYPE_CHECKING:
     from kubeboot.fleet.backup.backup_file import Credentials
 
-F = TypeVar("F", bound=Callable[..., Any])
 _VARIABLE = "KUBEBOOT_PASSPHRASE"
 
 passphrase_option = click.option(
@@ -32,9 +31,8 @@ _identity_option = click.option(
 )
 
 
-def decryption_options(command: F) -> F:
-    """Add the options of every command that reads a backup."""
-    return passphrase_option(_identity_option(command))
+decryption_options = options.combine(passphrase_option, _identity_option)
+"""The options of every command that reads a backup."""
 
 
 def _read_text(

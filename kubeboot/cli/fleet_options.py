@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING
 
 import click
 
@@ -15,7 +14,6 @@ from kubeboot.cli.runtime import Runtime
 if TYPE_CHECKING:
     from kubeboot.fleet.options import FleetResult
 
-F = TypeVar("F", bound=Callable[..., Any])
 
 inventory_option = click.option(
     "-i",
@@ -33,18 +31,24 @@ from_option = click.option(
     metavar="[USER@]HOST[:PORT]",
     help="use the inventory and configuration stored in the cluster, read from this control plane over SSH",
 )
-
-
-def fleet_options(command: F) -> F:
-    """Add the options of `up`, `plan` and `down` that select the machines and the configuration."""
-    command = login_options(command)
-    limit = cli_options.list_option(
-        "--limit", help=f"{_LIMIT}; control planes are always contacted", metavar="NAME"
-    )
-    which = (inventory_option, from_option, cli_options.config_option, limit)
-    for option in reversed((*which, cli_options.bundle_option, cli_options.skip_phases_option)):
-        command = option(command)
-    return command
+login_options = cli_options.combine(
+    click.option("--accept-new-host-keys", is_flag=True,
+                 help="show the fingerprints of unknown host keys, and trust them from now on"),
+    click.option("-K", "--ask-sudo-password", is_flag=True,
+                 help="ask for sudo's password, or read it from a line of stdin"),
+    click.option("--ask-key-passphrase", is_flag=True,
+                 help="ask for the private key's passphrase, or read it from a line of stdin"),
+)  # fmt: skip
+fleet_options = cli_options.combine(
+    inventory_option,
+    from_option,
+    cli_options.config_option,
+    cli_options.list_option("--limit", help=f"{_LIMIT}; control planes are always contacted", metavar="NAME"),
+    cli_options.bundle_option,
+    cli_options.skip_phases_option,
+    login_options,
+)
+"""The options of `up`, `plan` and `down` that select the machines and the configuration."""
 
 
 def print_result(runtime: Runtime, kind: str, result: FleetResult, **fields: str) -> int:
@@ -74,17 +78,3 @@ def print_result(runtime: Runtime, kind: str, result: FleetResult, **fields: str
             where = "on a workstation, for" if each.workstation else "on"
             runtime.say(f"  {where} {', '.join(each.machines)}: {each.command}")
     return 1 if result.failed else 0
-
-
-def login_options(command: F) -> F:
-    """Add the login options."""
-    for option in (
-        click.option("--ask-key-passphrase", is_flag=True,
-                     help="ask for the private key's passphrase, or read it from a line of stdin"),
-        click.option("-K", "--ask-sudo-password", is_flag=True,
-                     help="ask for sudo's password, or read it from a line of stdin"),
-        click.option("--accept-new-host-keys", is_flag=True,
-                     help="show the fingerprints of unknown host keys, and trust them from now on"),
-    ):  # fmt: skip
-        command = option(command)
-    return command

@@ -19,6 +19,17 @@ if TYPE_CHECKING:
 F = TypeVar("F", bound=Callable[..., Any])
 
 
+def combine(*decorators: Callable[[Any], Any]) -> Callable[[F], F]:
+    """Return a decorator that adds all of these options, which the help lists in this order."""
+
+    def add(command: F) -> F:
+        for decorator in reversed(decorators):
+            command = decorator(command)
+        return command
+
+    return add
+
+
 class Duration(click.ParamType[datetime.timedelta]):
     """A duration such as `24h`, `1h30m` or `0`."""
 
@@ -225,28 +236,25 @@ drain_timeout_option = click.option(
 )
 
 
-def workload_options(command: F) -> F:
-    """Add the options of the commands that wait for workloads after each machine."""
-    for option in (
-        click.option(
-            "--health-check",
-            metavar="COMMAND",
-            help="a shell command that must succeed before each machine; it is repeated until it does",
-        ),
-        click.option(
-            "--no-workload-wait", is_flag=True, help="do not wait for workloads to recover after a machine"
-        ),
-        click.option(
-            "--workload-timeout",
-            type=Duration(),
-            default=f"{timeouts.WORKLOAD_SECONDS / 60:g}m",
-            show_default=True,
-            metavar="DURATION",
-            help="how long to wait for workloads to recover after a machine, and for --health-check",
-        ),
-    ):
-        command = option(command)
-    return command
+workload_options = combine(
+    click.option(
+        "--workload-timeout",
+        type=Duration(),
+        default=f"{timeouts.WORKLOAD_SECONDS / 60:g}m",
+        show_default=True,
+        metavar="DURATION",
+        help="how long to wait for workloads to recover after a machine, and for --health-check",
+    ),
+    click.option(
+        "--no-workload-wait", is_flag=True, help="do not wait for workloads to recover after a machine"
+    ),
+    click.option(
+        "--health-check",
+        metavar="COMMAND",
+        help="a shell command that must succeed before each machine; it is repeated until it does",
+    ),
+)
+"""The options of the commands that wait for workloads after each machine."""
 
 
 def read_workload_options(params: Mapping[str, Any]) -> WorkloadOptions:
@@ -268,28 +276,23 @@ kubeconfig_option = click.option(
 )
 
 
-def run_options(command: F) -> F:
-    """Add the options of every command that runs a plan."""
-    for option in (
-        timeout_scale_option,
-        dry_run_option,
-        install_packages_option,
-        ignore_preflight_errors_option,
-        skip_phases_option,
-        config_option,
-    ):
-        command = option(command)
-    return command
+run_options = combine(
+    config_option,
+    skip_phases_option,
+    ignore_preflight_errors_option,
+    install_packages_option,
+    dry_run_option,
+    timeout_scale_option,
+)
+"""The options of every command that runs a plan."""
 
 
-def certificate_key_options(command: F) -> F:
-    """Add the options that pass the certificate key as an argument or in a file."""
-    return certificate_key_option(certificate_key_file_option(command))
+certificate_key_options = combine(certificate_key_option, certificate_key_file_option)
+"""The options that pass the certificate key as an argument or in a file."""
 
 
-def token_options(command: F) -> F:
-    """Add the options that pass the bootstrap token as an argument or in a file."""
-    return token_option(token_file_option(command))
+token_options = combine(token_option, token_file_option)
+"""The options that pass the bootstrap token as an argument or in a file."""
 
 
 # Options, progress output and tables that the artifact commands share.
@@ -375,18 +378,15 @@ image_repository_option = spec_option(
 )
 
 
-def download_options(command: F) -> F:
-    """Add the options of every command that may download artifacts."""
-    for option in (
-        config_option,
-        cache_option,
-        locked_option,
-        lock_option,
-        image_repository_option,
-        kubernetes_version_option,
-    ):
-        command = option(command)
-    return command
+download_options = combine(
+    kubernetes_version_option,
+    image_repository_option,
+    lock_option,
+    locked_option,
+    cache_option,
+    config_option,
+)
+"""The options of every command that may download artifacts."""
 
 
 def progress_printer(runtime: Runtime, done: str = "downloaded") -> ProgressCallbacks:

@@ -225,8 +225,8 @@ def deep_merge(lower: Mapping[str, Any], upper: Mapping[str, Any]) -> dict[str, 
     return merged
 
 
-def value_at(data: object, path: str) -> object:
-    """Return the value at a dotted path, or None if there is none."""
-    for part in path.split("."):
-        data = data.get(part) if isinstance(data, dict) else None
+def value_at(data: object, path: str | Iterable[str]) -> object:
+    """Return the value at a dotted path or a sequence of names, or None if there is none."""
+    for part in path.split(".") if isinstance(path, str) else path:
+        data = data.get(part) if isinstance(data, Mapping) else None
     return data

@@ -65,8 +65,7 @@ def execute(
 
             return _execute_on(connector.connect(machine), options, print_locked)
 
-        finished, failed = connect.map_parallel({machine.name: machine for machine in machines}, execute_on)
-    results.fail(failed)
+        finished = results.on_each({machine.name: machine for machine in machines}, execute_on)
     for result in finished.values():
         results.add(result)
     return results.in_order(machine.name for machine in machines)

@@ -17,7 +17,9 @@ from kubeboot.host import (
     neighbours,
     os_updates,
     packages,
+    parse,
     pod_probe,
+    proc,
     repeats,
     routing,
     scripts,
@@ -41,6 +43,7 @@ from kubeboot.host.model import (
     Image,
     IptablesTable,
     Link,
+    Mount,
     PackagedFile,
     PackageUpdates,
     Process,
@@ -69,6 +72,15 @@ class CommandView(abc.ABC):
     def name(self) -> str:
         """The machine's name in the plan."""
         return self._name
+
+    def sysctl(self, key: str) -> str | None:
+        """Return a kernel setting, with runs of whitespace replaced by single spaces."""
+        data = self.read(proc.sysctl_path(key))
+        return None if data is None else " ".join(data.decode().split())
+
+    def mounts(self) -> tuple[Mount, ...]:
+        """Return the mount table."""
+        return parse.mounts(self.read("/proc/self/mounts") or b"")
 
     def _query(self, query: Query[T]) -> T:
         if query.stdin:

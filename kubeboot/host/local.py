@@ -34,7 +34,7 @@ from kubeboot.host import (
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.base import CommandTarget, CommandView
 from kubeboot.host.command import NOT_FOUND_STATUS, Result, timeout_error
-from kubeboot.host.model import UMASK, FileSystemSpace, Listener, Mount, Process, Stat, Unit
+from kubeboot.host.model import UMASK, FileSystemSpace, Listener, Process, Stat, Unit
 
 _Read = TypeVar("_Read", bound=Callable[..., object])
 
@@ -112,18 +112,9 @@ class LocalView(CommandView):
         except CommandFailed:  # the process has ended
             return b""
 
-    def sysctl(self, key: str) -> str | None:
-        """Return a kernel setting, with runs of whitespace replaced by single spaces."""
-        data = self.read(proc.sysctl_path(key))
-        return None if data is None else " ".join(data.decode().split())
-
     def has_module(self, name: str) -> bool:
         """Return whether the kernel module is loaded or built in."""
         return proc.has_module(name)
-
-    def mounts(self) -> tuple[Mount, ...]:
-        """Return the mount table."""
-        return parse.mounts(self.read("/proc/self/mounts") or b"")
 
     def listeners(self) -> tuple[Listener, ...]:
         """Listening sockets and their processes."""

@@ -77,11 +77,6 @@ def trust_problems(authorities: bytes) -> tuple[str, ...]:
     return ()
 
 
-def days_left(certificate: bytes, at: datetime.datetime) -> int:
-    """Return the whole days until the certificate expires. The result is negative after that."""
-    return _days_left(pem.certificates(certificate)[0], at)
-
-
 def node_name(certificate: bytes) -> str | None:
     """Return the Node name in a kubelet's certificate, or None for other or unreadable certificates."""
     try:

@@ -9,6 +9,7 @@ from typing import Any
 
 from kubeboot import render
 from kubeboot.pki import pem
+from kubeboot.render import to_base64
 
 _NOTHING = "nothing"
 _UNSUPPORTED = ("auth-provider", "username")
@@ -150,7 +151,7 @@ def _contains_authorities(actual: bytes, expected: bytes) -> bool:
 
 
 def _cluster(config: Kubeconfig) -> dict[str, Any]:
-    authority = {"certificate-authority-data": _base64(config.authority)}
+    authority = {"certificate-authority-data": to_base64(config.authority)}
     by_file = {"certificate-authority": config.authority_file}
     optional = {
         "tls-server-name": config.tls_server_name,
@@ -168,9 +169,9 @@ def _user(config: Kubeconfig) -> dict[str, Any]:
     impersonation = config.impersonation or Impersonation("")
     fields = {
         "client-certificate": config.certificate_file,
-        "client-certificate-data": _base64(config.certificate),
+        "client-certificate-data": to_base64(config.certificate),
         "client-key": config.key_file,
-        "client-key-data": _base64(config.key),
+        "client-key-data": to_base64(config.key),
         "token": config.token,
         "tokenFile": config.token_file,
         "as": impersonation.user,
@@ -295,10 +296,6 @@ def _find_entry(document: Mapping[str, Any], field: str, name: str | None) -> Ma
     if entry is None:
         raise UnusableKubeconfig(f"a kubeconfig whose {field} `{name}` is empty")
     return entry
-
-
-def _base64(data: bytes) -> str:
-    return base64.b64encode(data).decode()
 
 
 def _decode_base64(fields: Mapping[str, Any], name: str) -> bytes:

@@ -41,11 +41,6 @@ class BootstrapToken:
         """Return the name of the token's Secret in kube-system."""
         return SECRET_PREFIX + self.id
 
-    @property
-    def user(self) -> str:
-        """Return the API user name of clients that use this token."""
-        return f"system:bootstrap:{self.id}"
-
 
 def generate() -> BootstrapToken:
     """Create a random token. Its secret has 83 bits of entropy."""
@@ -83,13 +78,6 @@ def _format_problem(text: str) -> str:
 
 SIGNATURE_PREFIX = "jws-kubeconfig-"
 """Prefix of a signature's key in ConfigMap cluster-info, before the token's id."""
-
-
-def sign_cluster_info(content: str, token: BootstrapToken) -> str:
-    """`header..signature`, identical to that of kube-controller-manager."""
-    fields = {"alg": "HS256", "kid": token.id}
-    header = encode(json.dumps(fields, separators=(",", ":")).encode())
-    return f"{header}..{encode(_mac(header, content, token))}"
 
 
 def verify_cluster_info(signature: str, content: str, token: BootstrapToken) -> bool:

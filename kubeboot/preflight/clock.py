@@ -10,15 +10,15 @@ import datetime
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot import retries, unknown
+from kubeboot import unknown
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.host import model
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts
-from kubeboot.kube.clients.api import ApiTimeout
-from kubeboot.kube.clients.http import Endpoint, Response, Session
+from kubeboot.kube.clients.http import Endpoint, Session
 from kubeboot.pki import addresses, build, pem, profiles
 from kubeboot.preflight.model import CONNECT_TIMEOUT, Finding, PreflightContext, on_member, read_each
+from kubeboot.steps import connections
 
 RELEASED = datetime.datetime(2026, 10, 26, tzinfo=datetime.UTC)
 """A date before the release of this kubeboot. Update it together with `config.versions`."""
@@ -73,20 +73,12 @@ def _read_peer_clocks(host: HostView, servers: Sequence[tuple[str, int]]) -> dic
     """Return the time of each API server that responds, by address.
 
     The requests use no credentials and no TLS verification: with a wrong clock, certificates may look expired
-    or not yet valid. Only a timeout is repeated, because a server may be stopped.
+    or not yet valid.
     """
 
     def ask(server: tuple[str, int]) -> float | None:
         session = Session(Endpoint(addresses.url(*server), b"", insecure=True), host.dial)
-
-        def send() -> Response | unknown.Unknown:
-            answer = unknown.attempt(lambda: session.request("GET", "/version", timeout=CONNECT_TIMEOUT))
-            if isinstance(answer, unknown.Unknown) and isinstance(answer.error, ApiTimeout):
-                raise answer.error
-            return answer
-
-        with contextlib.closing(session):
-            answer = unknown.attempt(lambda: retries.call(send, (ask, server), is_optional=True))
+        answer = connections.read_version(session, CONNECT_TIMEOUT)
         return None if isinstance(answer, unknown.Unknown) else answer.date
 
     with ThreadPoolExecutor(8) as pool:

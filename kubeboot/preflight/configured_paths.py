@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import posixpath
 from collections.abc import Iterable
 
 from kubeboot.components.node import machine_paths
@@ -10,9 +9,9 @@ from kubeboot.components.node.machine_paths import MachinePath
 from kubeboot.components.runtime import containerd
 from kubeboot.host.api import HostView
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member, read_each
+from kubeboot.steps import files
 
 _KINDS = {"file": "a file", "dir": "a directory", "other": "a socket or device"}
-_MAX_LINKS = 16
 _FILE_OR_DIRECTORY = "--image-credential-provider-config"
 
 
@@ -61,12 +60,8 @@ def _check(context: PreflightContext, needed: MachinePath, kind: str | None) -> 
 
 def _read_kind(host: HostView, path: str) -> str | None:
     """Return the file type, following symbolic links, or None if the path does not exist."""
-    for _ in range(_MAX_LINKS):
-        stat = host.stat(path)
-        if stat is None or stat.kind != "link":
-            return stat.kind if stat else None
-        path = posixpath.join(posixpath.dirname(path), stat.target or "")
-    return None
+    stat = host.stat(files.resolve_links(host, path))
+    return stat.kind if stat and stat.kind != "link" else None
 
 
 CHECKS: tuple[Check, ...] = (configured_paths,)

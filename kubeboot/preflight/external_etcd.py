@@ -13,6 +13,7 @@ from kubeboot import errors, unknown
 from kubeboot.components.etcd import external_etcd
 from kubeboot.config import versions
 from kubeboot.config.spec import ClusterSpec, ExternalEtcd
+from kubeboot.host.api import HostView
 from kubeboot.kube.etcd import etcd_client
 from kubeboot.kube.etcd.etcd_client import ClientCredentials, ProbeResult, StoredData
 from kubeboot.pki import inspect, profiles
@@ -116,7 +117,7 @@ def data(context: PreflightContext) -> Iterable[Finding]:
     identity = None if context.cluster else _identity(context)
     if identity is None:
         return
-    content = _read_content(context, identity)
+    content = read_content(context.host, context.spec, identity)
     if isinstance(content, unknown.Unknown):
         message = f"kubeboot cannot tell whether another cluster uses this etcd: {content.why}"
         level: Level = "warning" if context.is_diagnosis else "error"
@@ -182,12 +183,14 @@ def _probe_members(context: PreflightContext, identity: ClientCredentials) -> Se
         return tuple(pool.map(probe, servers(context.spec)))
 
 
-def _read_content(context: PreflightContext, identity: ClientCredentials) -> StoredData | unknown.Unknown:
+def read_content(
+    host: HostView, spec: ClusterSpec, identity: ClientCredentials
+) -> StoredData | unknown.Unknown:
     """Return the data from the first member that shows it, or Unknown if no member responds."""
-    read = functools.partial(etcd_client.read_stored_data, identity, dialler=context.host.dial)
+    read = functools.partial(etcd_client.read_stored_data, identity, dialler=host.dial)
     result: StoredData | unknown.Unknown | None = None
-    for server in servers(context.spec):
-        found = unknown.attempt(functools.partial(read, server, prefix(context.spec)), errors.Unreachable)
+    for server in servers(spec):
+        found = unknown.attempt(functools.partial(read, server, prefix(spec)), errors.Unreachable)
         if isinstance(found, StoredData) and found.readable:
             return found
         result = result if isinstance(result, StoredData) else found

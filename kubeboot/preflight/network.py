@@ -10,6 +10,7 @@ from kubeboot.components.kubelet.config import parse_flags
 from kubeboot.components.network.flannel_backends import VXLAN, WIREGUARD
 from kubeboot.config import endpoint, node_cidrs, syntax
 from kubeboot.host.model import Listener, is_reachable_by_pods, machine_addresses
+from kubeboot.pki.addresses import is_ip
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 
 PORTS = {
@@ -176,7 +177,7 @@ def public_fallback(context: PreflightContext) -> Iterable[Finding]:
         return
     own_flags, _ = parse_flags(context.text(kubelet_service.FLAGS))
     former = own_flags.get("node-ip", "")
-    if _is_address(former) and not _is_public(former) and former not in machine_addresses(context.facts):
+    if is_ip(former) and not _is_public(former) and former not in machine_addresses(context.facts):
         yield Finding(
             "NodeAddressLost",
             f"no interface has this Node's private address {former}, so the cluster's traffic would move to "
@@ -343,7 +344,7 @@ def _check_usable(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _check_addresses(servers: Sequence[str]) -> Iterable[Finding]:
-    invalid = [server for server in servers if not _is_address(server)]
+    invalid = [server for server in servers if not is_ip(server)]
     if invalid:
         yield Finding(
             "ResolverInvalid",
@@ -367,14 +368,6 @@ def _check_count(context: PreflightContext) -> Iterable[Finding]:
             else f"keep only {MAX_NAME_SERVERS} name servers in the network configuration",
             "warning",
         )
-
-
-def _is_address(text: str) -> bool:
-    try:
-        ipaddress.ip_address(text.split("%")[0])
-    except ValueError:
-        return False
-    return True
 
 
 @on_member("same")

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-import hashlib
 import posixpath
 import signal
-from collections.abc import Iterator, Sequence
-from pathlib import Path
+from collections.abc import Sequence
 from typing import Any
 
-from kubeboot.artifacts import lowered_pins
-from kubeboot.artifacts.api import CHUNK, Binary, Catalog, Image, Source
+from kubeboot.artifacts import cache, lowered_pins
+from kubeboot.artifacts.api import Binary, Catalog, Image, Source
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.config import containerd
 from kubeboot.config.node import NodeSettings
@@ -40,6 +38,8 @@ from kubeboot.steps.units import UnitReader
 
 EXISTING_IMAGES: Key[frozenset[model.Image]] = Key("images")
 """The images in containerd at the start of the run, listed once because that takes a tenth of a second."""
+_sha256 = functools.cache(cache.file_sha256)
+"""Cached, because a fleet sends the same file to many machines."""
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -309,7 +309,7 @@ class EnsureBundle(Step):
     def apply(self, target: Target, values: Values) -> None:
         target.host.mkdir(BUNDLE_DIR, 0o700)
         target.host.put(
-            bundle_path(self.bundle), _read_chunks(self.bundle.path), _sha256(self.bundle.path), 0o600
+            bundle_path(self.bundle), cache.read_chunks(self.bundle.path), _sha256(self.bundle.path), 0o600
         )
 
 
@@ -337,16 +337,3 @@ def with_bundle_first(plan: Plan, on: str, bundle: Bundle) -> Plan:
         for step in plan.steps
     )
     return dataclasses.replace(plan, steps=(send, *steps))
-
-
-def _read_chunks(file: Path) -> Iterator[bytes]:
-    with file.open("rb") as stream:
-        while data := stream.read(CHUNK):
-            yield data
-
-
-@functools.cache
-def _sha256(file: Path) -> str:
-    """Cached, because a fleet sends the same file to many machines."""
-    with file.open("rb") as stream:
-        return hashlib.file_digest(stream, "sha256").hexdigest()

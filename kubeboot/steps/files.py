@@ -105,7 +105,7 @@ class EnsureDir(Step):
     """`reset` also removes what others write into it later."""
 
     def check(self, view: View, values: Values) -> Check:
-        stat = view.host.stat(resolve_links(view, self.path))
+        stat = view.host.stat(resolve_links(view.host, self.path))
         if stat is None:
             return Drift(f"create {self.path}/", "create")
         if stat.kind != "dir":
@@ -114,7 +114,7 @@ class EnsureDir(Step):
         return Drift(f"{self.path}/: {modes}", "change", no_impact=True) if modes else Ok()
 
     def undo(self, view: View) -> Sequence[Undo]:
-        path = resolve_links(view, self.path)
+        path = resolve_links(view.host, self.path)
         stat = view.host.stat(path)
         content_undo = undo_tree(view, path) if self.owns_content else ()
         if stat is None:
@@ -122,10 +122,10 @@ class EnsureDir(Step):
         return (RestoreMode(path, stat.mode, f"{stat.uid}:{stat.gid}"), *content_undo)
 
     def undo_without_change(self, view: View) -> Sequence[Undo]:
-        return undo_tree(view, resolve_links(view, self.path)) if self.owns_content else ()
+        return undo_tree(view, resolve_links(view.host, self.path)) if self.owns_content else ()
 
     def apply(self, target: Target, values: Values) -> None:
-        path = resolve_links(target.view, self.path)
+        path = resolve_links(target.host, self.path)
         target.host.mkdir(path, self.mode)
         target.host.chmod(path, self.mode, self.owner)
 
@@ -188,10 +188,10 @@ def undo_new_parents(view: View, path: str) -> tuple[RemoveDir, ...]:
     return tuple(reversed(missing))
 
 
-def resolve_links(view: View, path: str) -> str:
+def resolve_links(host: HostView, path: str) -> str:
     """Return the path that symbolic links lead to: an administrator may have moved a directory."""
-    for _ in range(8):
-        stat = view.host.stat(path)
+    for _ in range(16):
+        stat = host.stat(path)
         if stat is None or stat.kind != "link":
             return path
         path = posixpath.join(posixpath.dirname(path), stat.target or "")

@@ -18,6 +18,7 @@ from kubeboot.steps.restarts import KUBELET_UNIT
 from tests.fakes import tls
 from tests.fakes.api import FakeApi
 from tests.fakes.host import FakeHost
+from tests.fakes.signer import sign_cluster_info
 
 WHERE = "10.0.0.11:8443"
 CP = NodeSettings(
@@ -75,7 +76,7 @@ def sign(api: FakeApi, token: tokens.BootstrapToken) -> None:
     """Sign cluster-info with the token, as kube-controller-manager does."""
     info = api.get("v1", "ConfigMap", "cluster-info", "kube-public")
     assert info is not None
-    signature = tokens.sign_cluster_info(info["data"]["kubeconfig"], token)
+    signature = sign_cluster_info(info["data"]["kubeconfig"], token)
     api.patch_merge(
         "v1",
         "ConfigMap",

@@ -36,6 +36,7 @@ from tests.fakes.api import FakeApi
 from tests.fakes.dns import answer
 from tests.fakes.entries import Dir, File
 from tests.fakes.host import FakeHost
+from tests.fakes.signer import sign_cluster_info
 
 ADDRESS = "192.0.2.11"
 DNS = "10.96.0.10"
@@ -313,7 +314,7 @@ class World:
         info = self.api.get("v1", "ConfigMap", "cluster-info", "kube-public")
         for token in bootstrap_tokens.list_all(self.api) if info else ():
             key = tokens.SIGNATURE_PREFIX + token.token.id
-            signature = tokens.sign_cluster_info(info["data"]["kubeconfig"], token.token) if info else ""
+            signature = sign_cluster_info(info["data"]["kubeconfig"], token.token) if info else ""
             if info and info["data"].get(key) != signature:
                 self.api.put({**info, "data": {**info["data"], key: signature}})
 

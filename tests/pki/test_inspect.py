@@ -126,9 +126,3 @@ def test_a_renewed_ca_with_the_same_key_still_verifies_its_leaves() -> None:
     again = build.authority("kubernetes", pem.private_key(CA.key), days=3650, at=AT + DAY)
     assert again != CA.certificate
     assert problems(signer=again, at=AT + DAY) == ()
-
-
-def test_days_left() -> None:
-    assert inspect.days_left(GOOD.certificate, AT) == 365
-    assert inspect.days_left(GOOD.certificate, AT + 364.5 * DAY) == 0
-    assert inspect.days_left(GOOD.certificate, AT + 366 * DAY) == -1

@@ -23,6 +23,7 @@ from kubeboot.kube.etcd.etcd_client import Client
 from kubeboot.kube.etcd.stored_objects import StoredCluster
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
+from kubeboot.steps import connections
 from kubeboot.unknown import Unknown
 
 OTHERS_ETCD = (
@@ -153,11 +154,8 @@ def answering_machines(host: HostView, others: Mapping[str, str]) -> str:
 
 
 def _listens(host: HostView, address: str) -> bool:
-    for port in (CLIENT_PORT, PEER_PORT):
-        with contextlib.suppress(OSError):
-            host.dial(address, port, _DIAL_TIMEOUT).close()
-            return True
-    return False
+    ports = (CLIENT_PORT, PEER_PORT)
+    return any(connections.dial_error(host, address, port, _DIAL_TIMEOUT) is None for port in ports)
 
 
 def has_leader(etcd: Client, member: LocalMember) -> bool | Unknown:

@@ -13,6 +13,7 @@ from typing import Any
 from kubeboot import errors, retries, unknown, user_files
 from kubeboot.actions.etcd import local
 from kubeboot.actions.options import EtcdSnapshot, EtcdSnapshotSaveOptions
+from kubeboot.artifacts.cache import file_sha256
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.host import files
 from kubeboot.host.api import CommandFailed
@@ -41,7 +42,7 @@ def save(options: EtcdSnapshotSaveOptions, emit: Emit) -> EtcdSnapshot:
         retries.record_response(server)
         retries.call(download, server)
     except CommandFailed as error:
-        raise _write_error(path, error) from error
+        raise _write_error(error) from error
     return status(path, server)
 
 
@@ -52,7 +53,7 @@ def preview(options: EtcdSnapshotSaveOptions, emit: Emit) -> tuple[str, ...]:
         with files.wrap_os_errors(path):
             user_files.check_writable(path, parents=True)
     except CommandFailed as error:
-        raise _write_error(path, error) from error
+        raise _write_error(error) from error
     return (f"{user_files.describe_write(path)} with a snapshot from {server}",)
 
 
@@ -78,7 +79,7 @@ def status(path: str, server: str = "") -> EtcdSnapshot:
     except etcd_snapshot.InvalidDatabase as error:
         raise etcd_snapshot.snapshot_error(path, str(error)) from error
     names = tuple(member.label for member in snapshot.members)
-    return EtcdSnapshot(path, _sha256(path), snapshot.revision, snapshot.size, names, server)
+    return EtcdSnapshot(path, file_sha256(Path(path)), snapshot.revision, snapshot.size, names, server)
 
 
 def _refuse_backup(path: str) -> None:
@@ -156,7 +157,7 @@ def require_writable(path: str, force: bool) -> None:
         )
 
 
-def _write_error(path: str, error: CommandFailed) -> errors.KubebootError:
+def _write_error(error: CommandFailed) -> errors.KubebootError:
     is_full = error.__cause__ is not None and getattr(error.__cause__, "errno", 0) in (
         errno.ENOSPC,
         errno.EDQUOT,
@@ -165,8 +166,3 @@ def _write_error(path: str, error: CommandFailed) -> errors.KubebootError:
     return errors.KubebootError(
         f"{error.message}; nothing was written", hint=hint, reason="KB_DISK" if is_full else "KB_OUTPUT"
     )
-
-
-def _sha256(path: str) -> str:
-    with Path(path).open("rb") as file:
-        return hashlib.file_digest(file, "sha256").hexdigest()

@@ -15,6 +15,7 @@ from kubeboot.engine.plan import Plan
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.plans import node_settings
+from kubeboot.steps import connections
 
 _SECONDS = 3.0
 
@@ -32,9 +33,7 @@ def open_firewalls_if_blocked(
     facts = view.facts()
     if facts.uid != 0 or not firewall.find_closed(view):
         return
-    try:
-        view.dial(host, port, _SECONDS).close()
-    except OSError:
+    if connections.dial_error(view, host, port, _SECONDS):
         node = node_settings.derive(spec, facts, role, view.route_source(host))
         steps = firewall.opening_steps(spec, node)
         plan = Plan(command, f"{node.name}: open its firewalls", steps, {node.name: role})

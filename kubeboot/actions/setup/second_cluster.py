@@ -14,17 +14,17 @@ import datetime
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot import errors, retries, timeouts, unknown
+from kubeboot import errors, timeouts, unknown
 from kubeboot.actions.options import InitOptions
 from kubeboot.components.kubelet import serving
 from kubeboot.components.node import first_boot
 from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.local import LocalView
-from kubeboot.kube.clients.api import ApiTimeout
 from kubeboot.kube.clients.http import Endpoint, Session
 from kubeboot.kube.etcd.etcd_api import PEER_PORT
 from kubeboot.pki import addresses, build, pem, profiles
+from kubeboot.steps import connections
 
 _LISTEN_SECONDS = 4.0
 """haproxy checks a server that is down twice a second."""
@@ -67,26 +67,17 @@ def _find_evidence(spec: ClusterSpec, host: LocalView, address: str, authority: 
 
     def is_api_server(server: str) -> bool:
         target = Endpoint(f"https://{server}", authority, tls_server_name=profiles.SERVER_NAME)
-
-        def responds() -> bool:
-            with contextlib.closing(Session(target, host.dial)) as session:  # /version needs no etcd.
-                answer = unknown.attempt(lambda: session.request("GET", "/version", timeout=_TIMEOUT))
-            if isinstance(answer, unknown.Unknown) and isinstance(answer.error, ApiTimeout):
-                raise answer.error  # A refusal is the expected answer; only silence must be confirmed.
-            return not isinstance(answer, unknown.Unknown)
-
-        return unknown.attempt(lambda: retries.call(responds, server), ApiTimeout) is True
+        answer = connections.read_version(Session(target, host.dial), _TIMEOUT)
+        return not isinstance(answer, unknown.Unknown)
 
     def is_member(caller: str) -> bool:
         servers = (addresses.join(caller, each) for each in (port, spec.load_balancer.port))
         return serving.problem(host, caller, authority) is None or any(map(is_api_server, servers))
 
     def is_load_balancer(caller: str) -> bool:
-        try:
-            host.dial(caller, spec.load_balancer.port, _TIMEOUT).close()
-        except OSError as error:
-            return isinstance(error, ConnectionResetError)  # haproxy rejects clients while it has no server.
-        return True
+        error = connections.dial_error(host, caller, spec.load_balancer.port, _TIMEOUT)
+        # haproxy rejects clients while it has no server.
+        return error is None or isinstance(error, ConnectionResetError)
 
     found = _first(is_api_server, _declared_servers(spec, address))
     callers = () if found else host.callers(address, (port, PEER_PORT), timeouts.scaled(_LISTEN_SECONDS))

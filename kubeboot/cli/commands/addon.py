@@ -146,15 +146,8 @@ def _describe(state: AddonState) -> str:
     )
 
 
-def _change_options(command: F) -> F:
-    """Add the options of the commands that change the cluster."""
-    for option in (
-        options.timeout_scale_option,
-        options.dry_run_option,
-        cluster_options,
-    ):
-        command = option(command)
-    return command
+_change_options = options.combine(cluster_options, options.dry_run_option, options.timeout_scale_option)
+"""The options of the commands that change the cluster."""
 
 
 @addon.command(

@@ -28,6 +28,14 @@ _address_option = options.spec_option(
     metavar="IP",
     help="the address at which other machines reach this one",
 )
+_member_options = options.combine(
+    _address_option,
+    options.node_name_option,
+    options.cri_socket_option,
+    options.bundle_option,
+    options.open_firewall_option,
+    options.run_options,
+)
 
 
 @click.command(
@@ -42,12 +50,7 @@ _address_option = options.spec_option(
         "sudo kubeboot init --external-etcd etcd.access    # on the first control plane, with that file",
     ),
 )
-@_address_option
-@options.node_name_option
-@options.cri_socket_option
-@options.bundle_option
-@options.open_firewall_option
-@options.run_options
+@_member_options
 @click.pass_context
 def init(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Start etcd, and print how other machines join."""
@@ -64,12 +67,7 @@ def init(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
     ),
 )
 @click.argument("file", metavar="FILE")
-@_address_option
-@options.node_name_option
-@options.cri_socket_option
-@options.bundle_option
-@options.open_firewall_option
-@options.run_options
+@_member_options
 @click.pass_context
 def join(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Join etcd, and print how other machines join."""

@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -18,50 +17,44 @@ if TYPE_CHECKING:
     from kubeboot.fleet.maintenance.apply import MaintenancePlan
     from kubeboot.fleet.maintenance.survey import Needs
 
-F = TypeVar("F", bound=Callable[..., Any])
 
-
-def _shared_options(command: F) -> F:
-    shared = (
-        fleet_options.inventory_option,
-        fleet_options.from_option,
-        options.config_option,
-        fleet_options.limit_option,
-        options.dry_run_option,
-        click.option(
-            "-y",
-            "--yes",
-            is_flag=True,
-            help="do not ask for confirmation; this is implied without a terminal and with `-o json`",
-        ),
-        click.option(
-            "--max-unavailable",
-            type=Share(),
-            default="10%",
-            show_default=True,
-            metavar="NUMBER|PERCENT",
-            help="how many workers to process at once, after the first one has succeeded",
-        ),
-        click.option(
-            "--no-drain", is_flag=True, help="do not drain the Nodes; a reboot then terminates their pods"
-        ),
-        options.drain_timeout_option,
-        options.workload_options,
-        click.option(
-            "--reboot-timeout",
-            type=options.Duration(),
-            default="10m",
-            show_default=True,
-            metavar="DURATION",
-            help="how long to wait for a machine to come back after a reboot",
-        ),
-        options.ignore_preflight_errors_option,
-        options.timeout_scale_option,
-    )
-    command = fleet_options.login_options(command)
-    for option in reversed(shared):
-        command = option(command)
-    return command
+_shared_options = options.combine(
+    fleet_options.inventory_option,
+    fleet_options.from_option,
+    options.config_option,
+    fleet_options.limit_option,
+    options.dry_run_option,
+    click.option(
+        "-y",
+        "--yes",
+        is_flag=True,
+        help="do not ask for confirmation; this is implied without a terminal and with `-o json`",
+    ),
+    click.option(
+        "--max-unavailable",
+        type=Share(),
+        default="10%",
+        show_default=True,
+        metavar="NUMBER|PERCENT",
+        help="how many workers to process at once, after the first one has succeeded",
+    ),
+    click.option(
+        "--no-drain", is_flag=True, help="do not drain the Nodes; a reboot then terminates their pods"
+    ),
+    options.drain_timeout_option,
+    options.workload_options,
+    click.option(
+        "--reboot-timeout",
+        type=options.Duration(),
+        default="10m",
+        show_default=True,
+        metavar="DURATION",
+        help="how long to wait for a machine to come back after a reboot",
+    ),
+    options.ignore_preflight_errors_option,
+    options.timeout_scale_option,
+    fleet_options.login_options,
+)
 
 
 @click.group(

@@ -22,6 +22,20 @@ _new_cluster_option = click.option(
     allow_from_autoenv=False,
     help="create an empty cluster if the one in clusterID is lost",
 )
+_shared_options = options.combine(
+    address_options,
+    fleet_options.fleet_options,
+    options.profile_option,
+    options.pod_network_option,
+    options.network_encryption_option,
+    options.kube_proxy_option,
+    options.network_policies_option,
+    options.restrict_ports_option,
+    options.open_firewall_option,
+    options.install_packages_option,
+    options.ignore_preflight_errors_option,
+    _new_cluster_option,
+)
 
 
 @click.command(
@@ -36,18 +50,7 @@ _new_cluster_option = click.option(
         "kubeboot up -i hosts.ini                      # the machines of an Ansible inventory",
     ),
 )
-@address_options
-@fleet_options.fleet_options
-@options.profile_option
-@options.pod_network_option
-@options.network_encryption_option
-@options.kube_proxy_option
-@options.network_policies_option
-@options.restrict_ports_option
-@options.open_firewall_option
-@options.install_packages_option
-@options.ignore_preflight_errors_option
-@_new_cluster_option
+@_shared_options
 @click.option(
     "-y", "--yes", is_flag=True, help="do not ask before removing machines or permanently adding IPv6"
 )
@@ -87,18 +90,7 @@ def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's p
         "kubeboot plan --control-plane ops@10.0.0.11 --worker ops@10.0.0.12",
     ),
 )
-@address_options
-@fleet_options.fleet_options
-@options.profile_option
-@options.pod_network_option
-@options.network_encryption_option
-@options.kube_proxy_option
-@options.network_policies_option
-@options.restrict_ports_option
-@options.open_firewall_option
-@options.install_packages_option
-@options.ignore_preflight_errors_option
-@_new_cluster_option
+@_shared_options
 @options.timeout_scale_option
 @click.pass_context
 def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters

@@ -5,8 +5,8 @@ from __future__ import annotations
 import dataclasses
 import itertools
 import re
-from collections.abc import Callable, Iterable, Iterator
-from typing import TYPE_CHECKING, Any, TypeVar
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -21,8 +21,6 @@ if TYPE_CHECKING:
     from kubeboot.fleet.options import UpgradeOptions
     from kubeboot.fleet.runs.staged_run import Stage
     from kubeboot.fleet.upgrade.preview import UpgradePlan
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 class Share(click.ParamType[str]):
@@ -48,39 +46,31 @@ _no_drain_option = click.option(
 )
 
 
-def _machine_options(command: F) -> F:
-    """Add the options that select the machines: from an inventory, from the cluster, or only this one."""
-    command = fleet_options.login_options(command)
-    shared = (
-        fleet_options.inventory_option,
-        fleet_options.from_option,
-        options.config_option,
-        options.bundle_option,
-        _no_drain_option,
-    )
-    for option in reversed(shared):
-        command = option(command)
-    return command
+_machine_options = options.combine(
+    fleet_options.inventory_option,
+    fleet_options.from_option,
+    options.config_option,
+    options.bundle_option,
+    _no_drain_option,
+    fleet_options.login_options,
+)
+"""The options that select the machines: from an inventory, from the cluster, or only this one."""
 
 
-def _run_options(command: F) -> F:
-    """Add the options of the commands that change the cluster."""
-    shared = (
-        options.drain_timeout_option,
-        click.option(
-            "--max-unavailable",
-            type=Share(),
-            default="10%",
-            show_default=True,
-            metavar="NUMBER|PERCENT",
-            help="how many workers to upgrade at once, after the first one has succeeded",
-        ),
-        options.dry_run_option,
-        options.timeout_scale_option,
-    )
-    for option in reversed(shared):
-        command = option(command)
-    return command
+_run_options = options.combine(
+    options.drain_timeout_option,
+    click.option(
+        "--max-unavailable",
+        type=Share(),
+        default="10%",
+        show_default=True,
+        metavar="NUMBER|PERCENT",
+        help="how many workers to upgrade at once, after the first one has succeeded",
+    ),
+    options.dry_run_option,
+    options.timeout_scale_option,
+)
+"""The options of the commands that change the cluster."""
 
 
 @click.group(

@@ -20,9 +20,7 @@ from kubeboot.config import own_address
 from kubeboot.config.etcd_access import with_local_etcd
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.step import View
 from kubeboot.host.api import HostView
-from kubeboot.kube.clients.api import NoApi
 from kubeboot.pki import sealed
 from kubeboot.pki.profiles import AUTHORITIES, PKI_DIRECTORY
 from kubeboot.steps import files
@@ -137,7 +135,7 @@ def read(host: HostView, paths: Iterable[str]) -> dict[str, SavedFile]:
     listed = (f"{directory}/{name}" for directory in directories for name in host.listdir(directory))
     saved = {}
     for path in (*paths, *(path for path in listed if any(matches(path, each) for each in patterns))):
-        target = files.resolve_links(View(host, NoApi()), path)
+        target = files.resolve_links(host, path)
         stat = host.stat(target)
         if stat is not None and stat.kind == "file" and stat.size <= MAX_FILE_BYTES:
             mask = 0o777 if stat.mode & 0o077 and _is_reachable(host, target) else 0o700

@@ -19,7 +19,7 @@ from kubeboot.engine.step import Check, ConfiguredUnit, Drift, Impact, Ok, Step,
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostTarget, HostView
-from kubeboot.steps import files, restarts, units
+from kubeboot.steps import connections, files, restarts, units
 
 MANIFEST = restarts.API_SERVER
 PARKED = restarts.PAUSED_API_SERVER
@@ -135,11 +135,7 @@ class EndApiServer(Step):
 
     def _is_silent(self, host: HostView) -> bool:
         """Return whether the API server has stopped accepting connections."""
-        try:
-            host.dial(self.address, self.port, 1.0).close()
-        except OSError:
-            return True
-        return False
+        return connections.dial_error(host, self.address, self.port, 1.0) is not None
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

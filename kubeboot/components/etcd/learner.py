@@ -229,9 +229,7 @@ class AddLearner(Step):
                 hint="first start the members that are down, or remove them with `kubeboot node remove`",
                 reason="KB_ETCD_QUORUM",
             )
-        etcd_api.retry_until_applied(
-            lambda: target.etcd.remove(member), lambda: member.id not in {m.id for m in target.etcd.members()}
-        )
+        etcd_api.remove_member(target.etcd, member)
 
     def read(self, view: View, key: Key[tuple[Member, ...]]) -> tuple[Member, ...]:
         return view.etcd.members()

@@ -226,17 +226,10 @@ class RemoveOtherMembers(Step):
         with target.etcd.exclusively():
             others = self._others(target.etcd.members())
             for other in sorted(others, key=lambda member: target.etcd.health_problem(member) is None):
-                _remove(target, other)
+                etcd_api.remove_member(target.etcd, other)
 
     def _others(self, members: Sequence[Member]) -> list[Member]:
         return [member for member in members if member.name != self.member]
-
-
-def _remove(target: Target, other: Member) -> None:
-    etcd_api.retry_until_applied(
-        lambda: target.etcd.remove(other),
-        lambda: other.id not in {member.id for member in target.etcd.members()},
-    )
 
 
 # The data directory: a backup copy, or new data from a snapshot.

@@ -264,7 +264,7 @@ class EnsureSnapshotDir(Step):
     path: str
 
     def check(self, view: View, values: Values) -> Check:
-        stat = view.host.stat(files.resolve_links(view, self.path))
+        stat = view.host.stat(files.resolve_links(view.host, self.path))
         if stat is None:
             return Drift(f"create {self.path}/")
         if stat.kind != "dir":
@@ -272,7 +272,7 @@ class EnsureSnapshotDir(Step):
         return Ok()
 
     def undo(self, view: View) -> Sequence[Undo]:
-        path = files.resolve_links(view, self.path)
+        path = files.resolve_links(view.host, self.path)
         directory = (
             (*files.undo_new_parents(view, path), RemoveDir(path)) if view.host.stat(path) is None else ()
         )
@@ -280,11 +280,11 @@ class EnsureSnapshotDir(Step):
 
     def undo_without_change(self, view: View) -> Sequence[Undo]:
         """Return the records that remove the files which an interrupted run of the script may leave."""
-        unfinished = f"{files.resolve_links(view, self.path)}/{_unfinished(self.on)}"
+        unfinished = f"{files.resolve_links(view.host, self.path)}/{_unfinished(self.on)}"
         return (RemovePath(unfinished), RemovePath(f"{unfinished}.part"))
 
     def apply(self, target: Target, values: Values) -> None:
-        target.host.mkdir(files.resolve_links(target.view, self.path))
+        target.host.mkdir(files.resolve_links(target.host, self.path))
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

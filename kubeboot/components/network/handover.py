@@ -23,6 +23,7 @@ from kubeboot.host.api import HostTarget, HostView
 from kubeboot.host.model import MAIN_TABLE, DeviceRoute, RoutingRule
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects.names import shortened
+from kubeboot.steps import connections
 
 NFT_TABLE = ("inet", "kubeboot-handover")
 PROBE_TABLE = 84720
@@ -86,11 +87,7 @@ class Handover:
 
 def _accepts(host: HostView, address: str) -> bool:
     """Return whether the kubelet accepts a connection. SSH cannot tell a refusal from a missing route."""
-    try:
-        host.dial(address, serving.PORT, 2.0).close()
-    except OSError:
-        return False
-    return True
+    return connections.dial_error(host, address, serving.PORT, 2.0) is None
 
 
 def _device_address(cidr: str) -> str:

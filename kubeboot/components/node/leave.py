@@ -66,10 +66,7 @@ class LeaveEtcd(Step):
                     hint=_REMOVAL_HINT,
                     reason="KB_ETCD_QUORUM",
                 )
-            etcd_api.retry_until_applied(
-                lambda: target.etcd.remove(member),
-                lambda: member.id not in {m.id for m in target.etcd.members()},
-            )
+            etcd_api.remove_member(target.etcd, member)
 
     def _mine(self, view: EtcdView) -> Member | None:
         members = view.members()

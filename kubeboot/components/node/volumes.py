@@ -12,7 +12,7 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects.names import shortened
-from kubeboot.steps import waits
+from kubeboot.steps import connections, waits
 
 OUT_OF_SERVICE = {"key": "node.kubernetes.io/out-of-service", "value": "removed", "effect": "NoExecute"}
 """The taint for a machine that is down, so that its volumes can be attached to other machines at once."""
@@ -68,11 +68,8 @@ def _taints(node: Object | None) -> list[Object]:
 
 def _responds(host: HostView, address: str, port: int) -> bool:
     """A refusal shows a running machine too. Through SSH, only the text tells it from other failures."""
-    try:
-        host.dial(address, port).close()
-    except OSError as error:
-        return "connection refused" in str(error).lower()
-    return True
+    error = connections.dial_error(host, address, port)
+    return error is None or "connection refused" in str(error).lower()
 
 
 @dataclasses.dataclass(frozen=True)

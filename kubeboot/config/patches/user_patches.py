@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from kubeboot import errors, render
+from kubeboot.config.derived import value_at
 from kubeboot.config.patches import json_patch, strategic
 from kubeboot.config.spec import ClusterSpec, Patch
 
@@ -49,11 +50,5 @@ def _apply_one(target: Any, patch: Patch, change: Any) -> Any:  # noqa: ANN401 -
 def _require_same_object(before: Mapping[str, Any], after: object) -> None:
     """Raise ValueError if the patch changes a field that identifies the object."""
     for path in _FIXED:
-        if _value_at(before, path) != _value_at(after, path):
+        if value_at(before, path) != value_at(after, path):
             raise ValueError(f"it changes {'.'.join(path)}, which identifies the object")
-
-
-def _value_at(data: object, path: Iterable[str]) -> object:
-    for part in path:
-        data = data.get(part) if isinstance(data, Mapping) else None
-    return data

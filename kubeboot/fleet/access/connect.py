@@ -10,7 +10,6 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from types import TracebackType
 from typing import TypeVar
 
 from kubeboot import clocks, errors
@@ -75,12 +74,10 @@ class Connector:
     def __enter__(self) -> Connector:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *exception: object) -> None:
         self._background.shutdown()
         for host in self._hosts.values():
-            _close(host)
+            disconnect(host)
 
     def connect_early(self, machines: Iterable[Machine]) -> None:
         """Start to connect to the first of these machines in the background."""
@@ -141,7 +138,7 @@ class Connector:
             except errors.KubebootError as error:
                 if not (isinstance(self.opener, LoginPrompter) and self.opener.ask_about(error)):
                     raise
-                _close(host)
+                disconnect(host)
         return self._log_in(machine, self._open(machine))
 
     def _open(self, machine: Machine) -> HostTarget:
@@ -176,7 +173,8 @@ def _read_facts(machine: Machine, host: HostTarget) -> ConnectedMachine:
     return ConnectedMachine(machine, host, facts, ahead)
 
 
-def _close(host: HostTarget) -> None:
+def disconnect(host: HostTarget) -> None:
+    """Close the connection. The next command reconnects and takes the machine's lock again."""
     if isinstance(host, SshHost):
         host.close()
 
@@ -206,6 +204,14 @@ def map_parallel(
         except errors.KubebootError as error:
             failed[name] = error
     return done, failed
+
+
+def map_all(items: Mapping[str, K], work: Callable[[K], T]) -> dict[str, T]:
+    """Like `map_parallel`, but raise the first error once all have finished."""
+    done, failed = map_parallel(items, work)
+    if failed:
+        raise next(iter(failed.values()))
+    return done
 
 
 # The workstation needs no route to the cluster: SSH forwards its requests.

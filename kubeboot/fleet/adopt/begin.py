@@ -11,7 +11,6 @@ from kubeboot.components.credentials import certificates
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config import containerd, cri
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.adopt import kept_settings, settings
 from kubeboot.fleet.adopt.comparison import kubelets, requested, static_pods
@@ -83,11 +82,10 @@ def read_cluster(run: FleetRun, record: Adoption) -> FoundCluster:
         found = _keep_differences(run, found)
     spec = run.factory.spec
     stored = settings.read_shared_kubelet(api, spec)
-    changes, failed = connect.map_parallel(
+    changes = run.results.on_each(
         {name: task for name, task in found.tasks.items() if name in foreign},
         lambda task: kubelets.read(task, spec, stored, requested.for_machine(run, task)),
     )
-    run.results.fail(failed)
     return dataclasses.replace(found, kubelets=changes)
 
 
@@ -111,15 +109,13 @@ def use_recorded_spec(run: FleetRun) -> None:
 
 def _find_foreign(run: FleetRun) -> frozenset[str]:
     """Return the machines that are still managed by kubeadm, and mark them as keeping their runtime."""
-    found, failed = connect.map_parallel(run.selected, _read_owners)
-    run.results.fail(failed)
+    found = run.results.on_each(run.selected, _read_owners)
     version = run.factory.spec.kubernetes_version
     foreign = {name: run.selected[name] for name, (kubelet, _) in found.items() if kubelet}
-    endpoints, failed = connect.map_parallel(
+    endpoints = run.results.on_each(
         foreign,
         lambda machine: machine.facts.cri_socket or kubelets.read_runtime_endpoint(machine.view(), version),
     )
-    run.results.fail(failed)
     for name, endpoint in endpoints.items():
         machine, (_, runtime) = run.selected[name], found[name]
         facts = dataclasses.replace(machine.facts, cri_socket=endpoint if cri.is_endpoint(endpoint) else "")
@@ -142,10 +138,7 @@ def _use_control_planes(run: FleetRun, tasks: Mapping[str, Task]) -> dict[str, M
     lead, spec = staged_run.require_cluster(run).lead.name, run.factory.spec
     planes = {name: task for name, task in tasks.items() if task.is_control_plane}
     rules = requested.rules(run.given_spec)
-    found, failed = connect.map_parallel(
-        planes, lambda task: (_read_pods(task, rules), _read_names(task, spec))
-    )
-    run.results.fail(failed)
+    found = run.results.on_each(planes, lambda task: (_read_pods(task, rules), _read_names(task, spec)))
     order = sorted(found, key=lambda name: name != lead)
     pods: dict[str, Mapping[str, PodSettings]] = {
         name: adopted_pods.undecided(found[name][0], spec) for name in order

@@ -13,7 +13,6 @@ from kubeboot.components.load_balancer import haproxy
 from kubeboot.config import etcd_flags, versions
 from kubeboot.config.rules import all_rules
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.fleet.access import connect
 from kubeboot.fleet.adopt import machine_checks, network_addons, settings, workloads
 from kubeboot.fleet.adopt.begin import FoundCluster
 from kubeboot.fleet.adopt.comparison import report
@@ -75,10 +74,7 @@ def find_problems(run: FleetRun, found: FoundCluster, comparison: report.Compari
     foreign = {name: task for name, task in found.tasks.items() if name in found.kubelets}
     nodes = api.list("v1", "Node", keep=without_images)
     by_name = {node["metadata"]["name"]: node for node in nodes}
-    by_machine, failed = connect.map_parallel(
-        foreign, lambda task: _find_on_machine(task, spec, found, by_name)
-    )
-    run.results.fail(failed)
+    by_machine = run.results.on_each(foreign, lambda task: _find_on_machine(task, spec, found, by_name))
     tasks = {node_of(task).name: task for task in foreign.values()}
     adopted = [node for node in nodes if node["metadata"]["name"] in tasks]
     haproxy_ports = {spec.load_balancer.port, haproxy.health_port(spec)}

@@ -10,7 +10,6 @@ from kubeboot.components.effective import kubelet as effective_kubelet
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config.rules import all_rules
 from kubeboot.config.spec import Argument, ClusterSpec, Dns, Patch
-from kubeboot.fleet.access import connect
 from kubeboot.fleet.adopt.comparison import (
     documents,
     file_owners,
@@ -121,8 +120,7 @@ def _with_patches(spec: ClusterSpec, inline: tuple[Patch, ...]) -> ClusterSpec:
 def keep_file_access(run: FleetRun, tasks: Mapping[str, Task]) -> tuple[Finding, ...]:
     """Let each component that mounts another user's files keep its capabilities, and return warnings."""
     planes = {name: task for name, task in tasks.items() if task.is_control_plane}
-    found, failed = connect.map_parallel(planes, _find_inaccessible)
-    run.results.fail(failed)
+    found = run.results.on_each(planes, _find_inaccessible)
     spec, components = run.factory.spec, sorted({name for files in found.values() for name in files})
     if components:
         staged_run.use_spec(
@@ -153,10 +151,9 @@ def keep_common_flags(run: FleetRun) -> None:
     if "kubelet_extra_args" in spec.node.model_fields_set:
         return
     nodes = {name: machine for name, machine in run.selected.items() if machine.facts.joined}
-    found, failed = connect.map_parallel(
+    found = run.results.on_each(
         nodes, lambda machine: _read_shareable(machine.view(), spec.kubernetes_version)
     )
-    run.results.fail(failed)
     common = (
         [Argument(name=name, value=value) for name, value in sorted(set.intersection(*found.values()))]
         if found

@@ -6,7 +6,6 @@ import contextlib
 from collections.abc import Iterator, Sequence
 
 from kubeboot.config import versions
-from kubeboot.fleet.access import connect
 from kubeboot.fleet.adopt import plans
 from kubeboot.fleet.adopt.steps import held_endpoints
 from kubeboot.fleet.runs.staged_run import StagedRun, node_of
@@ -36,8 +35,7 @@ class KubeletRestarts(StagedRun):
 
     def _find_stopped(self) -> list[Task]:
         """Return the machines whose kubelet an interrupted run left stopped, so their Nodes are not Ready."""
-        found, failed = connect.map_parallel(self._tasks, lambda task: task.machine.host.unit(KUBELET_UNIT))
-        self._run.results.fail(failed)
+        found = self._run.results.on_each(self._tasks, lambda task: task.machine.host.unit(KUBELET_UNIT))
         self._stop_at_failure()
         return [self._tasks[name] for name, unit in found.items() if unit.active != "active"]
 

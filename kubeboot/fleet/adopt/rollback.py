@@ -12,7 +12,7 @@ from kubeboot.config import versions
 from kubeboot.engine import journal
 from kubeboot.engine.events import Emit
 from kubeboot.engine.undo import Undo
-from kubeboot.fleet.access import connect, login
+from kubeboot.fleet.access import login
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.adopt import begin, plans
 from kubeboot.fleet.adopt.kubelet_restarts import KubeletRestarts
@@ -54,8 +54,7 @@ def _prepare(run: FleetRun) -> AdoptionRollback:
     record = _require_rollback_possible(run)
     begin.use_recorded_spec(run)
     tasks = staged_run.plan_tasks(run, "KB_ADOPTION")
-    journals, failed = connect.map_parallel(tasks, _read_journal)
-    run.results.fail(failed)
+    journals = run.results.on_each(tasks, _read_journal)
     _require_all_adopted(run, tasks, journals, record)
     return AdoptionRollback(run, tasks, journals, record)
 

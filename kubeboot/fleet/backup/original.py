@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import socket
-from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import TypeVar
+from collections.abc import Collection, Iterable, Mapping
 from urllib.parse import urlsplit
 
 from kubeboot import errors, unknown, waiting
@@ -25,9 +24,7 @@ from kubeboot.kube.clients.http import Endpoint
 from kubeboot.kube.objects import cluster
 from kubeboot.pki import addresses, kubeconfig, profiles
 from kubeboot.preflight import external_etcd
-
-T = TypeVar("T")
-R = TypeVar("R")
+from kubeboot.steps import connections
 
 _DIAL_TIMEOUT = 4.0
 """An unused address in the local network is reported after three seconds."""
@@ -86,7 +83,7 @@ class Search:
             for each in (stored, spec)
         )
         ready = self._find_ready(first.host, self.backup.shared_files["ca.crt"], (*planes, former, wanted))
-        used = _map_all({m.name: m.host for m in survivors}, self._find_used)
+        used = connect.map_all({m.name: m.host for m in survivors}, self._find_used)
         urls = dict.fromkeys((*ready, *(url for each in used.values() for url in each)))
         servers = (*(planes.get(url, url) for url in urls), *(etcd_clients or ()))
         virtual_ip = endpoint.virtual_ip(spec)
@@ -107,11 +104,8 @@ class Search:
             return host.dial(address, port, min(timeout, _DIAL_TIMEOUT))
 
         def is_absent(url: str) -> bool:
-            try:
-                dial(*addresses.split(urlsplit(url).netloc, 443), _DIAL_TIMEOUT).close()
-            except OSError as error:
-                return not isinstance(error, TimeoutError)
-            return False
+            error = connections.dial_error(host, *addresses.split(urlsplit(url).netloc, 443), _DIAL_TIMEOUT)
+            return error is not None and not isinstance(error, TimeoutError)
 
         def is_ready(url: str) -> bool:
             server = Endpoint(url, authority, tls_server_name=profiles.SERVER_NAME)
@@ -122,7 +116,7 @@ class Search:
             return problem is None and not self._is_restored(host, url)
 
         others = {url: url for url in urls if urlsplit(url).hostname not in self.own}
-        return tuple(url for url, ready in _map_all(others, is_ready).items() if ready)
+        return tuple(url for url, ready in connect.map_all(others, is_ready).items() if ready)
 
     def _is_restored(self, host: HostView, url: str) -> bool:
         """Return whether a virtual IP or a load balancer leads to the API servers of an earlier run."""
@@ -157,13 +151,6 @@ class Search:
         if isinstance(found, waiting.Expired) and found.error:
             raise found.error
         return () if isinstance(found, waiting.Expired) else found
-
-
-def _map_all(items: Mapping[str, T], read: Callable[[T], R]) -> dict[str, R]:
-    results, failed = connect.map_parallel(items, read)
-    if failed:
-        raise next(iter(failed.values()))
-    return results
 
 
 def _servers_of(host: HostView) -> tuple[str, ...]:

@@ -9,7 +9,6 @@ from kubeboot.actions.protections import report as undone
 from kubeboot.components.cluster import identity
 from kubeboot.engine.events import HostFinished, Notice, StepFinished, UndoneProtection
 from kubeboot.engine.plan import Plan
-from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connect import DISCOVERY_ROLES
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.access.locks import Locks
@@ -68,11 +67,10 @@ class RestoredCluster(NewCluster):
     def compare_survivors(self) -> None:
         """Report what the restore undoes on the workers and load balancers, and what it leaves."""
         run = self._run
-        self._comparisons, failed = connect.map_parallel(
+        self._comparisons = run.results.on_each(
             {name: self._tasks[name] for name in self._survivors},
             lambda task: report.compare(self._factory, task, drains=self._upgrade.drains),
         )
-        run.results.fail(failed)
         for text in report.grouped(self._comparisons):
             run.runner.emit(Notice("warning", text))
         balancers = cluster_members.read_load_balancers(self._backup.api)
@@ -105,11 +103,10 @@ class RestoredCluster(NewCluster):
         """Report the steps that can be planned before the cluster runs, and what follows them."""
         run = self._run
         with ClusterReadCache() as answers:
-            previews, failed = connect.map_parallel(
+            previews = run.results.on_each(
                 run.results.without_failed(self._tasks),
                 lambda task: execute.preview(machine_preflight.with_missing_packages(run, task), answers),
             )
-        run.results.fail(failed)
         for name, preview in previews.items():
             steps = (*preview.steps, *self._later(name))
             for step in steps:
@@ -167,7 +164,9 @@ class RestoredCluster(NewCluster):
         others = {
             n: m for n, m in self._machines.items() if m is not self._control_plane and m.role != "etcd"
         }
-        tasks = run.plan_tasks(run.results.without_failed(others), lambda each: run.join_task(each, cluster))
+        tasks = run.results.on_each(
+            run.results.without_failed(others), lambda each: run.join_task(each, cluster)
+        )
         for name in self._survivors:
             task = tasks.pop(name)
             if not self._factory.survivors[name].is_replacing:
@@ -206,7 +205,7 @@ class RestoredCluster(NewCluster):
         if not machines:
             return
         cluster = self._read_cluster()
-        tasks = run.plan_tasks(machines, lambda machine: run.join_task(machine, cluster))
+        tasks = run.results.on_each(machines, lambda machine: run.join_task(machine, cluster))
 
         def only(make: Callable[[Plan, str], Plan]) -> dict[str, Task]:
             return {

@@ -196,14 +196,7 @@ def _was_first(machine: ConnectedMachine) -> bool:
 def is_external_etcd_empty(host: HostView, spec: ClusterSpec, files: Mapping[str, bytes]) -> bool:
     """Return whether an etcd that this restore does not set up has no objects. One member must respond."""
     credentials = etcd_client.ClientCredentials(*(files[name] for name in sealed.EXTERNAL_ETCD_FILES))
-    silent: list[errors.KubebootError] = []
-    prefix, servers = external_etcd.prefix(spec), external_etcd.servers(spec)
-    for server in servers:
-        read = functools.partial(etcd_client.read_stored_data, credentials, server, prefix, host.dial)
-        if isinstance(answer := unknown.attempt(read, errors.Unreachable), unknown.Unknown):
-            silent.append(answer.error)
-        elif answer.readable:
-            return answer.empty
-    if silent and len(silent) == len(servers):
-        raise silent[0]
-    return False
+    content = external_etcd.read_content(host, spec, credentials)
+    if isinstance(content, unknown.Unknown):
+        raise content.error
+    return content.empty

@@ -17,6 +17,7 @@ from kubeboot.kube.objects.names import shortened
 from kubeboot.pki import addresses
 from kubeboot.preflight import address_ranges, kubelet_overrides, network
 from kubeboot.preflight.model import Finding
+from kubeboot.steps import connections
 
 CHECKS = (
     network.ipv6,
@@ -91,9 +92,7 @@ def find_unreachable(run: FleetRun, tasks: Mapping[str, Task]) -> dict[str, str]
     port = run.factory.spec.api_server.bind_port
 
     def dial(task: Task) -> waiting.NotYet | None:
-        try:
-            task.machine.host.dial(address, port, _SECONDS).close()
-        except OSError as error:
+        if error := connections.dial_error(task.machine.host, address, port, _SECONDS):
             return waiting.NotYet(
                 f"{task.name} cannot reach {lead} at {addresses.join(address, port)}: {error}"
             )

@@ -11,21 +11,13 @@ from kubeboot.fleet.access.login import OpenHost
 from kubeboot.fleet.maintenance import survey
 from kubeboot.fleet.maintenance.options import MaintenanceOptions
 from kubeboot.fleet.runs import health, staged_run
-from kubeboot.host.api import HostTarget
 from kubeboot.host.os_updates import REBOOT_REQUEST
-from kubeboot.host.ssh.host import SshHost
 from kubeboot.inventory.model import Machine
 
 INTERVAL = 2.0
 REASON = "KB_REBOOT"
 _CONSOLE_HINT = "check its console, or allow more time with --reboot-timeout"
 _JOBS_HINT = "`systemctl list-jobs` and `systemd-inhibit --list` on the machine show what delays it"
-
-
-def disconnect(host: HostTarget) -> None:
-    """Close the connection. The next command reconnects and takes the machine's lock again."""
-    if isinstance(host, SshHost):
-        host.close()
 
 
 def _find_absence(machine: Machine, opener: OpenHost, *, must_boot: bool) -> errors.KubebootError | None:
@@ -43,7 +35,7 @@ def _find_absence(machine: Machine, opener: OpenHost, *, must_boot: bool) -> err
         with waiting.probing():
             found = unknown.attempt(read)
     finally:
-        disconnect(host)
+        connect.disconnect(host)
     return found.error if isinstance(found, unknown.Unknown) else found
 
 

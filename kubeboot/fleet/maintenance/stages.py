@@ -111,8 +111,7 @@ class ClusterMaintenance(StagedRun):
         needs = {task.name: self._needs[task.name] for task in batch}
         with self._disrupting(batch):
             self._save(dataclasses.replace(self._record, current=sorted({*self._record.current, *needs})))
-            _, failed = connect.map_parallel(needs, self._change)
-            self._run.results.fail(failed)
+            self._run.results.on_each(needs, self._change)
         self._save(dataclasses.replace(self._record, current=sorted({*self._record.current} - needs.keys())))
 
     def _change(self, needs: Needs) -> None:
@@ -142,7 +141,7 @@ class ClusterMaintenance(StagedRun):
             guard.before_reboot(node.name)
             has_peers = node.role != "worker" and len(run.options.inventory.with_role(node.role)) > 1
             yield "rebooting", plans.plan_reboot(spec, node, shares_virtual_ip=has_peers)
-            reboots.disconnect(machine.host)
+            connect.disconnect(machine.host)
             reboots.wait_for_return(machine.entry, run.connector.opener, options.reboot_seconds)
         if options.reboot != "never":
             self._require_unmanaged_etcd()

@@ -13,7 +13,6 @@ from kubeboot.components.node import placement
 from kubeboot.config import derived
 from kubeboot.config.node import NODE_ROLES, NodeSettings
 from kubeboot.engine.events import CHECKING, HostStage
-from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import machine_state
 from kubeboot.fleet.maintenance import os_update_steps, plans, unmanaged_etcd
@@ -105,8 +104,7 @@ def read_needs(run: FleetRun, options: MaintenanceOptions, record: Maintenance) 
             sshd_problem=machine.host.sshd_problem(),
         )
 
-    found, failed = connect.map_parallel(run.selected, read)
-    run.results.fail(failed)
+    found = run.results.on_each(run.selected, read)
     return {machine.name: found[machine.name] for machine in run.machines if machine.name in found}
 
 

@@ -17,7 +17,6 @@ from kubeboot.components.network.handover import Handover
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.events import HostStage
 from kubeboot.engine.plan import Plan
-from kubeboot.fleet.access import connect
 from kubeboot.fleet.network_switch import plans
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import RunStopped, Stage, StagedRun, node_of, stop_for
@@ -76,10 +75,7 @@ class ClusterSwitch(StagedRun):
         """Stop the run unless every Node reaches every other one through the new backend."""
         self._run_on_nodes("preparing probes", plans.plan_probes)
         handovers = self._read_handovers()
-        _, failed = connect.map_parallel(
-            self._tasks, lambda task: self._probe_from(task, handovers[task.name])
-        )
-        self._run.results.fail(failed)
+        self._run.results.on_each(self._tasks, lambda task: self._probe_from(task, handovers[task.name]))
         self._stop_at_failure()
 
     def move_traffic(self) -> None:
@@ -119,10 +115,7 @@ class ClusterSwitch(StagedRun):
 
     def _update_firewalls(self, *, both_backends: bool) -> None:
         """Include the machines that joined with --open-firewall, which the cluster does not record."""
-        scripts, failed = connect.map_parallel(
-            self._tasks, lambda task: task.machine.host.stat(firewall.SCRIPT)
-        )
-        self._run.results.fail(failed)
+        scripts = self._run.results.on_each(self._tasks, lambda task: task.machine.host.stat(firewall.SCRIPT))
         self._run_all(
             (self._tasks[name] for name, script in scripts.items() if script or self._spec.open_firewall),
             "updating firewalls",

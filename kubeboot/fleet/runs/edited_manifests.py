@@ -9,7 +9,6 @@ from kubeboot.components.control_plane import static_pod_edits
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.control_plane.static_pod_edits import Edits
 from kubeboot.engine.events import Notice
-from kubeboot.fleet.access import connect
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host import batch_reads
@@ -30,8 +29,7 @@ def warn(run: FleetRun, tasks: Iterable[Task]) -> None:
         view = task.machine.view()
         return batch_reads.fetch_and_read(view, lambda: find(task, view))
 
-    found, failed = connect.map_parallel({task.name: task for task in tasks}, read)
-    run.results.fail(failed)
+    found = run.results.on_each({task.name: task for task in tasks}, read)
     for name, edits in found.items():
         for each in edits:
             line = each.configuration(run.factory.spec)

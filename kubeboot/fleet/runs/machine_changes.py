@@ -9,7 +9,6 @@ from kubeboot import errors
 from kubeboot.actions.setup import preflight
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.engine.events import CHECKING, HostFinished, HostStage
-from kubeboot.fleet.access import connect
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.runs import execute, machine_preflight, moves
 from kubeboot.fleet.runs.new_machines import find_duplicates
@@ -24,10 +23,9 @@ def find_changes(
     run: FleetRun, members: Mapping[str, Task], answers: ClusterReadCache, cluster: Cluster
 ) -> dict[str, Task]:
     """Return the tasks that would change something, and mark the other machines as finished."""
-    changes, failed = connect.map_parallel(
+    changes = run.results.on_each(
         members, lambda task: find_change(run, task, answers, cluster), MAX_CONNECTIONS
     )
-    run.results.fail(failed)
     return {name: task for name, task in changes.items() if task is not None}
 
 

@@ -7,7 +7,6 @@ from collections.abc import Mapping
 
 from kubeboot.actions.setup import packages, preflight
 from kubeboot.engine.events import INSTALLING_PACKAGES, PREFLIGHT, HostFinished, HostStage
-from kubeboot.fleet.access import connect
 from kubeboot.fleet.discovery import (
     owners_parts,
 )
@@ -24,8 +23,7 @@ def run_preflight(run: FleetRun, tasks: Mapping[str, Task], cluster: Cluster | N
     """Run preflight on all machines at once, before anything is written."""
     for task in tasks.values():
         run.arrivals.add(task)
-    _, failed = connect.map_parallel(tasks, lambda task: check_machine(run, task, cluster))
-    run.results.fail(failed)
+    run.results.on_each(tasks, lambda task: check_machine(run, task, cluster))
 
 
 def check_machine(run: FleetRun, task: Task, cluster: Cluster | None) -> None:
@@ -73,10 +71,7 @@ def install_packages(run: FleetRun, task: Task) -> None:
 def install_all_packages(run: FleetRun, tasks: Mapping[str, Task]) -> None:
     """Call `install_packages` on all of these machines in parallel, except those that have failed."""
     pending = {name: task for name, task in tasks.items() if name in run.installations}
-    _, failed = connect.map_parallel(
-        run.results.without_failed(pending), lambda task: install_packages(run, task)
-    )
-    run.results.fail(failed)
+    run.results.on_each(run.results.without_failed(pending), lambda task: install_packages(run, task))
 
 
 def with_missing_packages(run: FleetRun, task: Task) -> Task:

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import dataclasses
 import threading
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import TypeVar
 
 from kubeboot import errors
 from kubeboot.engine.events import Emit, HostFinished, HostState, RunFinished, RunStarted
 from kubeboot.engine.step import CLUSTER
+from kubeboot.fleet.access import connect
 from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.inventory.model import Machine
 
+K = TypeVar("K")
 T = TypeVar("T")
 GOOD: tuple[HostState, ...] = ("ok", "changed")
 TRY_AGAIN = "fix what failed, then run the same command again"
@@ -59,6 +61,14 @@ class MachineResults:
         """Add the errors of machines that failed."""
         for name, error in errors_by_name.items():
             self.add(failure(name, error))
+
+    def on_each(
+        self, items: Mapping[str, K], work: Callable[[K], T], limit: int = connect.MAX_PARALLEL
+    ) -> dict[str, T]:
+        """Call `work` for all machines at once. Return the results, and add the errors of the others."""
+        done, failed = connect.map_parallel(items, work, limit)
+        self.fail(failed)
+        return done
 
     def revoke(self, errors_by_name: Mapping[str, errors.KubebootError]) -> None:
         """Report machines as failed, even if they have been reported as finished."""

@@ -6,7 +6,6 @@ import dataclasses
 import functools
 import time
 from collections.abc import Callable, Collection, Mapping
-from typing import TypeVar
 
 from kubeboot import errors
 from kubeboot.actions.machine import endpoint_check
@@ -15,7 +14,6 @@ from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import HostFinished
 from kubeboot.engine.step import Step
-from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connect import Connector, ConnectResult
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import (
@@ -39,7 +37,6 @@ from kubeboot.inventory.model import Machine
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.records import kubeboot_version
 
-T = TypeVar("T")
 Stage = Callable[[Task], str]
 
 
@@ -182,14 +179,6 @@ class FleetRun:
         self.pending = tuple(machine for machine in self.pending if self.results.is_good(machine.name))
         self.selected = self.results.without_failed(self.selected)
 
-    def plan_tasks(
-        self, machines: Mapping[str, ConnectedMachine], make: Callable[[ConnectedMachine], T]
-    ) -> dict[str, T]:
-        """Return a task for each machine, and mark the machines that cannot be planned as failed."""
-        tasks, failed = connect.map_parallel(machines, make)
-        self.results.fail(failed)
-        return tasks
-
     def join_task(self, machine: ConnectedMachine, cluster: Cluster) -> Task:
         """Return a machine's task in an existing cluster."""
         if machine.role == "etcd" and self.etcd is not None:
@@ -207,7 +196,7 @@ class FleetRun:
         """Return a task for each dedicated etcd machine."""
         machines = self.results.without_failed(self.selected)
         etcd = {name: machine for name, machine in machines.items() if machine.role == "etcd"}
-        return self.plan_tasks(etcd, lambda machine: self.join_task(machine, cluster))
+        return self.results.on_each(etcd, lambda machine: self.join_task(machine, cluster))
 
     def plan_machines(
         self, cluster: Cluster, members: Mapping[str, Task], removed: tuple[Machine, ...] = ()
@@ -219,7 +208,7 @@ class FleetRun:
             self.factory = self.factory.with_etcd_members(self.etcd, cluster.facts.spec, joining, leaving)
         machines = self.results.without_failed(self.selected)
         others = {name: machine for name, machine in machines.items() if machine.role != "etcd"}
-        return {**members, **self.plan_tasks(others, lambda machine: self.join_task(machine, cluster))}
+        return {**members, **self.results.on_each(others, lambda machine: self.join_task(machine, cluster))}
 
     def run_tasks(self, tasks: Mapping[str, Task], stage: Stage, last: Collection[str] | None = None) -> None:
         """Run all tasks at once. `last`: machines that are finished afterwards; all by default."""
@@ -227,8 +216,7 @@ class FleetRun:
         def run(task: Task) -> None:
             self.run_task(task, stage(task), last=last is None or task.name in last)
 
-        _, failed = connect.map_parallel(tasks, run)
-        self.results.fail(failed)
+        self.results.on_each(tasks, run)
 
     def run_task(self, task: Task, stage: str, *, last: bool = True) -> None:
         """Run one task. `last`: the machine is finished afterwards."""

@@ -112,9 +112,7 @@ def _map_machines(
             return work(reached)
 
     ordered = sorted(run.pending, key=lambda machine: not turns.is_first(machine.name))
-    done, failed = connect.map_parallel({m.name: m for m in ordered}, connect_and_work, MAX_CONNECTIONS)
-    run.results.fail(failed)
-    return done
+    return run.results.on_each({m.name: m for m in ordered}, connect_and_work, MAX_CONNECTIONS)
 
 
 # The order: new machines first, existing ones while new Nodes become Ready.

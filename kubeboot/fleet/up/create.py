@@ -55,7 +55,7 @@ class NewCluster:
             run.factory = run.factory.with_etcd_members(
                 etcd, run.factory.spec, () if etcd.invitation else self._etcd_addresses()
             )
-        self._tasks = run.plan_tasks(self._machines, self._first_task)
+        self._tasks = run.results.on_each(self._machines, self._first_task)
         machine_preflight.run_preflight(run, self._tasks, None)
         self._require_first_machines()
 
@@ -104,7 +104,7 @@ class NewCluster:
             name: m for name, m in run.results.without_failed(members).items() if name != etcd.first.name
         }
         run.run_tasks(
-            run.plan_tasks(others, lambda machine: run.factory.set_up_etcd(machine, etcd)),
+            run.results.on_each(others, lambda machine: run.factory.set_up_etcd(machine, etcd)),
             lambda task: "joining etcd",
         )
         run.etcd = fleet_etcd.discover(run.options.inventory, run.discovered) or etcd
@@ -116,7 +116,9 @@ class NewCluster:
             return
         run.factory = run.factory.with_etcd_members(etcd, run.factory.spec)
         first = {self._control_plane.name: self._control_plane}
-        tasks = run.plan_tasks(first, lambda machine: run.factory.create_cluster(machine, etcd.client_files))
+        tasks = run.results.on_each(
+            first, lambda machine: run.factory.create_cluster(machine, etcd.client_files)
+        )
         run.run_tasks(tasks, lambda task: self._stage)
 
     def join_machines(self) -> None:
@@ -131,7 +133,7 @@ class NewCluster:
             cluster = run.cluster = cluster.with_moved(run.moved)
         machines = {n: m for n, m in self._machines.items() if n != first and m.role != "etcd"}
         run.join_all(
-            run.plan_tasks(
+            run.results.on_each(
                 run.results.without_failed(machines), lambda machine: run.join_task(machine, cluster)
             )
         )

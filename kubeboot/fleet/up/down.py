@@ -122,10 +122,9 @@ def _split_by_work(
 ) -> tuple[dict[str, ConnectedMachine], dict[str, ConnectedMachine]]:
     """Return the machines with something to reset, and the others, which get no lock and no hook."""
     by_name = {machine.name: machine for machine in machines}
-    has_work, failed = connect.map_parallel(
+    has_work = results.on_each(
         by_name, lambda each: leave.has_kubeboot_files(each.host) or bool(first_boot.read_undos(each.host))
     )
-    results.fail(failed)
     busy = {name: by_name[name] for name, answer in has_work.items() if answer}
     return busy, {name: by_name[name] for name in has_work if name not in busy}
 

@@ -19,7 +19,7 @@ from kubeboot.config.node import NODE_ROLES
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.engine.events import Emit, Notice
-from kubeboot.fleet.access.connect import DISCOVERY_ROLES, map_parallel
+from kubeboot.fleet.access.connect import DISCOVERY_ROLES, map_all, map_parallel
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import departed, left_out
 from kubeboot.fleet.discovery import members as cluster_members
@@ -145,9 +145,7 @@ def _require_members(machines: Sequence[ConnectedMachine], known: affiliation.Kn
 
 
 def _check_each(machines: Sequence[ConnectedMachine], check: Callable[[ConnectedMachine], None]) -> None:
-    _, failures = map_parallel({machine.name: machine for machine in machines}, check)
-    for error in failures.values():
-        raise error
+    map_all({machine.name: machine for machine in machines}, check)
 
 
 def _require_role(machine: ConnectedMachine, files: MachineFiles) -> None:

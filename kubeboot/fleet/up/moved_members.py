@@ -120,7 +120,7 @@ def _require_originals(found: Sequence[MovedMember]) -> None:
                 reason="KB_ETCD_DATA",
             )
     moved = {m.machine.name: m for m in found if m.local.address != m.state.address}
-    _do_on_all(moved, _require_original)
+    connect.map_all(moved, _require_original)
 
 
 def _require_original(member: MovedMember) -> None:
@@ -183,20 +183,13 @@ def _correct_clients(
             ordered = topology.in_existing_order(existing.endpoints, urls)
             _run_plan(runner, plane, plans.plan_client(plane.name, ordered))
 
-    _do_on_all({plane.name: plane for plane in planes}, correct_one)
+    connect.map_all({plane.name: plane for plane in planes}, correct_one)
 
 
 def _run(runner: TaskRunner, found: Sequence[MovedMember], plan: Callable[[MovedMember], Plan]) -> None:
     """Run a plan on all machines in parallel. A failure stops the command."""
     machines = {member.machine.name: member for member in found}
-    _do_on_all(machines, lambda each: _run_plan(runner, each.machine, plan(each)))
-
-
-def _do_on_all(machines: Mapping[str, T], act: Callable[[T], None]) -> None:
-    """Call `act` for all machines in parallel, and raise the first failure once all have finished."""
-    _, failed = connect.map_parallel(machines, act)
-    for error in failed.values():
-        raise error
+    connect.map_all(machines, lambda each: _run_plan(runner, each.machine, plan(each)))
 
 
 def _run_plan(runner: TaskRunner, machine: ConnectedMachine, plan: Plan, etcd: Etcd | None = None) -> None:

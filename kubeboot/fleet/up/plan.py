@@ -129,7 +129,7 @@ def _new_cluster_tasks(run: FleetRun) -> dict[str, Task]:
     tasks: dict[str, Task] = {}
     if etcd is not None:
         first = etcd.first.name
-        tasks = run.plan_tasks(
+        tasks = run.results.on_each(
             members,
             lambda m: (
                 run.factory.set_up_etcd(m, etcd)
@@ -150,7 +150,7 @@ def _new_cluster_tasks(run: FleetRun) -> dict[str, Task]:
             else run.factory.prepare(machine)
         )
 
-    return {**tasks, **run.plan_tasks(others, make)}
+    return {**tasks, **run.results.on_each(others, make)}
 
 
 def _previews(run: FleetRun, tasks: Mapping[str, Task], leaving: Iterable[Machine]) -> Iterable[Preview]:
@@ -174,8 +174,7 @@ def _previews(run: FleetRun, tasks: Mapping[str, Task], leaving: Iterable[Machin
         return run.join_task(reached, run.cluster) if run.cluster else workers.preparation_task(run, reached)
 
     with ClusterReadCache() as answers:
-        previews, failed = connect.map_parallel(machines, examine, MAX_CONNECTIONS)
-    run.results.fail(failed)
+        previews = run.results.on_each(machines, examine, MAX_CONNECTIONS)
     return previews.values()
 
 

@@ -41,7 +41,7 @@ def plan_tasks(run: FleetRun) -> dict[str, Task]:
         found = damage.read(task.plan, machine.view(), has_moved=bool(task.former_addresses))
         return dataclasses.replace(task, plan=revival.plan(task.plan, found, waits_for_api=is_lead))
 
-    tasks = run.plan_tasks({run.lead.name: run.lead, **run.selected}, plan)
+    tasks = run.results.on_each({run.lead.name: run.lead, **run.selected}, plan)
     return {name: task for name, task in tasks.items() if task}
 
 

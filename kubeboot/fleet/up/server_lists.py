@@ -63,8 +63,7 @@ def changeable(run: FleetRun) -> tuple[Machine, ...]:
 def update_all(run: FleetRun, locks: Locks, removed: frozenset[str] = frozenset()) -> None:
     """Give every haproxy the control planes that have joined, and drop the `removed` addresses."""
     planes = {m.name: m for m in changeable(run) if m.role == "control_plane"}
-    servers, failed = connect.map_parallel(planes, lambda machine: _own_server(run.connector.reuse(machine)))
-    run.results.fail(failed)
+    servers = run.results.on_each(planes, lambda machine: _own_server(run.connector.reuse(machine)))
     if removed or len(run.options.inventory.with_role("control_plane")) > 1:
         update(run, locks, changeable(run), tuple(filter(None, servers.values())), removed)
 

@@ -23,7 +23,6 @@ from kubeboot.engine.edits import fingerprints
 from kubeboot.engine.last_working import staged_path
 from kubeboot.engine.step import Blocked, Check, View
 from kubeboot.engine.values import Values
-from kubeboot.fleet.access import connect
 from kubeboot.fleet.discovery import owners_parts
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.options import UpgradeOptions
@@ -105,11 +104,10 @@ def find_problems(
     )
     place = find_snapshot_place(run, cluster, tasks, upgrade.etcd.get(changes[-1].target))
     kubelets = "" if record.kubelet_source and correction.is_under_way else _kubelet_config(cluster)
-    by_machine, failed = connect.map_parallel(
+    by_machine = run.results.on_each(
         {task.name: _MachineChecks(task, spec, changes, correction, place, kubelets) for task in tasks},
         _MachineChecks.run,
     )
-    run.results.fail(failed)
     found = (
         *checks.find_problems(context),
         *component_flags.find_configuration_problems(spec, change, correction),

@@ -21,7 +21,6 @@ from kubeboot.config.node import NODE_ROLES
 from kubeboot.engine.events import Notice
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Step
-from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.options import UpgradeOptions
 from kubeboot.fleet.runs import execute, stored_inventory
@@ -227,8 +226,7 @@ class ClusterUpgrade(StagedRun):
             if running and node and not (node.reports and node.version == running):
                 self._run_plan(task, plans.plan_reconnection(task.plan, task.on, running), "reconnecting")
 
-        _, failed = connect.map_parallel({task.name: task for task in self._with_role("worker")}, reconnect)
-        self._run.results.fail(failed)
+        self._run.results.on_each({task.name: task for task in self._with_role("worker")}, reconnect)
         self._stop_at_failure()
 
     def replace_control_planes(self) -> None:
@@ -314,17 +312,15 @@ class ClusterUpgrade(StagedRun):
         if draining := self._find_draining(batch):
             self._wait_for_proxies()
         tasks = {task.name: task for task in batch}
-        changes, failed = connect.map_parallel(
+        changes = self._run.results.on_each(
             tasks, lambda task: task.name in draining or _has_changes(task, self._plan_machine(task))
         )
-        self._run.results.fail(failed)
         self._stop_at_failure()
         is_unfinished = self._run.disruptions.guard.is_unfinished
         with self._disrupting([task for task in batch if changes[task.name] or is_unfinished(task.on)]):
-            _, failed = connect.map_parallel(
+            self._run.results.on_each(
                 tasks, lambda task: self._replace_kubelet(task, task.name in draining, changes[task.name])
             )
-            self._run.results.fail(failed)
 
     def _wait_for_proxies(self) -> None:
         """Wait until a user-managed Service proxy watches again, or it would send traffic to evicted pods.

@@ -10,7 +10,6 @@ from collections.abc import Mapping, Set
 from kubeboot import errors
 from kubeboot.actions.setup import preflight
 from kubeboot.components.kubelet import version_change
-from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.options import UpgradeOptions
 from kubeboot.fleet.runs.run import FleetRun
@@ -31,10 +30,9 @@ def find_changing(run: FleetRun, tasks: Mapping[str, Task]) -> dict[str, Task]:
     workers = {name: task for name, task in tasks.items() if task.machine.role == "worker"}
     if not workers:
         return {}
-    running, failed = connect.map_parallel(
+    running = run.results.on_each(
         workers, lambda task: version_change.other_minor(task.plan, task.machine.host)
     )
-    run.results.fail(failed)
     cordoned = set(require_cluster(run).api.list("v1", "Node", keep=_name_if_cordoned))
     return {name: workers[name] for name in running if running[name] or workers[name].on in cordoned}
 

@@ -10,7 +10,7 @@ import socket
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import Any, BinaryIO, TypeVar
+from typing import Any, TypeVar
 
 import paramiko
 
@@ -22,8 +22,6 @@ from kubeboot.host import (
     files,
     locks,
     packages,
-    parse,
-    proc,
     repeats,
     scripts,
     transfer,
@@ -31,7 +29,7 @@ from kubeboot.host import (
 from kubeboot.host.api import CommandFailed, ConnectionLost, HostView
 from kubeboot.host.base import CommandTarget, CommandView
 from kubeboot.host.command import Command, Query, Result, command_error
-from kubeboot.host.model import Facts, Listener, Mount, Process, Stat, Unit
+from kubeboot.host.model import Facts, Listener, Process, Stat, Unit
 from kubeboot.host.ssh import directories, many
 from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.directories import Directories
@@ -106,18 +104,9 @@ class SshView(CommandView):
     def _read_unit(self, name: str) -> Unit:
         return self._query(scripts.unit(name))
 
-    def sysctl(self, key: str) -> str | None:
-        """A kernel setting, with single blanks."""
-        data = self.read(proc.sysctl_path(key))
-        return None if data is None else " ".join(data.decode().split())
-
     def has_module(self, name: str) -> bool:
         """Whether the kernel module is loaded or built in."""
         return self._query(scripts.has_module(name))
-
-    def mounts(self) -> tuple[Mount, ...]:
-        """The mount table."""
-        return parse.mounts(self.read("/proc/self/mounts") or b"")
 
     def listeners(self) -> tuple[Listener, ...]:
         """Listening sockets and their processes."""
@@ -164,10 +153,6 @@ class SshHost(SshView, CommandTarget):
     def close(self) -> None:
         """Close the connection."""
         self.connection.close()
-
-    def run(self, argv: tuple[str, ...], stdin: BinaryIO | None, stdout: BinaryIO, stderr: BinaryIO) -> int:
-        """Run a user's command, pass its streams through, and return its exit status."""
-        return self.connection.stream(argv, stdin, stdout, stderr)
 
     def _execute(self, command: Command, chunks: Iterable[bytes] = ()) -> None:
         if isinstance(chunks, AssembledOnMachine):

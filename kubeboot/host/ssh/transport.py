@@ -201,24 +201,13 @@ def _wake_reader(transport: paramiko.Transport | None) -> None:
 
 
 def _log_in(login: Login, hop: Hop) -> paramiko.Transport:
-    with _close_hops_after(login.deadlines.login, hop):
+    with close_after(hop, login.deadlines.login):
         transport = hop.open()
     transport.set_keepalive(login.deadlines.keepalive)
     transport.packetizer.REKEY_BYTES = REKEY_BYTES
     if isinstance(transport.sock, socket.socket):
         transport.sock.settimeout(READ_TIMEOUT)
     return transport
-
-
-@contextlib.contextmanager
-def _close_hops_after(seconds: float, hop: Hop) -> Iterator[None]:
-    """Close the connection if the block takes longer: paramiko has no timeout for some parts of a login."""
-    timer = threading.Timer(seconds, close_hops, (hop,))
-    timer.start()
-    try:
-        yield
-    finally:
-        timer.cancel()
 
 
 def _retry_delays() -> Iterator[float]:
@@ -266,13 +255,13 @@ def ordered(channel: paramiko.Channel) -> paramiko.Channel:
 
 
 @contextlib.contextmanager
-def close_after(transport: paramiko.Transport, seconds: float) -> Iterator[None]:
+def close_after(connection: paramiko.Transport | Hop, seconds: float) -> Iterator[None]:
     """Close the connection if the block takes longer.
 
-    paramiko waits without a limit for a socket that nobody reads from, with a lock that all threads need, and
-    for the reply to an exec request.
+    paramiko waits without a limit for a socket that nobody reads from, with a lock that all threads need, for
+    the reply to an exec request, and for some parts of a login.
     """
-    timer = threading.Timer(seconds, hang_up, (transport,))
+    timer = threading.Timer(seconds, close_hops if isinstance(connection, Hop) else hang_up, (connection,))
     timer.daemon = True
     timer.start()
     try:

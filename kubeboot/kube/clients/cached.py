@@ -6,7 +6,6 @@ import json
 import threading
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
-from types import TracebackType
 from typing import Any, TypeVar
 
 from kubeboot.host import batch_reads
@@ -31,9 +30,7 @@ class ClusterReadCache:
     def __enter__(self) -> ClusterReadCache:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *exception: object) -> None:
         self._pool.shutdown(cancel_futures=True)
 
     def submit(self, server: object, name: Hashable, read: Callable[[], T]) -> Future[T]:

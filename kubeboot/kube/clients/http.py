@@ -113,7 +113,6 @@ class Response:
     retry_after: float | None = None
     date: float | None = None
     """The server's clock, in whole seconds since the epoch."""
-    headers: tuple[tuple[bytes, bytes], ...] = dataclasses.field(default=(), repr=False, compare=False)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -306,7 +305,6 @@ def _response(answer: httpcore2.Response) -> Response:
         body,
         _parse_retry_after(answer.headers),
         _parse_date(answer.headers),
-        tuple(answer.headers),
     )
 
 

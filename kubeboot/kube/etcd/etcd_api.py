@@ -81,8 +81,6 @@ class MemberStatus:
     version: str
     storage_version: str = ""
     leads: bool = False
-    size: int = 0
-    """The size of the member's database in bytes."""
     problems: tuple[str, ...] = ()
     """The member's alarms and errors."""
 
@@ -192,6 +190,16 @@ class NoEtcd:
 def knows_leader(status: Mapping[str, object]) -> bool:
     """Return whether a member's status response names a leader."""
     return str(status.get("leader", "0")) != "0"
+
+
+def range_end(prefix: bytes) -> bytes:
+    """Return the first key after all keys that begin with the prefix."""
+    return prefix[:-1] + bytes([prefix[-1] + 1])
+
+
+def remove_member(etcd: Etcd, member: Member) -> None:
+    """Remove a member, and confirm that it is gone."""
+    retry_until_applied(lambda: etcd.remove(member), lambda: member.id not in {m.id for m in etcd.members()})
 
 
 def retry_until_applied(

@@ -24,9 +24,11 @@ from kubeboot.kube.etcd.etcd_api import (
     MemberStatus,
     NoEtcdMember,
     knows_leader,
+    range_end,
 )
 from kubeboot.pki import addresses as pki_addresses
 from kubeboot.pki import build, pem, profiles
+from kubeboot.render import to_base64
 
 REQUEST_TIMEOUT = 5.0
 _STATUS = "/v3/maintenance/status"
@@ -133,7 +135,6 @@ class Client:
             version=str(fields.get("version", "")),
             storage_version=str(fields.get("storageVersion", "")),
             leads=str(fields.get("leader", "0")) == member.id,
-            size=int(fields.get("dbSize", 0)),
             problems=tuple(map(str, fields.get("errors") or ())),
         )
 
@@ -145,7 +146,7 @@ class Client:
     def sample_values(self, prefix: str, count: int) -> Mapping[str, bytes]:
         """Return the `count` oldest and the `count` newest values under a prefix, by their last change."""
         start = prefix.encode()
-        request = {"key": _base64(start), "range_end": _base64(_end_of(start)), "limit": count}
+        request = {"key": to_base64(start), "range_end": to_base64(range_end(start)), "limit": count}
         pages = (
             self._request("/v3/kv/range", {**request, "sort_target": "MOD", "sort_order": order})
             for order in ("ASCEND", "DESCEND")
@@ -164,9 +165,9 @@ class Client:
 
     def _encoded_values(self, prefix: str) -> Iterator[tuple[str, str]]:
         """Yield the keys under a prefix, with their values in base64."""
-        start, end = prefix.encode(), _end_of(prefix.encode())
+        start, end = prefix.encode(), range_end(prefix.encode())
         while True:
-            request = {"key": _base64(start), "range_end": _base64(end), "limit": _PAGE}
+            request = {"key": to_base64(start), "range_end": to_base64(end), "limit": _PAGE}
             body = self._request("/v3/kv/range", request)
             rows = [(base64.b64decode(row["key"]), row.get("value", "")) for row in body.get("kvs", ())]
             yield from ((key.decode(), value) for key, value in rows)
@@ -176,11 +177,11 @@ class Client:
 
     def write_values(self, values: Mapping[str, bytes | None]) -> None:
         for key, value in values.items():
-            encoded = _base64(key.encode())
+            encoded = to_base64(key.encode())
             if value is None:
                 self._request("/v3/kv/deleterange", {"key": encoded})
             else:
-                self._request("/v3/kv/put", {"key": encoded, "value": _base64(value)})
+                self._request("/v3/kv/put", {"key": encoded, "value": to_base64(value)})
 
     def move_leader(self, to: Member) -> None:
         def transfer() -> None:
@@ -430,9 +431,11 @@ def read_stored_data(
     session, key = _session(credentials, server, dialler), prefix.encode()
     try:
         any_key = _probe(
-            session, "/v3/kv/range", {"key": _base64(key), "range_end": _base64(_end_of(key)), "limit": "1"}
+            session,
+            "/v3/kv/range",
+            {"key": to_base64(key), "range_end": to_base64(range_end(key)), "limit": "1"},
         )
-        cluster_info = _probe(session, "/v3/kv/range", {"key": _base64(key + CLUSTER_INFO.encode())})
+        cluster_info = _probe(session, "/v3/kv/range", {"key": to_base64(key + CLUSTER_INFO.encode())})
     except EtcdRefused:
         return StoredData()
     finally:
@@ -462,12 +465,3 @@ def _probe(session: Session, path: str, data: Mapping[str, Any] | None = None) -
     if (fields := http.json_object(answer.body)) is None:
         raise EtcdRefused(f"the response from {url} is not from etcd")
     return fields
-
-
-def _end_of(prefix: bytes) -> bytes:
-    """Return the first key after all keys that begin with the prefix."""
-    return prefix[:-1] + bytes([prefix[-1] + 1])
-
-
-def _base64(data: bytes) -> str:
-    return base64.b64encode(data).decode()

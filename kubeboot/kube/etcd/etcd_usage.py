@@ -12,6 +12,9 @@ import itertools
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
+from kubeboot.kube.etcd.etcd_api import range_end
+from kubeboot.render import to_base64
+
 Ask = Callable[[str, Mapping[str, Any]], Mapping[str, Any]]
 """Sends a request (a path and a body) to one member's JSON gateway and returns the response."""
 DEFAULT_QUOTA = 2 << 30
@@ -97,23 +100,23 @@ def _next_directory(key: bytes, prefix: bytes) -> bytes:
 
 def _directories(ask: Ask, prefix: bytes, find: Callable[[bytes, bytes], bytes]) -> Iterator[bytes]:
     """Yield the non-empty directories under a prefix, with one request for each."""
-    start, end = prefix, _end_of(prefix)
+    start, end = prefix, range_end(prefix)
     while keys := _range(ask, start, end, limit=1, keys_only=True).get("kvs"):
         directory = find(base64.b64decode(keys[0]["key"]), prefix)
         yield directory
-        start = max(_end_of(directory), start + b"\0")
+        start = max(range_end(directory), start + b"\0")
 
 
 def _measure(ask: Ask, directory: bytes, kind: str) -> KindUsage:
     """Estimate a kind's usage from a sample per namespace, because sizes vary most between namespaces."""
-    page = _range(ask, directory, _end_of(directory), limit=_SAMPLE)
+    page = _range(ask, directory, range_end(directory), limit=_SAMPLE)
     count, size = _estimate(page)
     names = [base64.b64decode(row["key"]).removeprefix(directory) for row in page.get("kvs", ())]
     if count <= _SAMPLE or not all(b"/" in name for name in names):
         return KindUsage(kind, count, size)
     found: dict[bytes, tuple[int, int]] = {}
     for namespace in itertools.islice(_directories(ask, directory, _next_directory), _NAMESPACES):
-        found[namespace] = _estimate(_range(ask, namespace, _end_of(namespace), limit=_SAMPLE))
+        found[namespace] = _estimate(_range(ask, namespace, range_end(namespace), limit=_SAMPLE))
     counted, total = (sum(column) for column in zip(*found.values(), strict=True))
     largest = max(found, key=lambda namespace: found[namespace][1]).removeprefix(directory)
     return KindUsage(kind, count, total * count // counted, largest.decode(errors="replace").strip("/"))
@@ -129,14 +132,5 @@ def _estimate(page: Mapping[str, Any]) -> tuple[int, int]:
 
 def _range(ask: Ask, start: bytes, end: bytes, *, limit: int, keys_only: bool = False) -> Mapping[str, Any]:
     """Read a range of keys from one member. This needs no quorum."""
-    request = {"key": _base64(start), "range_end": _base64(end), "limit": limit, "serializable": True}
+    request = {"key": to_base64(start), "range_end": to_base64(end), "limit": limit, "serializable": True}
     return ask("/v3/kv/range", {**request, "keys_only": keys_only})
-
-
-def _end_of(prefix: bytes) -> bytes:
-    """Return the first key after all keys that begin with the prefix."""
-    return prefix[:-1] + bytes([prefix[-1] + 1])
-
-
-def _base64(data: bytes) -> str:
-    return base64.b64encode(data).decode()

@@ -22,6 +22,7 @@ from kubeboot.config.addons import ENABLED, Addon
 from kubeboot.config.spec import AddonTemplate, ClusterSpec
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import Api, ApiAccessDenied, ApiView, Object
+from kubeboot.render import to_base64
 
 LABEL = "kubeboot.io/addon"
 _PREFIX = "kubeboot-addon-"
@@ -94,14 +95,14 @@ class Record:
             options = render.dump(public if self.enabled else {ENABLED: False})
             content = {_OPTIONS: options, _OBJECTS: content[_OBJECTS], _CONTINUED_IN: f"{_PREFIX}{self.name}"}
         data = {name: text for name, text in content.items() if isinstance(text, str)}
-        packed = {name: _base64(value) for name, value in content.items() if isinstance(value, bytes)}
+        packed = {name: to_base64(value) for name, value in content.items() if isinstance(value, bytes)}
         return {**self._head("ConfigMap"), "data": data, **({"binaryData": packed} if packed else {})}
 
     def to_secret(self) -> Object:
         """Return the Secret with the options and files, both packed."""
         content = {name: value for name, value in self._content.items() if name != _OBJECTS}
         data = {
-            name: _base64(_pack(each) if isinstance(each, str) else each) for name, each in content.items()
+            name: to_base64(_pack(each) if isinstance(each, str) else each) for name, each in content.items()
         }
         return {**self._head("Secret"), "data": data}
 
@@ -144,10 +145,6 @@ def _unpack(packed: bytes) -> str:
     import lzma
 
     return lzma.decompress(packed).decode()
-
-
-def _base64(data: bytes) -> str:
-    return base64.b64encode(data).decode()
 
 
 def has_secret_content(obj: Object) -> bool:

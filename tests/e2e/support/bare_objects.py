@@ -16,6 +16,7 @@ from kubeboot.steps import objects
 from tests.e2e.support import bare
 from tests.fakes.addons import addon_objects
 from tests.fakes.host import FakeHost
+from tests.fakes.signer import sign_cluster_info
 
 SPEC = ClusterSpec()
 CP = NodeSettings(
@@ -44,9 +45,7 @@ def sign(api: client.Client, token: tokens.BootstrapToken) -> None:
     """Sign cluster-info as kube-controller-manager would. It does not run in these tests."""
     info = api.get("v1", "ConfigMap", "cluster-info", "kube-public")
     assert info is not None
-    signature = {
-        tokens.SIGNATURE_PREFIX + token.id: tokens.sign_cluster_info(info["data"]["kubeconfig"], token)
-    }
+    signature = {tokens.SIGNATURE_PREFIX + token.id: sign_cluster_info(info["data"]["kubeconfig"], token)}
     api.patch_merge("v1", "ConfigMap", "cluster-info", {"data": signature}, "kube-public")
 
 

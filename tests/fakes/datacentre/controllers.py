@@ -16,6 +16,7 @@ from tests.fakes.datacentre.kubelet import Kubelet
 from tests.fakes.datacentre.programs import Crash, Program, read_kubeconfig
 from tests.fakes.datacentre.store import Store, name_of
 from tests.fakes.datacentre.workloads import Workloads
+from tests.fakes.signer import sign_cluster_info
 
 _MAX_ROUNDS = 20
 """Two kubelets with the same name would never stop."""
@@ -180,7 +181,7 @@ def _sign_tokens(store: Store) -> None:
                     base64.b64decode(secret["data"][f"token-{half}"]).decode() for half in ("id", "secret")
                 )
                 token = tokens.parse(".".join(halves))
-                data[tokens.SIGNATURE_PREFIX + token.id] = tokens.sign_cluster_info(data["kubeconfig"], token)
+                data[tokens.SIGNATURE_PREFIX + token.id] = sign_cluster_info(data["kubeconfig"], token)
         store.put("configmaps", {**info, "data": data})
 
 

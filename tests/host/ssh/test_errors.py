@@ -266,7 +266,9 @@ def test_the_rekey_limit_is_larger_than_any_bundle(sshd: Sshd) -> None:
 def test_a_user_command_passes_input_output_and_status_through(sshd: Sshd) -> None:
     out, err = io.BytesIO(), io.BytesIO()
     with reached(sshd) as host, (sshd.folder / "sshd_config").open("rb") as config:
-        status = host.run(("sh", "-c", 'cat; echo "$1" >&2; exit 7', "sh", "it's; $HOME"), config, out, err)
+        status = host.connection.stream(
+            ("sh", "-c", 'cat; echo "$1" >&2; exit 7', "sh", "it's; $HOME"), config, out, err
+        )
     assert (status, err.getvalue()) == (7, b"it's; $HOME\n")
     assert out.getvalue() == (sshd.folder / "sshd_config").read_bytes()
 
@@ -278,5 +280,5 @@ def test_a_broken_output_pipe_is_not_a_connection_error(sshd: Sshd) -> None:
 
     with reached(sshd) as host:
         with pytest.raises(BrokenPipeError):
-            host.run(("yes",), None, Closed(), io.BytesIO())
+            host.connection.stream(("yes",), None, Closed(), io.BytesIO())
         assert host.read("/etc/hostname")

@@ -18,6 +18,7 @@ from kubeboot.kube.clients import http
 from kubeboot.kube.objects import configmaps
 from kubeboot.pki import build, tokens
 from tests.fakes import pauses, tls
+from tests.fakes.signer import sign_cluster_info
 from tests.fakes.tls import Reply, Request, failure, reply
 
 pytestmark = pytest.mark.sim
@@ -60,7 +61,7 @@ class Cluster:
         made = configmaps.cluster_info(self.bundle, self.where)
         text = made["data"][configmaps.CLUSTER_INFO_KEY]
         signatures = {
-            tokens.SIGNATURE_PREFIX + token.id: tokens.sign_cluster_info(text, token) for token in self.signed
+            tokens.SIGNATURE_PREFIX + token.id: sign_cluster_info(text, token) for token in self.signed
         }
         return {**made, "data": {**made["data"], **signatures}}
 

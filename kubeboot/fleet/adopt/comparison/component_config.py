@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
+from kubeboot.config.derived import value_at
 from kubeboot.fleet.adopt.comparison.differences import Difference
 
 _ZEROS: tuple[object, ...] = ("", "0s", [], {})
@@ -34,10 +35,3 @@ def without_defaults(differences: Iterable[Difference], defaults: Mapping[str, A
         default = value_at(defaults, each.path)
         if (each.before, each.after) not in ((None, default), (default, None)):
             yield each
-
-
-def value_at(document: object, path: Iterable[str]) -> object:
-    """Return the value at a path whose names may contain dots, or None if it is not set."""
-    for name in path:
-        document = document.get(name) if isinstance(document, Mapping) else None
-    return document

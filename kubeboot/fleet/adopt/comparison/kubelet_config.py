@@ -10,11 +10,11 @@ from kubeboot.actions.setup import existing_settings
 from kubeboot.components.effective.kubelet import Kubelet, find_files
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config import component_schema, derived
+from kubeboot.config.derived import value_at
 from kubeboot.config.patches import json_patch
 from kubeboot.config.rules import kubelet_and_proxy
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.adopt.comparison import component_config, intended
-from kubeboot.fleet.adopt.comparison.component_config import value_at
 from kubeboot.fleet.adopt.comparison.differences import Difference, Rule, Subject, between, find_rule
 from kubeboot.fleet.adopt.installers import certificate_directory
 from kubeboot.host import batch_reads

@@ -7,7 +7,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from kubeboot.config import derived
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.fleet.access import connect
 from kubeboot.fleet.adopt.begin import FoundCluster
 from kubeboot.fleet.adopt.comparison import file_owners, intended, machines, objects, requested, static_pods
 from kubeboot.fleet.adopt.comparison.differences import Difference, Rule, Subject, find_rule
@@ -47,8 +46,7 @@ def compare(run: FleetRun, found: FoundCluster) -> Comparison:
     cluster = staged_run.require_cluster(run)
     nodes = {node["metadata"]["name"]: node for node in cluster.api.list("v1", "Node", keep=without_images)}
     tasks = {name: task for name, task in found.tasks.items() if name in found.kubelets}
-    parts, failed = connect.map_parallel(tasks, lambda task: _compare_machine(run, found, task, nodes))
-    run.results.fail(failed)
+    parts = run.results.on_each(tasks, lambda task: _compare_machine(run, found, task, nodes))
     results = [parts[name] for name in tasks if name in parts]
     if cluster.lead.name in found.pods:
         changes = list(objects.read(cluster, found.tasks[cluster.lead.name].plan))

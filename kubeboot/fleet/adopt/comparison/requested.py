@@ -8,10 +8,11 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from kubeboot import render
 from kubeboot.config import derived, security
+from kubeboot.config.derived import value_at
 from kubeboot.config.patches import user_patches
 from kubeboot.config.spec import ClusterSpec, Component, Patch
 from kubeboot.fleet.adopt.comparison import documents, intended
-from kubeboot.fleet.adopt.comparison.component_config import value_at, without_zeros
+from kubeboot.fleet.adopt.comparison.component_config import without_zeros
 from kubeboot.fleet.adopt.comparison.differences import Condition, Difference, Path, Rule, always, field_name
 from kubeboot.fleet.runs import staged_run
 from kubeboot.fleet.runs.run import FleetRun
