@@ -15,9 +15,21 @@ The message states what failed and where. `hint` is the command or the change th
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import NamedTuple
 
 EXIT_WOULD_CHANGE = 10
 """The exit code of `plan` and `upgrade plan` when there are changes to apply. It is not an error."""
+
+
+class Symptom(NamedTuple):
+    """What has failed for an unknown cause, for which `doctor`'s checks then look."""
+
+    name: str
+    """A row of `actions/doctor/symptoms.py`."""
+    nodes: tuple[str, ...] = ()
+    """The machines that are involved; none if it concerns the whole cluster."""
+    guess: str = ""
+    """What may be the cause. It is printed only if no check finds one."""
 
 
 class KubebootError(Exception):
@@ -31,6 +43,7 @@ class KubebootError(Exception):
     """Whether this temporary error can continue for minutes on a working server."""
     retry_after = 0.0
     """The seconds for which the server has asked not to be asked again."""
+    symptoms: tuple[Symptom, ...] = ()
 
     def __init__(
         self,
@@ -41,6 +54,7 @@ class KubebootError(Exception):
         host: str | None = None,
         step: str | None = None,
         output: str | None = None,
+        symptoms: tuple[Symptom, ...] = (),
     ) -> None:
         super().__init__(message)
         self.message = message
@@ -48,6 +62,7 @@ class KubebootError(Exception):
         self.host = host
         self.step = step
         self.output = output
+        self.symptoms = symptoms or self.symptoms
         if reason is not None:
             self.reason = reason
         self._bare_message = message

@@ -243,6 +243,8 @@
       StaleInput-coredns: CoreDNS's name servers differ from the machine's current ones. It is an error if they have none in common.
       ExternalNames: CoreDNS cannot resolve names outside the cluster.
       Flannel: flannel's tunnel interface is missing.
+      FlannelNode-…: This Node lacks flannel's annotations, usually because it was deleted and has registered again.
+      PodRange-…: Pods on this Node have addresses outside its pod range.
       Route-…: There is no route to the pods of this Node or range.
       Neighbour-…: flannel's interface has no neighbour entry for this Node.
       Overlay-…: flannel's interface has a route to this range, but no neighbour entry for it.

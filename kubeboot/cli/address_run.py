@@ -16,7 +16,7 @@ from kubeboot.cli import fleet_options, fleet_selection
 from kubeboot.cli.cluster_files import SavedFiles
 from kubeboot.cli.cluster_resolver import Resolver
 from kubeboot.cli.fleet_selection import Fleet
-from kubeboot.cli.runtime import Runtime, current_runtime
+from kubeboot.cli.runtime import Examined, Runtime, current_runtime
 from kubeboot.components.cluster import identity, succession
 from kubeboot.config.spec import ClusterSpec, HostEntry
 from kubeboot.fleet.access import kubeconfig
@@ -53,6 +53,7 @@ def select(ctx: click.Context) -> Fleet:
         for entry in spec.hosts:
             runtime.say(f"{addresses.describe(entry.ssh)} is the {entry.role.replace('-', ' ')} {entry.name}")
     resolver.verify_inventory(inventory)
+    runtime.examined = lambda: Examined(spec, (inventory, prompter))
 
     is_saved = saved is not None
 

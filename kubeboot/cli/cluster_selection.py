@@ -19,7 +19,7 @@ from kubeboot.cli import cluster_files
 from kubeboot.cli.cluster_resolver import Resolver
 from kubeboot.cli.cluster_sources import BY_KUBECONFIG, BY_SSH, Kind
 from kubeboot.cli.machine_lists import MachineLists
-from kubeboot.cli.runtime import current_runtime
+from kubeboot.cli.runtime import Examined, current_runtime
 from kubeboot.components.cluster import drill_machine, succession
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import CommandFailed, HostView
@@ -62,6 +62,12 @@ class Selection:
         """The file to use if there is no `remote`."""
         self.context: str | None = None
         """The context of the user's kubeconfig, once it has been used."""
+        self._runtime.examined = self.examined
+
+    def examined(self) -> Examined:
+        """Return what `doctor` examines."""
+        machines = self.machines()
+        return Examined(self.spec, machines, self.kubeconfig, None if machines else self.plugin_api())
 
     @property
     def spec(self) -> ClusterSpec:

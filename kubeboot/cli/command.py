@@ -198,7 +198,23 @@ class Command(_WithHelp):
             stack.enter_context(waiting.printed_by(current_runtime(ctx).say_safely))
             if EFFECTS.get(name) is Effect.NOTHING:
                 stack.enter_context(read_only.scope(is_thorough=name in THOROUGH))
-            return super().invoke(ctx)
+            try:
+                return super().invoke(ctx)
+            except errors.KubebootError as error:
+                _explain(error, ctx, name)
+                raise
+
+
+def _explain(error: errors.KubebootError, ctx: click.Context, name: str) -> None:
+    """Look for the cause of a failure. A command that only reads is quick to report an outage instead."""
+    if not error.hint:
+        from kubeboot.engine import diagnosis
+
+        error.hint = diagnosis.hint_of(error)
+    if error.symptoms and name not in BRIEF and EFFECTS.get(name) is not Effect.NOTHING:
+        from kubeboot.cli import causes
+
+        causes.add_to(error, current_runtime(ctx), is_local=name in node_commands.NODE_COMMANDS)
 
 
 class Group(_WithHelp, click.Group):

@@ -53,11 +53,12 @@ fleet_options = cli_options.combine(
 
 def print_result(runtime: Runtime, kind: str, result: FleetResult, **fields: str) -> int:
     """Print which machines did not finish, and return the exit code. `fields` are added to the JSON."""
-    from kubeboot.cli.output import results
+    from kubeboot.cli.output import json_lines, results
 
+    explained = _explain(runtime, result)
     if runtime.settings.json:
-        hosts = [dataclasses.asdict(host) for host in result.hosts]
-        data = {"seconds": round(result.seconds, 3), "hosts": hosts, **fields}
+        hosts = list(map(json_lines.host_data, result.hosts))
+        data = {"seconds": round(result.seconds, 3), "hosts": hosts, **fields, **explained}
         data |= results.endpoint_data(result.endpoint_problem)
         if result.next_commands:
             data["next"] = [dataclasses.asdict(each) for each in result.next_commands]
@@ -78,3 +79,20 @@ def print_result(runtime: Runtime, kind: str, result: FleetResult, **fields: str
             where = "on a workstation, for" if each.workstation else "on"
             runtime.say(f"  {where} {', '.join(each.machines)}: {each.command}")
     return 1 if result.failed else 0
+
+
+def _explain(runtime: Runtime, result: FleetResult) -> dict[str, object]:
+    """Print the causes of the machines' failures, or else a guess, and return them as JSON fields."""
+    symptoms = [symptom for host in result.failed for symptom in host.symptoms]
+    if not symptoms:
+        return {}
+    from kubeboot.cli import causes
+    from kubeboot.cli.output import results
+    from kubeboot.log import escape_control_characters
+
+    found = causes.explain(runtime, symptoms)
+    guess, text = runtime.advice.adapt(found.guess), runtime.advice.adapt_fixes("\n".join(found.lines))
+    for line in (text or guess).splitlines():
+        runtime.console.say(escape_control_characters(runtime.redactor.redact(line)))  # also with -q
+    adapted = (dataclasses.replace(each, hint=runtime.advice.adapt(each.hint)) for each in found.causes)
+    return {"causes": list(map(results.finding_data, adapted)), **({"hint": guess} if guess else {})}

@@ -15,7 +15,7 @@ from kubeboot.cli.cluster_files import SavedFiles
 from kubeboot.cli.cluster_resolver import Resolver
 from kubeboot.cli.cluster_sources import Kind, Trait
 from kubeboot.cli.options import read_workload_options
-from kubeboot.cli.runtime import Runtime, current_runtime
+from kubeboot.cli.runtime import Examined, Runtime, current_runtime
 from kubeboot.fleet.options import FleetOptions
 from kubeboot.host.local import LocalView
 from kubeboot.inventory.model import Access, Inventory, Machine
@@ -48,12 +48,14 @@ def select(ctx: click.Context, only: Callable[[Inventory], Sequence[Machine]] | 
     if kind is None:
         raise _no_machines()
     if kind is Kind.LOCAL:
+        runtime.examined = lambda: Examined(loaded.spec)
         if only is None:
             resolver.verify_local()
         options = dataclasses.replace(_local_options(ctx, loaded), before_changes=files.before_changes)
         return Fleet(options, lists.prompter, files, is_local=True)
     inventory = lists.inventory(kind)
     prompter = lists.use_logins(inventory, loaded.spec.cluster_name)
+    runtime.examined = lambda: Examined(loaded.spec, (inventory, prompter))
     if ctx.command.name in ("up", "plan", "adopt"):
         _report_kubespray(runtime, inventory, loaded)
     options = options_for(ctx, inventory, loaded)

@@ -15,6 +15,10 @@ from kubeboot.cli.advice import Advice
 from kubeboot.cli.console import ColorChoice, Console, Terminal
 
 if TYPE_CHECKING:
+    from kubeboot.config.spec import ClusterSpec
+    from kubeboot.fleet.access.login import LoginPrompter
+    from kubeboot.inventory.model import Inventory
+    from kubeboot.kube.clients.client import Client
     from kubeboot.log import Log, Redactor
 
 Output = Literal["text", "json", "short"]
@@ -35,6 +39,16 @@ class Settings:
         return self.output == "json"
 
 
+@dataclasses.dataclass(frozen=True)
+class Examined:
+    """What `doctor` examines for a command: its `machines`, or else this one with `kubeconfig` or `api`."""
+
+    spec: ClusterSpec
+    machines: tuple[Inventory, LoginPrompter] | None = None
+    kubeconfig: str | None = None
+    api: Client | None = None
+
+
 class Runtime:
     """One invocation. The log is opened by commands that need it, or after a crash.
 
@@ -47,6 +61,7 @@ class Runtime:
         self.console = Console(self.environ)
         self.command = "kubeboot"
         self.advice = Advice()
+        self.examined: Callable[[], Examined] | None = None
         self.log: Log | None = None
         self.pause_output: Callable[[], AbstractContextManager[None]] = contextlib.nullcontext
         self._redactor: Redactor | None = None

@@ -14,7 +14,7 @@ import re
 import time
 from collections.abc import Iterable, Iterator
 
-from kubeboot import timeouts, unknown
+from kubeboot import errors, timeouts, unknown
 from kubeboot.engine.known_causes import CAUSES, Cause
 from kubeboot.host import pod_logs
 from kubeboot.host.api import HostView
@@ -138,6 +138,12 @@ def find_cause(lines: Iterable[LogLine], host: HostView | None = None) -> Likely
                 break
     found = next((matches[cause.id] for cause in CAUSES if cause.id in matches), None)
     return LikelyCause(found.cause.for_machine(host), found.line) if found and host else found
+
+
+def hint_of(error: errors.KubebootError) -> str | None:
+    """Return an error's own hint, or else the fix of a known cause that its message proves."""
+    found = None if error.hint else find_cause([LogLine("", error.message)])
+    return found.cause.hint if found and found.cause.is_still_true is None else error.hint
 
 
 def _read_logs(host: HostView, wait: FailedWait) -> Iterator[LogLine]:

@@ -6,6 +6,8 @@ import dataclasses
 from collections.abc import Callable, Mapping
 from typing import Literal
 
+from kubeboot.errors import Symptom
+
 State = Literal["ok", "changed", "failed", "skipped", "later", "drift", "blocked"]
 
 
@@ -129,6 +131,8 @@ class HostFinished:
     """The error, if it failed."""
     hint: str | None = None
     reason: str | None = None
+    symptoms: tuple[Symptom, ...] = dataclasses.field(default=(), compare=False)
+    """What the command explains at its end."""
 
 
 TransferRoute = Literal["site", "workstation"]

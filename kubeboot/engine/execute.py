@@ -232,15 +232,19 @@ def wait_for(
         probe, condition.sentence, deadline, interval=interval, report=report, stop=run.stop
     )
     if isinstance(result, waiting.Expired):
-        raise _timed_out(condition, target.view, result, unread)
+        raise _timed_out(step, condition, target.view, result, unread)
     if result is not None:
         raise result
 
 
 def _timed_out(
-    condition: Condition, view: View, expired: waiting.Expired, unread: errors.KubebootError | None
+    step: Step,
+    condition: Condition,
+    view: View,
+    expired: waiting.Expired,
+    unread: errors.KubebootError | None,
 ) -> errors.TimedOut:
-    from kubeboot.engine import diagnosis  # a hundred patterns, only needed after a failure
+    from kubeboot.engine import diagnosis, known_causes  # a hundred patterns, only needed after a failure
 
     with waiting.probing():
         if view.api.readiness_problem():  # otherwise each read would wait for the retry period
@@ -250,11 +254,13 @@ def _timed_out(
     is_silent = unread is not None and not isinstance(unread, ApiAccessDenied | EtcdRefused)
     wait = diagnosis.FailedWait(condition.sentence, expired.state, logs, expired.waited, is_silent)
     found = diagnosis.diagnose(view.host, wait, view.api)
+    symptom = errors.Symptom(
+        step.id if "/" in step.id else f"{step.id}/", () if step.on == CLUSTER else (step.on,)
+    )
     return errors.TimedOut(
         expired.message,
-        hint=found.cause.hint
-        if found
-        else "see the lines above for the cause, fix it, then run the same command again",
+        hint=found.cause.hint if found else "fix the cause, then run the same command again",
+        symptoms=() if found and found.cause.id not in known_causes.EFFECTS else (symptom,),
         output="\n".join(filter(None, (logs, str(found or "")))),
     )
 

@@ -630,3 +630,15 @@ NODES = (
 
 CAUSES: tuple[Cause, ...] = (*MACHINE, *CLUSTER, *NODES)
 """Specific causes come first, because only the first cause that matches a line is used."""
+EFFECTS = frozenset({
+    "cni", "cni-subnet", "containerd-down", "etcd-leader", "etcd-members", "etcd-space", "kubelet-silent",
+    "leader-election", "loop", "no-route", "runc",
+})  # fmt: skip
+"""The causes that have a cause of their own, which `doctor`'s checks may find."""
+
+
+def of_webhook(message: str) -> Cause:
+    """Return the cause of a failed call of a webhook."""
+    return next(
+        each for each in NODES if each.id == ("webhook-certificate" if "x509: " in message else "webhook")
+    )

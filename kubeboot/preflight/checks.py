@@ -190,6 +190,7 @@ def raise_for_errors(findings: Iterable[Finding], *, installed: bool = False) ->
         f"{len(failed)} preflight {'check' if len(failed) == 1 else 'checks'} failed; {changes}",
         output="\n".join(f"{finding}\n    fix: {finding.hint}" for finding in failed),
         hint=_final_hint(failed),
+        symptoms=tuple(symptom for finding in failed for symptom in finding.symptoms),
     )
 
 

@@ -22,20 +22,25 @@ def firewalls(context: PreflightContext) -> Iterable[Finding]:
     if context.spec.open_firewall:
         return
     is_opened = context.host.stat(firewall.STATE) is not None
-    units = [] if is_opened else [unit for unit in firewall.FIREWALLS if unit in _running_or_enabled(context)]
+    off = {firewall.UFW} if re.search(r"^ENABLED=no", context.text(UFW_CONFIG), re.MULTILINE) else set()
+    active = (context.host.active_units() - off) | firewall.loaded_firewalls(context.host)
+    enabled = active | (config_dirs.enabled_units(context) - off)
+    units = [] if is_opened else [unit for unit in firewall.FIREWALLS if unit in enabled]
     for unit in units:
-        state = "is active" if unit in context.host.active_units() else "starts at the next boot"
+        state = "is active" if unit in active else "starts at the next boot"
         yield _firewall_finding(context, f"Firewall-{unit.split('.')[0]}", f"{unit} {state}")
+    if active.intersection(units):  # The loaded rules are that firewall's.
+        return
     chains = (
         *firewall.closed_chains(context.host.nft_chains()),
         *(chain for chain in context.host.nft_chains() if chain.hook in ("output", "prerouting")),
     )
     dropping = (chain for chain in chains if chain.policy == "drop" and not _is_docker_chain(context, chain))
     closed = [f"{chain.family} {chain.table} {chain.name}" for chain in dropping]
-    if closed and not units:
+    if closed:
         problem = f"the default policy of nftables is `drop` in {', '.join(closed)}"
         yield _firewall_finding(context, "Firewall-policy", problem)
-    if units or is_opened:
+    if is_opened:
         return
     rules = [rule for rule in context.host.nft_blocking_rules() if _drops_cluster_packets(context, rule)]
     if rules:
@@ -51,13 +56,6 @@ def _is_docker_chain(context: PreflightContext, chain: Chain) -> bool:
         return False
     docker = (chain.family, chain.table, "DOCKER")
     return any((other.family, other.table, other.name) == docker for other in context.host.nft_chains())
-
-
-def _running_or_enabled(context: PreflightContext) -> frozenset[str]:
-    """Return the units that are active or start at boot. ufw.service counts only if ufw is enabled."""
-    units = context.host.active_units() | config_dirs.enabled_units(context)
-    is_ufw_disabled = re.search(r"^ENABLED=no", context.text(UFW_CONFIG), re.MULTILINE)
-    return units - {"ufw.service"} if is_ufw_disabled else units
 
 
 def _drops_cluster_packets(context: PreflightContext, rule: Rule) -> bool:

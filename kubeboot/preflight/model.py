@@ -10,6 +10,7 @@ from typing import Any, Literal, TypeVar
 from kubeboot.components.network import flannel_backends
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
+from kubeboot.errors import Symptom
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts, Stat
@@ -46,6 +47,8 @@ class Finding:
     """Replaces a `hint` that would harm a member of a cluster, or that a member cannot follow."""
     about: str = dataclasses.field(default="", kw_only=True, compare=False)
     """The name or address of the machine that has the problem, if that may be another than `host`."""
+    symptoms: tuple[Symptom, ...] = dataclasses.field(default=(), kw_only=True, compare=False)
+    """What a command that this finding stops then explains with `doctor`'s checks."""
     consequences: tuple[Finding, ...] = dataclasses.field(default=(), kw_only=True, compare=False)
     """The findings that `doctor` attributes to this one."""
 

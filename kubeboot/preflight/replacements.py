@@ -18,6 +18,7 @@ from kubeboot.components.workloads import replicas
 from kubeboot.components.workloads.places import Places
 from kubeboot.components.workloads.replicas import Replica, Workload
 from kubeboot.config import syntax
+from kubeboot.engine import known_causes
 from kubeboot.kube.clients import built_in_kinds
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiError, ApiView, Object
 from kubeboot.kube.clients.cached import CONCURRENT_READS
@@ -87,8 +88,9 @@ def _findings(found: Iterable[tuple[Replica, _Obstacle | None]]) -> Iterator[Fin
     for (kind, reason), workloads in sorted(affected.items()):
         names = ", ".join(map(str, sorted(workloads)))
         if kind == "webhook":
-            message = f"a webhook does not respond, so no pod of {names} can be created: {reason}"
-            yield Finding("WebhookDown", message, "start the webhook's pods, or delete its configuration")
+            cause = known_causes.of_webhook(reason)
+            message = f"{cause.meaning}, so no pod of {names} can be created: {reason}"
+            yield Finding("WebhookDown", message, cause.fix)
         elif kind == "denial":
             message = f"a new pod of {names} would be denied: {reason}"
             yield Finding("PodDenied", message, "change the workload, or the rule that denies its pods")

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from kubeboot import errors
 from kubeboot.components.etcd import etcd_version
 from kubeboot.config import component_schema, versions
+from kubeboot.errors import Symptom
 from kubeboot.kube.objects.names import shortened
 from kubeboot.preflight import admission, evictions, outages
 from kubeboot.preflight.model import Finding
@@ -46,7 +47,9 @@ def _run(check: Check, context: UpgradeContext) -> Iterator[Finding]:
     except errors.KubebootError as error:
         name = check.__name__.strip("_").replace("_", " ")
         hint = error.hint or "run `kubeboot doctor` on a control plane to find the cause"
-        yield Finding("Unchecked", f"{name}: cannot be checked: {error.message}", hint)
+        yield Finding(
+            "Unchecked", f"{name}: cannot be checked: {error.message}", hint, symptoms=error.symptoms
+        )
 
 
 def _nodes(context: UpgradeContext) -> Iterator[Finding]:
@@ -55,7 +58,8 @@ def _nodes(context: UpgradeContext) -> Iterator[Finding]:
             continue
         if node.is_control_plane:
             message = f"control plane {node.name} is not Ready: {node.problem}"
-            yield Finding("NodeNotReady", message, "repair this control plane before you upgrade")
+            hint, symptom = "repair this control plane before you upgrade", Symptom("node", (node.name,))
+            yield Finding("NodeNotReady", message, hint, symptoms=(symptom,))
         else:
             yield Finding(
                 "WorkerNotReady", f"{node.name} is not Ready: {node.problem}",
@@ -79,10 +83,11 @@ def _etcd(context: UpgradeContext) -> Iterator[Finding]:
     if context.etcd is None:
         return
     for member in context.etcd.members():
+        symptoms = (Symptom("etcd", (member.label,)),)
         if problem := context.etcd.health_problem(member):
             yield Finding(
                 "EtcdUnhealthy", f"etcd member {member.label}: {problem}",
-                "restart the member, or remove it with `kubeboot node remove`",
+                "restart the member, or remove it with `kubeboot node remove`", symptoms=symptoms,
             )  # fmt: skip
             continue
         if member.learner:
@@ -95,7 +100,7 @@ def _etcd(context: UpgradeContext) -> Iterator[Finding]:
         for alarm in status.problems:
             yield Finding(
                 "EtcdAlarm", f"etcd member {member.label} reports: {alarm}",
-                "see `kubeboot etcd status`; a NOSPACE alarm requires defragmentation and a larger quota",
+                "`kubeboot doctor` prints the commands that clear the alarm", symptoms=symptoms,
             )  # fmt: skip
         yield from _etcd_step(context, member.label, status.version)
 

@@ -41,7 +41,7 @@ def assert_passed(result: Result) -> None:
 
 def assert_broken(result: Result, node: str, *texts: str) -> None:
     assert result.code == 1, result.text
-    for text in (f"the pod network does not work on {node}", "kubeboot verify", *texts):
+    for text in (f"the pod network does not work on {node}", *texts):
         assert text in result.text
 
 
@@ -49,7 +49,12 @@ def test_init_fails_until_the_machine_forwards_packets() -> None:
     centre = DataCentre()
     centre["cp-1"].chains.append(DROP)
     for _ in range(2):
-        assert_broken(centre.run("init --single", on="cp-1"), "cp-1", "same Node", "FORWARD has the policy")
+        assert_broken(
+            centre.run("init --single", on="cp-1"),
+            "cp-1",
+            "same Node",
+            "policy of the chain ip filter FORWARD",
+        )
     centre["cp-1"].chains.remove(DROP)
     result = centre.run("init --single", on="cp-1")
     assert_passed(result)

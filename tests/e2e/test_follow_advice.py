@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from kubeboot.components.etcd import data
-from tests.e2e.support import credentials
+from tests.e2e.support import credentials, debian_packages
 from tests.e2e.support.harness import Lab, Machine, await_health, eventually, ill
 from tests.e2e.support.kube import await_spread_dns, kubectl
 from tests.e2e.support.on_machine import join_command
@@ -94,9 +94,54 @@ def test_init_fails_while_the_packets_of_pods_are_not_forwarded(cp: Machine) -> 
     cp.run("iptables", "-P", "FORWARD", "DROP")
     done = cp.run("kubeboot", "init", check=False)
     cp.run("iptables", "-P", "FORWARD", "ACCEPT")
-    assert done.code == 1 and "KB_POD_TRAFFIC" in done.err and "FORWARD has the policy" in done.err, done.err
+    assert done.code == 1 and "KB_POD_TRAFFIC" in done.err and "[Dropped-forward]" in done.err, done.err
     assert "kubeboot" not in cp.run("ls", "/var/lib/cni/flannel").out
     await_health(cp)
+
+
+def register_again(cp: Machine, machine: Machine, *, keeps_range: bool) -> None:
+    """A controller manager that has restarted gives out the lowest free range, and otherwise the next one."""
+    kubectl(cp, "delete", "node", machine.name)
+    if keeps_range:
+        cp.run("sh", "-c", "kill $(pidof kube-controller-manager)")
+    machine.run("systemctl", "restart", "kubelet")
+    ready = "jsonpath={range .items[*]}{.metadata.name}={.spec.podCIDR} {end}"
+    eventually("a new range", 120, lambda: f"{machine.name}=10." in kubectl(cp, "get", "nodes", "-o", ready))
+    kubectl(cp, "wait", "--for=condition=Ready", f"node/{machine.name}", "--timeout=60s")
+
+
+def test_a_node_that_has_registered_again_is_not_blamed_on_a_firewall(cp: Machine, worker: Machine) -> None:
+    register_again(cp, cp, keeps_range=True)
+    fix = only_error(cp, "FlannelNode-cp-1")["hint"]
+    assert "8472" not in worker.run("kubeboot", "doctor", check=False).out
+    report = cp.run("kubeboot", "verify", check=False).out
+    assert "cause: [FlannelNode-cp-1]" in report and "8472" not in report, report
+    cp.run("sh", "-c", fix.removeprefix("sudo "))
+    await_health(cp, worker)
+
+
+def test_join_repairs_a_worker_that_has_got_another_range(cp: Machine, worker: Machine) -> None:
+    await_spread_dns(cp)
+    register_again(cp, worker, keeps_range=False)
+    assert "`kubeboot join` on worker-1" in only_error(cp, "PodRange-worker-1")["hint"]
+    worker.run(*join_command(cp))
+    await_health(cp, worker)
+
+
+def test_the_fix_for_a_running_ufw_survives_its_reload(cp: Machine, worker: Machine) -> None:
+    debian_packages.install(cp, "ufw")
+    cp.run("sh", "-c", "ufw allow 22/tcp; ufw --force enable")
+    try:
+        report = cp.run("kubeboot", "doctor", check=False).out
+        assert "ufw is active, and" in report and "next boot" not in report, report
+        for command in re.findall(r"sudo (ufw [^;\n]+)", report):
+            cp.run(*command.split())
+        cp.run("ufw", "reload")
+        assert "Dropped-" not in cp.run("kubeboot", "doctor", check=False).out
+    finally:
+        cp.run("ufw", "disable")
+    assert "ufw" not in cp.run("kubeboot", "doctor", check=False).out
+    await_health(cp, worker)
 
 
 def test_up_ends_the_dns_loop_of_a_local_name_server(lab: Lab, cp: Machine, worker: Machine) -> None:

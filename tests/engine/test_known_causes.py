@@ -357,7 +357,7 @@ def test_a_hint_asks_for_a_rerun_exactly_once(cause: Cause) -> None:
 
 def test_without_a_known_cause_only_the_conditions_explanation_is_shown() -> None:
     error = _waited(machine(*HEALTHY), "something new")
-    assert error.output == "something new" and "see the lines above" in (error.hint or "")
+    assert error.output == "something new" and error.symptoms
 
 
 def test_the_conditions_own_explanation_is_used_as_evidence() -> None:

@@ -26,11 +26,14 @@ class _Socket:
     def close(self) -> None: ...
 
 
+ANNOTATIONS = {network.VTEP: json.dumps({"VtepMAC": MAC}), "flannel.alpha.coreos.com/backend-type": "vxlan"}
+
+
 def a_node(name: str, number: int, **conditions: str) -> dict[str, Any]:
     said = {"Ready": "True", "DiskPressure": "False", **conditions}
     return {
         "apiVersion": "v1", "kind": "Node",
-        "metadata": {"name": name, "annotations": {network.VTEP: json.dumps({"VtepMAC": MAC})}},
+        "metadata": {"name": name, "annotations": ANNOTATIONS},
         "spec": {"podCIDR": f"10.244.{number}.0/24"},
         "status": {"conditions": [{"type": t, "status": s, "message": "why"} for t, s in said.items()]},
     }  # fmt: skip

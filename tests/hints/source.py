@@ -27,6 +27,10 @@ class Definition:
     uses: frozenset[str]
 
 
+_AFTER_A_FAILURE = frozenset({"kubeboot.cli.command._explain", "kubeboot.cli.causes.explain"})
+"""Every command reaches `doctor` through these. Its hints are checked as those of that command."""
+
+
 @functools.cache
 def definitions() -> Mapping[str, Definition]:
     """Return all definitions by their full names, such as `kubeboot.cli.app.main`."""
@@ -42,7 +46,7 @@ def reached_from(start: str) -> frozenset[str]:
     """Return the names of the definitions that one definition uses, directly or not."""
     reached, waiting = {start}, [start]
     while waiting:
-        new = {name for name in definitions()[waiting.pop()].uses - reached if name in definitions()}
+        new = (definitions()[waiting.pop()].uses & definitions().keys()) - reached - _AFTER_A_FAILURE
         reached |= new
         waiting += new
     return frozenset(reached)

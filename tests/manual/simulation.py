@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
+from kubeboot.host.model import Chain
 from kubeboot.kube.clients import kubeconfig
 from tests.fakes.datacentre import applications, controllers, pods
 from tests.fakes.datacentre.centre import DataCentre
@@ -89,6 +90,8 @@ class Simulation(DataCentre):
                 self.owner(address).stop("kubelet.service")
             case ["a", "swap", "file", "is", "configured", "on", address]:
                 self.owner(address).write("/etc/fstab", b"/swapfile none swap sw 0 0\n", 0o644)
+            case [address, "drops", "forwarded", "packets"]:
+                self.owner(address).chains.append(Chain("ip", "filter", "FORWARD", "forward", "drop"))
             case [address, "is", "lost"]:
                 self.owner(address).power_off()
             case ["updates", "are", "published"]:

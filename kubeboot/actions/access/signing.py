@@ -33,6 +33,7 @@ def by_cluster(api: Client, user: str, key: pem.PrivateKey, ttl: datetime.timede
         return signed
     raise signed.error or errors.TimedOut(
         f"the cluster did not sign the certificate within {signed.waited:.0f}s, so no access was granted",
+        symptoms=(errors.Symptom("controllers"),),
         hint="check kube-controller-manager with `kubeboot doctor`; if you keep ca.key outside the cluster, "
         "pass its directory with --ca-keys DIR",
         reason="KB_CSR",

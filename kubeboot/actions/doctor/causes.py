@@ -16,13 +16,14 @@ from kubeboot.preflight.model import Finding
 from kubeboot.preflight.mounts import path_to_name
 from kubeboot.steps.restarts import MANIFEST_DIR
 
-Scope = Literal["machine", "observer", "observer's Node", "peer", "object", "cluster", "outage"]
+Scope = Literal["machine", "observer", "observer's Node", "peer", "named", "object", "cluster", "outage"]
 """Which findings a cause reaches.
 
 machine: those about the same machine, whichever machine has found them.
 observer: those that the same machine has found.
 observer's Node: those about the machine that has found the cause.
 peer: those that the same machine has found about the Node in the cause's name.
+named: those with the cause's machine in their name.
 object: those about the API object that a step applies.
 cluster: all of them.
 outage: all of them, provided that no examined machine reaches the API.
@@ -164,6 +165,12 @@ RULES = (
     Rule("API", f"{_NODE} {_DNS}", "observer's Node"),
     # Nodes and pods
     Rule("Drift-node/registered", "Drift-node/* Drift-network/pod-cidr Drift-*ready Missing-Pod-*"),
+    Rule("Drift-node/registered", "PodRange-* FlannelNode-* BridgeAddress"),
+    Rule("PodRange-*", "FlannelNode-* BridgeAddress Pod-coredns-*"),
+    Rule(_FLANNEL, "FlannelNode-*"),
+    Rule("FlannelNode-*", "Drift-node/flannel-address Drift-node/mark"),
+    Rule("FlannelNode-*", "Route-*", "named"),
+    Rule("FlannelNode-* PodRange-*", f"{_POD_TRAFFIC} {_DNS}", "cluster"),
     Rule("NodeReady-*", f"Pod-* Drift-*ready {_CONNECTIONS} {_KUBELET_CERTIFICATE}"),
     Rule("Pod-etcd-*", "Pod-kube-apiserver-*"),
     Rule("Pod-kube-apiserver-* Missing-Pod-kube-apiserver-*", "Backend-*"),
@@ -189,6 +196,7 @@ RULES = (
     Rule("NetworkPolicies", "Pod-kube-network-policies-*"),
     Rule("Route-* Neighbour-*", _POD_TRAFFIC, "peer"),
     Rule("Neighbour-*", "Overlay-*"),
+    Rule("Route-*", _DNS, "observer"),
     Rule("Flannel", _POD_TRAFFIC, "observer"),
     Rule("NodeUnreachable", "PodUnreachable-*"),
     Rule("Pod-coredns-*", f"PodUnreachable-* {_DNS}"),

@@ -19,8 +19,10 @@ from kubeboot.actions.doctor import (
     packet_filters,
     packet_sockets,
     packets,
+    peers,
     pod_paths,
     probes,
+    registrations,
     resolver,
     stale_inputs,
     tunnel,
@@ -310,5 +312,5 @@ CHECKS: tuple[Callable[[DoctorContext], Iterable[Finding]], ...] = (
     packets.full_size_packets, network.free_addresses, resolver.external_names, resolver.stale_name_servers,
     stale_inputs.changed_files, stale_inputs.changed_memory, mixed_clusters.backend_clusters,
     crashes.own_pods, dropped_packets.dropped_packets, pod_paths.links, pod_paths.routes,
-    hung_programs.hung_programs,
+    hung_programs.hung_programs, registrations.unannounced_nodes, peers.routes_to_dns,
 )  # fmt: skip

@@ -9,7 +9,7 @@ from kubeboot.actions.doctor import network, pod_paths
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.components.effective import packet_filter
 from kubeboot.components.effective.packet_filter import LEGACY_TOOLS, Packet
-from kubeboot.components.network import flannel_backends, pod_mtu
+from kubeboot.components.network import firewall, flannel_backends, pod_mtu
 from kubeboot.components.network.flannel_backends import VXLAN, Backend
 from kubeboot.components.network.pod_network import BRIDGE
 from kubeboot.config.spec import ClusterSpec
@@ -40,8 +40,10 @@ def dropped_packets(context: DoctorContext) -> Iterable[Finding]:
     found: dict[str, Finding] = {}
     for traffic, packet in _packets(context, backend) if loaded.chains else ():
         if packet.hook not in found and (culprit := loaded.find_drop(packet)):
-            message = f"{_describe(culprit)} drops {traffic}"
-            found[packet.hook] = Finding(f"Dropped-{packet.hook}", message, _fix(context, culprit))
+            message, fix = f"{_describe(culprit)} drops {traffic}", _fix(context, culprit)
+            if _belongs_to_ufw(context.host, culprit):
+                message, fix = f"ufw is active, and {message}", _ufw_fix(context, packet)
+            found[packet.hook] = Finding(f"Dropped-{packet.hook}", message, fix)
     return found.values()
 
 
@@ -128,6 +130,23 @@ def _fix(context: DoctorContext, culprit: Rule | Chain) -> str:
     )
     accept = _OPEN if can_open else "accept these packets in an earlier rule"
     return f"{accept}; or, if the machine does not need this protection: sudo {command}"
+
+
+def _belongs_to_ufw(host: HostView, culprit: Rule | Chain) -> bool:
+    """ufw has chains of its own, and sets the policies of the built-in ones."""
+    is_own = culprit.chain.startswith("ufw") if isinstance(culprit, Rule) else culprit.name.isupper()
+    return is_own and culprit.table == "filter" and firewall.UFW in firewall.loaded_firewalls(host)
+
+
+def _ufw_fix(context: DoctorContext, packet: Packet) -> str:
+    """`ufw reload` and the next boot would undo a change with nft or iptables."""
+    if packet.hook == "forward":
+        ranges = context.spec.networking.pod_ranges
+        rules = [f"route prepend allow {way} {pods}" for pods in ranges for way in ("from", "to")]
+    else:
+        rules = [f"prepend allow {'out' if packet.hook == 'output' else 'in'} {packet.port}/udp"]
+    commands = "; ".join(f"sudo ufw {rule}" for rule in rules)
+    return commands if packet.hook == "output" else f"{_OPEN}; or allow only these packets: {commands}"
 
 
 def _has_docker(host: HostView, chain: Chain) -> bool:

@@ -175,7 +175,7 @@ def _examine(spec: ClusterSpec, kubeconfig: str, access: MachineAccess) -> Diagn
         if machine.has_configuration or each.name not in _NEED_CONFIGURATION
     )
     if machine.cluster is not None and (machine.node.role == "control_plane" or access.api):
-        postponed.append(functools.partial(_check_workloads, machine.api))
+        postponed.append(functools.partial(_check_workloads, machine))
     count = len(checks.CHECKS) + len(cluster_checks.CHECKS) + 3
     peers = machine.surroundings.peers if machine.surroundings else ()
     names = {address: peer.name for peer in peers for address in peer.addresses}
@@ -333,8 +333,10 @@ def _run_check(
     return tuple(findings)
 
 
-def _check_workloads(api: Api) -> Iterable[Finding]:
-    found = unknown.attempt(lambda: tuple(workloads.workloads(api)))
+def _check_workloads(machine: _Machine) -> Iterable[Finding]:
+    peers = machine.surroundings.peers if machine.surroundings and machine.spec.networking.has_flannel else ()
+    ranges = {peer.name: peer.pod_ranges for peer in peers}
+    found = unknown.attempt(lambda: tuple(workloads.workloads(machine.api, ranges)))
     return (_unchecked("workloads", found.error),) if isinstance(found, Unknown) else found
 
 

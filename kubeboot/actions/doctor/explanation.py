@@ -20,6 +20,7 @@ _KEYS: Mapping[Scope, tuple[_Key, _Key]] = {
         lambda cause: f"{cause.host} {cause.name.partition('-')[2]}",
         lambda effect: f"{effect.host} {effect.about}",
     ),
+    "named": (lambda cause: cause.about, lambda effect: effect.name.partition("-")[2]),
     "object": (
         lambda cause: cause.name.rpartition("/")[2],
         lambda effect: effect.name.partition("-")[2].lower(),

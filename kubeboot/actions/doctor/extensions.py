@@ -10,7 +10,7 @@ from kubeboot.kube.clients.api import Object
 from kubeboot.pki import build
 from kubeboot.preflight.model import Finding
 
-_REGISTRATION = "apiregistration.k8s.io/v1"
+REGISTRATION = "apiregistration.k8s.io/v1"
 _TERMINATION_GRACE = datetime.timedelta(minutes=2)
 """How long a namespace may be terminating before it is reported."""
 _NORMAL = ("True", "Unknown")
@@ -18,7 +18,12 @@ _NORMAL = ("True", "Unknown")
 
 def aggregated_apis(context: DoctorContext) -> Iterable[Finding]:
     """Report aggregated APIs whose server does not respond."""
-    for service in context.list_objects("APIService", api_version=_REGISTRATION):
+    return unavailable_apis(context.list_objects("APIService", api_version=REGISTRATION))
+
+
+def unavailable_apis(services: Iterable[Object]) -> Iterator[Finding]:
+    """Yield a finding for each of these APIServices that is not available."""
+    for service in services:
         found = [c for c in _conditions(service) if c["type"] == "Available" and c["status"] not in _NORMAL]
         server = service["spec"].get("service")
         if found and server:
@@ -39,13 +44,18 @@ def ending_namespaces(context: DoctorContext) -> Iterable[Finding]:
         since = meta.get("deletionTimestamp")
         if not since or build.utc_now() - datetime.datetime.fromisoformat(since) < _TERMINATION_GRACE:
             continue
-        if reasons := [c["message"] for c in _conditions(namespace) if c["status"] == "True"]:
+        if reasons := deletion_obstacles(namespace).values():
             yield Finding(
                 f"Namespace-{meta['name']}",
                 f"the namespace {meta['name']} is stuck in Terminating: {'; '.join(reasons)}",
                 "start the controller that removes the remaining objects, or repair the unavailable API",
                 "warning",
             )
+
+
+def deletion_obstacles(namespace: Object) -> dict[str, str]:
+    """Return the messages of the conditions that keep a namespace from being deleted, by their type."""
+    return {each["type"]: each["message"] for each in _conditions(namespace) if each["status"] == "True"}
 
 
 def _conditions(obj: Object) -> Iterator[Object]:

@@ -18,13 +18,13 @@ from kubeboot.components.network import (
     packet_rules,
     pod_addresses,
     policy_labels,
+    tunnel_guess,
 )
 from kubeboot.components.network import network_policies as policies
 from kubeboot.components.network.flannel_backends import VXLAN
 from kubeboot.config import endpoint
-from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostView
-from kubeboot.kube.clients.api import Object
+from kubeboot.kube.objects.cluster import node_addresses, pod_ranges
 from kubeboot.kube.objects.names import shortened
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
@@ -32,6 +32,7 @@ from kubeboot.preflight.model import Finding
 
 VTEP = "flannel.alpha.coreos.com/backend-data"
 """The Node annotation with the MAC address of flannel's VXLAN device."""
+RESTART_FLANNEL = "kubectl -n kube-flannel rollout restart ds/kube-flannel-ds"
 _ATF_PERM = 0x4
 _SEPARATE = 5
 """The maximum number of separate findings of one kind."""
@@ -54,13 +55,6 @@ def backend(context: DoctorContext) -> flannel_backends.Backend | None:
     """Return the backend that must carry the pods' traffic; None without flannel, and during a switch."""
     has_one_backend = context.spec.networking.has_flannel and context.network_switch is None
     return flannel_backends.of(context.spec) if has_one_backend else None
-
-
-def tunnel_ports(spec: ClusterSpec) -> str:
-    """Return the ports that carry pod traffic between the machines, for a message."""
-    if not spec.networking.has_flannel:
-        return "the ports of your pod network"
-    return f"UDP {' and '.join(map(str, flannel_backends.of(spec).ports(spec)))}"
 
 
 def flannel(context: DoctorContext) -> Iterable[Finding]:
@@ -95,15 +89,13 @@ def flannel(context: DoctorContext) -> Iterable[Finding]:
 
 def _findings(kind: str, problems: Mapping[str, str], sentence: str) -> Iterable[Finding]:
     """Return a finding per problem, or a single one for many: their common cause is the local flannel."""
-    hint = "kubectl -n kube-flannel rollout restart ds/kube-flannel-ds"
     if len(problems) <= _SEPARATE:
-        return [Finding(f"{kind}-{name}", message, hint) for name, message in problems.items()]
-    return [Finding(f"{kind}-many", f"{sentence} {shortened(problems)}", hint)]
+        return [Finding(f"{kind}-{name}", message, RESTART_FLANNEL) for name, message in problems.items()]
+    return [Finding(f"{kind}-many", f"{sentence} {shortened(problems)}", RESTART_FLANNEL)]
 
 
 def across(context: DoctorContext) -> Iterable[Finding]:
     """Check that CoreDNS pods on other Nodes respond through the pod network."""
-    hint = f"open {tunnel_ports(context.spec)}"
     pods = context.list_objects("Pod", "kube-system", "k8s-app=kube-dns")
     for pod in pods:
         node, ip = pod.get("spec", {}).get("nodeName", ""), pod.get("status", {}).get("podIP", "")
@@ -111,9 +103,19 @@ def across(context: DoctorContext) -> Iterable[Finding]:
             yield Finding(
                 f"PodUnreachable-{node}",
                 f"the pod {pod['metadata']['name']} at {ip} on {node} does not respond: {error}",
-                f"{hint} between the machines in both directions; run kubeboot doctor there too",
+                unreachable_hint(context, (node,)),
                 about=node,
             )
+
+
+def unreachable_hint(context: DoctorContext, names: Iterable[str]) -> str:
+    """Return the hint for Nodes that do not reply through the pod network, if no other finding says why."""
+    known = {node["metadata"]["name"]: node_addresses(node) for node in context.fleet_nodes or context.nodes}
+    peers = {name: next(iter(known.get(name, ())), "") for name in names}
+    guess = tunnel_guess.guess(context.host, context.spec, context.name, context.address, peers)
+    return (
+        f"the cause is unknown; `sudo kubeboot doctor` on {shortened(peers)} may find it; otherwise, {guess}"
+    )
 
 
 def overlay(context: DoctorContext) -> Iterable[Finding]:
@@ -217,12 +219,6 @@ def _missing_labels(context: DoctorContext) -> Finding:
         if has_tried
         else context.rerun_command,
     )
-
-
-def pod_ranges(node: Object) -> tuple[str, ...]:
-    """Return the pod ranges of a Node, one for each IP family."""
-    spec = node.get("spec", {})
-    return tuple(spec.get("podCIDRs") or filter(None, (spec.get("podCIDR"),)))
 
 
 def _neighbours(host: HostView) -> frozenset[str]:

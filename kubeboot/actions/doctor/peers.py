@@ -11,6 +11,7 @@ from kubeboot.actions.doctor import network
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.components.network import flannel_backends, flannel_routes
 from kubeboot.kube.clients.api import ApiAccessDenied, Object
+from kubeboot.kube.objects.cluster import pod_ranges
 from kubeboot.kube.objects.names import shortened
 from kubeboot.preflight.model import Finding
 from kubeboot.steps import waits
@@ -33,7 +34,7 @@ def find_peers(context: DoctorContext) -> Iterator[Peer]:
     nodes = {
         part.partition("/")[0]: node
         for node in context.fleet_nodes or context.nodes
-        for part in network.pod_ranges(node)
+        for part in pod_ranges(node)
     }
     is_routed = backend is flannel_backends.VXLAN
     addresses = _routed_addresses(context) if is_routed else {*nodes, *_addresses_with_dns_pods(context)}
@@ -54,7 +55,7 @@ def _routed_addresses(context: DoctorContext) -> set[str]:
 
 
 def _addresses_with_dns_pods(context: DoctorContext) -> set[str]:
-    """WireGuard has one route for all Nodes, so a worker that cannot list them finds those with CoreDNS."""
+    """A worker cannot list the Nodes, but it finds those with CoreDNS."""
     if len(context.fleet_nodes or context.nodes) != 1 or not context.nodes:
         return set()
     subsets: Iterable[Object] = ()
@@ -64,10 +65,25 @@ def _addresses_with_dns_pods(context: DoctorContext) -> set[str]:
     subnets = [ipaddress.ip_network(subnet) for subnet in context.spec.networking.pod_ranges]
     return {
         str(ipaddress.ip_network(f"{pod}/{own.prefixlen}", strict=False).network_address)
-        for own in map(ipaddress.ip_network, network.pod_ranges(context.nodes[0]))
+        for own in map(ipaddress.ip_network, pod_ranges(context.nodes[0]))
         for pod in pods
         if pod.version == own.version and any(pod in subnet for subnet in subnets)
     }
+
+
+def routes_to_dns(context: DoctorContext) -> Iterator[Finding]:
+    """On a worker, report the ranges of DNS pods of which flannel knows nothing."""
+    if context.control_plane or network.backend(context) is not flannel_backends.VXLAN:
+        return
+    own = {part.partition("/")[0] for node in context.nodes for part in pod_ranges(node)}
+    known = own | _routed_addresses(context) | network.vxlan_peers(context.host)
+    for address in sorted(_addresses_with_dns_pods(context) - known):
+        yield Finding(
+            f"Route-{address}",
+            f"there is no route to the pod range {address}, which has a DNS pod",
+            "`sudo kubeboot doctor` on a control plane may find the cause; otherwise: "
+            f"{network.RESTART_FLANNEL}",
+        )
 
 
 def names(peers: Iterable[Peer]) -> str:
@@ -80,8 +96,7 @@ def unreachable(context: DoctorContext, peers: list[Peer]) -> Finding:
     return Finding(
         "NodeUnreachable",
         f"there is no response through the pod network from {names(peers)}",
-        "check that the machine and its flannel pod are running, and open "
-        f"{network.tunnel_ports(context.spec)} in both directions",
+        network.unreachable_hint(context, (peer.name for peer in peers)),
         "error" if any(peer.is_ready for peer in peers) else "warning",
         about=names(peers),
     )

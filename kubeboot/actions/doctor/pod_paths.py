@@ -11,23 +11,23 @@ from kubeboot.components.network import flannel_backends, pod_addresses, pod_mtu
 from kubeboot.components.network.flannel_backends import VXLAN
 from kubeboot.components.network.pod_network import BRIDGE
 from kubeboot.host.routes import Route, read_routes
+from kubeboot.kube.objects.cluster import pod_ranges
 from kubeboot.preflight.model import Finding
 
 _IFF_UP = 0x1
-_RESTART_FLANNEL = "kubectl -n kube-flannel rollout restart ds/kube-flannel-ds"
 
 
 def own_ranges(context: DoctorContext) -> list[str]:
     """Return this Node's pod ranges."""
     nodes = (node for node in context.nodes if node["metadata"]["name"] == context.name)
-    return [part for node in nodes for part in network.pod_ranges(node)]
+    return [part for node in nodes for part in pod_ranges(node)]
 
 
 def other_ranges(context: DoctorContext) -> list[str]:
     """Return the pod ranges of the other Nodes. A worker knows them from VXLAN's neighbour entries."""
     own, nodes = own_ranges(context), context.fleet_nodes or context.nodes
     if len(nodes) > 1 or context.control_plane:
-        return [part for node in nodes for part in network.pod_ranges(node) if part not in own]
+        return [part for node in nodes for part in pod_ranges(node) if part not in own]
     sizes = [part.partition("/")[2] for part in own if ":" not in part]
     return [f"{address}/{size}" for size in sizes for address in sorted(network.vxlan_peers(context.host))]
 
@@ -41,7 +41,7 @@ def links(context: DoctorContext) -> Iterable[Finding]:
     names = [link.name for link in existing if link.name in (BRIDGE, *backend.links)]
     for name in names:
         if not int(host.read(f"/sys/class/net/{name}/flags") or b"1", 16) & _IFF_UP:
-            hint = f"sudo ip link set {name} up" + ("" if name == BRIDGE else f"; {_RESTART_FLANNEL}")
+            hint = f"sudo ip link set {name} up" + ("" if name == BRIDGE else f"; {network.RESTART_FLANNEL}")
             yield Finding(f"PodLink-{name}", f"{name} is down, so it carries no traffic of pods", hint)
     has_ipv4 = any(":" not in part for part in context.spec.networking.pod_ranges)
     if not has_ipv4 or host.sysctl("net.ipv4.ip_forward") != "1":
@@ -88,5 +88,5 @@ def _foreign_route(route: Route) -> Finding:
     return Finding(
         f"PodRoute-{route.destination[0]}",
         f"packets do not reach the pods in {route.destination}, because a route {effect}",
-        f"sudo ip route delete {route.destination}; {_RESTART_FLANNEL}",
+        f"sudo ip route delete {route.destination}; {network.RESTART_FLANNEL}",
     )

@@ -1,16 +1,17 @@
-"""Reports the workloads that run now, but whose pods could not start again after an eviction."""
+"""The checks of all pods: those that could not start again after an eviction, and their addresses."""
 
 from __future__ import annotations
 
 import dataclasses
 import itertools
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 
 from kubeboot import read_only, unknown
+from kubeboot.actions.doctor import registrations
 from kubeboot.components.node import placement
 from kubeboot.components.workloads import recovery, replicas
 from kubeboot.components.workloads.places import Places
-from kubeboot.kube.clients.api import ApiAccessDenied, ApiView
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
 from kubeboot.preflight import replacements
 from kubeboot.preflight.model import Finding
 
@@ -18,15 +19,24 @@ _MOST_TRIED = 500
 """The number of workloads whose pods are created in a dry run, which is work for every webhook."""
 
 
-def workloads(api: ApiView) -> Iterator[Finding]:
-    """Yield warnings, or nothing if the credentials may not list all pods."""
+def workloads(api: ApiView, ranges: Mapping[str, Sequence[str]]) -> Iterator[Finding]:
+    """`ranges` has flannel's pod ranges by Node. Yield nothing if the credentials may not list all pods."""
     read_only.ahead(lambda: placement.read_nodes(api))
-    pods = unknown.attempt(lambda: api.list("v1", "Pod", keep=replicas.replica_of), ApiAccessDenied)
+    pods = unknown.attempt(lambda: api.list("v1", "Pod", keep=_summarize), ApiAccessDenied)
     if isinstance(pods, unknown.Unknown):
         return
-    groups = replicas.by_workload(pod for pod in pods if pod.workload not in recovery.own_workloads())
+    placed = ((pod.node, f"{pod.workload.namespace}/{pod.name}", address) for pod, address in pods if address)
+    yield from registrations.foreign_addresses(ranges, placed)
+    groups = replicas.by_workload(pod for pod, _ in pods if pod.workload not in recovery.own_workloads())
     places = Places(api, placement.read_nodes(api), lambda pod: groups[pod.workload])
     tried = itertools.chain.from_iterable(itertools.islice(groups.values(), _MOST_TRIED))
     scheduled = (pod for each, listed in groups.items() if not each.is_daemon_set for pod in listed)
     for finding in (*replacements.find_obstacles(api, tried), *replacements.find_homeless(places, scheduled)):
         yield dataclasses.replace(finding, level="warning")
+
+
+def _summarize(pod: Object) -> tuple[replicas.Replica, str]:
+    """Return a pod with its address in the pod network, if it has one."""
+    replica = replicas.replica_of(pod)
+    has_none = replica.has_ended or pod["spec"].get("hostNetwork")
+    return replica, "" if has_none else pod.get("status", {}).get("podIP", "")

@@ -9,7 +9,7 @@ from collections.abc import Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot import errors, retries, timeouts, unknown, waiting
-from kubeboot.actions.pod_traffic import causes, hops
+from kubeboot.actions.pod_traffic import failure, hops
 from kubeboot.actions.pod_traffic.hops import Problem
 from kubeboot.actions.pod_traffic.targets import Survey
 from kubeboot.config.spec import ClusterSpec
@@ -86,7 +86,7 @@ class TrafficCheck:
                     continue
                 host = pending.pop(name)
                 if survey and problem.hop:
-                    verdict.failures[name] = causes.error(host, name, self.spec, survey, problem)
+                    verdict.failures[name] = failure.error(host, name, self.spec, survey, problem)
                 else:
                     verdict.unchecked[name] = problem.text
             if pending and number == _QUICK_ROUNDS:

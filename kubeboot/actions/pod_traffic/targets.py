@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from kubeboot.components.network import coredns
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
-from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, node_addresses
+from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, node_addresses, pod_ranges
 from kubeboot.steps import waits
 
 _SAMPLE = 3
@@ -108,12 +108,10 @@ def _read_nodes(api: ApiView, own: Collection[str], with_dns: Collection[str]) -
 
 
 def _summarize(node: Object) -> Node:
-    spec = node.get("spec", {})
-    ranges = spec.get("podCIDRs") or filter(None, [spec.get("podCIDR")])
     return Node(
         node["metadata"]["name"],
         next(iter(node_addresses(node)), ""),
-        tuple(each.partition("/")[0] for each in ranges),
+        tuple(each.partition("/")[0] for each in pod_ranges(node)),
         waits.is_ready(node),
         waits.lacks_network(node),
         CONTROL_PLANE_LABEL in (node["metadata"].get("labels") or {}),

@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
 from kubeboot import errors, timeouts, unknown, waiting
+from kubeboot.actions.doctor import extensions
 from kubeboot.kube.clients.api import ApiError, Object
 from kubeboot.kube.clients.client import Client
 from kubeboot.waiting import Expired, NotYet
@@ -27,10 +28,17 @@ R = TypeVar("R")
 PREFIX = "kubeboot-verify-"
 LABEL = "kubeboot.io/verify"
 _HEARTBEAT = "kubeboot.io/heartbeat"
+_ENDED = "ended"
+"""Takes the place of the heartbeat of a namespace that is being deleted."""
 _SILENCE = 30.0
 """Seconds without a heartbeat after which a run counts as killed. Two of its requests may time out."""
 _REMOVAL = 45.0
 _PARALLEL = 32
+_NEXT_RUN = "the next `kubeboot verify` removes what is left"
+
+
+class _Stuck(errors.KubebootError):
+    """Kubernetes cannot delete a namespace, and another run would not change that."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -78,7 +86,9 @@ def list_runs(api: Client) -> dict[str, str]:
     """Return the namespace and the last heartbeat of each run."""
     found = (each["metadata"] for each in api.list("v1", "Namespace", labels=f"{LABEL}=true"))
     return {
-        meta["name"]: meta.get("annotations", {}).get(_HEARTBEAT, "")
+        meta["name"]: _ENDED
+        if "deletionTimestamp" in meta
+        else meta.get("annotations", {}).get(_HEARTBEAT, "")
         for meta in found
         if meta["name"].startswith(PREFIX)
     }
@@ -99,7 +109,7 @@ def opened(api: Client, say: Callable[[str], None]) -> Iterator[Workspace]:
         if isinstance(
             left := unknown.attempt(lambda: _remove(api, name, others, silence, say)), unknown.Unknown
         ):
-            say(f"warning: {left.why}; the next `kubeboot verify` removes what is left")
+            say(f"warning: {left.why}; {left.error.hint if isinstance(left.error, _Stuck) else _NEXT_RUN}")
 
 
 def _beat(api: Client, name: str, has_ended: threading.Event) -> None:
@@ -122,12 +132,16 @@ def _remove(
         killed[:] = (other for other, heartbeat in list_runs(api).items() if others.get(other) == heartbeat)
         return NotYet("they are silent") if killed else None
 
-    if others:
+    if any(heartbeat != _ENDED for heartbeat in others.values()):
         poll(find_silent, "the heartbeats of other runs", silence)
     _delete(api, killed, say)
     if own or killed:
         left = poll(lambda: _find_left(api, [*own, *killed]), "the removal", _REMOVAL)
         if left is not None:
+            for each in (*own, *killed):
+                if obstacles := _read_obstacles(api, each):
+                    message = f"the namespace {each} cannot be deleted: {'; '.join(obstacles.values())}"
+                    raise _Stuck(message, hint="it disappears once that is resolved; see `kubeboot doctor`")
             raise errors.TimedOut(f"Kubernetes is still deleting {left.state}")
 
 
@@ -147,9 +161,24 @@ def _delete(api: Client, names: Iterable[str], say: Callable[[str], None]) -> No
 def _find_left(api: Client, names: Collection[str]) -> NotYet | None:
     """Return the namespaces that are not gone yet, or else the volumes of finished runs."""
     runs = list_runs(api)
+    for name in [each for each in names if each in runs][:1]:
+        _require_apis(api, name)
     left = [f"the namespace {name}" for name in names if name in runs]
     left = left or [f"the PersistentVolume {name}" for name in _release_volumes(api, runs)]
     return waiting.unless(" and ".join(left) or None)
+
+
+def _read_obstacles(api: Client, name: str) -> dict[str, str]:
+    return extensions.deletion_obstacles(api.get("v1", "Namespace", name) or {})
+
+
+def _require_apis(api: Client, name: str) -> None:
+    """Raise if the namespace waits for an aggregated API, which waiting will not repair."""
+    if "NamespaceDeletionDiscoveryFailure" in _read_obstacles(api, name):
+        for found in extensions.unavailable_apis(api.list(extensions.REGISTRATION, "APIService")):
+            raise _Stuck(
+                f"the namespace {name} stays until this is repaired: {found.message}", hint=found.hint
+            )
 
 
 def _release_volumes(api: Client, running: Collection[str]) -> Iterator[str]:

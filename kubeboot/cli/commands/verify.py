@@ -6,8 +6,8 @@ import contextlib
 import signal
 import threading
 import time
-from collections.abc import Collection, Iterator
-from typing import TYPE_CHECKING, Any
+from collections.abc import Iterator
+from typing import Any
 
 import click
 
@@ -15,13 +15,6 @@ from kubeboot.cli import options
 from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
-
-if TYPE_CHECKING:
-    from kubeboot.actions.doctor.examination import Diagnosis
-    from kubeboot.cli.cluster_selection import Selection
-
-_MAX_EXAMINED = 8
-"""If more Nodes fail, they probably share their cause."""
 
 
 @click.command(
@@ -40,8 +33,9 @@ _MAX_EXAMINED = 8
 @click.pass_context
 def verify(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print the result of each check. The exit code is 1 if any has failed."""
-    from kubeboot import read_only, retries, unknown
+    from kubeboot import read_only
     from kubeboot.actions.verify import verification
+    from kubeboot.cli import causes
     from kubeboot.cli.cluster_selection import Selection
     from kubeboot.cli.output.verify_report import Presentation
 
@@ -53,36 +47,11 @@ def verify(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
             return command_output.print_preview(runtime, verification.preview(api))
     with _interrupted_by_sigterm():
         report = verification.verify(api, runtime.say)
-    diagnosis = None
-    if report.failures:
-        runtime.say("looking for the cause")
-        with retries.command(is_brief=True), read_only.scope(is_thorough=True):
-            found = unknown.attempt(lambda: _diagnose(selection, {each.node for each in report.failures}))
-        if isinstance(found, unknown.Unknown):
-            runtime.say(f"note: the machines cannot be examined: {found.why}")
-        else:
-            diagnosis = found
+    nodes = {each.node for each in report.failures}
+    diagnosis = causes.diagnose(runtime, nodes) if nodes else None
     shown = Presentation(report, diagnosis, time.monotonic() - started, runtime.advice.adapt)
     command_output.print_output(runtime, "Verification", shown.data(), shown.text)
     return 0 if report.has_passed else 1
-
-
-def _diagnose(selection: Selection, nodes: Collection[str]) -> Diagnosis:
-    """Run doctor on these Nodes over SSH, or else on this machine."""
-    from kubeboot.actions.doctor import examination
-    from kubeboot.actions.doctor.context import MachineAccess
-
-    if not (machines := selection.machines()):
-        access = MachineAccess(selection.host, api=selection.plugin_api())
-        return examination.examine(selection.spec, selection.kubeconfig, access)
-    from kubeboot.fleet import examine
-    from kubeboot.fleet.discovery.members import node_name
-
-    inventory, prompter = machines
-    chosen = [each for each in inventory.machines if node_name(each) in nodes] or inventory.machines
-    return examine.diagnose(
-        inventory, prompter, selection.spec, [each.name for each in chosen[:_MAX_EXAMINED]]
-    )
 
 
 @contextlib.contextmanager

@@ -24,6 +24,11 @@ from kubeboot.engine.events import (
 _API_VERSION = "kubeboot.io/v1alpha1"
 
 
+def host_data(result: HostFinished) -> dict[str, Any]:
+    """Return the result of a machine as JSON data."""
+    return {name: value for name, value in dataclasses.asdict(result).items() if name != "symptoms"}
+
+
 def to_json_line(kind: str, data: Mapping[str, Any]) -> str:
     """Serialise an object of the given kind as one line of JSON."""
     return json.dumps({"apiVersion": _API_VERSION, "kind": kind, **data})
@@ -59,8 +64,10 @@ class JsonReporter:
                 return "StepEvent", self._finished(event)
             case Notice():
                 return "Notice", dataclasses.asdict(event)
-            case HostStage() | HostFinished():
-                return type(event).__name__, dataclasses.asdict(event)
+            case HostStage():
+                return "HostStage", dataclasses.asdict(event)
+            case HostFinished():
+                return "HostFinished", host_data(event)
             case Transfer():
                 return "Transfer", {
                     "host": event.host,

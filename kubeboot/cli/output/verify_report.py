@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import collections
 import dataclasses
-import functools
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 import kubeboot
-from kubeboot.actions.verify import causes
+from kubeboot.actions.doctor import symptoms
+from kubeboot.actions.verify.guesses import GUESSES
 from kubeboot.actions.verify.model import Check, Outcome, Report, Result
 from kubeboot.cli.output import results, text
+from kubeboot.errors import Symptom
 from kubeboot.log import escape_control_characters
 from kubeboot.preflight.model import Finding
 
@@ -99,13 +100,9 @@ class Presentation:
             yield f"    hint: {self._advice(failures)}"
         yield ""
 
-    @functools.cached_property
-    def _known(self) -> tuple[Finding, ...]:
-        return self.diagnosis.causes if self.diagnosis else ()
-
     def _causes(self, failures: Iterable[Outcome]) -> list[Finding]:
-        known = self._known
-        found = dict.fromkeys(each for failure in failures for each in causes.explaining(failure, known))
+        seen = (Symptom(each.check, (each.node,) if each.node else ()) for each in failures)
+        found = symptoms.explaining(seen, self.diagnosis) if self.diagnosis else ()
         return [dataclasses.replace(each, hint=self.adapt(each.hint)) for each in found]
 
     def _advice(self, failures: Sequence[Outcome]) -> str:
@@ -113,8 +110,8 @@ class Presentation:
             return failures[0].hint
         examined = self.diagnosis.machines if self.diagnosis else ()
         others = _nodes(each.node for each in failures if each.node not in examined)
-        doctor = f"`sudo kubeboot doctor` on {others} may find the cause; otherwise, " if others else ""
-        return doctor + causes.ADVICE[failures[0].check]
+        doctor = f"`sudo kubeboot doctor` on {others} may find it; " if others else ""
+        return f"the cause is unknown; {doctor}{GUESSES[failures[0].check]}"
 
 
 def _nodes(names: Iterable[str]) -> str:

@@ -35,9 +35,10 @@ ADDONS_SERVICE = "kubeboot-firewall-addons.service"
 ADDONS_STATE = "/run/kubeboot-firewall-addons"
 STATE = "/run/kubeboot-firewall"
 """The digest of the script that has run. The file exists only while the script's rules are active."""
+UFW = "ufw.service"
 FIREWALLS = (
     "firewalld.service",
-    "ufw.service",
+    UFW,
     "nftables.service",
     "netfilter-persistent.service",
     "iptables.service",
@@ -54,6 +55,20 @@ _CLUSTER_TABLES = ("kube-proxy", "flannel-*", "kube-network-policies", "calico",
 _FIREWALLD_TABLE = "firewalld"
 """firewalld removes foreign rules from its table, so it gets policies instead."""
 _KUBELET_CHAINS = "KUBE-"
+
+
+def loaded_firewalls(host: HostView) -> frozenset[str]:
+    """Return the units of the firewalls whose rules are loaded. `ufw enable` loads them without its unit."""
+    chains = host.nft_chains()
+    names = {chain.name for chain in chains}
+    if host.read("/proc/net/ip_tables_names"):
+        names.update(name for table in host.iptables() for name in table.chains)
+    # `ufw disable` leaves its primary chains behind, but not the user's.
+    signs = {
+        UFW: "ufw-user-input" in names,
+        "firewalld.service": any(each.table == _FIREWALLD_TABLE for each in chains),
+    }
+    return frozenset(unit for unit, is_loaded in signs.items() if is_loaded)
 
 
 def ports(spec: ClusterSpec, node: NodeSettings) -> tuple[int, ...]:

@@ -10,7 +10,7 @@ import signal
 from collections.abc import Mapping, Sequence
 from typing import TypeVar
 
-from kubeboot import render, unknown
+from kubeboot import render, timeouts, unknown, waiting
 from kubeboot.components.network import cni_config, flannel_backends, wireguard
 from kubeboot.components.network.cni_config import SUBNET_FILE
 from kubeboot.components.network.flannel_backends import Backend
@@ -24,7 +24,7 @@ from kubeboot.host.api import HostTarget, HostView
 from kubeboot.host.model import Process
 from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
 from kubeboot.pki import addresses
-from kubeboot.steps import files, objects, waits
+from kubeboot.steps import files, objects, restarts, waits
 
 NAMESPACE = "kube-flannel"
 SCRIPTS = ("cni-conf.json", "publish.sh")
@@ -247,32 +247,58 @@ def open_step(kind: type[_Opening], spec: ClusterSpec, node: NodeSettings) -> _O
     )
 
 
-# A machine whose address has changed: flannel read the former address when it started.
+# flannel reads the machine's address, and annotates its Node, only when it starts.
 
 PROGRAM = "flanneld"
+BACKEND_TYPE = "flannel.alpha.coreos.com/backend-type"
 _INTERFACE = "--iface="
+_START = 5.0
+"""Seconds after which a flannel that was restarted has annotated its Node."""
+_RESTART = 60.0
+
+
+def is_announced(node: Object) -> bool:
+    """Return whether a Node has flannel's annotations, without which the other Nodes ignore it."""
+    return BACKEND_TYPE in (node["metadata"].get("annotations") or {})
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class UseAddress(Step):
-    """flannel does not use an address that this machine no longer has."""
+class RestartOutdated(Step):
+    """flannel uses no address that this machine has lost, and its Node has not registered again since."""
 
     address: str
     impact: Impact = Impact.RESTART
 
     def check(self, view: View, values: Values) -> Check:
-        former = self._former(view)
-        addresses = ", ".join(former.values())
-        return (
-            Drift(f"restart flannel, which uses {addresses} instead of {self.address}", "change")
-            if former
-            else Ok()
-        )
+        if addresses := ", ".join(self._former(view).values()):
+            return Drift(f"restart flannel, which uses {addresses} instead of {self.address}", "change")
+        reason = f"restart flannel, because the Node {self.on} lacks its annotations"
+        return objects.check_api(view, lambda: Drift(reason, "change") if self._unannounced(view) else Ok())
 
     def apply(self, target: Target, values: Values) -> None:
         """Terminate flannel. The kubelet restarts it with the Node's current address."""
-        for pid in self._former(target.view):
+        former = self._former(target.view)
+        for pid in former or self._unannounced(target.view):
             target.host.kill(pid, STOP_SIGNAL)
+        if not former:
+            waiting.until(
+                lambda: waiting.NotYet("they are missing") if self._lacks_annotations(target.api) else None,
+                f"flannel's annotations on the Node {self.on}",
+                _RESTART,
+            )
+
+    def _unannounced(self, view: View) -> list[int]:
+        """Return the PIDs of a flannel that has started. Its tunnel gets an address after the annotations."""
+        pids = [process.pid for process in view.host.processes() if process.name == PROGRAM]
+        has_tunnel = any(link.addresses for link in view.host.links() if link.name in flannel_backends.LINKS)
+        if not (pids and has_tunnel and self._lacks_annotations(view.api)):
+            return []
+        latest = restarts.now(view.host) - timeouts.scaled(_START)
+        return [pid for pid in pids if (restarts.process_start_time(view.host, pid) or 0.0) < latest]
+
+    def _lacks_annotations(self, api: ApiView) -> bool:
+        node = api.get("v1", "Node", self.on)
+        return node is not None and not is_announced(node)
 
     def _former(self, view: View) -> Mapping[int, str]:
         """Return, by PID, the addresses that flannel uses but no interface has."""
@@ -291,7 +317,7 @@ def address_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Return the step for a Node whose kubelet has reported its address."""
     if not spec.networking.has_flannel:
         return ()
-    step = UseAddress(
+    step = RestartOutdated(
         id="node/flannel-address",
         title=f"Ensure that flannel uses {node.address}",
         on=node.name,

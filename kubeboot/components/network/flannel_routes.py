@@ -10,7 +10,7 @@ import dataclasses
 from collections.abc import Iterator
 
 from kubeboot.components.network.cni_config import SUBNET_FILE
-from kubeboot.components.network.flannel import PROGRAM, STOP_SIGNAL
+from kubeboot.components.network.flannel import BACKEND_TYPE, PROGRAM, STOP_SIGNAL
 from kubeboot.components.network.flannel_backends import VXLAN, WIREGUARD
 from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, Target, View
 from kubeboot.engine.values import Values
@@ -25,7 +25,6 @@ MANAGED = "flannel.alpha.coreos.com/kube-subnet-manager"
 """Marks a Node that flannel has routes to. flannel ignores all updates of a Node where it is not `true`."""
 _ADDRESS = "flannel.alpha.coreos.com/public-ipv6"
 """The annotation of a Node whose flannel has IPv6."""
-BACKEND_TYPE = "flannel.alpha.coreos.com/backend-type"
 _IPV6_PEER = "flannel.alpha.coreos.com/backend-v6-data"
 
 SEE_LOG = "see the log of the flannel pod; `kubectl -n kube-flannel get pods -o wide` lists the pods"

@@ -15,8 +15,9 @@ from concurrent.futures import ThreadPoolExecutor
 from kubeboot import render
 from kubeboot.components.kubelet import serving
 from kubeboot.components.network import flannel_backends
+from kubeboot.components.network.flannel import BACKEND_TYPE
 from kubeboot.components.network.flannel_backends import Backend
-from kubeboot.components.network.flannel_routes import BACKEND_TYPE, SEE_LOG
+from kubeboot.components.network.flannel_routes import SEE_LOG
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostTarget, HostView

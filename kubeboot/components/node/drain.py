@@ -258,6 +258,7 @@ class Drain(Step):
             f"{self.node} is not drained after {seconds:.0f}s: {list_names(pods)}{cause}",
             hint=hint,
             reason="KB_DRAIN",
+            symptoms=() if held else (errors.Symptom("node", (self.node,)),),
             output="\n".join((*(f"{pod_name}: {reason}" for pod_name, reason in blocked.items()), *ending)),
         )
 

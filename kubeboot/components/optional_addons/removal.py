@@ -140,7 +140,7 @@ class Gone:
         return f"not deleted yet: {', '.join(left)}" if left else None
 
     def explain(self, view: View) -> str:
-        return "a remaining object has finalizers: `kubectl get KIND NAME -o yaml` lists them"
+        return "a remaining object may have finalizers: `kubectl get KIND NAME -o yaml` lists them"
 
 
 def _remaining_pods(api: ApiView, labels: str) -> tuple[str, ...]:

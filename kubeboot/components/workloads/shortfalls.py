@@ -98,9 +98,10 @@ def summarize(found: Sequence[Shortfall | str]) -> str:
 class NotRecovered(errors.TimedOut):
     """Workloads or Nodes have not recovered in time. `state` says which, and why."""
 
-    def __init__(self, state: str, waited: float, hint: str) -> None:
+    def __init__(self, state: str, waited: float, hint: str, nodes: Sequence[str] = ()) -> None:
         message = f"the run stopped after waiting {waited:.0f}s, because {state}"
-        super().__init__(message, hint=hint, reason=REASON)
+        symptoms = (errors.Symptom("pod", tuple(nodes)),) if nodes else ()
+        super().__init__(message, hint=hint, reason=REASON, symptoms=symptoms)
         self.state = state
 
 
@@ -129,6 +130,8 @@ def explain(
         expired.waited,
         hint=f"{repair}, and run the same command again, which resumes this wait; or allow more time with "
         f"--workload-timeout; or continue without it after `{annotate} {SKIP_WAIT}=true`",
+        # A pod without a container may be waiting for something on its Node.
+        nodes=[each.pod.node for each in lacking if each.pod and each.pod.reason == "ContainerCreating"],
     )
 
 

@@ -275,6 +275,7 @@ def existing_cluster_error(names: Iterable[str]) -> errors.Unreachable:
         f"these machines belong to a cluster, but none of its API servers responds: {', '.join(names)}",
         hint="bring a control plane back first; run `kubeboot doctor` on it to find the cause",
         reason="KB_NO_CONTROL_PLANE",
+        symptoms=(errors.Symptom("api-server"),),
     )
 
 

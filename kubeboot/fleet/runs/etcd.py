@@ -121,6 +121,7 @@ def _unfinished_first(members: Mapping[str, ConnectedMachine]) -> str | None:
         raise errors.Unreachable(
             f"none of the dedicated etcd machines responds: {', '.join(members)}",
             hint="bring etcd back first; run `kubeboot doctor` on one of them to find the cause",
+            symptoms=(errors.Symptom("etcd"),),
             reason="KB_ETCD_SILENT",
         )
     return next(iter(members), None)

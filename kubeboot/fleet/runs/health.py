@@ -43,6 +43,7 @@ class _Problem:
     """A health problem. `machine` is the affected etcd member or Node, if there is one."""
 
     message: str
+    symptom: str = "api-server"
     machine: str = ""
 
 
@@ -58,14 +59,20 @@ def wait_until_healthy(
     `moved` lists the machines that become healthy only when the others know their new address.
     """
 
+    problems: list[_Problem] = []
+
     def probe() -> str | waiting.NotYet | None:
-        problems = [each for each in _problems(run, cluster, unreachable) if each.machine not in moved]
+        problems[:] = [each for each in _problems(run, cluster, unreachable) if each.machine not in moved]
         if permanent := next((each for each in problems if each.machine in unreachable), None):
             return f"{permanent.message}; {unreachable[permanent.machine]}"
         return waiting.NotYet(problems[0].message) if problems else None
 
     result = waiting.poll(probe, "a healthy cluster", HEALTH_TIMEOUT, interval=CHECK_INTERVAL)
-    return result.state if isinstance(result, waiting.Expired) else result
+    if not isinstance(result, waiting.Expired):
+        return result
+    for each in problems[:1]:
+        run.results.note_unhealthy(errors.Symptom(each.symptom, (each.machine,) if each.machine else ()))
+    return result.state
 
 
 def find_problem(run: FleetRun, cluster: Cluster) -> str | None:
@@ -94,13 +101,13 @@ def _problems(run: FleetRun, cluster: Cluster, unreachable: Container[str] = ())
                     _lasting_problem(etcd, each) if each.label in unreachable else etcd.health_problem(each)
                 )
                 if found:
-                    yield _Problem(found, each.label)
+                    yield _Problem(found, "etcd", each.label)
         has_flannel = run.factory.spec.networking.has_flannel
         for node in cluster.api.list("v1", "Node", labels=CONTROL_PLANE_LABEL):
             if not (waits.is_ready(node) or (waits.lacks_network(node) and not has_flannel)):
                 name = node["metadata"]["name"]
                 reason = waits.condition_message(node, "Ready") or "it has not reported yet"
-                yield _Problem(f"Node {name} is not Ready: {reason}", name)
+                yield _Problem(f"Node {name} is not Ready: {reason}", "node", name)
     except (errors.Unreachable, ApiError, EtcdRefused) as error:
         yield _Problem(error.message)
 

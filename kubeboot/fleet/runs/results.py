@@ -44,6 +44,7 @@ class MachineResults:
         self._lock = threading.Lock()
         self._results: dict[str, HostFinished] = {}
         self._finished: set[str] = set()
+        self._symptoms: tuple[errors.Symptom, ...] = ()
 
     def add(self, result: HostFinished, *, last: bool = True) -> None:
         """Add a task's outcome. `last`: the machine is finished, as it is after any failure."""
@@ -76,13 +77,17 @@ class MachineResults:
             self._finished -= errors_by_name.keys()
         self.fail(errors_by_name)
 
+    def note_unhealthy(self, symptom: errors.Symptom) -> None:
+        """Note the symptom because of which machines are going to be skipped."""
+        self._symptoms = (symptom,)
+
     def skip(self, names: Iterable[str], why: str, hint: str = TRY_AGAIN) -> None:
         """Report machines that are not finished as skipped."""
         for name in names:
             with self._lock:
                 is_finished = name in self._finished
             if not is_finished:
-                self.add(HostFinished(name, "skipped", message=why, hint=hint))
+                self.add(HostFinished(name, "skipped", message=why, hint=hint, symptoms=self._symptoms))
 
     def is_good(self, name: str) -> bool:
         """Return whether nothing has failed on the machine so far."""
@@ -125,6 +130,9 @@ def failure(
     name: str, error: errors.KubebootError, ok: int = 0, changed: int = 0, seconds: float = 0.0
 ) -> HostFinished:
     """Return the outcome for an error: `unreachable` if the machine never responded, or else `failed`."""
+    from kubeboot.engine import diagnosis  # a hundred patterns, only needed after a failure
+
     never_answered = isinstance(error, errors.Unreachable) and not (ok or changed)
     state: HostState = "unreachable" if never_answered else "failed"
-    return HostFinished(name, state, ok, changed, seconds, error.message, error.hint, error.reason)
+    hint = diagnosis.hint_of(error)
+    return HostFinished(name, state, ok, changed, seconds, error.message, hint, error.reason, error.symptoms)

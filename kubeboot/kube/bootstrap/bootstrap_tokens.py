@@ -179,6 +179,7 @@ def wait_until_signed(api: ApiView, token: BootstrapToken, within: float = SIGNA
         raise expired.error or errors.TimedOut(
             expired.message,
             hint="kube-controller-manager signs cluster-info for each token: check that it is running",
+            symptoms=(errors.Symptom("controllers"),),
             reason="KB_TOKEN_UNSIGNED",
         )
 

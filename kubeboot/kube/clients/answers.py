@@ -6,7 +6,14 @@ import json
 
 from kubeboot import errors
 from kubeboot.kube.bootstrap.rbac import ADMINISTRATORS
-from kubeboot.kube.clients.api import REFUSED_PERSON, ApiAccessDenied, ApiBusy, ApiError, ApiUnavailable
+from kubeboot.kube.clients.api import (
+    API_FAILS,
+    REFUSED_PERSON,
+    ApiAccessDenied,
+    ApiBusy,
+    ApiError,
+    ApiUnavailable,
+)
 from kubeboot.kube.clients.http import Response
 from kubeboot.kube.objects.names import shortened
 
@@ -43,8 +50,6 @@ _CHANGE_ADMISSION = (
 )
 _TRY_LATER = "run the same command again in {}; `sudo kubeboot doctor` on a control plane finds the cause"
 _MINUTE = 60.0
-_QUOTA_EXCEEDED = "database space exceeded"
-_FREE_SPACE = "`sudo kubeboot doctor` on a control plane prints the commands that free space in etcd"
 _CHECK_ADDRESS = "check the address in the kubeconfig, and that no proxy responds in place of the server"
 
 
@@ -64,8 +69,9 @@ def response_error(server: str, answer: Response) -> errors.KubebootError:
         busy.retry_after = answer.retry_after or 0.0
         busy.may_last = answer.status != 503 or bool(busy.retry_after)  # an aggregated API may be gone
         return busy
-    text = f"the API server returned an error: {reason} ({answer.status})"
-    return ApiError(text, status=answer.status, hint=_FREE_SPACE if _QUOTA_EXCEEDED in reason else None)
+    error = ApiError(f"the API server returned an error: {reason} ({answer.status})", status=answer.status)
+    error.symptoms = API_FAILS if "etcdserver: " in reason else ()
+    return error
 
 
 def refused_login(server: str) -> ApiAccessDenied:

@@ -37,6 +37,9 @@ def describe_object(obj: Object) -> str:
     return f"{kind} {namespace}/{name}" if namespace else f"{kind} {name}"
 
 
+API_FAILS = (errors.Symptom("api-server"),)
+
+
 class ApiUnavailable(errors.Unreachable):
     """The API server does not answer, or refuses the credentials."""
 
@@ -49,6 +52,7 @@ class ApiConnectionError(ApiUnavailable):
     """The connection was refused or broke, or there is no route."""
 
     is_temporary = True
+    symptoms = API_FAILS
     may_last = False
 
 
@@ -56,12 +60,14 @@ class ApiTimeout(ApiUnavailable):
     """The API server did not respond in time."""
 
     is_temporary = True
+    symptoms = API_FAILS
 
 
 class ApiBusy(ApiUnavailable):
     """The server responds that it is overloaded or not ready, or that etcd has no leader."""
 
     is_temporary = True
+    symptoms = API_FAILS
 
 
 class NoApiServer(ApiUnavailable):

@@ -250,6 +250,7 @@ class NodeInfo:
     taints: tuple[tuple[str, str, str], ...] = ()
     """Key, value and effect of the taints that users have set, without those of controllers."""
     labels: Mapping[str, str] = dataclasses.field(default_factory=dict, compare=False)
+    pod_ranges: tuple[str, ...] = dataclasses.field(default=(), compare=False)
 
 
 def read_nodes(api: ApiView) -> tuple[NodeInfo, ...]:
@@ -262,6 +263,12 @@ def with_unavailable(cluster: ClusterFacts, peers: Iterable[NodeInfo]) -> Cluste
     known = {address for peer in peers if peer.control_plane for address in peer.addresses}
     silent = frozenset(known - {address for address, _ in cluster.control_planes})
     return dataclasses.replace(cluster, unavailable=silent)
+
+
+def pod_ranges(node: Object) -> tuple[str, ...]:
+    """Return the pod ranges of a Node, one for each IP family."""
+    spec = node.get("spec", {})
+    return tuple(spec.get("podCIDRs") or filter(None, (spec.get("podCIDR"),)))
 
 
 def node_addresses(node: Object) -> tuple[str, ...]:
@@ -306,6 +313,7 @@ def _node_info(node: Object) -> NodeInfo:
         machine_id=machine_id(node),
         product_uuid=info.get("systemUUID", ""),
         addresses=node_addresses(node),
+        pod_ranges=pod_ranges(node),
         control_plane=CONTROL_PLANE_LABEL in (node["metadata"].get("labels") or {}),
         labels=node["metadata"].get("labels") or {},
         taints=tuple(

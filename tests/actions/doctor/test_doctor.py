@@ -69,7 +69,13 @@ BEHIND = NodeStatus("worker-1", "worker", True, "v1.37.0", "192.0.2.12", "", beh
 def held(name: str) -> Any:
     """Return a Node whose machine was off during an upgrade. Its cordon is not a separate finding."""
     node = a_node(name, 1) | {"spec": CORDONED}
-    return {**node, "metadata": {**node["metadata"], "annotations": {BY_UPGRADE: "v1.37.3"}}}
+    return {
+        **node,
+        "metadata": {
+            **node["metadata"],
+            "annotations": node["metadata"]["annotations"] | {BY_UPGRADE: "v1.37.3"},
+        },
+    }
 
 
 def test_a_healthy_cluster_has_no_findings() -> None:

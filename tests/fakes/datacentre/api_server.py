@@ -215,6 +215,11 @@ class ApiServer(Program):
             centre.disrupt(obj["spec"].get("nodeName", ""), "evict", name)
         if resource == "pods" and options.get("gracePeriodSeconds") != 0:
             pods.terminate(store, obj, centre.now)
+        elif resource == "namespaces" and (stale := _stale_discovery(store)):
+            meta = {**obj["metadata"], "deletionTimestamp": "2026-11-20T00:00:00Z"}
+            store.put(
+                resource, {**obj, "metadata": meta, "status": {"phase": "Terminating", "conditions": stale}}
+            )
         else:
             store.delete(resource, name)
         centre.count_replicas()
@@ -283,3 +288,16 @@ def _applied(live: dict[str, Any], obj: dict[str, Any]) -> dict[str, Any]:
     merged = merge(live, obj)
     merged["metadata"]["managedFields"] = [*others, managed_fields._entry(FIELD_MANAGER, "Apply", paths)]
     return merged
+
+
+def _stale_discovery(store: Store) -> list[dict[str, str]]:
+    """Return the condition with which the namespace controller reports an unavailable aggregated API."""
+    return [
+        {
+            "type": "NamespaceDeletionDiscoveryFailure",
+            "status": "True",
+            "message": f"Discovery failed for some groups, 1 failing: {name_of(service)}: stale GroupVersion",
+        }
+        for service in store.list("apiservices")
+        if any(each["status"] == "False" for each in service.get("status", {}).get("conditions", ()))
+    ]

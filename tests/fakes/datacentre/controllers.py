@@ -38,6 +38,7 @@ def settle(
     ]
     inputs = (
         programs,
+        [each.machine.shows_flannel and not each.machine.flannel_pod for each in kubelets],
         [each.pid for each in servers],
         manager and manager.pid,
         [now - last > NODE_GRACE for last in store.heard.values()],

@@ -76,6 +76,7 @@ _IPV6_SYSCTLS = {
 }
 _BOOT_SECONDS = 20.0
 _RESTART_SECONDS = 1.0
+_FLANNEL_PID = 98
 _POD_PIDS = 10**6
 
 
@@ -106,6 +107,8 @@ class Machine(FakeHost):
         self.boots_at: float | None = None
         self.flannel_pod: dict[str, Backend] = {}
         """The backend with which flannel has started, by the name of its pod."""
+        self.shows_flannel = False
+        """Whether flannel has a process, and annotates its Node only when it starts. Few tests need it."""
         self.tunnel_peers: dict[tuple[Backend, str], str] = {}
         """The Node address behind each tunnel address that a backend's device knows."""
         self.address_type = "InternalIP"
@@ -439,7 +442,7 @@ class Machine(FakeHost):
         if data is None:
             return self._read_proc(path) if path.startswith("/proc/") else self._read_shared(path)
         if path == "/proc/net/route":
-            return data + (blackholes.read(self.systemd, path) or b"")
+            return data + (blackholes.read(self.systemd, path) or b"") + pod_network.proc_rows(self, path)
         return self.centre.database(data.decode()) if path.endswith("/snap/db") and data.isdigit() else data
 
     def _read_shared(self, path: str) -> bytes | None:
@@ -448,6 +451,10 @@ class Machine(FakeHost):
 
     def _read_proc(self, path: str) -> bytes | None:
         match path.split("/")[2:]:
+            case ["net", "arp"]:
+                return b"IP address HW type Flags HW address Mask Device\n" + pod_network.proc_rows(
+                    self, path
+                )
             case ["stat"]:
                 return b"btime 0\n"
             case ["uptime"]:
@@ -468,9 +475,16 @@ class Machine(FakeHost):
     def processes(self) -> tuple[Process, ...]:
         """The processes of `pod_containers` disappear with the kubelet, because no signal ends them."""
         running = self.pod_containers.items() if "kubelet" in self.programs else ()
-        return super().processes() + tuple(
-            Process(_POD_PIDS + each.number, "main", f"/kubepods.slice/pod{uid}.slice/{each.id}.scope", ())
-            for uid, each in running
+        flanneld = (Process(_FLANNEL_PID, "flanneld"),) if self.shows_flannel and self.flannel_pod else ()
+        return (
+            super().processes()
+            + flanneld
+            + tuple(
+                Process(
+                    _POD_PIDS + each.number, "main", f"/kubepods.slice/pod{uid}.slice/{each.id}.scope", ()
+                )
+                for uid, each in running
+            )
         )
 
     def containers(self) -> tuple[Container, ...]:
@@ -504,8 +518,13 @@ class Machine(FakeHost):
             self.power_off()
             self.boots_at = self.centre.now + _BOOT_SECONDS
 
+    def note_flannel_start(self) -> None:
+        self._start_times[_FLANNEL_PID] = self.centre.now
+
     def kill(self, pid: int, number: int) -> None:
         with self._change("kill", str(pid)):
+            if pid == _FLANNEL_PID:
+                self.flannel_pod = {}
             for name, program in tuple(self.programs.items()):
                 if program.pid == pid and number == signal.SIGUSR2:
                     self._reload_haproxy()

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 from kubeboot import render
 from kubeboot.components.network import cni_config, flannel
+from kubeboot.components.network.flannel import BACKEND_TYPE
 from kubeboot.components.network.flannel_backends import VXLAN, WIREGUARD, Backend
-from kubeboot.components.network.flannel_routes import BACKEND_TYPE
 from kubeboot.host.model import MAIN_TABLE, DeviceRoute, Link
 from tests.fakes.datacentre.programs import parsed
 from tests.fakes.datacentre.store import Store, name_of
@@ -29,7 +29,9 @@ def run_flannel(machine: Machine, store: Store, node: Any, pod: str) -> dict[str
     if config is None:
         return {}
     is_set_up = "cni0" in machine.link_table and cni_config.SUBNET_FILE in machine.files
-    if pod not in machine.flannel_pod or not is_set_up:
+    is_starting = pod not in machine.flannel_pod or not is_set_up
+    if is_starting:
+        machine.note_flannel_start()
         network = parsed(config["data"]["net-conf.json"])
         machine.flannel_pod = {
             pod: _start(machine, network, *node["spec"].get("podCIDRs", [node["spec"]["podCIDR"]]))
@@ -37,12 +39,34 @@ def run_flannel(machine: Machine, store: Store, node: Any, pod: str) -> dict[str
     backend = machine.flannel_pod[pod]
     for peer in store.list("nodes"):
         annotations = peer["metadata"].get("annotations", {})
+        if machine.shows_flannel and BACKEND_TYPE not in annotations and "podCIDR" in peer["spec"]:
+            machine.route_table = [
+                each for each in machine.route_table if each.destination != peer["spec"]["podCIDR"]
+            ]
         if name_of(peer) != name_of(node) and annotations.get(BACKEND_TYPE) == backend.name:
             machine.tunnel_peers[backend, peer["spec"]["podCIDR"].partition("/")[0]] = annotations[_ADDRESS]
             route = DeviceRoute(peer["spec"]["podCIDR"], VXLAN.ipv4.name)
             if backend == VXLAN and route not in machine.route_table:
                 machine.route_table.append(route)
+    if machine.shows_flannel and not is_starting:
+        return {}
     return {BACKEND_TYPE: backend.name, _ADDRESS: machine.address}
+
+
+def proc_rows(machine: Machine, path: str) -> bytes:
+    """Return VXLAN's routes as rows of /proc/net/route, or its neighbour entries as rows of /proc/net/arp."""
+    device, rows = VXLAN.ipv4.name, []
+    for route in machine.route_table if device in machine.link_table else ():
+        if (route.device, route.table) == (device, MAIN_TABLE):
+            network = ipaddress.ip_network(route.destination)
+            start, mask = (each.packed[::-1].hex() for each in (network[0], network.netmask))
+            is_route = path == "/proc/net/route"
+            rows.append(
+                f"{device} {start} {start} 0003 0 0 0 {mask} 0 0 0"
+                if is_route
+                else f"{network[0]} 0x1 0x6 02:00:00:00:00:01 * {device}"
+            )
+    return "".join(f"{row}\n" for row in rows).encode()
 
 
 def _start(machine: Machine, network: Any, pod_range: str, ipv6_range: str = "") -> Backend:

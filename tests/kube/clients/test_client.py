@@ -9,6 +9,7 @@ from urllib.parse import parse_qsl
 import pytest
 
 from kubeboot import errors, waiting
+from kubeboot.engine import diagnosis
 from kubeboot.kube.clients import client, http
 from kubeboot.kube.clients.api import (
     AnswerTooLarge,
@@ -348,7 +349,8 @@ def test_a_full_etcd_is_reported_with_a_hint() -> None:
     full = failure(500, "etcdserver: mvcc: database space exceeded")
     with talking(always(full)) as (api, server), pytest.raises(ApiError) as caught:
         api.apply(MAP)
-    assert "free space in etcd" in str(caught.value.hint) and len(server.requests) == 1
+    assert "defragment etcd" in str(diagnosis.hint_of(caught.value)) and len(server.requests) == 1
+    assert caught.value.symptoms
 
 
 @pytest.mark.parametrize("answer", [reply({"kind": "Status"}, 201), failure(404, "not found")])

@@ -1,0 +1,93 @@
+"""Runs `doctor`'s checks after a command has failed, so that it prints a cause instead of a guess."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Collection, Sequence
+
+from kubeboot import errors, read_only, retries, unknown
+from kubeboot.actions.doctor import examination, symptoms
+from kubeboot.actions.doctor.context import MachineAccess
+from kubeboot.actions.doctor.examination import Diagnosis
+from kubeboot.actions.machine import affiliation
+from kubeboot.actions.options import ADMIN_CONF
+from kubeboot.cli.runtime import Examined, Runtime
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.errors import Symptom
+from kubeboot.host.local import LocalView
+from kubeboot.kube.objects.names import shortened
+from kubeboot.preflight.model import Finding
+
+_MOST_EXAMINED = 8
+"""If more Nodes fail, they probably share their cause."""
+_MOST_SHOWN = 3
+
+
+@dataclasses.dataclass(frozen=True)
+class Explanation:
+    """The causes of some symptoms. Without any, `guess` says what else is known."""
+
+    causes: tuple[Finding, ...] = ()
+    guess: str = ""
+
+    @property
+    def lines(self) -> list[str]:
+        return [
+            f"likely cause: [{each.name}] {each.host}: {each.message}\n    fix: {each.hint}"
+            for each in self.causes
+        ]
+
+
+def add_to(error: errors.KubebootError, runtime: Runtime, *, is_local: bool) -> None:
+    """Add the causes to an error. The first fix replaces its hint, apart from the alternatives."""
+    if is_local and runtime.examined is None:
+        runtime.examined = lambda: Examined(ClusterSpec())
+    found, hint = explain(runtime, error.symptoms), error.hint or ""
+    error.output = "\n".join(filter(None, (error.output, *found.lines))) or None
+    if found.causes and not isinstance(error, errors.PreflightFailed):
+        alternatives = "".join(hint.partition("; or ")[1:])
+        error.hint = f"{found.causes[0].hint}; then run the same command again{alternatives}"
+    elif found.guess:
+        error.hint = "; ".join(filter(None, (found.guess, hint)))
+
+
+def explain(runtime: Runtime, found: Sequence[Symptom]) -> Explanation:
+    """Return the causes of these symptoms, or else their guesses."""
+    diagnosis = diagnose(runtime, {node for symptom in found for node in symptom.nodes})
+    if diagnosis and (causes := symptoms.explaining(found, diagnosis)):
+        return Explanation(causes[:_MOST_SHOWN])
+    guesses = list(dict.fromkeys(each.guess for each in found if each.guess))[:_MOST_SHOWN]
+    if diagnosis and (others := symptoms.others(diagnosis)):
+        guesses.append(f"`kubeboot doctor` reports {shortened(others)}, which may be unrelated")
+    return Explanation(guess="; ".join(("the cause is unknown", *guesses)) if guesses else "")
+
+
+def diagnose(runtime: Runtime, nodes: Collection[str]) -> Diagnosis | None:
+    """Examine the machines that the command has used. Return None if that is impossible or interrupted."""
+    try:
+        with retries.command(is_brief=True), read_only.scope(is_thorough=True):
+            found = unknown.attempt(lambda: runtime.examined and _examine(runtime, runtime.examined(), nodes))
+    except (KeyboardInterrupt, errors.Interrupted):
+        return None
+    if isinstance(found, unknown.Unknown):
+        runtime.say_safely(f"note: the machines cannot be examined: {found.why}")
+        return None
+    return found
+
+
+def _examine(runtime: Runtime, examined: Examined, nodes: Collection[str]) -> Diagnosis | None:
+    """Over SSH, examine these Nodes and one control plane; without Nodes, all control planes."""
+    if examined.machines is None and not affiliation.has_cluster_files(LocalView()):
+        return None
+    runtime.say("looking for the cause")
+    if examined.machines is None:
+        access = MachineAccess(LocalView(), api=examined.api)
+        return examination.examine(examined.spec, examined.kubeconfig or ADMIN_CONF, access)
+    from kubeboot.fleet import examine
+    from kubeboot.fleet.discovery.members import node_name
+
+    inventory, prompter = examined.machines
+    chosen = [each for each in inventory.machines if {each.name, node_name(each)} & {*nodes}][:_MOST_EXAMINED]
+    planes = inventory.with_role("control_plane")
+    chosen += planes[:1] if chosen else (*planes, *inventory.with_role("etcd"))
+    return examine.diagnose(inventory, prompter, examined.spec, list({each.name: None for each in chosen}))
