@@ -48,10 +48,10 @@ class Site(Script):
         self.fleet(f"backup create saved {PASSPHRASE}").require_success()
         self.backup = self.cluster.record("saved")
 
-    def restore(self) -> None:
+    def restore(self) -> Result:
         machines = self.cluster.members
         self.estate.install("a-cp-1")
-        self.fleet(f"restore saved {PASSPHRASE}", machines, restores=self.backup).require_success()
+        return self.fleet(f"restore saved {PASSPHRASE}", machines, restores=self.backup).require_success()
 
     def stop_at_probe(self, wanted: str) -> Result:
         self.worker.blocked_ports.add(BY_ENCRYPTION[wanted].ipv4.port)
@@ -208,7 +208,7 @@ def test_a_backup_from_during_the_switch_is_restored_and_finished() -> None:
     site.stop_at_probe("wireguard")
     site.worker.blocked_ports.clear()
     site.back_up()
-    site.restore()
+    assert "cut off until `kubeboot up` finishes the switch" in site.restore().text
     site.up().require_success()
     assert site.backend == WIREGUARD
 

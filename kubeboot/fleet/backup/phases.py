@@ -20,7 +20,7 @@ from kubeboot.fleet.discovery import discover, machine_state, record
 from kubeboot.fleet.discovery import members as cluster_members
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.options import UpgradeOptions
-from kubeboot.fleet.runs import execute, health, machine_preflight
+from kubeboot.fleet.runs import execute, health, machine_preflight, pod_traffic
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up.create import FirstMachineFailed, NewCluster
@@ -232,6 +232,16 @@ class RestoredCluster(NewCluster):
             run.runner.emit(Notice("warning", f"{change.progress}; {change.hint}"))
         for notice in undone.reminder(self._undone):
             run.runner.emit(notice)
+
+    def check_pod_traffic(self) -> None:
+        """During a switch, survivors still use the former backend, which the new machines do not have."""
+        run = self._run
+        has_survivors = any(m.role == "worker" and m.name in self._survivors for m in run.machines)
+        if has_survivors and self._factory.is_switching:
+            message = "pods on the surviving workers may be cut off until `kubeboot up` finishes the switch"
+            run.runner.emit(Notice("warning", f"pod traffic and DNS were not checked: {message}"))
+        else:
+            pod_traffic.check(run, self.absent_workers)
 
     def _run_on_first(self, cluster: Cluster, plan: Plan) -> None:
         if plan.steps:

@@ -21,7 +21,6 @@ from kubeboot.fleet.backup.plans.restore import COMMAND
 from kubeboot.fleet.backup.survey import MachineState
 from kubeboot.fleet.discovery import departed
 from kubeboot.fleet.options import FleetOptions, FleetResult, UpgradeOptions
-from kubeboot.fleet.runs import pod_traffic
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.request import Request, check_request, without_user_managed_etcd
 from kubeboot.fleet.runs.results import run_finished, run_started
@@ -98,7 +97,7 @@ def restore(options: RestoreOptions, emit: Emit, opener: login.OpenHost = login.
                 cluster.wait_for_addons()
                 cluster.finish()
                 run.check_endpoint()
-                pod_traffic.check(run, cluster.absent_workers)
+                cluster.check_pod_traffic()
         result = run.finish(start)
     if run.cluster is None:
         return RestoreResult(result)

@@ -139,10 +139,14 @@ class RestoreTasks(TaskFactory):
         (step,) = rotation.plan_tokens(node, self.spec, key_id).steps
         return restore.with_last_step(plan, step)
 
+    @property
+    def is_switching(self) -> bool:
+        """Whether the backup is from during a switch of flannel's backend."""
+        return any(isinstance(change, NetworkSwitch) for change in self.backup.changes)
+
     def changes_backend(self, task: Task) -> bool:
         """Return whether a survivor is set up for flannel's other backend, and no switch will finish that."""
-        is_switching = any(isinstance(change, NetworkSwitch) for change in self.backup.changes)
-        if task.machine.role != "worker" or not self.spec.networking.has_flannel or is_switching:
+        if task.machine.role != "worker" or not self.spec.networking.has_flannel or self.is_switching:
             return False
         state, former = self.survivors[task.name], flannel_backends.other(flannel_backends.of(self.spec))
         return state.has_wireguard != wireguard.is_used(self.spec) or not state.links.isdisjoint(former.links)
