@@ -14,6 +14,7 @@ The message states what failed and where. `hint` is the command or the change th
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -113,3 +114,13 @@ def causes(error: BaseException | None) -> Iterator[BaseException]:
     while error is not None:
         yield error
         error = error.__cause__ or error.__context__
+
+
+@contextlib.contextmanager
+def writing(path: object, hint: str) -> Iterator[None]:
+    """Report an OSError in the block as a file of the user that cannot be written."""
+    try:
+        yield
+    except OSError as error:
+        message = f"{path} cannot be written: {(error.strerror or str(error)).lower()}"
+        raise KubebootError(message, hint=hint, reason="KB_OUTPUT") from None

@@ -148,10 +148,14 @@ def check_san(text: str) -> str | None:
     return "is neither an IP address nor a DNS name" if check_host(text.removeprefix("*.")) else None
 
 
+class Corrected(ValueError):
+    """An invalid value whose message already shows the correct spelling."""
+
+
 def split_endpoint(text: str, default_port: int | None = None) -> tuple[str, int | None]:
     """Split `host`, `host:port` or `[IPv6]:port`; the text of a ValueError is a predicate."""
     if "://" in text:
-        raise ValueError(f"is a URL; write only `{text.split('://', 1)[1].split('/', 1)[0] or 'HOST:PORT'}`")
+        raise Corrected(f"is a URL; write only `{text.split('://', 1)[1].split('/', 1)[0] or 'HOST:PORT'}`")
     name, number = _split(text)
     if not name:
         raise ValueError("has no host")
@@ -179,7 +183,7 @@ def _split(text: str) -> tuple[str, str | None]:
             raise ValueError("is not `[IPv6 address]:port`")
         return name, rest[1:] if rest else None
     if text.count(":") > 1:
-        raise ValueError(f"is an IPv6 address without brackets; write `[{text}]:8443`")
+        raise Corrected(f"is an IPv6 address without brackets; write `[{text}]:8443`")
     name, colon, number = text.partition(":")
     return name, number if colon else None
 

@@ -174,10 +174,8 @@ def _builder(
 
 
 def _authority_key(authority_certificate: x509.Certificate) -> x509.AuthorityKeyIdentifier:
-    try:
-        identifier = authority_certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
-    except x509.ExtensionNotFound:
-        identifier = x509.SubjectKeyIdentifier.from_public_key(authority_certificate.public_key())
+    stated = pem.extension(authority_certificate, x509.SubjectKeyIdentifier)
+    identifier = stated or x509.SubjectKeyIdentifier.from_public_key(authority_certificate.public_key())
     return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier)
 
 

@@ -70,19 +70,13 @@ def _has_extended_usages(certificate: x509.Certificate) -> bool:
 
 def trust_problems(authorities: bytes) -> tuple[str, ...]:
     """Return the reasons why these CAs cannot be used to verify a server, phrased as in `problems`."""
-    try:
-        pem.certificates(authorities)
-    except ValueError:
-        return ("is not a readable certificate",)
-    return ()
+    return () if pem.readable_certificates(authorities) else ("is not a readable certificate",)
 
 
 def node_name(certificate: bytes) -> str | None:
     """Return the Node name in a kubelet's certificate, or None for other or unreadable certificates."""
-    try:
-        name = _common_name(pem.certificates(certificate)[0].subject)
-    except ValueError:
-        return None
+    chain = pem.readable_certificates(certificate)
+    name = _common_name(chain[0].subject) if chain else ""
     return (
         name.removeprefix(profiles.NODE_USER_PREFIX) if name.startswith(profiles.NODE_USER_PREFIX) else None
     )
@@ -107,18 +101,14 @@ def is_issued_by(certificate: bytes, authority: bytes) -> bool:
 
 def is_authority(certificate: x509.Certificate) -> bool:
     """Return whether the certificate's basic constraints allow it to sign certificates."""
-    try:
-        return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.ca
-    except x509.ExtensionNotFound:
-        return False
+    constraints = pem.extension(certificate, x509.BasicConstraints)
+    return constraints is not None and constraints.ca
 
 
 def allows_authorities(certificate: x509.Certificate) -> bool:
     """Return whether the certificate's path length allows a subordinate CA."""
-    try:
-        return certificate.extensions.get_extension_for_class(x509.BasicConstraints).value.path_length != 0
-    except x509.ExtensionNotFound:
-        return True
+    constraints = pem.extension(certificate, x509.BasicConstraints)
+    return constraints is None or constraints.path_length != 0
 
 
 def matches_key(certificate: x509.Certificate, key: bytes) -> bool:
@@ -131,20 +121,14 @@ def matches_key(certificate: x509.Certificate, key: bytes) -> bool:
 
 def alternative_names(certificate: x509.Certificate) -> frozenset[str]:
     """Return the certificate's subject alternative names, with DNS names in lower case."""
-    try:
-        value = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except x509.ExtensionNotFound:
-        return frozenset()
+    value = pem.extension(certificate, x509.SubjectAlternativeName) or x509.SubjectAlternativeName([])
     dns = {name.lower() for name in value.get_values_for_type(x509.DNSName)}
     return frozenset(dns | {str(address) for address in value.get_values_for_type(x509.IPAddress)})
 
 
 def usages(certificate: x509.Certificate) -> frozenset[Usage]:
     """Return those extended key usages of the certificate that kubeboot uses."""
-    try:
-        value = certificate.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
-    except x509.ExtensionNotFound:
-        return frozenset()
+    value = pem.extension(certificate, x509.ExtendedKeyUsage) or ()
     return frozenset(usage for usage, oid in build.OIDS.items() if oid in value)
 
 

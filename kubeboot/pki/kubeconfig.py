@@ -128,6 +128,22 @@ def decode(data: bytes | str | Mapping[str, Any], *, is_users_own: bool = False)
         raise ValueError("not a kubeconfig with a current context") from None
 
 
+def decode_or_none(data: bytes | str | None) -> Kubeconfig | None:
+    """Like `decode`, but return None for a file that is missing or damaged."""
+    try:
+        return decode(data or b"")
+    except ValueError:
+        return None
+
+
+def file_differences(data: bytes, expected: Kubeconfig) -> tuple[str, ...]:
+    """Like `differences`, but for the content of a file, which may be damaged."""
+    try:
+        return differences(decode(data), expected)
+    except ValueError as problem:
+        return (f"is {problem}",)
+
+
 def differences(actual: Kubeconfig, expected: Kubeconfig) -> tuple[str, ...]:
     """Describe the differences in server, CA and credential files. Client certificates are not examined."""
     fields = (

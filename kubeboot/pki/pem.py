@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import warnings
+from typing import TypeVar
 
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
@@ -16,6 +17,7 @@ PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey
 warnings.filterwarnings("ignore", "Parsed a (negative )?serial number")
 
 _BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----\r?\n.*?-----END \1-----\r?\n?", re.DOTALL)
+E = TypeVar("E", bound=x509.ExtensionType)
 
 
 def blocks(data: bytes, kind: str) -> tuple[bytes, ...]:
@@ -29,6 +31,25 @@ def certificates(data: bytes) -> tuple[x509.Certificate, ...]:
     if not parsed:
         raise ValueError("no certificate")
     return parsed
+
+
+def readable_certificates(data: bytes | None) -> tuple[x509.Certificate, ...]:
+    """Return all certificates, or none at all if the file is missing or one of them is unreadable."""
+    try:
+        return certificates(data or b"")
+    except ValueError:
+        return ()
+
+
+def share_certificate(own: bytes, other: bytes) -> bool | None:
+    """Compare two CA files, which have two certificates during a rotation. None means one is unreadable."""
+    first, second = readable_certificates(own), readable_certificates(other)
+    return not set(first).isdisjoint(second) if first and second else None
+
+
+def extension(certificate: x509.Certificate, kind: type[E]) -> E | None:
+    """Return the value of the certificate's extension of this kind, if it has one."""
+    return next((each.value for each in certificate.extensions if isinstance(each.value, kind)), None)
 
 
 def private_key(data: bytes) -> PrivateKey:

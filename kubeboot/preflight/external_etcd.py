@@ -18,6 +18,7 @@ from kubeboot.kube.etcd import etcd_client
 from kubeboot.kube.etcd.etcd_client import ClientCredentials, ProbeResult, StoredData
 from kubeboot.pki import inspect, profiles
 from kubeboot.preflight.model import Check, Finding, Level, PreflightContext, on_member
+from kubeboot.preflight.mounts import path_to_name
 from kubeboot.steps import restarts
 
 MIN_VERSION = (3, 5, 24)
@@ -58,7 +59,7 @@ def credentials(context: PreflightContext) -> Iterable[Finding]:
     missing = [path for path in external_etcd.certificate_files(external).values() if not context.file(path)]
     for path in missing:
         yield Finding(
-            f"ExternalEtcdFile-{_dashed(path)}", f"{path} does not exist or is empty", _FIX_CREDENTIALS
+            f"ExternalEtcdFile-{path_to_name(path)}", f"{path} does not exist or is empty", _FIX_CREDENTIALS
         )
     if not missing:
         yield from _check_certificates(context, external)
@@ -73,7 +74,7 @@ def _check_certificates(context: PreflightContext, external: ExternalEtcd) -> It
     ):
         if problems:
             message = f"{path} {' and '.join(problems)}"
-            yield Finding(f"ExternalEtcdCertificate-{_dashed(path)}", message, _FIX_CREDENTIALS)
+            yield Finding(f"ExternalEtcdCertificate-{path_to_name(path)}", message, _FIX_CREDENTIALS)
 
 
 @on_member("same")
@@ -199,10 +200,6 @@ def read_content(
 
 def _host(member: ProbeResult) -> str:
     return member.server.removeprefix("https://").removeprefix("http://")
-
-
-def _dashed(path: str) -> str:
-    return path.strip("/").replace("/", "-")
 
 
 CHECKS: tuple[Check, ...] = (placement, credentials, members, data)

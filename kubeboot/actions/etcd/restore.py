@@ -179,11 +179,8 @@ def require_same_cluster(host: HostView, stored: StoredCluster, current: StoredC
     One matching CA of the two is enough, because the other may have been rotated since the snapshot.
     """
     files = protections.read_authorities(host)
-    try:
-        own, others = set(pem.certificates(files)), set(pem.certificates(stored.authorities))
-    except ValueError:
-        return
-    if own.isdisjoint(others) and (not stored.uid or stored.uid != current.uid):
+    is_other = pem.share_certificate(files, stored.authorities) is False
+    if is_other and (not stored.uid or stored.uid != current.uid):
         raise errors.KubebootError(
             "the snapshot is from another cluster: its CAs differ from the CAs on this machine",
             hint=f"to restore that cluster here, run `sudo kubeboot reset --yes`, {_NEW_MACHINE_HINT}",

@@ -22,7 +22,7 @@ from kubeboot.config import versions
 from kubeboot.host import batch_reads
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM, SYSTEM_NAMESPACES
-from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object, get_if_allowed
 from kubeboot.kube.objects import configmaps, serving_requests
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, node_addresses
 from kubeboot.kube.objects.serving_requests import ServingRequest
@@ -217,7 +217,7 @@ def _read_cluster(host: HostView | None, api: ApiView, at: datetime.datetime) ->
         drill_machine.refuse_early(host)
         snapshot = scheduled.read_status(host, at)
         return Status(certificates=certificates, problem=problem, snapshot=snapshot)
-    settings = _read_config_map(api, configmaps.KUBEBOOT)
+    settings = get_if_allowed(api, "v1", "ConfigMap", configmaps.KUBEBOOT, KUBE_SYSTEM)
     try:
         nodes = tuple(api.list("v1", "Node", keep=_node))
         read_pod = functools.partial(_replica, at=at)
@@ -232,7 +232,9 @@ def _read_cluster(host: HostView | None, api: ApiView, at: datetime.datetime) ->
         own = (_node(own_node),) if own_node else ()
         return Status(_compare_versions(own, settings), (), certificates)
     change = _read_change(settings)
-    is_by_kubeadm = settings is None and configmaps.is_by_kubeadm(_read_config_map(api, configmaps.KUBEADM))
+    is_by_kubeadm = settings is None and configmaps.is_by_kubeadm(
+        get_if_allowed(api, "v1", "ConfigMap", configmaps.KUBEADM, KUBE_SYSTEM)
+    )
     return Status(
         _compare_versions(nodes, settings),
         pods,
@@ -258,14 +260,6 @@ def _read_uid(api: ApiView) -> str:
     """Return the UID that identifies this cluster."""
     namespace = api.get("v1", "Namespace", KUBE_SYSTEM)
     return str(namespace["metadata"].get("uid", "")) if namespace else ""
-
-
-def _read_config_map(api: ApiView, name: str) -> Object | None:
-    """Return None if it does not exist, or is not for these credentials."""
-    try:
-        return api.get("v1", "ConfigMap", name, KUBE_SYSTEM)
-    except ApiAccessDenied:
-        return None
 
 
 def _compare_versions(nodes: Iterable[NodeStatus], settings: Object | None) -> tuple[NodeStatus, ...]:

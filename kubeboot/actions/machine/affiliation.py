@@ -142,7 +142,7 @@ def classify(host: HostView, cluster: KnownCluster) -> Affiliation:
         return Affiliation.DRILL
     if own.is_empty:
         return Affiliation.EMPTY
-    has_authority = share_certificate(
+    has_authority = pem.share_certificate(
         own.authority, cluster.etcd_authority if own.role == "etcd" else cluster.authority
     )
     if has_authority is False:
@@ -169,14 +169,6 @@ def _is_configured_for(own: MachineFiles, cluster: KnownCluster, *, has_authorit
         return True
     uses_other_servers = own.role != "control_plane" and bool(own.servers)
     return has_authority and not (uses_other_servers or own.is_restored or cluster.is_restored)
-
-
-def share_certificate(own: bytes, other: bytes) -> bool | None:
-    """Compare two CA files, which have two certificates during a rotation. None means one is unreadable."""
-    try:
-        return not set(pem.certificates(own)).isdisjoint(pem.certificates(other))
-    except ValueError:
-        return None
 
 
 def require_connectable(host: HostView, machine: str, cluster: KnownCluster) -> None:

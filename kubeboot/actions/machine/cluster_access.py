@@ -101,7 +101,7 @@ def create_token(api: Api, options: TokenCreateOptions) -> TokenCreateResult:
     """Create a bootstrap token, and wait until machines can join with it."""
     cluster.require_own(api)
     token = tokens.parse(options.token.reveal()) if options.token else tokens.generate()
-    expires = bootstrap_tokens.utc_now() + options.ttl if options.ttl else None
+    expires = build.utc_now() + options.ttl if options.ttl else None
     usages, groups = options.usages or bootstrap_tokens.USAGES, options.groups or (tokens.BOOTSTRAP_GROUP,)
     bootstrap_tokens.create(
         api, bootstrap_tokens.StoredToken(token, expires, options.description, usages, groups)
@@ -302,9 +302,7 @@ def _temporary_super_admin(host: HostView) -> bytes | None:
 
     Only the CA that issued admin.conf signs it: during a CA rotation API servers may not trust another yet.
     """
-    try:
-        config = pki_kubeconfig.decode(host.read(ADMIN_CONF) or b"")
-    except ValueError:
+    if (config := pki_kubeconfig.decode_or_none(host.read(ADMIN_CONF))) is None:
         return None
     certificate, key = (host.read(f"{profiles.PKI_DIRECTORY}/{name}") or b"" for name in ("ca.crt", "ca.key"))
     is_issuer = inspect.is_issued_by(config.certificate, certificate)

@@ -18,7 +18,7 @@ from kubeboot.host.local import LocalView
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects import cluster
 from kubeboot.kube.objects.names import shortened
-from kubeboot.pki import addresses, profiles
+from kubeboot.pki import addresses, pem, profiles
 
 _AUTHORITY = f"{profiles.PKI_DIRECTORY}/ca.crt"
 
@@ -78,7 +78,7 @@ def find_difference(named: Named, found: Found) -> str | None:
         if not (named.is_saved and succession.stands_for(named.id, found.id or "")):
             return f"the cluster with the ID {named.id}"
         # Copies of one file have the same ID, but may list different clusters, so the machines must fit too.
-    elif (is_shared := affiliation.share_certificate(named.authority, found.authority)) is not None:
+    elif (is_shared := pem.share_certificate(named.authority, found.authority)) is not None:
         return None if is_shared else "a cluster with another CA"
     if named.machines and named.machines.isdisjoint(found.control_planes):
         return f"the cluster on {shortened(sorted(named.machines))}"

@@ -9,9 +9,10 @@ from pathlib import Path
 from typing import Any
 
 from kubeboot import errors, render
-from kubeboot.actions.machine import affiliation, cluster_access
+from kubeboot.actions.machine import cluster_access
 from kubeboot.kube.clients import client, kubeconfig
 from kubeboot.kube.clients.http import Endpoint
+from kubeboot.pki import pem
 
 _FILE_FIELDS = {
     "cluster": ("certificate-authority",),
@@ -108,7 +109,7 @@ class UserKubeconfig:
 
     def trusts(self, authority: bytes) -> bool:
         """Return whether the current context verifies its server with this CA."""
-        return bool(affiliation.share_certificate(self.authority, authority))
+        return bool(pem.share_certificate(self.authority, authority))
 
     def cluster_file(self) -> str | None:
         """Return the Cluster file that `up` saved together with the current context, if it still exists."""

@@ -147,10 +147,8 @@ def _api_servers(
 
 
 def _endpoint(host: HostView) -> list[str]:
-    try:
-        return [kubeconfig.decode(host.read(f"{profiles.KUBECONFIG_DIRECTORY}/admin.conf") or b"").server]
-    except ValueError:
-        return []
+    config = kubeconfig.decode_or_none(host.read(f"{profiles.KUBECONFIG_DIRECTORY}/admin.conf"))
+    return [config.server] if config else []
 
 
 def _leave_etcd_machine(host: HostView, dialler: http.Dialler, force: bool) -> LeavePlan:

@@ -175,18 +175,13 @@ def _write(path: str, data: bytes, *, dry_run: bool) -> None:
     """Write a file that nobody else can read at any time."""
     from kubeboot import user_files
 
-    try:
+    hint = "specify a file in a directory that the current user can write to"
+    with errors.writing(path, hint):
         if dry_run:
             user_files.check_writable(path)
             return
         with user_files.replacing(path, 0o600) as file:
             file.write(data)
-    except OSError as error:
-        raise errors.KubebootError(
-            f"{path} cannot be written: {(error.strerror or str(error)).lower()}",
-            hint="specify a file in a directory that the current user can write to",
-            reason="KB_OUTPUT",
-        ) from None
 
 
 @click.command(

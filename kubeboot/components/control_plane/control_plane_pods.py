@@ -30,7 +30,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Impact, Part, Step, StepRef, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
-from kubeboot.kube.clients.api import ApiAccessDenied, Object
+from kubeboot.kube.clients.api import Object, get_if_allowed
 from kubeboot.pki import addresses, profiles
 from kubeboot.steps import files, pod_logs, restarts, waits
 from kubeboot.steps.restarts import INPUTS_ANNOTATION, MANIFEST_DIR
@@ -373,10 +373,7 @@ class ApiServerReady:
 
     def _mirror_pod(self, view: View) -> Object | None:
         """Return the mirror pod, or None if it does not exist or cannot be read yet."""
-        try:
-            return view.api.get("v1", "Pod", f"{_API_SERVER}-{self.node}", "kube-system")
-        except ApiAccessDenied:
-            return None
+        return get_if_allowed(view.api, "v1", "Pod", f"{_API_SERVER}-{self.node}", "kube-system")
 
     def _is_current(self, host: HostView, mirror_pod: Object | None) -> bool:
         """Return whether the running process was started from the current manifest.

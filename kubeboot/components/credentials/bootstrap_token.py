@@ -12,7 +12,7 @@ from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, StepRef, Targe
 from kubeboot.engine.values import Key, Secret, Values
 from kubeboot.kube.bootstrap import bootstrap_tokens
 from kubeboot.kube.clients.api import ApiView
-from kubeboot.pki import tokens
+from kubeboot.pki import build, tokens
 from kubeboot.steps import objects, pod_logs
 
 TOKEN: Key[Secret[bootstrap_tokens.StoredToken]] = Key("token")
@@ -29,7 +29,7 @@ class InitToken:
     """The token that `kubeboot init` needs: the one from --token, or else the one with DESCRIPTION."""
 
     requested: RequestedToken = None
-    clock: bootstrap_tokens.Clock = dataclasses.field(default=bootstrap_tokens.utc_now, repr=False)
+    clock: build.Clock = dataclasses.field(default=build.utc_now, repr=False)
 
     def find(self, api: ApiView) -> bootstrap_tokens.StoredToken | None:
         """Return the matching valid token that expires last, or None."""
@@ -104,7 +104,7 @@ def steps(
     requested: RequestedToken = None,
     ttl: datetime.timedelta = timeouts.TOKEN_LIFETIME,
     requires: Iterable[StepRef] = ("cluster/namespace-kube-system", "cluster/info"),
-    clock: bootstrap_tokens.Clock = bootstrap_tokens.utc_now,
+    clock: build.Clock = build.utc_now,
 ) -> tuple[Step, ...]:
     """Return the step that creates the token. A token with a `ttl` of zero does not expire."""
     init_token = InitToken(requested, clock)

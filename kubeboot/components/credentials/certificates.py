@@ -416,10 +416,7 @@ class EnsureAuthority(Step):
         """Return a CA certificate for the key. Prefer a kubeconfig's copy, which other machines also have."""
         for name in ("admin", "super-admin", "kubelet") if self.row.name == "ca" else ():
             data = view.host.read(f"{profiles.KUBECONFIG_DIRECTORY}/{name}.conf")
-            try:
-                copy = kubeconfig.decode(data or b"").authority
-            except ValueError:
-                continue
+            copy = config.authority if (config := kubeconfig.decode_or_none(data)) else b""
             if not inspect.authority_problems(copy, pem.encode_key(key), at=self.clock()):
                 return copy
         return self._sign(key)

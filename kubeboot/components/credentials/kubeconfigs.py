@@ -91,9 +91,7 @@ class EnsureKubeconfig(Step):
 
     def _valid_pair(self, view: View, signer: build.KeyPair) -> build.KeyPair | None:
         """Return the existing kubeconfig's certificate if it is valid. It is kept whatever else changes."""
-        try:
-            current = kubeconfig.decode(view.host.read(self.identity.path) or b"")
-        except ValueError:
+        if (current := kubeconfig.decode_or_none(view.host.read(self.identity.path))) is None:
             return None
         pair = build.KeyPair(current.certificate, current.key)
         return None if self._pair_problems(pair, signer) else pair
@@ -172,12 +170,7 @@ class EnsureComponentKubeconfig(Step):
         )
 
     def _problems(self, data: bytes, signer: build.KeyPair) -> tuple[str, ...]:
-        wanted = self._wanted(signer)
-        try:
-            current = kubeconfig.decode(data)
-        except ValueError as problem:
-            return (f"is {problem}",)
-        return kubeconfig.differences(current, wanted)
+        return kubeconfig.file_differences(data, self._wanted(signer))
 
 
 def init_steps(

@@ -103,11 +103,7 @@ def _read_kubeconfig(identity: profiles.Identity, data: bytes | None) -> Iterato
 
 def _read(name: str, path: str, data: bytes | None) -> Iterator[MachineCertificate]:
     if data is not None:
-        try:
-            pem.certificates(data)
-        except ValueError:
-            data = b""
-        yield MachineCertificate(name, path, data)
+        yield MachineCertificate(name, path, data if pem.readable_certificates(data) else b"")
 
 
 # Remaining validity, and the thresholds for warnings and errors.
@@ -190,8 +186,5 @@ class RenewCertificate(Step):
         data = host.read(self.certificate.path) or b""
         if self.certificate.key_path != self.certificate.path:
             return build.KeyPair(data, host.read(self.certificate.key_path) or b"")
-        try:
-            config = kubeconfig.decode(data)
-        except ValueError:
-            return build.KeyPair(b"", b"")
-        return build.KeyPair(config.certificate, config.key)
+        config = kubeconfig.decode_or_none(data)
+        return build.KeyPair(config.certificate, config.key) if config else build.KeyPair(b"", b"")

@@ -40,10 +40,7 @@ class EnsureKubeletKubeconfig(Step):
         wanted = self._wanted(data, values)
         if wanted is None:
             return Later("the cluster CA")
-        try:
-            problems = kubeconfig.differences(kubeconfig.decode(data), wanted)
-        except ValueError as problem:
-            problems = (f"is {problem}",)
+        problems = kubeconfig.file_differences(data, wanted)
         if problems:
             return Drift(f"kubelet.conf {' and '.join(problems)}", "change")
         return certificates.check_permissions(view, PATH)
@@ -76,11 +73,8 @@ class EnsureKubeletKubeconfig(Step):
         )
 
     def _server(self, current: bytes) -> str:
-        try:
-            server = kubeconfig.decode(current).server
-        except ValueError:
-            server = ""
-        return server if server in self.servers else self.servers[0]
+        config = kubeconfig.decode_or_none(current)
+        return config.server if config and config.server in self.servers else self.servers[0]
 
 
 def step(

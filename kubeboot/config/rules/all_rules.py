@@ -72,7 +72,7 @@ def _endpoint(spec: ClusterSpec) -> Iterator[Problem]:
     try:
         host, _ = syntax.split_endpoint(spec.control_plane_endpoint)
     except ValueError as wrong:
-        fix = None if "write" in str(wrong) else "write it like k8s.example.org:8443"
+        fix = None if isinstance(wrong, syntax.Corrected) else "write it like k8s.example.org:8443"
         yield Problem(path, f"{quote_value(spec.control_plane_endpoint)} {wrong}", fix)
         return
     address = syntax.parse_ip(host)

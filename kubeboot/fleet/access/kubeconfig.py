@@ -165,7 +165,8 @@ def _invalid(message: str) -> errors.ConfigInvalid:
 
 def _write(path: Path, text: str, *, dry_run: bool) -> None:
     """Write the file and remove access for other users, because it now contains a key to the cluster."""
-    try:
+    hint = "choose another file with `export KUBECONFIG=FILE`, then run the same command again"
+    with errors.writing(path, hint):
         if dry_run:
             user_files.check_writable(path, parents=True)
             return
@@ -173,12 +174,6 @@ def _write(path: Path, text: str, *, dry_run: bool) -> None:
         mode = path.stat().st_mode & 0o770 if path.exists() else 0o600
         with user_files.replacing(path, mode) as file:
             file.write(text.encode())
-    except OSError as error:
-        raise errors.KubebootError(
-            f"{path} cannot be written: {(error.strerror or str(error)).lower()}",
-            hint="choose another file with `export KUBECONFIG=FILE`, then run the same command again",
-            reason="KB_OUTPUT",
-        ) from None
 
 
 def read_local(options: MergeOptions, warn: Callable[[str], None]) -> str:

@@ -174,10 +174,8 @@ def _read_names(task: Task, spec: ClusterSpec) -> Mapping[str, frozenset[str]]:
 
 
 def _names_in(certificate: bytes | None) -> frozenset[str]:
-    try:
-        return inspect.alternative_names(pem.certificates(certificate or b"")[0])
-    except ValueError:
-        return frozenset()
+    chain = pem.readable_certificates(certificate)
+    return inspect.alternative_names(chain[0]) if chain else frozenset()
 
 
 def _with_names(spec: ClusterSpec, found: Iterable[Mapping[str, frozenset[str]]]) -> ClusterSpec:

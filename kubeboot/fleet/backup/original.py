@@ -157,7 +157,5 @@ def _servers_of(host: HostView) -> tuple[str, ...]:
     """Return the servers of the machine's haproxy, or else that of its kubelet."""
     if servers := haproxy.read_api_servers(host):
         return tuple(addresses.url(*server) for server in servers)
-    try:
-        return (kubeconfig.decode(host.read(kubelet_conf.PATH) or b"").server,)
-    except ValueError:
-        return ()  # this kubelet cannot reach any server
+    config = kubeconfig.decode_or_none(host.read(kubelet_conf.PATH))
+    return (config.server,) if config else ()

@@ -126,11 +126,9 @@ def relate_to_first(first: MachineState, machine: ConnectedMachine, state: Machi
 
 def has_other_ca(state: MachineState, backup: Backup) -> bool:
     """Return whether a worker or load balancer trusts none of the backup's cluster CAs."""
-    try:
-        own = pem.certificates(state.member.authority if state.member else b"")
-    except ValueError:
-        return False  # `affiliation.classify` decides about a machine without a readable CA
-    return set(own).isdisjoint(pem.certificates(backup.shared_files["ca.crt"]))
+    own = state.member.authority if state.member else b""
+    # `affiliation.classify` decides about a machine without a readable CA.
+    return pem.share_certificate(own, backup.shared_files["ca.crt"]) is False
 
 
 def has_newer_ca(machine: ConnectedMachine, state: MachineState, backup: Backup) -> bool:

@@ -6,7 +6,6 @@ import contextlib
 import dataclasses
 from collections.abc import Callable, Iterator
 from http import HTTPStatus
-from typing import Any
 
 from kubeboot.actions.machine import cluster_access
 from kubeboot.components.kubelet import serving
@@ -194,14 +193,9 @@ def published_problem(api: ApiView, use: Use) -> str | None:
     published = api.get("v1", "ConfigMap", TRUST_MAP, KUBE_SYSTEM) or {}
     text = str((published.get("data") or {}).get(_PROXY_CA, "")).encode()
     wanted = {pem.certificates(pair.certificate)[0] for pair in (use.signer, *use.accepted)}
-    return None if wanted <= set(_certificates(text)) else f"ConfigMap {TRUST_MAP} lacks the new CA"
-
-
-def _certificates(data: bytes) -> tuple[Any, ...]:
-    try:
-        return pem.certificates(data)
-    except ValueError:
-        return ()
+    return (
+        None if wanted <= set(pem.readable_certificates(text)) else f"ConfigMap {TRUST_MAP} lacks the new CA"
+    )
 
 
 def publish_only(use: Use, key: str = _PROXY_CA) -> Object:

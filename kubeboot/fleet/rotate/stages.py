@@ -22,6 +22,7 @@ from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.objects.names import full_name
 from kubeboot.kube.records.rotation_record import STAGES, Rotation, StageName
 from kubeboot.pki import build
+from kubeboot.pki.build import utc_now
 
 REREAD = 75.0
 """Seconds until every client has reread a file. client-go and the API server check once a minute."""
@@ -82,7 +83,7 @@ class ClusterRotation(StagedRun):
         use = self._pairs.use(new=True, both=True)
         self._use(use, "signing with the new key")
         if not self._record.signed_at:
-            self._write(dataclasses.replace(self._record, signed_at=_now().isoformat(timespec="seconds")))
+            self._write(dataclasses.replace(self._record, signed_at=utc_now().isoformat(timespec="seconds")))
         self._renew(use)
 
     def distrust(self) -> None:
@@ -187,7 +188,7 @@ class ClusterRotation(StagedRun):
         others = self._unreached_nodes()
         seconds = max((tokens.longest_seconds(self._cluster.api, name) for name in others), default=0)
         over = datetime.datetime.fromisoformat(self._record.signed_at) + datetime.timedelta(seconds=seconds)
-        if seconds and _now() < over:
+        if seconds and utc_now() < over:
             raise RunStopped(
                 f"pods on {', '.join(others)}, which this run does not reach, will have new tokens after"
                 f" {over:%Y-%m-%d %H:%M} UTC",
@@ -256,7 +257,3 @@ def stages_left(record: Rotation) -> Mapping[StageName, str]:
         begun = () if record.has_begun("clean") else filter(record.has_begun, _ROLLBACK)
         return {name: _ROLLBACK[name] for name in begun}
     return {name: _FORWARD[name] for name in STAGES[STAGES.index(record.stage) :] if name in _FORWARD}
-
-
-def _now() -> datetime.datetime:
-    return datetime.datetime.now(datetime.UTC)

@@ -32,7 +32,7 @@ _ELSEWHERE = "choose another directory with --save-to DIR"
 def read_cluster_file(path: Path, given: Sequence[HostEntry]) -> ClusterSpec | None:
     """Return what an earlier run saved for these machines. Raise ConfigInvalid for any other file."""
     if not os.path.lexists(path):
-        with _writing(path, _ELSEWHERE):
+        with errors.writing(path, _ELSEWHERE):
             user_files.check_writable(path, parents=True)
         return None
     quoted = shlex.quote(str(path))
@@ -177,7 +177,7 @@ def _works(path: Path, access: api_address.AdminAccess) -> bool:
 
 def _create(path: Path, text: str, hint: str) -> None:
     """Create a file that only its owner can read. Settings can contain passwords too."""
-    with _writing(path, hint):
+    with errors.writing(path, hint):
         path.parent.mkdir(parents=True, exist_ok=True)
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         try:
@@ -186,12 +186,3 @@ def _create(path: Path, text: str, hint: str) -> None:
         except BaseException:
             path.unlink()
             raise
-
-
-@contextlib.contextmanager
-def _writing(path: Path, hint: str) -> Iterator[None]:
-    try:
-        yield
-    except OSError as error:
-        message = f"{path} cannot be written: {(error.strerror or str(error)).lower()}"
-        raise errors.KubebootError(message, hint=hint, reason="KB_OUTPUT") from None

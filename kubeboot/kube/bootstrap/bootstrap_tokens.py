@@ -6,7 +6,7 @@ import base64
 import binascii
 import dataclasses
 import datetime
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from kubeboot import errors, waiting
@@ -15,8 +15,6 @@ from kubeboot.kube.clients.api import Api, ApiError, ApiView, Object
 from kubeboot.kube.objects import configmaps
 from kubeboot.pki import kubeconfig, tokens
 from kubeboot.pki.tokens import BootstrapToken
-
-Clock = Callable[[], datetime.datetime]
 
 USAGES = ("authentication", "signing")
 SIGNATURE_TIMEOUT = 30.0
@@ -37,11 +35,6 @@ class StoredToken:
         """Return whether a machine can join with it at this time."""
         usable = set(USAGES) <= set(self.usages) and tokens.BOOTSTRAP_GROUP in self.groups
         return usable and (self.expires is None or self.expires > at)
-
-
-def utc_now() -> datetime.datetime:
-    """Return the current time in UTC: the default clock."""
-    return datetime.datetime.now(datetime.UTC)
 
 
 def to_secret(token: StoredToken) -> Object:

@@ -192,13 +192,10 @@ def _request(search: Discovery, session: Session) -> Response:
 
 
 def _authorities(search: Discovery, text: str) -> bytes:
-    try:
-        authorities = kubeconfig.decode(text).authority
-    except ValueError:
-        authorities = b""
-    if not _PEM.search(authorities):
+    config = kubeconfig.decode_or_none(text)
+    if config is None or not _PEM.search(config.authority):
         raise no_authority(search.address)
-    return authorities
+    return config.authority
 
 
 def _pinned_authorities(search: Discovery, authorities: bytes) -> bytes:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 
 from kubeboot.kube.bootstrap import rbac
-from kubeboot.kube.clients.api import Api, ApiAccessDenied, ApiView, Object
+from kubeboot.kube.clients.api import Api, ApiAccessDenied, ApiView, Object, get_if_allowed
 
 API_GROUP = "admissionregistration.k8s.io"
 POLICY = (f"{API_GROUP}/v1", "ValidatingAdmissionPolicy")
@@ -64,10 +64,7 @@ def dependents(stored_policy: Object) -> tuple[Object, ...]:
 
 def find_policy(api: ApiView, node: str) -> Object | None:
     """Return the policy of this Node, if it has one. A bootstrap token may read only policies that exist."""
-    try:
-        return api.get(*POLICY, PREFIX + node)
-    except ApiAccessDenied:
-        return None
+    return get_if_allowed(api, *POLICY, PREFIX + node)
 
 
 def readmit(api: Api, node: str) -> None:

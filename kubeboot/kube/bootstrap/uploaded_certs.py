@@ -8,8 +8,8 @@ from collections.abc import Iterable, Mapping
 
 from kubeboot import errors
 from kubeboot.kube.bootstrap import bootstrap_tokens, rbac
-from kubeboot.kube.clients.api import Api, ApiAccessDenied, ApiView, Object
-from kubeboot.pki import sealed, tokens
+from kubeboot.kube.clients.api import Api, ApiView, Object, get_if_allowed
+from kubeboot.pki import build, sealed, tokens
 
 NAME = "kubeadm-certs"
 TTL = datetime.timedelta(hours=2)
@@ -17,9 +17,7 @@ DESCRIPTION = "Proxy for managing TTL for the kubeadm-certs secret"
 _UPLOAD_AGAIN = "run `kubeboot certs upload` on a control plane to upload the certificates and get a new key"
 
 
-def upload(
-    api: Api, files: Mapping[str, bytes], key: str, clock: bootstrap_tokens.Clock = bootstrap_tokens.utc_now
-) -> None:
+def upload(api: Api, files: Mapping[str, bytes], key: str, clock: build.Clock = build.utc_now) -> None:
     """Encrypt and store files for two hours: the Secret is deleted with the expiring token that owns it."""
     for obj in rbac.reader_role("kubeadm:kubeadm-certs", "secrets", NAME, (rbac.BOOTSTRAPPERS,)):
         api.apply(obj)
@@ -52,10 +50,7 @@ def _data_key(file: str) -> str:
 
 def download(api: ApiView, key: str, names: Iterable[str] = sealed.shared_files(False)) -> dict[str, bytes]:
     """Decrypt the files by name, and the encryption configuration for Secrets if it was uploaded."""
-    try:
-        secret = api.get("v1", "Secret", NAME, rbac.KUBE_SYSTEM)
-    except ApiAccessDenied:
-        secret = None
+    secret = get_if_allowed(api, "v1", "Secret", NAME, rbac.KUBE_SYSTEM)
     if secret is None:
         raise errors.Unreachable(
             "the cluster has no uploaded certificates for a new control plane (they expire after two hours)",

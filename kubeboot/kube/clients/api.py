@@ -277,3 +277,13 @@ class LazyApi(ForwardingApi):
         with self._lock:
             self._api = self._api or self._find()
             return self._api or NoApi()
+
+
+def get_if_allowed(
+    api: ApiView, api_version: str, kind: str, name: str, namespace: str | None = None
+) -> Object | None:
+    """Return the object, or None if it does not exist or these credentials may not read it."""
+    try:
+        return api.get(api_version, kind, name, namespace)
+    except ApiAccessDenied:
+        return None

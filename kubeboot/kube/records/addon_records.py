@@ -21,7 +21,7 @@ from kubeboot.config import url_credentials
 from kubeboot.config.addons import ENABLED, Addon
 from kubeboot.config.spec import AddonTemplate, ClusterSpec
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
-from kubeboot.kube.clients.api import Api, ApiAccessDenied, ApiView, Object
+from kubeboot.kube.clients.api import Api, ApiAccessDenied, ApiView, Object, get_if_allowed
 from kubeboot.render import to_base64
 
 LABEL = "kubeboot.io/addon"
@@ -192,10 +192,7 @@ def delete(api: Api, name: str) -> None:
 def _with_secret(api: ApiView, config_map: Object) -> Record:
     """Return the record; without options and files if these credentials may not read its Secret."""
     name = (config_map.get("data") or {}).get(_CONTINUED_IN)
-    try:
-        secret = api.get("v1", "Secret", name, KUBE_SYSTEM) if name else None
-    except ApiAccessDenied:
-        secret = None
+    secret = get_if_allowed(api, "v1", "Secret", name, KUBE_SYSTEM) if name else None
     return Record.from_object(config_map, secret)
 
 

@@ -7,6 +7,7 @@ import datetime
 import pytest
 
 from kubeboot.kube.bootstrap import bootstrap_tokens
+from kubeboot.pki import build
 from kubeboot.pki.profiles import PKI_DIRECTORY
 from tests.actions.protections.scene import WAYS, Scene
 from tests.fakes.datacentre.centre import PASSPHRASE
@@ -92,7 +93,7 @@ def test_only_what_was_withdrawn_is_listed(monkeypatch: pytest.MonkeyPatch) -> N
         scene.local(line)
     scene.save("snapshot")
     scene.local("token delete leaked")
-    later = bootstrap_tokens.utc_now() + datetime.timedelta(hours=2)
+    later = build.utc_now() + datetime.timedelta(hours=2)
     monkeypatch.setattr(bootstrap_tokens, "utc_now", lambda: later)
     assert "protections" not in scene.restore().text and not scene.warnings
 

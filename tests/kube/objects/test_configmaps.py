@@ -23,7 +23,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap import bootstrap_tokens, rbac
 from kubeboot.kube.clients import kinds
 from kubeboot.kube.objects import configmaps
-from kubeboot.pki import tokens
+from kubeboot.pki import build, tokens
 
 GOLDEN = pathlib.Path(__file__).parents[2] / "golden" / "kubeadm-1.37.1-objects.json"
 WHERE = "10.0.0.11:8443"
@@ -193,7 +193,7 @@ def test_a_secret_with_an_invalid_expiration_is_not_a_token(stamp: str) -> None:
 
 
 def test_a_token_is_valid_for_joining_only_with_both_usages_a_group_and_before_expiry() -> None:
-    now = bootstrap_tokens.utc_now()
+    now = build.utc_now()
     assert bootstrap_tokens.StoredToken(tokens.generate()).is_valid(now)
     assert not bootstrap_tokens.StoredToken(tokens.generate(), usages=("signing",)).is_valid(now)
     assert not bootstrap_tokens.StoredToken(tokens.generate(), groups=()).is_valid(now)

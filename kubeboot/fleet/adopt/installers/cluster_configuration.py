@@ -29,7 +29,6 @@ from kubeboot.preflight.model import Finding, read_each
 RANGES = "AddressRanges"
 """The name of the finding for address ranges that kubeboot does not support."""
 _NAME = f"ConfigMap {KUBE_SYSTEM}/{configmaps.KUBEADM}"
-_KIND = "ClusterConfiguration"
 _IN_MANIFESTS = frozenset(
     {"certificatesDir", "extraArgs", "extraEnvs", "extraVolumes", "timeoutForControlPlane"}
 )
@@ -47,7 +46,7 @@ def read_document(api: ApiView) -> dict[str, Any]:
     try:
         return dict(render.load_untrusted(text))
     except (ValueError, TypeError) as error:
-        message = f"{_NAME} has no valid {_KIND}: {error}"
+        message = f"{_NAME} has no valid {configmaps.KUBEADM_KEY}: {error}"
         raise errors.ConfigInvalid(message, hint=hint, reason="KB_CLUSTER_CONFIG") from None
 
 
@@ -55,7 +54,7 @@ def read_spec(api: ApiView, control_plane: HostView | None) -> ClusterSpec:
     """Return the cluster's settings. Raise ConfigProblems only for fields that kubeadm would reject too."""
     fields = {**_without_manifest_fields(read_document(api)), "apiVersion": kubeadm_documents.API_VERSION}
     [document], _ = yaml_document.parse(render.dump(fields).encode(), _NAME)
-    translated = kubeadm_documents.translate(document, _KIND)
+    translated = kubeadm_documents.translate(document, configmaps.KUBEADM_KEY)
     spec, problems = validate(translated.layer.data, translated.layer.origins)
     if spec is None or translated.problems:
         raise ConfigProblems(translated.problems or problems)

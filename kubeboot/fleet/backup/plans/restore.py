@@ -58,26 +58,20 @@ def with_last_step(plan: Plan, step: Step) -> Plan:
 
 def with_start_record(plan: Plan, host: str, identifier: str) -> Plan:
     """Add a first step that lets a later run distinguish this machine from one of the former cluster."""
-    step = files.EnsureFile(
-        id="restore/started",
-        title="Record the restore, so that it can be resumed",
-        on=host,
-        path=restore_steps.STARTED,
-        data=identifier.encode(),
-        mode=0o600,
+    step = _record(
+        "restore/started",
+        "Record the restore, so that it can be resumed",
+        host,
+        restore_steps.STARTED,
+        identifier,
     )
     return with_steps(plan, (step,), (each.id for each in plan.steps))
 
 
 def plan_end(host: str, identifier: str) -> Plan:
     """Record that a rerun must not apply the backup's settings again."""
-    step = files.EnsureFile(
-        id="restore/finished",
-        title="Record the end of the restore",
-        on=host,
-        path=restore_steps.FINISHED,
-        data=identifier.encode(),
-        mode=0o600,
+    step = _record(
+        "restore/finished", "Record the end of the restore", host, restore_steps.FINISHED, identifier
     )
     return Plan(COMMAND, "finish the restore", (step,), {host: "control_plane"})
 
@@ -161,13 +155,12 @@ def with_inventory(plan: Plan, fields: Mapping[str, str]) -> Plan:
 
 def with_pending(plan: Plan, host: str, work: restore_steps.Work, identifier: str) -> Plan:
     """Add a first step that makes a later run finish this work, instead of only reconnecting the machine."""
-    step = files.EnsureFile(
-        id="restore/pending",
-        title="Record the restore, so that it can be resumed",
-        on=host,
-        path=restore_steps.PENDING,
-        data=f"{work} {identifier}".encode(),
-        mode=0o600,
+    step = _record(
+        "restore/pending",
+        "Record the restore, so that it can be resumed",
+        host,
+        restore_steps.PENDING,
+        f"{work} {identifier}",
     )
     return with_steps(plan, (step,), (each.id for each in plan.steps))
 
@@ -207,3 +200,7 @@ def plan_removal(host: str, lost: Iterable[NodeInfo]) -> Plan:
         if isinstance(step, leave.DeleteNode)
     )
     return Plan(COMMAND, "remove the lost machines", tuple(steps), {host: "control_plane"})
+
+
+def _record(step_id: str, title: str, host: str, path: str, text: str) -> Step:
+    return files.EnsureFile(id=step_id, title=title, on=host, path=path, data=text.encode(), mode=0o600)
