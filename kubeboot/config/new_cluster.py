@@ -13,11 +13,16 @@ from kubeboot.config import derived, versions
 from kubeboot.config.security import NEW_CLUSTER_PROFILE
 from kubeboot.config.spec import ClusterSpec
 
+_SIGNING_ALGORITHM = "RSA-2048"
+"""Some identity providers, such as Entra ID, reject tokens with an ECDSA signature."""
 DEFAULTS: Mapping[str, object] = {
     "ClusterSpec.profile": NEW_CLUSTER_PROFILE,
     "ClusterSpec.saveMemory": True,
     "ClusterSpec.tuneResources": True,
+    "ClusterSpec.compatibility": True,
     "Networking.restrictPorts": True,
+    "Networking.restrictMetrics": True,
+    "Certificates.serviceAccountAlgorithm": _SIGNING_ALGORITHM,
     "Artifacts.delivery": "auto",
     "ApiServer.encryptSecrets": True,
     "ApiServer.verifyKubelets": True,
@@ -40,16 +45,21 @@ def with_defaults(spec: ClusterSpec, skipped: Collection[str] = ()) -> ClusterSp
     networking, policies = spec.networking, spec.network_policies
     if "proxy" in skipped and "kube_proxy" not in networking.model_fields_set:
         networking = networking.model_copy(update={"kube_proxy": False})
-    if networking.restrict_ports is None:
-        networking = networking.model_copy(update={"restrict_ports": True})
+    for name in ("restrict_ports", "restrict_metrics"):
+        if getattr(networking, name) is None:
+            networking = networking.model_copy(update={name: True})
     if not networking.has_flannel and "enforced" not in policies.model_fields_set:
         policies = policies.model_copy(update={"enforced": False})
     updates = {
         "api_server": api_server,
         "profile": profile,
+        "compatibility": spec.compatibility is not False,
         "networking": networking,
         "network_policies": policies,
     }
+    keys = spec.certificates
+    if keys.service_account_algorithm is None and "algorithm" not in keys.model_fields_set:
+        updates["certificates"] = keys.model_copy(update={"service_account_algorithm": _SIGNING_ALGORITHM})
     if "delivery" not in spec.artifacts.model_fields_set and not spec.artifacts.is_offline:
         updates["artifacts"] = spec.artifacts.model_copy(update={"delivery": "auto"})
     for name in ("save_memory", "tune_resources"):

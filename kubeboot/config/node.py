@@ -86,6 +86,7 @@ class NodeSettings:
     """The machine keeps the config.toml that containerd had before the adoption."""
     memory_variables: tuple[tuple[str, str], ...] = dataclasses.field(default=(), kw_only=True)
     """Environment variables for the kubelet and containerd. containerd's shims inherit them."""
+    raises_file_limit: bool = dataclasses.field(default=False, kw_only=True)
     proxy_variables: tuple[tuple[str, str], ...] = ()
     """Environment variables of containerd."""
     timeout_scale: float = 1.0

@@ -114,6 +114,8 @@ DESCRIPTIONS: Mapping[str, str] = {
     "ClusterSpec.openFirewall": "allow the cluster's traffic in the machines' firewalls",
     "ClusterSpec.tuneResources": "fewer probes, a CPU request for kube-proxy, and `saveMemory` on all "
     "Nodes; disabled with `profile: kubeadm`",
+    "ClusterSpec.compatibility": "let pods open 65536 files; with `profile: default`, also extend their "
+    "tokens, and leave issuer discovery to RBAC; an existing cluster needs it set explicitly",
     "ClusterSpec.single": "create a single-machine cluster, whose control plane has no taint",
     "ClusterSpec.networking": "address ranges, the DNS domain, and the pod network",
     "ClusterSpec.apiServer": "kube-apiserver",
@@ -154,6 +156,8 @@ DESCRIPTIONS: Mapping[str, str] = {
     "Networking.encryption": "how flannel encrypts pod traffic between Nodes; change it with `kubeboot up`",
     "Networking.restrictPorts": "accept traffic to unauthenticated internal ports only from the cluster's "
     "Nodes and pods; an existing or adopted cluster needs it set explicitly",
+    "Networking.restrictMetrics": "let `restrictPorts` also cover the metrics of etcd and kube-proxy; an "
+    "existing cluster needs it set explicitly",
     "Networking.trustedRanges": "further ranges that may reach the restricted ports, in CIDR notation",
     "ClusterSpec.hosts": "the cluster's machines, if there is no Ansible inventory",
     "ClusterSpec.hooks": "Ansible playbooks that `kubeboot up` runs, once on each machine",
@@ -226,7 +230,9 @@ DESCRIPTIONS: Mapping[str, str] = {
     "VirtualIp.peers": "the unicast peers for networks without multicast; only these machines can take part",
     "LoadBalancer.port": "haproxy's port, on all addresses of control planes and on 127.0.0.1 of workers; "
     "haproxy also uses the next port",
-    "Certificates.algorithm": "the algorithm of all keys",
+    "Certificates.algorithm": "the algorithm of all keys, unless `serviceAccountAlgorithm` is set",
+    "Certificates.serviceAccountAlgorithm": "the algorithm of a new key for ServiceAccount tokens; it "
+    "defaults to `algorithm` if you set that, and in an existing cluster",
     "Certificates.validityDays": "the validity period of certificates",
     "Certificates.caValidityDays": "the validity period of CA certificates",
     "Artifacts.bundle": "a bundle with all artifacts; nothing is downloaded",

@@ -33,15 +33,19 @@ ANONYMOUS_PATHS = (
     "/api/v1/namespaces/kube-public/configmaps/cluster-info",
 )
 """The paths that probes, load balancers and joining machines request anonymously."""
+_ISSUER_PATHS = ("/.well-known/openid-configuration", "/openid/v1/jwks")
+"""Workload identity federation reads these anonymously. RBAC denies that until the user grants it."""
 
 _COMPONENT_FLAGS: Flags = (
     ("profiling", "false"),
     ("tls-cipher-suites", ",".join(TLS_CIPHER_SUITES)),
     ("tls-min-version", TLS_VERSION),
 )
+SHORT_TOKENS = ("service-account-extend-token-expiration", "false")
+"""This breaks programs that read their token only once, such as Multus."""
 _API_SERVER_FLAGS: Flags = (
     *_COMPONENT_FLAGS,
-    ("service-account-extend-token-expiration", "false"),
+    SHORT_TOKENS,
     # Without this, a terminating API server waits for open watches until the kubelet kills it after 30 s.
     ("shutdown-watch-termination-grace-period", "5s"),
 )
@@ -62,6 +66,10 @@ def is_on(spec: ClusterSpec) -> bool:
     return spec.profile != "kubeadm"
 
 
+def _is_lenient(spec: ClusterSpec) -> bool:
+    return bool(spec.compatibility) and spec.profile != "hardened"
+
+
 def component_flags(spec: ClusterSpec, component: Component) -> Flags:
     """Return the flags for kube-controller-manager and kube-scheduler, except those that the user sets."""
     return without_configured(_COMPONENT_FLAGS, component) if is_on(spec) else ()
@@ -70,7 +78,8 @@ def component_flags(spec: ClusterSpec, component: Component) -> Flags:
 def api_server_flags(spec: ClusterSpec) -> Flags:
     """Return the flags for kube-apiserver, except those that the user sets."""
     plugins = (("enable-admission-plugins", _HARDENED_PLUGINS),) if spec.profile == "hardened" else ()
-    return without_configured((*_API_SERVER_FLAGS, *plugins), spec.api_server) if is_on(spec) else ()
+    flags = (each for each in _API_SERVER_FLAGS if not (each == SHORT_TOKENS and _is_lenient(spec)))
+    return without_configured((*flags, *plugins), spec.api_server) if is_on(spec) else ()
 
 
 def without_configured(flags: Flags, component: Component) -> Flags:
@@ -106,7 +115,8 @@ def authentication_config(spec: ClusterSpec) -> Mapping[str, Any]:
         return {}
     sections: dict[str, Any] = {}
     if is_on(spec) and "anonymous-auth" not in flags:
-        sections["anonymous"] = {"enabled": True, "conditions": [{"path": path} for path in ANONYMOUS_PATHS]}
+        paths = (*ANONYMOUS_PATHS, *(_ISSUER_PATHS if _is_lenient(spec) else ()))
+        sections["anonymous"] = {"enabled": True, "conditions": [{"path": path} for path in paths]}
     if spec.oidc:
         sections["jwt"] = [oidc.authenticator(issuer) for issuer in spec.oidc]
     version = "v1beta1" if versions.is_before(spec.kubernetes_version, _AUTHENTICATION_V1) else "v1"

@@ -289,6 +289,7 @@ class Networking(Model):
     encryption: Literal["none", "wireguard"] = "none"
     flannel_mode: Literal["nftables", "iptables"] = "nftables"
     restrict_ports: bool | None = None
+    restrict_metrics: bool | None = None
     trusted_ranges: tuple[str, ...] = ()
 
     @property
@@ -435,12 +436,21 @@ class Registry(Model):
     ca_file: str | None = None
 
 
+KeyAlgorithm = Literal["ECDSA-P256", "ECDSA-P384", "RSA-2048", "RSA-3072", "RSA-4096"]
+
+
 class Certificates(Model):
     """Key algorithm, and validity in days, of the certificates that kubeboot signs."""
 
-    algorithm: Literal["ECDSA-P256", "ECDSA-P384", "RSA-2048", "RSA-3072", "RSA-4096"] = "ECDSA-P256"
+    algorithm: KeyAlgorithm = "ECDSA-P256"
+    service_account_algorithm: KeyAlgorithm | None = None
     validity_days: Annotated[int, Field(ge=1, le=36500)] = 365
     ca_validity_days: Annotated[int, Field(ge=1, le=36500)] = 3650
+
+    @property
+    def signing_algorithm(self) -> str:
+        """Return the algorithm of a new key for ServiceAccount tokens."""
+        return self.service_account_algorithm or self.algorithm
 
 
 @dataclasses.dataclass(frozen=True)
@@ -468,6 +478,7 @@ class ClusterSpec(Model):
     open_firewall: bool = False
     save_memory: bool | None = None
     tune_resources: bool | None = None
+    compatibility: bool | None = None
     networking: Networking = Networking()
     api_server: ApiServer = ApiServer()
     controller_manager: Component = Component()

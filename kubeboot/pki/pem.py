@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import re
 import warnings
 from typing import TypeVar
@@ -52,6 +53,7 @@ def extension(certificate: x509.Certificate, kind: type[E]) -> E | None:
     return next((each.value for each in certificate.extensions if isinstance(each.value, kind)), None)
 
 
+@functools.lru_cache(maxsize=32)  # Validating an RSA key takes about 40 ms.
 def private_key(data: bytes) -> PrivateKey:
     """Return the first RSA or ECDSA private key. Raise ValueError if there is none."""
     for block in blocks(data, "PRIVATE KEY"):

@@ -8,7 +8,7 @@ import re
 
 from kubeboot import errors, timeouts
 from kubeboot.config import cri, derived, endpoint, memory, node_cidrs, versions
-from kubeboot.config.node import OWN_RESOLV_CONF, RESOLVED_RESOLV_CONF, NodeSettings, Role
+from kubeboot.config.node import NODE_ROLES, OWN_RESOLV_CONF, RESOLVED_RESOLV_CONF, NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.model import Facts, Nic, is_reachable_by_pods
 
@@ -58,6 +58,7 @@ def derive(
         keeps_containerd=_keeps_containerd(spec, facts),
         keeps_containerd_config=bool(facts.kept_containerd),
         memory_variables=memory.service_variables(spec, role),
+        raises_file_limit=bool(spec.compatibility) and role in NODE_ROLES,
         proxy_variables=derived.proxy_variables(spec, *filter(None, (chosen, ipv6_address))),
         kubelet_arguments=tuple((a.name, a.value) for a in spec.node.kubelet_extra_args),
         timeout_scale=timeouts.factor(),

@@ -38,7 +38,12 @@ def test_a_new_cluster_gets_the_security_defaults_unless_they_are_overridden() -
     assert made.networking.restrict_ports
     api_server = {"encryptSecrets": False, "verifyKubelets": False}
     said = spec(
-        "kubeadm", apiServer=api_server, networking={"restrictPorts": False}, artifacts={"delivery": "push"}
+        "kubeadm",
+        apiServer=api_server,
+        networking={"restrictPorts": False, "restrictMetrics": False},
+        artifacts={"delivery": "push"},
+        compatibility=False,
+        certificates={"algorithm": "ECDSA-P256"},
     )
     assert new_cluster.with_defaults(said) == said
 

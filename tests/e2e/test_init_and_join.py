@@ -5,6 +5,7 @@ The control plane has only the released kubeboot.pyz. One worker has a newer Deb
 
 from __future__ import annotations
 
+import base64
 import json
 import re
 from collections.abc import Iterator
@@ -190,6 +191,13 @@ def test_no_service_of_kubeboot_has_crashed(lab: Lab) -> None:
 def test_the_token_of_a_pod_passes_review(cp: Machine) -> None:
     token = kubectl(cp, "exec", "client", "--", "cat", "/var/run/secrets/kubernetes.io/serviceaccount/token")
     assert reviewed_user(cp, token) == "system:serviceaccount:default:default"
+    header, claims = (json.loads(base64.urlsafe_b64decode(f"{part}==")) for part in token.split(".")[:2])
+    assert header["alg"] == "RS256" and claims["exp"] - claims["iat"] > 300 * 86400
+
+
+def test_a_pod_may_open_many_files(cp: Machine) -> None:
+    soft, hard = map(int, kubectl(cp, "exec", "client", "--", "sh", "-c", "ulimit -Sn; ulimit -Hn").split())
+    assert soft == min(65536, hard)
 
 
 def test_certificates_have_the_required_names_and_keys_are_private(cp: Machine) -> None:
@@ -205,7 +213,7 @@ def test_certificates_have_the_required_names_and_keys_are_private(cp: Machine) 
 
 
 def test_the_cluster_passes_the_cis_benchmark(cp: Machine, workers: tuple[Machine, ...]) -> None:
-    assert benchmark.failed(cp, *workers) == benchmark.OPEN
+    assert benchmark.failed(cp, *workers) == benchmark.OPEN_BY_DEFAULT
 
 
 def test_anonymous_requests_reach_only_health_and_discovery(cp: Machine) -> None:
@@ -215,6 +223,7 @@ def test_anonymous_requests_reach_only_health_and_discovery(cp: Machine) -> None
     for path in ("/livez", "/readyz", "/healthz", "/api/v1/namespaces/kube-public/configmaps/cluster-info"):
         assert status(path) == "200", path
     assert {status(path) for path in ("/version", "/api", "/metrics", "/openapi/v2")} == {"401"}
+    assert status("/openid/v1/jwks") == "403"
 
 
 def test_the_controllers_serve_with_their_own_certificates(cp: Machine) -> None:

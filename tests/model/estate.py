@@ -47,7 +47,7 @@ class Estate:
         if topology.by_kubeadm:
             cluster.by_kubeadm, cluster.owners_etcd = True, frozenset(cluster.having(ETCD))
             cluster.is_managed = cluster.is_converged = topology.origin == "adoption"
-            cluster.wanted[facts.RESTRICTED_PORTS.fact] = frozenset({False})
+            cluster.wanted.update({each.fact: frozenset({False}) for each in facts.SETTINGS})
         self.clusters.append(cluster)
         self.deploy(cluster, "shop")
 

@@ -9,7 +9,9 @@ import re
 from collections.abc import Callable
 from typing import Any
 
+from kubeboot.components.cluster import cluster_description
 from kubeboot.components.network import restricted_ports
+from kubeboot.components.runtime import containerd
 from tests.fakes.datacentre import trust
 from tests.fakes.datacentre.api_server import ApiServer
 from tests.fakes.datacentre.etcd import Etcd
@@ -151,6 +153,11 @@ def _tunnels(machine: Machine) -> list[bool]:
     return [kind == "wireguard" for kind in kinds if kind in ("vxlan", "wireguard")]
 
 
+def _restricts_metrics(machine: Machine) -> list[bool]:
+    script = machine.content(restricted_ports.SCRIPT)
+    return [b"{ 10249 }" in script] if script else []
+
+
 ISSUER = "https://login.example.org"
 ENCRYPTION = _setting(
     "networking.encryption",
@@ -202,6 +209,26 @@ SETTINGS = (
         "apiServer.certSANs",
         ["api.example.org"],
         _in(ApiServer, lambda server: "api.example.org" in trust.names(server.file("tls-cert-file"))),
+    ),
+    _setting(
+        "compatibility",
+        True,
+        _on_nodes(lambda kubelet: b"LimitNOFILE=65536" in kubelet.machine.content(containerd.UNIT_FILE)),
+        off=(False,),
+        initially=frozenset({True}),
+    ),
+    _setting(
+        "networking.restrictMetrics", True, _restricts_metrics, off=(False,), initially=frozenset({True})
+    ),
+    _setting(
+        "certificates.serviceAccountAlgorithm",
+        "RSA-2048",
+        _in(
+            ApiServer,
+            lambda server: b"Algorithm: RSA-2048" in server.machine.content(cluster_description.PATH),
+        ),
+        off=("ECDSA-P256",),
+        initially=frozenset({True}),
     ),
     _setting(
         "profile",

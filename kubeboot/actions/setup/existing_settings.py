@@ -17,7 +17,8 @@ from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.kubelet.config import LOCAL_LB, parse_flags, parse_kubeadm_flags
 from kubeboot.components.load_balancer.haproxy import BASE_CONFIG, read_api_servers
 from kubeboot.components.network import restricted_ports, wireguard
-from kubeboot.config import existing_cluster, memory, versions
+from kubeboot.components.runtime import containerd
+from kubeboot.config import existing_cluster, memory, security, versions
 from kubeboot.config.spec import ClusterSpec, NodeOptions
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
@@ -32,6 +33,7 @@ from kubeboot.steps import restarts
 from kubeboot.unknown import Unknown
 
 _BIND = re.compile(rb"^\s*bind\s+\S*?:(\d+)(?:\s|$)", re.MULTILINE)
+_METRICS_PORT = re.compile(rb"tcp_ports \{ (10249|2381) \}")
 
 
 def read_cluster_spec(host: HostView, apis: Iterable[Api]) -> ClusterSpec | None:
@@ -109,9 +111,13 @@ def _spec_from_manifests(host: HostView) -> ClusterSpec | None:
         )
     external = external_etcd.read_manifest(host)
     has_ranges = not controller_manager or "cluster-cidr" in controller_manager
+    profile, ports = _profile(api_server), host.read(restricted_ports.SCRIPT)
+    is_lenient = profile == "default" and security.SHORT_TOKENS[0] not in api_server
+    has_file_limit = containerd.FILE_LIMIT.encode() in (host.read(containerd.UNIT_FILE) or b"")
     data: dict[str, Any] = {
         "clusterName": controller_manager.get("cluster-name"),
-        "profile": _profile(api_server),
+        "profile": profile,
+        "compatibility": is_lenient or has_file_limit or None,
         "saveMemory": memory.NO_HUGE_PAGES[1].encode() in (manifests["kube-apiserver"] or b"") or None,
         "tuneResources": static_pod.has_idle_probes(manifests["kube-scheduler"]) or None,
         "networking": {
@@ -120,7 +126,8 @@ def _spec_from_manifests(host: HostView) -> ClusterSpec | None:
             "podSubnet": controller_manager.get("cluster-cidr"),
             "serviceSubnet": api_server.get("service-cluster-ip-range"),
             "dnsDomain": _kubelet_config(host).get("clusterDomain"),
-            "restrictPorts": host.stat(restricted_ports.SCRIPT) is not None or None,
+            "restrictPorts": ports is not None or None,
+            "restrictMetrics": _METRICS_PORT.search(ports or b"") is not None or None,
         },
         "apiServer": {
             "bindPort": int(api_server["secure-port"]) if "secure-port" in api_server else None,
@@ -141,7 +148,9 @@ def _profile(api_server: Mapping[str, str]) -> str:
     """Return the security profile that produces these API server flags."""
     if "EventRateLimit" in api_server.get("enable-admission-plugins", ""):
         return "hardened"
-    return "default" if "service-account-extend-token-expiration" in api_server else "kubeadm"
+    lenient = security.api_server_flags(ClusterSpec(profile="default", compatibility=True))
+    is_default = security.SHORT_TOKENS[0] in api_server or all(name in api_server for name, _ in lenient)
+    return "default" if is_default else "kubeadm"
 
 
 def _kubelet_config(host: HostView) -> Mapping[str, Any]:

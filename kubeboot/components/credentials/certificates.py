@@ -144,7 +144,7 @@ def init_steps(spec: ClusterSpec, node: NodeSettings, clock: build.Clock = build
         id="pki/sa",
         title="Create the ServiceAccount signing key",
         on=node.name,
-        algorithm=spec.certificates.algorithm,
+        algorithm=spec.certificates.signing_algorithm,
     )
     roots = tuple(authority_step(row, spec, node, clock) for row in control_plane_authorities(spec))
     return (*roots, pair, *control_plane_steps(spec, node, clock))

@@ -13,6 +13,7 @@ import dataclasses
 from collections.abc import Iterable
 
 from kubeboot import render
+from kubeboot.components.etcd import local_member
 from kubeboot.components.kubelet import kubeconfig
 from kubeboot.components.network import flannel_backends, kube_proxy, wireguard
 from kubeboot.components.network.flannel_backends import VXLAN
@@ -38,7 +39,7 @@ TABLE_EVENTS = "/run/kubeboot-ports/table-events"
 SERVICE_STEP = "ports/service"
 ROLE = "kubeboot:watch-nodes"
 
-PROXY_HEALTH_PORT = 10256
+PROXY_HEALTH_PORT, PROXY_METRICS_PORT = 10256, 10249
 EXPORTER_PORT = 9100
 """Restricted only on Nodes that run the node-exporter of the victoria-metrics addon."""
 EXPORTER_LABELS = f"{LABEL}=victoria-metrics,app=node-exporter"
@@ -78,7 +79,10 @@ def ports(spec: ClusterSpec, node: NodeSettings) -> tuple[tuple[str, int], ...]:
     """
     networking, in_cloud = spec.networking, ("cloud-provider", "external") in node.kubelet_arguments
     udp = VXLAN.ports(spec) if networking.has_flannel else ()
-    tcp = (PROXY_HEALTH_PORT,) if networking.kube_proxy and not in_cloud else ()
+    tcp = [PROXY_HEALTH_PORT] if networking.kube_proxy and not in_cloud else []
+    if networking.restrict_ports and networking.restrict_metrics:
+        tcp += [PROXY_METRICS_PORT] if networking.kube_proxy else []
+        tcp += [local_member.METRICS_PORT] if node.role == "control_plane" and not spec.etcd.external else []
     return (*(("udp", port) for port in udp), *(("tcp", port) for port in tcp))
 
 

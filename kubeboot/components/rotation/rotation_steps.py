@@ -97,7 +97,7 @@ def new_pair(
         resources = encrypted_resources(old) if old else (secret_encryption.SECRETS,)
         data = shared_certs.new_encryption_config(f"key-{secrets.token_hex(4)}", resources)
         return build.KeyPair(b"", data)
-    key = build.new_key(spec.certificates.algorithm)
+    key = build.new_key(spec.certificates.signing_algorithm if subject == SA else spec.certificates.algorithm)
     if subject == SA:
         return build.KeyPair(pem.encode_public_key(key.public_key()), pem.encode_key(key))
     row = authority_row(subject)

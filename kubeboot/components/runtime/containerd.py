@@ -30,6 +30,8 @@ SHUTDOWN = "/etc/systemd/system/cri-containerd-.scope.d/10-kubeboot.conf"
 SHUTDOWN_TEXT = "[Scope]\nTimeoutStopSec=30s\n"
 """At shutdown, systemd stops all containers at once, and an API server waits for etcd until it is killed,
 by default after 90 s. 30 s is the default for pods (terminationGracePeriodSeconds)."""
+FILE_LIMIT = "LimitNOFILE=65536:1048576"
+"""Pods inherit this. systemd lowers it to its own hard limit where it lacks CAP_SYS_RESOURCE."""
 BINARIES = ("containerd", "containerd-shim-runc-v2", "ctr", "runc")
 PLUGINS = ("bridge", "loopback", "portmap", "host-local", "flannel")
 SERVICE = "runtime/service"
@@ -62,6 +64,7 @@ def unit(node: NodeSettings, catalog: Catalog) -> str:
         "systemd/containerd.service.j2",
         containerd=catalog.binary("containerd").path,
         variables=(*node.proxy_variables, *node.memory_variables),
+        file_limit=FILE_LIMIT if node.raises_file_limit else "",
         may_lower_oom_score=node.can_lower_oom_score,
     )
 

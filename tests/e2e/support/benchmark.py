@@ -181,7 +181,8 @@ NODE: Mapping[str, Check] = {
     "4.3.1": proxy_metrics_are_local,
 }
 OPEN = {"1.1.12"}
-"""The checks that are expected to fail. docs/security.md explains why."""
+"""The checks that fail even with `hardened`. docs/security.md explains why."""
+OPEN_BY_DEFAULT = {*OPEN, "1.2.30"}
 
 
 def failed(control_plane: Machine, *workers: Machine) -> set[str]:
