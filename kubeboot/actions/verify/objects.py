@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Literal
 
 from kubeboot import render, timeouts
@@ -18,6 +18,12 @@ PORT, DENIED_PORT = 8080, 8081
 LOCAL_SERVICE = "same-node"
 CLAIM = "volume"
 _LIFETIME = 1800.0
+_LIMITS = {"cpu": "200m", "memory": "128Mi"}
+_RESOURCES: tuple[Object, ...] = (
+    {"requests": {"cpu": "1m", "memory": "8Mi"}, "limits": _LIMITS},  # fits on a nearly full Node
+    {"requests": _LIMITS, "limits": _LIMITS},  # meets any ratio of a LimitRange
+    {},  # gets the defaults of a LimitRange
+)
 
 
 def _object(api_version: str, kind: str, name: str, **fields: object) -> Object:
@@ -30,12 +36,13 @@ def pod_inputs() -> tuple[Object, ...]:
     return _object("v1", "ServiceAccount", "probe"), _object("v1", "ConfigMap", "probe", data=script)
 
 
-def pod(name: str, role: Role, perl: Perl, nodes: Sequence[str]) -> Object:
-    """Return a pod that runs on one of the Nodes."""
+def pod_variants(name: str, role: Role, perl: Perl, nodes: Sequence[str]) -> Iterator[Object]:
+    """Yield a pod that runs on one of the Nodes, with each choice of resources."""
     task = ("write", "/volume/probe") if role == "volume" else ("serve", str(PORT), str(DENIED_PORT))
     values = {"pod": name, "role": role, "perl": perl, "nodes": nodes, "command": (*PROGRAM, *task)}
-    text = render.template("verify/pod.yaml.j2", lifetime=round(timeouts.extended(_LIFETIME)), **values)
-    return dict(render.load(text))
+    lifetime = round(timeouts.extended(_LIFETIME))
+    for each in _RESOURCES:
+        yield render.load(render.template("verify/pod.yaml.j2", lifetime=lifetime, resources=each, **values))
 
 
 def _service(name: str, protocols: Sequence[str], **fields: object) -> Object:

@@ -22,7 +22,7 @@ _LACKS_PERL = re.compile(
     r"ErrImageNeverPull|/usr/bin/perl.*(no such file|not found)|Can't locate \S+\.pm", re.I
 )
 _NO_PERL = "the test pods need haproxy's image, or Perl on the machine"
-_FULL = "OutOfpods"
+_FULL = ("OutOfpods", "OutOfcpu", "OutOfmemory")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -92,8 +92,8 @@ def _start_pairs(workspace: Workspace, nodes: Mapping[int, Node]) -> dict[Node, 
         workspace.allow_host_paths()
     pods = {f"{role}-{number}": (role, node) for number, node in nodes.items() for role in _ROLES}
     in_parallel(
-        workspace.create,
-        (objects.pod(name, role, node.perls[0], [node.name]) for name, (role, node) in pods.items()),
+        workspace.create_first_admitted,
+        (objects.pod_variants(name, role, node.perls[0], [node.name]) for name, (role, node) in pods.items()),
     )
     states: dict[str, PodState] = {}
 

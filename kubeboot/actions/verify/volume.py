@@ -25,7 +25,7 @@ def start(workspace: Workspace, pairs: Sequence[Pair]) -> Outcome | None:
     usable = [each for each in pairs if not each.node.is_tainted] or pairs
     nodes = [each.node.name for each in usable if each.perl == usable[0].perl][:_MAX_CANDIDATES]
     workspace.create(objects.claim())
-    workspace.create(objects.pod(_POD, "volume", usable[0].perl, nodes))
+    workspace.create_first_admitted(objects.pod_variants(_POD, "volume", usable[0].perl, nodes))
     return None
 
 

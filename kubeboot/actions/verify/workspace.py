@@ -18,7 +18,8 @@ from typing import TypeVar
 
 from kubeboot import errors, timeouts, unknown, waiting
 from kubeboot.actions.doctor import extensions
-from kubeboot.kube.clients.api import ApiError, Object
+from kubeboot.kube.clients.answers import is_denied_by_admission
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiError, Object
 from kubeboot.kube.clients.client import Client
 from kubeboot.waiting import Expired, NotYet
 
@@ -50,6 +51,17 @@ class Workspace:
 
     def create(self, obj: Object) -> Object:
         return self.api.create({**obj, "metadata": {**obj["metadata"], "namespace": self.name}})
+
+    def create_first_admitted(self, variants: Iterable[Object]) -> Object:
+        denials = []
+        for variant in variants:
+            try:
+                return self.create(variant)
+            except (ApiError, ApiAccessDenied) as error:
+                if not is_denied_by_admission(error.message):
+                    raise
+                denials.append(error)
+        raise denials[0]
 
     def allow_host_paths(self) -> None:
         labels = {f"pod-security.kubernetes.io/{mode}": "privileged" for mode in ("enforce", "audit", "warn")}
@@ -104,6 +116,10 @@ def opened(api: Client, say: Callable[[str], None]) -> Iterator[Workspace]:
         api.create({"apiVersion": "v1", "kind": "Namespace", "metadata": meta})
         threading.Thread(target=_beat, args=(api, name, has_ended), daemon=True).start()
         yield Workspace(api, name)
+    except (ApiError, ApiAccessDenied) as error:
+        if is_denied_by_admission(error.message):
+            error.hint = f"exempt the namespaces with the label {LABEL}=true from this rule or quota"
+        raise
     finally:
         has_ended.set()
         if isinstance(

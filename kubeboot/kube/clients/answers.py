@@ -85,16 +85,17 @@ def refused_login(server: str) -> ApiAccessDenied:
 
 
 def _forbidden_hint(reason: str) -> str:
-    if _denied_by_admission(reason):
+    if is_denied_by_admission(reason):
         return _CHANGE_ADMISSION
     if REFUSED_PERSON.search(reason):
         return _ASK_ADMINISTRATOR
     return _RESTORE_BINDING if _ADMINISTRATOR_REFUSED in reason else _USE_ADMINISTRATOR
 
 
-def _denied_by_admission(reason: str) -> bool:
+def is_denied_by_admission(reason: str) -> bool:
     """Return whether admission denied the request. An authorizer reports `User "x" cannot get …`."""
-    return "denied the request" in reason or (" is forbidden: " in reason and " cannot " not in reason)
+    is_by_policy = "denied the request" in reason or " denied request" in reason
+    return is_by_policy or (" is forbidden: " in reason and " cannot " not in reason)
 
 
 def not_kubernetes(server: str) -> ApiUnavailable:
