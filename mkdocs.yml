@@ -59,6 +59,7 @@ nav:
       - addresses.md
       - pod-network.md
       - runtimes.md
+      - software.md
       - security.md
       - certificates.md
   - Diagnose and recover:

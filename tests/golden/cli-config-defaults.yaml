@@ -7,6 +7,7 @@ single: false
 openFirewall: false
 saveMemory: true
 tuneResources: true
+compatibility: true
 networking:
   podNetwork: flannel
   kubeProxy: true
@@ -16,6 +17,7 @@ networking:
   encryption: none
   flannelMode: nftables
   restrictPorts: true
+  restrictMetrics: true
   trustedRanges: []
 apiServer:
   extraArgs: []
@@ -56,6 +58,7 @@ loadBalancer:
   port: 8443
 certificates:
   algorithm: ECDSA-P256
+  serviceAccountAlgorithm: RSA-2048
   validityDays: 365
   caValidityDays: 3650
 artifacts:
