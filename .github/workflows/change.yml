@@ -22,6 +22,14 @@ jobs:
       - run: python -m pip install --require-hashes -r requirements-dev.lock
       - run: .ci/test-workstation
 
+  lowest-versions:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v6
+        with: {persist-credentials: false}
+      - run: .ci/test-lowest -n auto
+
   workflows-and-manual:
     runs-on: ubuntu-24.04
     timeout-minutes: 15
