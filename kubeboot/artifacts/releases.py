@@ -96,7 +96,7 @@ def find_release(
     `repository` replaces registry.k8s.io. `optional`: optional components to include. `addons`: the images of
     addons, by component. `unused`: components to leave out.
     """
-    component_versions = _component_versions(version)
+    component_versions = pinned_versions(version)
     if arch not in ARCHITECTURES:
         raise invalid_artifact(
             f"architecture {arch} is not supported", f"kubeboot supports {' and '.join(ARCHITECTURES)}"
@@ -119,7 +119,8 @@ def find_release(
     return Release(component_versions["kubernetes"], arch, executables, (*pictures, *extra))
 
 
-def _component_versions(version: str) -> Mapping[str, str]:
+def pinned_versions(version: str) -> Mapping[str, str]:
+    """Return the version of each project for a Kubernetes version."""
     kubernetes = versions.parse(version)
     release_versions: Mapping[str, str] | None = (
         _lock_file()["releases"].get(f"{kubernetes.major}.{kubernetes.minor}")

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from kubeboot.artifacts.releases import pinned_versions
 from kubeboot.components.effective.containerd import (
     cri_section,
     default_runtime,
@@ -29,17 +30,17 @@ REQUIRED_PLUGINS = (
     "io.containerd.runtime.v2.task",
 )
 """The required plugins, under their names in both containerd 1 and 2."""
-_REPLACED = "kubeboot installs its own containerd and restarts it; running containers are not affected"
+_REPLACED = "kubeboot installs its own containerd and restarts it"
 
 
 @on_member("skip")
 def versions(context: PreflightContext) -> Iterable[Finding]:
-    """Warn about old versions. kubeboot installs newer ones, which may affect other software."""
+    """Warn if kubeboot replaces an old version or a newer minor, which may affect other software."""
     if context.node.cri_socket:
         return
     installed = context.host.installed_versions()
     for name, minimum in (("containerd", OLDEST_CONTAINERD), ("runc", MIN_RUNC)):
-        version = tuple(int(part) for part in re.findall(r"\d+", installed.get(name, ""))[:2])
+        version, own = _minor(installed.get(name, "")), pinned_versions(context.spec.kubernetes_version)[name]
         if version and version < minimum:
             yield Finding(
                 f"Old-{name}",
@@ -48,6 +49,18 @@ def versions(context: PreflightContext) -> Iterable[Finding]:
                 f"if nothing else needs it: {distributions.remove_command(context.facts, name)}",
                 "warning",
             )
+        elif version > _minor(own):
+            yield Finding(
+                f"Newer-{name}",
+                f"{name} {installed[name]} is installed, and kubeboot's older {own.lstrip('v')} takes its "
+                "place, which may be unable to manage the containers that already run",
+                "if Docker or other software runs containers here, reboot after the installation",
+                "warning",
+            )
+
+
+def _minor(version: str) -> tuple[int, ...]:
+    return tuple(int(part) for part in re.findall(r"\d+", version)[:2])
 
 
 @on_member("adapt")

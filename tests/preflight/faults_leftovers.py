@@ -61,6 +61,13 @@ FAULTS = (
         host(lambda h: h.tool_versions.update(containerd="1.6.20")),
     ),
     Fault(
+        "38",
+        "Newer-containerd",
+        "warning",
+        "containerd --version",
+        host(lambda h: h.tool_versions.update(containerd="2.99.0")),
+    ),
+    Fault(
         "38", "Old-runc", "warning", "runc --version", host(lambda h: h.tool_versions.update(runc="1.0.3"))
     ),
     Fault(

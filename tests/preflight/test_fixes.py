@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from kubeboot.artifacts.releases import find_release
 from kubeboot.host.model import Chain, IptablesTable
 from tests.preflight import seeds
 from tests.preflight.seeds import Stage, put
@@ -163,3 +164,19 @@ def test_the_finding_about_selinux_does_not_claim_that_pods_are_confined() -> No
     [found] = stage.findings()
     assert "the kubelet's flags" in found.message and "etcd" not in found.message
     assert found.hint.startswith("dnf install container-selinux;")
+
+
+@pytest.mark.parametrize("name", ["containerd", "runc"])
+@pytest.mark.parametrize(("step", "warns"), [((0, 0, 0), 0), ((0, 0, 9), 0), ((0, 1, 0), 1), ((1, 0, 0), 1)])
+def test_a_downgrade_to_an_older_minor_is_reported_without_a_promise(
+    name: str, step: tuple[int, ...], warns: int
+) -> None:
+    stage = Stage(seeds.fit())
+    release = find_release(stage.spec.kubernetes_version, "amd64")
+    (own,) = (each.version.lstrip("v") for each in release.executables if each.name == name)
+    installed = ".".join(str(int(part) + more) for part, more in zip(own.split("."), step, strict=True))
+    stage.host.tool_versions[name] = installed
+    put("/etc/containerd/config.toml", 'disabled_plugins = ["cri"]\n')(stage)  # as Docker's package has it
+    found = {finding.name: finding.message for finding in stage.findings()}
+    assert "CRIDisabled" in found and "not affected" not in str(found)
+    assert all(version in found.get(f"Newer-{name}", "") for version in (installed, own)) == warns

@@ -38,8 +38,8 @@ SILENT = {
     "Mounts", "Nftables", "Port-8472", "Service-kubelet", "VirtualIPTaken",
     # These concern only the installation, or choices that have been made.
     "CloudProvider", "ContainerdConfig", "EvenControlPlanes", "Hostname", "HostnameLength",
-    "KubeletExtraArgs", "Leftover", "MixedNetworks", "Old", "RebootRequired", "RuntimeImages",
-    "RuntimeSettings",
+    "KubeletExtraArgs", "Leftover", "MixedNetworks", "Newer", "Old", "RebootRequired",
+    "RuntimeImages", "RuntimeSettings",
     # These have another threshold, and their own tests.
     "CIDRCapacity", "DiskSpace", "EtcdDisk",
 }  # fmt: skip

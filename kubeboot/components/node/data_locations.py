@@ -14,6 +14,7 @@ from kubeboot import render
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.etcd import local_member
 from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.other_software import runtime
 from kubeboot.components.runtime import containerd as containerd_steps
 from kubeboot.config import containerd
 from kubeboot.engine.step import Blocked, Check, Ok, Step, View
@@ -84,6 +85,17 @@ def _etcd_settings(host: HostView, data: bytes) -> Settings:
 def _runs_containers(host: HostView, value: str) -> bool:
     has_shims = any(process.name.startswith(containerd.SHIM) for process in host.processes())
     return has_shims or any(container.pid for container in host.containers())
+
+
+def _hidden_data(host: HostView, name: str, value: str) -> str:
+    """Describe what other software loses with this setting although no container runs, if anything."""
+    if name == "--config":
+        value = _containerd_settings(host, host.read(value) or b"")["root"]
+    is_root = name in ("root", "--root") or (name == "--config" and value != containerd.DATA_DIR)
+    if not is_root or host.stat(f"{value}/io.containerd.metadata.v1.bolt/meta.db") is None:
+        return ""
+    users = runtime.other_users(host, value) or ("Docker" if "dockerd" in host.facts().commands else "")
+    return users and f"the images and stopped containers in {value} would be hidden from {users}"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -168,10 +180,13 @@ def _compare(host: HostView, path: str, current: bytes, wanted: bytes) -> Iterat
     except (ValueError, LookupError, TypeError, AttributeError):
         return  # the component cannot run with a damaged file, and its step repairs it
     for name, value in before.items():
-        if value != after[name] and location.is_in_use(host, value):
+        if value == after[name]:
+            continue
+        loss = location.consequence if location.is_in_use(host, value) else _hidden_data(host, name, value)
+        if loss:
             change = f"change it to {after[name]}" if after[name] else "remove this setting"
             yield Blocked(
-                f"{path} sets {name} to {value}, and kubeboot would {change}: {location.consequence}",
+                f"{path} sets {name} to {value}, and kubeboot would {change}: {loss}",
                 f"{location.fix.format(wanted=after[name])}; then run the command again",
                 REASON,
             )

@@ -27,7 +27,7 @@ _DATA = frozenset({containerd.DATA_DIR, containerd.RUN_DIR, containerd.OPT_DIR, 
 _BINARY_STEPS = frozenset(f"runtime/binary-{name}" for name in BINARIES)
 _WATCHED_DIR = "/etc/cni/net.d/"
 """containerd exits with a fatal error when this directory is removed."""
-_TASKS_DIR = f"{containerd.DATA_DIR}/io.containerd.runtime.v2.task"
+_TASKS_DIR = "io.containerd.runtime.v2.task"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -47,9 +47,7 @@ def find(host: HostView, undo_list: UndoList) -> SharedRuntime:
     An older containerd may be unable to connect to newer shims, so it never takes over running containers.
     """
     undos, docker = [undo for _, undo in undo_list], host.unit(DOCKER)
-    names = [f"the containerd namespace {name}" for name in _other_namespaces(host)]
-    users = " and ".join(["Docker", *names] if docker.loaded else names)
-    if not users:
+    if not (users := other_users(host)):
         return _start_later_package(host, undos)
     ran_before = any(RestoreUnit(containerd.UNIT, True, enabled) in undos for enabled in (True, False))
     if not ran_before or _has_other_shims(host):
@@ -58,6 +56,12 @@ def find(host: HostView, undo_list: UndoList) -> SharedRuntime:
     restart = (RestoreUnit(DOCKER, True, docker.enabled),) if docker.active == "active" else ()
     claim = Claim(f"{containerd.DATA_DIR} is kept for {users}", _DATA)
     return SharedRuntime((claim,), last_undos=restart)
+
+
+def other_users(host: HostView, root: str = containerd.DATA_DIR) -> str:
+    """Name the software besides the kubelet that keeps containers or images in containerd's `root`."""
+    names = [f"the containerd namespace {name}" for name in _other_namespaces(host, root)]
+    return " and ".join(["Docker", *names] if host.unit(DOCKER).loaded else names)
 
 
 def external(endpoint: str) -> SharedRuntime:
@@ -84,9 +88,9 @@ def slice_claims(host: HostView) -> tuple[Claim, ...]:
     )
 
 
-def _other_namespaces(host: HostView) -> list[str]:
+def _other_namespaces(host: HostView, root: str) -> list[str]:
     """Return containerd's other namespaces. If it does not respond, use its per-namespace directories."""
-    names = host.listdir(_TASKS_DIR)
+    names = host.listdir(f"{root}/{_TASKS_DIR}")
     if host.unit(containerd.UNIT).active == "active":
         listed = unknown.attempt(host.containerd_namespaces, CommandFailed, errors.TimedOut)
         names = names if isinstance(listed, unknown.Unknown) else listed
