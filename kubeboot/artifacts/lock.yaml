@@ -63,6 +63,7 @@ images:
 #
 # A git tag does not prove that a file or an image is published, so each pin notes its evidence:
 #   release   the project's release process publishes the file or image for every tag, and the tag exists
+#   tag       only the tag is known to exist; .ci/release fails unless the files exist too
 #   manifest  the project's own files of that release name the image
 #   in use    public repositories run this image
 releases:
@@ -72,7 +73,7 @@ releases:
     coredns: v1.14.7 # in use
     pause: "3.10.2" # manifest: kubeadm's constants
     containerd: v2.3.8 # release
-    runc: v1.5.4 # release
+    runc: v1.5.4 # tag; its files are published by hand, and no use of those of v1.5.4 was found
     cri-tools: v1.37.0 # release; its compatibility matrix covers Kubernetes 1.27 and later
     cni-plugins: v1.10.0 # release
     flannel-cni-plugin: v1.9.1-flannel1 # manifest: kube-flannel.yml of flannel v0.28.4

@@ -34,6 +34,7 @@ class Registries:
         self._access = AuthenticatedClient(web, credentials)
         self.open = self._access.open
         self.public_url = self._access.public_url
+        self.is_open = self._access.is_open
 
     def resolve(self, name: str, arch: str, index: str = "") -> tuple[Manifest, str]:
         """Return the manifest that a tag refers to now, and the repository URL that sent it over https.
@@ -267,18 +268,21 @@ class AuthenticatedClient:
         return download.ask(url, lambda _: self._public_url_once(url, size), is_last=False)
 
     def _public_url_once(self, url: str, size: int) -> str | None:
-        client, scope = self._anonymous, _scope(url, "GET")
         try:
-            with client.open(url, {"Range": f"bytes={size - 1}-"} if size else {}) as reply:
+            with self._anonymous.open(url, {"Range": f"bytes={size - 1}-"} if size else {}) as reply:
                 if reply.status == 403:
                     return None
                 if failure := status_failure(reply):
                     raise failure
         except LoginRequired:
             return None
-        first, last = ((http.origin(each), scope) in client._authorizations for each in (url, reply.url))
-        needs_login = last or (first and self._login(url) != Login())
-        return None if needs_login or "@" in urlsplit(reply.url).netloc else reply.url
+        needs_login = not self.is_open(url, url) and self._login(url) != Login()
+        return reply.url if self.is_open(reply.url, url) and not needs_login else None
+
+    def is_open(self, server: str, url: str) -> bool:
+        """Return whether a server has taken part in `public_url` for this URL without a token or login."""
+        has_token = (http.origin(server), _scope(url, "GET")) in self._anonymous._authorizations
+        return not has_token and "@" not in urlsplit(server).netloc
 
     @functools.cached_property
     def _anonymous(self) -> AuthenticatedClient:

@@ -120,7 +120,10 @@ class Upstream:
         return self._settings.mirrors.urls(url)
 
     def blob_urls(self, name: str, blob: oci.Descriptor) -> tuple[str, ...]:
-        """Return the registry's redirect target without a login, which is valid for some minutes."""
+        """Return the registry's redirect target without a login, which is valid for some minutes.
+
+        The registry's own URL comes first if it needs no token, as it may lead a machine to a nearer copy.
+        """
         urls = self._registries.blob(name, blob).urls
         with self._redirect_locks.setdefault(urls, threading.Lock()):
             if urls not in self._redirects or self._redirects[urls][0] < time.monotonic():
@@ -134,7 +137,8 @@ class Upstream:
         for url in urls:
             try:
                 if public_url := self._registries.public_url(url, size):
-                    return (public_url,)
+                    is_another = public_url != url and self._registries.is_open(url, url)
+                    return (url, public_url) if is_another else (public_url,)
             except DownloadError as failure:
                 failures.append((url, failure))
         if failures:

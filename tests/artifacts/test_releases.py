@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+from importlib import resources
+
 import pytest
 
 from kubeboot import errors
@@ -85,3 +88,13 @@ def test_an_unsupported_version_or_architecture_is_refused_with_a_hint(version: 
     with pytest.raises(errors.ConfigInvalid) as caught:
         releases.find_release(version, arch)
     assert caught.value.hint
+
+
+def test_every_pin_has_a_defined_kind_of_evidence_and_runc_claims_no_automatic_release() -> None:
+    text = resources.files("kubeboot.artifacts").joinpath("lock.yaml").read_text()
+    kinds = re.findall(r"(?m)^#   (\w+(?: \w+)?)  ", text)
+    pins = re.findall(
+        r"(?m)^    ([a-z][\w-]*): (.*)", text.partition("\nreleases:")[2].partition("\nknown:")[0]
+    )
+    assert pins and all(rest.partition("# ")[2].startswith(tuple(kinds)) for _, rest in pins)
+    assert not [rest for name, rest in pins if name == "runc" and "# release" in rest]

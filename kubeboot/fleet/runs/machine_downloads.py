@@ -134,8 +134,11 @@ class MachineDownloads:
             self._count(result)
 
     def _choose_url(self, file: RemoteFile, failed: dict[str, Failure]) -> str | Failure:
+        """Prefer a site that has not failed repeatedly, because each failure starts the folder again."""
         choices = [failed.get(url) or self._abandoned_sites.get(http.origin(url)) or url for url in file.urls]
-        return next((choice for choice in choices if isinstance(choice, str)), choices[-1])
+        urls = [choice for choice in choices if isinstance(choice, str)]
+        working = (url for url in urls if self._failure_counts[http.origin(url)] < _MAX_FAILURES)
+        return next(working, urls[0]) if urls else choices[-1]
 
     def _count(self, failure: Failure) -> None:
         site = http.origin(failure.url)

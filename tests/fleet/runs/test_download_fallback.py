@@ -13,7 +13,7 @@ from kubeboot.engine.events import Event, Notice
 from kubeboot.fleet.runs.machine_downloads import MachineDownloads
 from kubeboot.fleet.runs.transfers import Transfers
 from kubeboot.host.api import CommandFailed
-from kubeboot.host.downloads import Failure
+from kubeboot.host.downloads import Cause, Failure, Members, Request
 from kubeboot.kube.objects.configmaps import cluster_document
 from kubeboot.plans import settings
 
@@ -34,6 +34,20 @@ def test_silent_mirrors_count_as_silent_sites() -> None:
     assert downloads.obtain("runc", lambda: at("a", "b"), download) == ()
     assert downloads.obtain("kubelet", lambda: at("c", "d"), download) == ()
     assert (download.call_count, len(events)) == (2, 1)
+
+
+@pytest.mark.parametrize("delivery", ["auto", "fetch"])
+@pytest.mark.parametrize("cause", ["request", "silent"])
+def test_a_registry_that_blocks_the_machine_is_not_asked_for_every_layer(delivery: str, cause: Cause) -> None:
+    def answer(request: Request, _: object) -> Failure | Members:
+        blocked = [file.url for file in request.files if "registry" in file.url]
+        return Failure(cause, "error: 403", blocked[0]) if blocked else {}
+
+    urls = [(f"https://registry.example/{n}", f"https://storage.example/{n}") for n in range(9)]
+    layers = Places(tuple(RemoteFile(each, str(n) * 64) for n, each in enumerate(urls)))
+    download = mock.Mock(side_effect=answer)
+    assert len(machine(delivery, []).obtain("etcd", lambda: layers, download)) == 9
+    assert download.call_count <= 3
 
 
 def test_a_failed_script_is_an_error_only_with_fetch() -> None:

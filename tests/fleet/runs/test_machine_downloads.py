@@ -266,6 +266,33 @@ def test_an_image_that_requires_a_token_is_sent(scene: Scene) -> None:
     assert "login" in scene.lines()[0] and not scene.sites.refused
 
 
+@pytest.mark.parametrize(
+    ("login", "is_blocked", "copy"), [("", False, "near"), ("", True, "far"), ("bearer", False, "far")]
+)
+def test_a_machine_gets_its_own_redirect_if_the_registry_serves_it_without_a_token(
+    scene: Scene, login: str, is_blocked: bool, copy: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def redirect(request: tls.Request, repository: str, digest: str) -> tls.Reply:
+        is_machine = "kubeboot" not in request.headers.values()
+        location = f"{storage.url}/{'near' if is_machine else 'far'}/{digest}"
+        return tls.Reply(403) if is_machine and is_blocked else tls.Reply(307, b"", {"Location": location})
+
+    def serve(request: tls.Request) -> tls.Reply:
+        _, region, digest = request.path.split("/")
+        if "kubeboot" not in request.headers.values():
+            used.add(region)
+        return tls.Reply(
+            200, scene.sites.registry.blobs[digest], {"Content-Type": "application/octet-stream"}
+        )
+
+    used: set[str] = set()
+    scene.sites.registry.login = login
+    monkeypatch.setattr(scene.sites.registry, "_blobs", redirect)
+    with tls.Server(serve, tls.issued(authority(), "storage", "127.0.0.1")).running() as storage:
+        scene.install_image(scene.source())
+    assert (used, scene.lines()) == ({copy}, [])
+
+
 @LONG
 def test_a_damaged_cache_is_repaired_before_it_is_sent(scene: Scene) -> None:
     scene.user.stock().verify()
