@@ -49,10 +49,10 @@ addresses() { # NAMESPACE
 
 in_pod() { timeout "$seconds" nsenter --net="$pod" bash --norc -c "$@"; }
 
-# bash writes line by line, so dd joins the query into one datagram.
+# The query contains a newline. bash writes line by line, as does the dd of older rust-coreutils, so sed sends the datagram.
 ask() { # ADDRESS
     # shellcheck disable=SC2016 # The inner shell expands these.
-    reply=$(in_pod 'exec 3<>"/dev/udp/$0/53" && printf %b "$1" | dd bs=512 iflag=fullblock >&3 &&
+    reply=$(in_pod 'exec 3<>"/dev/udp/$0/53" && printf %b "$1" | sed "" >&3 &&
         exec dd bs=512 count=1 <&3' "$1" "$query" 2>/dev/null | base64 -w 0)
     [ -z "$reply" ] || echo "dns $1 $reply"
 }
@@ -74,7 +74,7 @@ greet_neighbour() {
     done
 }
 
-for tool in unshare nsenter timeout; do command -v "$tool" >/dev/null || unable "$tool is not installed"; done
+for tool in unshare nsenter timeout sed; do command -v "$tool" >/dev/null || unable "$tool is not installed"; done
 if [ -n "$plugin" ]; then
     [ -s /run/flannel/subnet.env ] || unable "flannel has not started"
     { exec 9</run/flannel && flock -w 20 9; } || unable "another check is running"
