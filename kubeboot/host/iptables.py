@@ -21,7 +21,7 @@ exit 0
 _EMPTY = """\
 built_in='PREROUTING|INPUT|FORWARD|OUTPUT|POSTROUTING'
 line="table [^ ]* [^ ]* [{]|[[:space:]]*(chain ($built_in) [{]|type .* policy accept;|[}])?"
-nft list tables 2>/dev/null | grep -xE 'table ip6? (filter|nat|mangle)' | while read -r _ family name; do
+nft list chains 2>/dev/null | grep -E '^table ip6? (filter|nat|mangle) ' | while read -r _ family name _; do
     nft list table "$family" "$name" 2>&1 | grep -qvxE "$line" || echo "table $family $name"
 done
 """

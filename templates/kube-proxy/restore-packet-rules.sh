@@ -41,7 +41,8 @@ keep_labels() {
 restore() {
   ended= # Each program is stopped at most once in a call.
   while :; do
-    tables=$(nft list tables) || return
+    chains=$(nft list chains) || return # `list tables` also reads all sets, and those of a newer nft can crash it.
+    tables=$(echo "$chains" | sed -n 's/^\(table .*\) {$/\1/p')
     keep_labels
     starting=
     for writer in $writers; do
@@ -73,15 +74,17 @@ $program"
 
 # Prints a line whenever the tables may have changed. A monitor needs 5 MiB, so that of restrict-ports is shared while
 # that service runs. The file KUBEBOOT_TABLE_EVENTS then begins with its PID, and grows with each event.
+# A monitor reads all sets too. While it crashes, the tables are checked every five seconds.
 watch_tables() {
   shared=${KUBEBOOT_TABLE_EVENTS:-}
   while echo; do
-    [ -n "$shared" ] || exec nft monitor tables
-    if read -r pid 2>/dev/null <"$shared" && [ -d "/proc/$pid" ]; then
+    if [ -z "$shared" ]; then
+      nft monitor tables || sleep 5
+    elif read -r pid 2>/dev/null <"$shared" && [ -d "/proc/$pid" ]; then
       tail -n 1 -f --pid="$pid" "$shared" || shared=
     else
       timeout --foreground 20 nft monitor tables
-      [ $? -eq 124 ] || return
+      [ $? -eq 124 ] || sleep 5
     fi
   done
 }

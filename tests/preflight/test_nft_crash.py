@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import resource
+import shutil
+import signal
 import socket
 import struct
 import subprocess
+from pathlib import Path
 
 import pytest
 
+from kubeboot import render
 from kubeboot.components.network.restricted_ports import UNIT
-from kubeboot.host import commands
+from kubeboot.host import commands, iptables
 from kubeboot.host.command import NftCrashed, Result
 from kubeboot.host.local import LocalHost
 from tests.actions.doctor.test_doctor_outages import SMALL, broken, errors
@@ -44,19 +49,59 @@ def create_newer_set() -> None:
         kernel.send(message(BEGIN) + message(NEW_SET, attributes) + message(END))
 
 
+def with_newer_set(stack: contextlib.ExitStack) -> Namespace:
+    limits = resource.getrlimit(resource.RLIMIT_CORE)
+    stack.callback(resource.setrlimit, resource.RLIMIT_CORE, limits)
+    resource.setrlimit(resource.RLIMIT_CORE, (0, limits[1]))
+    node = Namespace(stack)
+    node.run("nft 'add table inet other; add table ip own; add chain ip own first'")
+    node.thread.submit(create_newer_set).result()
+    return node
+
+
 @pytest.mark.needs("linux", "namespaces", "nft", "nsenter")
 def test_the_real_nft_still_lists_tables_and_its_crash_is_recognised() -> None:
     with contextlib.ExitStack() as stack:
-        limits = resource.getrlimit(resource.RLIMIT_CORE)
-        stack.callback(resource.setrlimit, resource.RLIMIT_CORE, limits)
-        resource.setrlimit(resource.RLIMIT_CORE, (0, limits[1]))
-        node, host = Namespace(stack), LocalHost("machine")
-        node.run("nft 'add table inet other; add table ip own; add chain ip own first'")
-        node.thread.submit(create_newer_set).result()
+        node, host = with_newer_set(stack), LocalHost("machine")
         assert set(node.thread.submit(host.nft_tables).result()) == {("inet", "other"), ("ip", "own")}
         listed = subprocess.run((*node.enter, "nft", "list", "sets"), capture_output=True)
         error = node.thread.submit(host.nft_blocking_rules).exception()
         assert isinstance(error, NftCrashed) if listed.returncode else b"set x" in listed.stdout
+
+
+@pytest.mark.needs("linux", "namespaces", "nft", "nsenter")
+def test_the_real_nft_still_finds_the_empty_tables_of_iptables() -> None:
+    with contextlib.ExitStack() as stack:
+        node = with_newer_set(stack)
+        node.run(
+            "nft 'add table ip nat; add table ip6 filter; add chain ip6 filter DOCKER; add table ip nat2'"
+        )
+        query = iptables.empty_tables()
+        assert node.thread.submit(LocalHost("machine")._query, query).result() == (("ip", "nat"),)
+
+
+@pytest.mark.slow
+@pytest.mark.needs("linux", "namespaces", "nft", "nsenter")
+def test_the_restorer_still_restarts_a_program_whose_table_is_gone(tmp_path: Path) -> None:
+    with contextlib.ExitStack() as stack:
+
+        def start(*command: str) -> subprocess.Popen[bytes]:
+            process = stack.enter_context(subprocess.Popen((*node.enter, *command), start_new_session=True))
+            stack.callback(lambda: process.poll() is None and os.killpg(process.pid, signal.SIGKILL))
+            return process
+
+        node = with_newer_set(stack)
+        node.run("nft add table ip kept")
+        programs = ("kb-crash-early", "kb-crash-late", "kb-crash-kept")
+        early, late, kept = (start(shutil.copy("/bin/sleep", tmp_path / name), "60") for name in programs)
+        (tmp_path / "systemctl").symlink_to("/bin/true")
+        variables = (f"PATH={tmp_path}:{os.environ['PATH']}", "KUBEBOOT_RULES_PATIENCE=0")
+        script = render.read("kube-proxy/restore-packet-rules.sh")
+        writers = map(":".join, zip(programs, ("gone", "own", "kept"), strict=True))
+        start("env", *variables, "sh", "-c", script, "sh", *writers)
+        assert early.wait(20) == -signal.SIGTERM and late.poll() is None
+        node.run("nft 'flush ruleset; add table ip kept'")
+        assert late.wait(20) == -signal.SIGTERM and kept.poll() is None
 
 
 @pytest.mark.parametrize("status", [-11, 139], ids=["local", "ssh"])

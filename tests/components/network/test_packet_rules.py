@@ -88,7 +88,7 @@ def test_machines_without_pods_have_no_such_service() -> None:
 
 NFT = """#!/bin/sh
 case "$*" in
-    "list tables") cat tables; echo >>listed ;;
+    "list chains") sed 's/$/ {\\n\\tchain first {\\n\\t}\\n}/' tables; echo >>listed ;;
     "monitor tables") touch monitors; exec tail -n +1 -f events ;;
 esac
 """
