@@ -47,16 +47,21 @@ class RoomAdvice:
         return read(ask, external_etcd.prefix(self.spec), self.quota)
 
     def hint(self, usage: SpaceUsage, *, alarmed: bool) -> str:
-        """Return the commands that free space. `alarmed`: etcd rejects writes until the alarm is cleared."""
+        """Return the commands that free space. `alarmed`: etcd rejects writes until the alarm is cleared.
+
+        The size of the objects is an estimate, so it only decides which of the two fixes comes first.
+        """
         free = f"as root: {self.function}; {_FREE}{' && e alarm disarm' if alarmed else ''}"
-        if usage.can_be_freed:
-            return free
         largest = usage.kinds[0] if usage.kinds else KindUsage("all", 0, 0)
         where = f"-n {largest.namespace}" if largest.namespace else "-A"
-        return (
-            "compaction alone will not free enough space. Delete unneeded objects, see `kubectl get "
-            f"{_resource(largest.kind)} {where}`; then {free}{self._enlarge(usage)}"
-        )
+        delete = f"unneeded objects, see `kubectl get {_resource(largest.kind)} {where}`"
+        if usage.can_be_freed:
+            hint = f"{free} # If that frees too little, delete {delete}; then repeat the command"
+        else:
+            hint = (
+                f"by this estimate, compaction alone will not free enough space. Delete {delete}; then {free}"
+            )
+        return hint + self._enlarge(usage)
 
     def _enlarge(self, usage: SpaceUsage) -> str:
         """Suggest a larger quota. The alarm is cleared first, or a restarted API server stays unready."""

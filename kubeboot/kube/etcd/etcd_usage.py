@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import dataclasses
 import itertools
+import statistics
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
@@ -60,7 +61,7 @@ class SpaceUsage:
 
     @property
     def can_be_freed(self) -> bool:
-        """Whether compaction and defragmentation would free space for more than a few writes."""
+        """Whether compaction and defragmentation would probably free space for more than a few writes."""
         return self.objects < _WORTHWHILE * self.quota
 
 
@@ -123,11 +124,14 @@ def _measure(ask: Ask, directory: bytes, kind: str) -> KindUsage:
 
 
 def _estimate(page: Mapping[str, Any]) -> tuple[int, int]:
-    """Return the number of keys in a range, and their total size estimated from the first ones."""
+    """Return the number of keys in a range, and their total size estimated from the first ones.
+
+    The median ignores a single odd object, such as the small kube-root-ca.crt of every namespace.
+    """
     rows = page.get("kvs", ())
     count = max(int(page.get("count", 0)), len(rows))
-    size = sum((len(row["key"]) + len(row.get("value", ""))) * 3 // 4 for row in rows)
-    return count, size * count // max(len(rows), 1)
+    sizes = [(len(row["key"]) + len(row.get("value", ""))) * 3 // 4 for row in rows]
+    return count, sum(sizes) + (count - len(rows)) * statistics.median_high(sizes or [0])
 
 
 def _range(ask: Ask, start: bytes, end: bytes, *, limit: int, keys_only: bool = False) -> Mapping[str, Any]:

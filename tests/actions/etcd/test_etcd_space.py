@@ -51,6 +51,18 @@ def test_the_suggested_command_compacts_the_history() -> None:
     assert "disarm" not in RoomAdvice(PLAYED).hint(HISTORY, alarmed=False)
 
 
+@pytest.mark.parametrize("small", [0, 1, 2, 3, 4, 50])
+@pytest.mark.parametrize("alarmed", [True, False])
+def test_no_estimate_hides_a_fix(small: int, alarmed: bool) -> None:
+    """Large ConfigMaps fill etcd, and the sample has so many small ones."""
+    sizes = {**{f"a{n}": 1500 for n in range(small)}, **{f"r{n}": 950_000 for n in range(33)}}
+    keys = {f"/registry/configmaps/reports/{name}": size for name, size in sizes.items()}
+    store = Store(keys, dbSize=32 * MIB, dbSizeInUse=31 * MIB, dbSizeQuota=32 * MIB)
+    advice = RoomAdvice("e() { :; }", command="kubeboot init")
+    hint = advice.hint(advice.read_usage(store.ask), alarmed=alarmed)
+    assert all(fix in hint for fix in ("e compact", "`kubectl get configmaps -n reports`", str(64 * MIB)))
+
+
 def test_the_hint_for_too_many_objects_is_to_delete_them_or_raise_the_quota() -> None:
     arguments = (
         Argument(name="quota-backend-bytes", value=str(48 * MIB)),

@@ -6,6 +6,8 @@ import base64
 from collections.abc import Mapping
 from typing import Any
 
+import pytest
+
 from kubeboot.kube.etcd import etcd_usage
 
 MIB = 1 << 20
@@ -81,3 +83,11 @@ def test_the_estimate_includes_namespaces_that_were_not_sampled() -> None:
 
 def test_an_empty_etcd_has_no_kinds() -> None:
     assert etcd_usage.read(Store({}, dbSize=20480).ask, "/registry/").kinds == ()
+
+
+@pytest.mark.parametrize(("odd", "usual"), [(1500, 950_000), (950_000, 1500)], ids=["small", "large"])
+def test_one_odd_object_that_sorts_first_does_not_distort_the_estimate(odd: int, usual: int) -> None:
+    sizes = {"kube-root-ca.crt": odd, **{f"r{number}": usual for number in range(33)}}
+    store = Store({f"/registry/configmaps/reports/{name}": size for name, size in sizes.items()})
+    (kind,) = etcd_usage.read(store.ask, "/registry/").kinds
+    assert kind.size == pytest.approx(sum(sizes.values()), rel=0.01)
