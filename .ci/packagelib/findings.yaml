@@ -90,7 +90,7 @@
       RouteOverlap: The pod or service subnet overlaps with a route.
       ResolverOverlap: A name server's address is in the pod or service subnet.
       PeerOverlap: A control plane's address is in the pod or service subnet.
-      CIDRCapacity: The pod subnet leaves little room for more Nodes. It is an error if the planned Nodes do not fit.
+      CIDRCapacity: The pod subnet leaves little room for more Nodes. It is an error if the planned Nodes do not fit, or, without `--single`, if no worker does.
       CIDRFull: The pod subnet has no range left for this Node.
       MetalLBPool: MetalLB's pool contains the virtual IP, or an address of a machine or of etcd.
     Proxies, firewalls and DNS:
@@ -114,6 +114,7 @@
       ResolverLimit: The machine has more than the three name servers that pods get.
       SearchDomains: The machine has more or longer search domains than pods can have.
     Container runtime:
+      Newer-…: The installed containerd or runc has a newer minor version than the one that kubeboot puts in its place.
       Old-…: The installed containerd or runc is too old. kubeboot installs its own, which may affect other software.
       ContainerdConfig: containerd's configuration is not valid TOML.
       ContainerdRegistries: The field `registries` has no effect, because your containerd configuration does not refer to its files.

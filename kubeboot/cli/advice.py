@@ -50,7 +50,7 @@ _RUN_THERE = (
     rf"|(?:run|repeat|see|use|with) `?kubeboot ({_ON_MACHINE})"
     rf"|kubeboot ({_ON_MACHINE})`? (?:on|shows|lists) "
 )
-_FROM_WORKSTATION = {"init": "up", "join": "up", "upgrade node": "upgrade apply"}
+_FROM_WORKSTATION = {"init": "up", "join": "up", "reset": "down", "upgrade node": "upgrade apply"}
 _INSTALL = "copy kubeboot.pyz there, and run `sudo install -m755 kubeboot.pyz /usr/local/bin/kubeboot`"
 
 

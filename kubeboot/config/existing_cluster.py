@@ -26,6 +26,7 @@ class Fixed:
     attribute: str
     instead: str
     flag: str = ""
+    needs_new_cluster: bool = True
 
     def value(self, spec: ClusterSpec) -> str:
         """Return the value as text, in a canonical notation."""
@@ -35,6 +36,12 @@ class Fixed:
         return f"{self.field} ({self.flag})" if self.flag else self.field
 
 
+RECREATE = (
+    "create the cluster again: run `kubeboot down` with the current settings and `kubeboot up` with the new "
+    "ones, or run `sudo kubeboot reset` on every machine, control planes last, and then `init` and `join`. "
+    "That permanently deletes all workloads, Secrets and other objects of the cluster"
+)
+"""The only way to change a permanent choice."""
 _NEW = "a different value requires a new cluster"
 _RANGE = "the only possible change is to add an IPv6 range to an IPv4 range, with `kubeboot up`"
 _SWITCH = "all Nodes must switch together, which `kubeboot up --network-encryption NAME` does"
@@ -57,18 +64,27 @@ FIXED = (
         "kubernetes_version",
         "use `kubeboot upgrade apply` to change it",
         "--kubernetes-version",
+        needs_new_cluster=False,
     ),
     Fixed("clusterName", "cluster_name", _NEW),
     Fixed("networking.podNetwork", "networking.pod_network", _NEW, "--pod-network"),
     Fixed("networking.kubeProxy", "networking.kube_proxy", _NEW, "--kube-proxy"),
     Fixed("networking.flannelMode", "networking.flannel_mode", _NEW),
-    Fixed("networking.encryption", "networking.encryption", _SWITCH, "--network-encryption"),
+    Fixed(
+        "networking.encryption",
+        "networking.encryption",
+        _SWITCH,
+        "--network-encryption",
+        needs_new_cluster=False,
+    ),
     Fixed("networking.podSubnet", "networking.pod_subnet", _RANGE, "--pod-network-cidr"),
     Fixed("networking.serviceSubnet", "networking.service_subnet", _RANGE, "--service-cidr"),
     Fixed("networking.dnsDomain", "networking.dns_domain", _NEW, "--service-dns-domain"),
     Fixed("dns.managed", "dns.managed", _NEW),
     Fixed("etcd.external", "etcd.external", "it is chosen when the cluster is created"),
-    Fixed("etcd.dataDir", "etcd.data_dir", "to use another disk, mount it at this path"),
+    Fixed(
+        "etcd.dataDir", "etcd.data_dir", "to use another disk, mount it at this path", needs_new_cluster=False
+    ),
     Fixed("loadBalancer.mode", "load_balancer.mode", _NEW, "--load-balancer"),
     Fixed("loadBalancer.port", "load_balancer.port", "every machine and kubeconfig uses this port"),
     Fixed("apiServer.bindPort", "api_server.bind_port", "every machine uses it", "--apiserver-bind-port"),
@@ -251,13 +267,17 @@ def _require_fixed(existing: ClusterSpec, merged: ClusterSpec) -> None:
     changed = [fixed for fixed in FIXED if fixed.value(existing) != fixed.value(merged)]
     if not changed:
         return
+    hint = f"omit {' and '.join(map(str, changed))}: fields that are not set keep their current value"
+    staged = with_added_ipv6(existing, merged)
+    if any(each.needs_new_cluster and each.value(staged) != each.value(merged) for each in changed):
+        hint += f"; if you need the change, {RECREATE}"
     raise errors.ConfigInvalid(
         "; ".join(
             f"{fixed.field} of an existing cluster cannot be changed: it is {fixed.value(existing)}, "
             f"not {fixed.value(merged)} ({fixed.instead})"
             for fixed in changed
         ),
-        hint=f"omit {' and '.join(map(str, changed))}: fields that are not set keep their current value",
+        hint=hint,
         reason="KB_IMMUTABLE",
     )
 

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from kubeboot.components.network import coredns, flannel_backends
 from kubeboot.components.node import kernel
 from kubeboot.config import node_cidrs
+from kubeboot.config.existing_cluster import RECREATE
 from kubeboot.host.routes import read_routes
 from kubeboot.pki import addresses
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
@@ -19,6 +20,9 @@ SERVICE_LINKS = ("kube-ipvs0", "kube-dummy-if", "nodelocaldns")
 """kube-proxy in ipvs mode, kube-router and NodeLocal DNSCache put the addresses of Services on these."""
 IGNORED_LINKS = ("cni0", "lo", *flannel_backends.LINKS, *SERVICE_LINKS)
 MIN_NODES = 4
+_MAX_NAMED = 3
+_LARGE = {4: "10.244.0.0/16", 6: "fd00:244::/56"}
+_CANNOT_GROW = "the pod subnet of a running cluster cannot grow"
 VPN_PREFIX = 1
 """A VPN replaces the default route by 0.0.0.0/1 and 128.0.0.0/1; more specific routes still win."""
 
@@ -104,30 +108,36 @@ def node_address(context: PreflightContext) -> Iterable[Finding]:
 
 @on_member("adapt")
 def capacity(context: PreflightContext) -> Iterable[Finding]:
-    subnet = context.spec.networking.pod_subnet
-    if not subnet:
+    """Check that the Nodes fit. A run continues after a warning, so its fix must also work afterwards."""
+    spec, planned = context.spec, context.planned_nodes
+    if not (spec.networking.pod_subnet and context.node.is_node):
         return
-    max_nodes = min(
-        node_cidrs.max_nodes(context.spec, net) for kind, net in _subnets(context) if kind == "pod"
-    )
-    others = {peer.name for peer in context.cluster.peers} - {context.node.name} if context.cluster else ()
-    # A member is warned only when no further Node fits.
-    wanted = len(others) + 2 if context.is_member else max(MIN_NODES, 2 * context.planned_nodes)
+    rooms = {net: node_cidrs.max_nodes(spec, net) for kind, net in _subnets(context) if kind == "pod"}
+    max_nodes, is_fixed = min(rooms.values()), _has_fixed_subnets(context)
+    peers = context.cluster.peers if context.cluster else ()
+    others = [peer for peer in peers if peer.name != context.node.name]
+    # In a running cluster, the warning comes only when no further Node fits.
+    wanted = len(others) + 2 if is_fixed else max(MIN_NODES, 2 * planned)
+    # Without `single`, ordinary pods need a Node besides the control plane.
+    is_too_small = not is_fixed and max_nodes < max(planned, 1 if spec.single else 2)
+    size = f"the pod subnet {spec.networking.pod_subnet} is large enough for"
+    recreate = f"{_CANNOT_GROW}, so for more Nodes, {RECREATE}"
     if context.cluster is not None and len(others) >= max_nodes:
-        yield Finding(
-            "CIDRFull",
-            f"the pod subnet {subnet} is large enough for {max_nodes} nodes, and the cluster has "
-            f"{len(others)} already",
-            "remove Nodes whose machines no longer exist: kubectl delete node NAME",
+        removal = "".join(
+            f"if {name} no longer exists, run `sudo kubeboot node remove {name}` on a control plane; "
+            for name in [peer.name for peer in others if not peer.is_ready][:_MAX_NAMED]
         )
-    elif max_nodes < wanted and not context.spec.single:
-        planned = f"; {context.planned_nodes} are planned" if context.planned_nodes > 1 else ""
+        message = f"{size} {max_nodes} nodes, and the cluster has {len(others)} already"
+        yield Finding("CIDRFull", message, removal + recreate, member_hint=f"{removal}{_CANNOT_GROW}")
+    elif is_too_small or (max_nodes < wanted and not spec.single):
+        larger = ",".join(_LARGE[net.version] if room < wanted else str(net) for net, room in rooms.items())
+        choose = f"choose a larger subnet with --pod-network-cidr, such as {larger}"
         yield Finding(
             "CIDRCapacity",
-            f"the pod subnet {subnet} is large enough for only {max_nodes} nodes{planned}",
-            "choose a larger subnet with --pod-network-cidr, such as 10.244.0.0/16",
-            "warning" if max_nodes >= context.planned_nodes else "error",
-            member_hint="the pod subnet of a running cluster cannot grow, so plan for no further Nodes",
+            f"{size} only {max_nodes} nodes{f'; {planned} are planned' if planned > 1 else ''}",
+            choose if is_too_small else recreate if is_fixed else f"{choose}; {recreate}",
+            "error" if is_too_small else "warning",
+            member_hint=f"{_CANNOT_GROW}, so plan for no further Nodes",
         )
 
 

@@ -133,7 +133,8 @@ def speed(context: PreflightContext) -> Iterable[Finding]:
             f"a synced write to {context.spec.etcd.data_dir} takes {seconds * 1000:.0f} ms; etcd needs at "
             f"most {WARN_SYNC_SECONDS * 1000:.0f} ms, and loses its leader at "
             f"{MAX_SYNC_SECONDS * 1000:.0f} ms",
-            "use a dedicated SSD for etcd (etcd.dataDir)",
+            f"mount a dedicated SSD at {context.spec.etcd.data_dir}; once etcd runs on this machine, "
+            f"{_move_etcd(context, 'the SSD')}",
             "error" if seconds > MAX_SYNC_SECONDS and not context.is_managed else "warning",
             member_hint=f"stop other heavy writers to this disk, or {_move_etcd(context, 'a dedicated SSD')}",
         )

@@ -205,6 +205,8 @@ class RestoreTasks(TaskFactory):
             return ()
         own = (dataclasses.replace(each, host=task.on) for each in self._find_obstacles(task))
         findings = (*super().run_preflight(task, cluster), *own)
+        if self._count_nodes() == 1:  # the subnet is the backup's, and has room for that Node
+            findings = tuple(finding for finding in findings if finding.name != "CIDRCapacity")
         if self._is_rotating("ca"):  # cluster-info then differs from ca.crt; `current.py` compares the CAs
             findings = tuple(finding for finding in findings if finding.name != "ExternalEtcdData")
         return tuple(checks.with_level(finding, self.ignored | _FOR_LATER_BACKUPS) for finding in findings)

@@ -251,6 +251,7 @@ class NodeInfo:
     """Key, value and effect of the taints that users have set, without those of controllers."""
     labels: Mapping[str, str] = dataclasses.field(default_factory=dict, compare=False)
     pod_ranges: tuple[str, ...] = dataclasses.field(default=(), compare=False)
+    is_ready: bool = dataclasses.field(default=False, compare=False)
 
 
 def read_nodes(api: ApiView) -> tuple[NodeInfo, ...]:
@@ -316,6 +317,7 @@ def _node_info(node: Object) -> NodeInfo:
         pod_ranges=pod_ranges(node),
         control_plane=CONTROL_PLANE_LABEL in (node["metadata"].get("labels") or {}),
         labels=node["metadata"].get("labels") or {},
+        is_ready=any(c["type"] == "Ready" and c["status"] == "True" for c in status.get("conditions") or ()),
         taints=tuple(
             (taint["key"], taint.get("value") or "", taint["effect"])
             for taint in node.get("spec", {}).get("taints") or ()

@@ -1,0 +1,158 @@
+"""Advice about a setting that cannot change still works once the run that printed it has made the choice."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from kubeboot import errors
+from kubeboot.config import existing_cluster
+from kubeboot.config.existing_cluster import FIXED, from_data
+from kubeboot.config.spec import ClusterSpec
+from tests.every import every
+from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
+from tests.fakes.datacentre.clusters import created
+from tests.preflight import seeds
+from tests.preflight.faults import FAULTS
+from tests.preflight.seeds import Fault, Stage
+from tests.variants import long
+
+pytestmark = pytest.mark.sim
+
+RECREATION = ("`kubeboot down`", "`sudo kubeboot reset` on every machine", "deletes all workloads")
+CHANGES = (
+    {"networking": {"podSubnet": "10.50.0.0/16"}},
+    {"networking": {"serviceSubnet": "10.60.0.0/16"}},
+    {"networking": {"dnsDomain": "example.internal"}},
+    {"clusterName": "other"},
+    {"networking": {"podNetwork": "none"}},
+    {"apiServer": {"bindPort": 7443}},
+    {"loadBalancer": {"port": 9443}},
+)
+
+
+def tells_how_to_recreate(text: str) -> bool:
+    return all(words in text for words in RECREATION)
+
+
+def join(centre: DataCentre, name: str) -> Result:
+    line = centre.run("token create --print-join-command", on="cp-1").require_success().out
+    return centre.run(line.partition("kubeboot ")[2], on=name)
+
+
+def nodes(centre: DataCentre) -> dict[str, str]:
+    listed = centre.cluster_of("cp-1").list("nodes")
+    return {node["metadata"]["name"]: node["spec"].get("podCIDR") for node in listed}
+
+
+@pytest.mark.slow
+@every("fault", [fault for fault in FAULTS if fault.level == "warning"], ids=lambda fault: fault.finding)
+def test_a_warning_that_names_an_immutable_setting_says_how_to_change_it_afterwards(fault: Fault) -> None:
+    stage = Stage(seeds.fit())
+    fault.seed(stage)
+    names = "|".join(re.escape(name) for each in FIXED for name in (each.field, each.flag) if name)
+    for finding in stage.findings():
+        if finding.level == "warning" and re.search(rf"({names})(?![\w.-])", finding.hint):
+            assert tells_how_to_recreate(finding.hint), finding
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"kubernetesVersion": "1.38"},
+        {"etcd": {"dataDir": "/data"}},
+        {"networking": {"encryption": "wireguard"}},
+        {
+            "networking": {
+                "podSubnet": "10.244.0.0/16,fd00:1::/56",
+                "serviceSubnet": "10.96.0.0/12,fd00:2::/112",
+            }
+        },
+    ],
+)
+def test_no_deletion_is_advised_for_a_change_that_a_running_cluster_can_get(
+    change: dict[str, object],
+) -> None:
+    with pytest.raises(errors.ConfigInvalid) as raised:
+        existing_cluster.apply_changes(ClusterSpec(), from_data(change))
+    assert raised.value.reason == "KB_IMMUTABLE" and "reset" not in str(raised.value.hint)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("change", [CHANGES[0], *map(long, CHANGES[1:])])
+def test_down_and_up_apply_an_immutable_setting(change: dict[str, object]) -> None:
+    cluster = created("cp-1")
+    cluster.run("up", change).require_refusal("KB_IMMUTABLE", *RECREATION)
+    cluster.run("down --yes").require_success()
+    cluster.run("up", change).require_success()
+    assert not cluster.run("up", change).require_success().changed
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "flags",
+    [
+        "--pod-network-cidr 10.244.0.0/24",
+        "--pod-network-cidr 10.50.0.0/16,fd00:50::/64 --service-cidr 10.96.0.0/12,fd00:96::/112",
+    ],
+    ids=["IPv4", "IPv6"],
+)
+def test_a_range_for_one_node_is_refused_before_any_change(flags: str) -> None:
+    centre = DataCentre(has_ipv6=True)
+    refused = centre.run(f"init {flags}", on="cp-1")
+    assert refused.code and "[ERROR CIDRCapacity]" in refused.text and not refused.changes
+    (larger,) = re.findall(r"--pod-network-cidr, such as (\S+)", refused.text)
+    assert (
+        "CIDR"
+        not in centre.run(f"init {flags} --pod-network-cidr {larger}", on="cp-1").require_success().text
+    )
+    join(centre, "w-1").require_success()
+
+
+@pytest.mark.slow
+def test_single_does_not_hide_that_the_planned_nodes_do_not_fit() -> None:
+    centre = DataCentre()
+    refused = centre.run(f"up --single --pod-network-cidr 10.244.0.0/24 --config {centre.config('cp-1 w-1')}")
+    assert refused.code and "CIDRCapacity" in refused.text and not refused.changes
+
+
+@pytest.mark.slow
+def test_every_fix_for_a_range_that_fills_up_can_be_followed() -> None:
+    centre = DataCentre()
+    assert tells_how_to_recreate(
+        centre.run("init --pod-network-cidr 10.244.0.0/23", on="cp-1").require_success().text
+    )
+    last = join(centre, "w-1").require_success().text
+    assert tells_how_to_recreate(last) and "--pod-network-cidr" not in last
+    full = join(centre, "w-2").text
+    assert "CIDRFull" in full and "cannot grow" in full and tells_how_to_recreate(full)
+    assert "node remove" not in full and "delete node" not in full
+
+    lost = centre.fork()
+    lost["w-1"].power_off()
+    lost.wait(120)
+    (removal,) = re.findall(r"`sudo kubeboot (node remove \S+)` on a control plane", join(lost, "w-2").text)
+    lost.run(removal, on="cp-1", answers="yes\n").require_success()
+    join(lost, "w-2").require_success()
+    assert set(nodes(lost)) == {"cp-1", "w-2"}
+
+    assert tells_how_to_recreate(centre.run("init --pod-network-cidr 10.244.0.0/16", on="cp-1").text)
+    for name in ("w-1", "cp-1"):
+        centre.run("reset", on=name, answers="yes\n").require_success()
+    centre.run("init --pod-network-cidr 10.244.0.0/16", on="cp-1").require_success()
+    for name in ("w-1", "w-2"):
+        join(centre, name).require_success()
+    assert len(set(filter(None, nodes(centre).values()))) == 3
+
+
+@pytest.mark.slow
+def test_a_cluster_with_a_range_for_one_node_can_still_be_updated_and_restored() -> None:
+    centre = DataCentre()
+    config = f"--config {centre.config('cp-1', single=False, networking={'podSubnet': '10.244.0.0/24'})}"
+    centre.run(f"up {config} --ignore-preflight-errors CIDRCapacity").require_success()
+    centre.run(f"up {config}").require_success()
+    centre.run("init", on="cp-1").require_success()
+    centre.run(f"backup create site.backup {PASSPHRASE} {config}").require_success()
+    centre.install("cp-1")
+    centre.run(f"restore site.backup --yes {PASSPHRASE} {config}").require_success()
