@@ -98,17 +98,18 @@ _OVERRIDABLE = ("artifacts", "patches", "containerd", "open_firewall")
 """Fields that a joining machine may set differently."""
 
 
-def apply_changes(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpec:
+def apply_changes(existing: ClusterSpec, requested: ClusterSpec, *, may_recreate: bool = True) -> ClusterSpec:
     """Return the spec with the requested changes. Raise ConfigInvalid (KB_IMMUTABLE) if one is impossible.
 
     Only fields that were set apply. Mappings are merged and lists replaced, so a setting is undone by `null`,
     not by omitting it. A Kubernetes version without a patch number means the cluster's current patch release.
+    `may_recreate` is false if `existing` is a backup's or kubeadm's, which `down` and `reset` cannot replace.
     """
     is_same_minor = not versions.is_other_minor(existing.kubernetes_version, requested.kubernetes_version)
     if requested.leaves_patch_open and is_same_minor:
         requested = without_version(requested)
     merged = _merge_with_local(existing, requested)
-    _require_fixed(existing, merged)
+    _require_fixed(existing, merged, may_recreate)
     for fixed in FIXED:
         merged = _keep_notation(merged, existing, fixed.attribute)
     return merged
@@ -263,13 +264,13 @@ def from_data(data: Mapping[str, Any]) -> ClusterSpec:
     return ClusterSpec.model_validate_json(json.dumps(_without_null(data)), by_alias=True, by_name=False)
 
 
-def _require_fixed(existing: ClusterSpec, merged: ClusterSpec) -> None:
+def _require_fixed(existing: ClusterSpec, merged: ClusterSpec, may_recreate: bool) -> None:
     changed = [fixed for fixed in FIXED if fixed.value(existing) != fixed.value(merged)]
     if not changed:
         return
     hint = f"omit {' and '.join(map(str, changed))}: fields that are not set keep their current value"
     staged = with_added_ipv6(existing, merged)
-    if any(each.needs_new_cluster and each.value(staged) != each.value(merged) for each in changed):
+    if may_recreate and any(f.needs_new_cluster and f.value(staged) != f.value(merged) for f in changed):
         hint += f"; if you need the change, {RECREATE}"
     raise errors.ConfigInvalid(
         "; ".join(

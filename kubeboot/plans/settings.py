@@ -57,6 +57,7 @@ class ExistingCluster:
     """The section `node` that `up` has stored for all machines."""
     staged: ClusterSpec | None = None
     """`spec` with the otherwise immutable settings that this run changes in stages."""
+    may_recreate: bool = True
 
 
 def resolve_cluster(request: Request, cluster: ExistingCluster | NoCluster) -> ClusterSpec:
@@ -66,7 +67,7 @@ def resolve_cluster(request: Request, cluster: ExistingCluster | NoCluster) -> C
         new_cluster.require_version(request.spec, has_ca=cluster.has_ca)
         return new_cluster.with_defaults(request.spec, request.skipped_phases)
     stored = with_current_endpoint(cluster.staged or cluster.spec, cluster.moved)
-    spec = existing_cluster.apply_changes(stored, request.spec)
+    spec = existing_cluster.apply_changes(stored, request.spec, may_recreate=cluster.may_recreate)
     if request.changes_cluster:
         spec = _with_endpoint(spec, _choose_endpoint(request, stored, spec, cluster.nodes))
     else:

@@ -12,7 +12,7 @@ from kubeboot.config.existing_cluster import FIXED, from_data
 from kubeboot.config.spec import ClusterSpec
 from tests.every import every
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
-from tests.fakes.datacentre.clusters import created
+from tests.fakes.datacentre.clusters import by_kubeadm, created
 from tests.preflight import seeds
 from tests.preflight.faults import FAULTS
 from tests.preflight.seeds import Fault, Stage
@@ -108,6 +108,19 @@ def test_a_range_for_one_node_is_refused_before_any_change(flags: str) -> None:
         not in centre.run(f"init {flags} --pod-network-cidr {larger}", on="cp-1").require_success().text
     )
     join(centre, "w-1").require_success()
+
+
+@pytest.mark.slow
+def test_no_deletion_is_advised_during_an_adoption_or_a_restore() -> None:
+    cluster = created("cp-1")
+    cluster.run(f"backup create saved {PASSPHRASE}").require_success()
+    cluster.centre.install("cp-1")
+    for site, line in ((cluster, f"restore saved {PASSPHRASE} --yes"), (by_kubeadm("cp-1"), "adopt --yes")):
+        report = site.run(line, CHANGES[0])
+        report.require_refusal("KB_IMMUTABLE", "omit")
+        assert "kubeboot down" not in report.last["hint"]
+    site.run("adopt --yes").require_success()
+    site.run("up", CHANGES[0]).require_refusal("KB_IMMUTABLE", *RECREATION)
 
 
 @pytest.mark.slow

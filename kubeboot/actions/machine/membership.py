@@ -165,8 +165,7 @@ def require_same_name(member: Member | None, name: str | None) -> None:
     if member is not None and member.node and name and name.lower() != member.node:
         raise errors.ConfigInvalid(
             f"this machine is already Node {member.node}, and a Node cannot be renamed to {name}",
-            hint="omit the node name; to rename the Node, join another control plane if there is none, "
-            "run `kubeboot reset` here, and join again"
+            hint="omit the node name"
             if member.role == "control_plane"
             else "omit the node name; to rename the Node, run `kubeboot reset` here and join again",
             reason="KB_IMMUTABLE",

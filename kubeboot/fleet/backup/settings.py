@@ -65,6 +65,7 @@ def resolve(request: Request, backup: Backup, control_planes: tuple[str, ...]) -
         ),
         primary_address=control_planes[0],
         node_options=record.read_node_options(backup.api),
+        may_recreate=False,
     )
     return settings.resolve_cluster(wanted, existing)
 

@@ -48,6 +48,7 @@ def resolve(
         primary_address=_primary_address(found),
         node_options=record.read_node_options(cluster.api) if cluster else None,
         staged=staged_settings.resolve(cluster.facts, options.spec) if cluster and has_stages else None,
+        may_recreate=not (cluster and cluster.facts.adoption and not cluster.facts.adoption.finished),
     )
     return settings.resolve_cluster(wanted, existing)
 

@@ -42,7 +42,7 @@ _DEFAULT_QUOTA = 2 << 30
 
 def drill_spec(original: ClusterSpec, requested: ClusterSpec, snapshot_bytes: int) -> ClusterSpec:
     """Return the drill's settings. Only the fields named here are inherited, so a new field never is."""
-    merged = existing_cluster.apply_changes(original, requested)
+    merged = existing_cluster.apply_changes(original, requested, may_recreate=False)
     etcd_flags = (
         Argument(name="listen-client-urls", value=addresses.url(ADDRESS, CLIENT_PORT)),
         Argument(name="quota-backend-bytes", value=str(snapshot_bytes + _DEFAULT_QUOTA)),
