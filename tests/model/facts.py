@@ -153,6 +153,12 @@ def _tunnels(machine: Machine) -> list[bool]:
     return [kind == "wireguard" for kind in kinds if kind in ("vxlan", "wireguard")]
 
 
+def _raises_file_limit(machine: Machine) -> list[bool]:
+    """An adopted machine keeps its own containerd until the next minor upgrade."""
+    unit = machine.content(containerd.UNIT_FILE)
+    return _on_nodes(lambda _: b"LimitNOFILE=65536" in unit)(machine) if b"by kubeboot" in unit else []
+
+
 def _restricts_metrics(machine: Machine) -> list[bool]:
     script = machine.content(restricted_ports.SCRIPT)
     return [b"{ 10249 }" in script] if script else []
@@ -210,13 +216,7 @@ SETTINGS = (
         ["api.example.org"],
         _in(ApiServer, lambda server: "api.example.org" in trust.names(server.file("tls-cert-file"))),
     ),
-    _setting(
-        "compatibility",
-        True,
-        _on_nodes(lambda kubelet: b"LimitNOFILE=65536" in kubelet.machine.content(containerd.UNIT_FILE)),
-        off=(False,),
-        initially=frozenset({True}),
-    ),
+    _setting("compatibility", True, _raises_file_limit, off=(False,), initially=frozenset({True})),
     _setting(
         "networking.restrictMetrics", True, _restricts_metrics, off=(False,), initially=frozenset({True})
     ),
