@@ -6,6 +6,7 @@ import argparse
 import contextlib
 import dataclasses
 import json
+import math
 import signal
 import subprocess
 import sys
@@ -36,6 +37,8 @@ a = os.times(); subprocess.run(["kubeboot", "--help"], stdout=subprocess.DEVNULL
 print(b.children_user + b.children_system - a.children_user - a.children_system)
 """
 ROUNDS = ("kubeboot", "kubeadm", "kubeadm-tuned", "kubeboot-empty", "scripted")
+WITHOUT_JOINS = 0.65
+"""An estimate of a round's duration without joins, as a share of that with them."""
 
 
 def main(argv: Sequence[str]) -> int:
@@ -45,11 +48,19 @@ def main(argv: Sequence[str]) -> int:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # the machines are removed on exit
     bundle = Bundle(build.build())
     names = [*given.only, *(f"{EARLIER}{commit}" for commit in given.against)]
+    if any(name.startswith(("kubeadm", "scripted")) for name in names):
+        machines.executable("kubeadm")  # It may have to be built, which must not delay a round.
+    end, took = time.monotonic() + given.minutes * 60, 0.0
     try:
         for number in range(given.samples):
+            began = time.monotonic()
+            if given.workers and not joins_fit(took, given.samples - number, end - began):
+                say("the remaining rounds have no joins, so that they end in time")
+                given.workers = 0
             say(f"round {number + 1} of {given.samples}, load {machines.load()}")
             first = number % len(names)  # No contender always follows the same work.
             one_round(names[first:] + names[:first], bundle, found, given)
+            took = time.monotonic() - began
     finally:  # An interrupted run reports the samples that it has.
         for name, seconds in init_report.differences(found).items():
             found.check_limit(name, seconds)
@@ -60,17 +71,28 @@ def main(argv: Sequence[str]) -> int:
     return 1 if found.failed else 0
 
 
+def joins_fit(took: float, rounds: int, seconds: float) -> bool:
+    """Return whether the next round can have joins like the last one, if the later ones have none."""
+    return took * (1 + WITHOUT_JOINS * (rounds - 1)) <= seconds
+
+
 def arguments(argv: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/bench/init", description=__doc__)
     parser.add_argument("-n", "--samples", type=int, default=3, help="how often each is measured")
-    parser.add_argument("--only", nargs="+", choices=list(RUN), default=list(ROUNDS), help="which peers")
+    parser.add_argument("--only", nargs="*", choices=list(RUN), default=list(ROUNDS), help="which peers")
     parser.add_argument(
         "--against", nargs="+", default=[], type=commit_of, metavar="COMMIT", help="also other kubeboots"
     )
     parser.add_argument("--workers", type=int, default=1, help="0: no joins are measured")
+    parser.add_argument(
+        "--minutes", type=float, default=math.inf, help="leave out later joins to end in time"
+    )
     parser.add_argument("--steps", type=int, default=25, help="how many steps of ours are shown")
     parser.add_argument("--keep", type=Path, help="where journals, events and samples are kept")
-    return parser.parse_args(argv)
+    given = parser.parse_args(argv)
+    if not (given.only or given.against):
+        parser.error("--only without a peer needs --against")
+    return given
 
 
 def commit_of(name: str) -> str:

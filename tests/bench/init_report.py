@@ -100,7 +100,8 @@ def lines(found: Results, steps: int) -> Iterator[str]:
 
 def table(found: Results) -> Iterator[str]:
     """Yield the table of docs/performance.md, and the share of time that this checkout saves."""
-    yield f"{len(found.floors)} rounds on {processor_name()}; seconds, as medians (ranges)"
+    counts = ", ".join(f"{peer} {len(samples)}" for peer, samples in found.samples.items())
+    yield f"seconds on {processor_name()}, as medians (ranges); samples: {counts}"
     yield "| tool | `init`, until DNS | until it ends | `join`, until a pod | until it ends |"
     yield "|---|---|---|---|---|"
     founders = sorted((peer for peer in found.samples if not peer.endswith("-join")), key=_place)

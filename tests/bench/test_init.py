@@ -152,6 +152,7 @@ def happened(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     monkeypatch.setattr(build, "build", mock.create_autospec(build.build, return_value=Path("bundle.tar")))
     monkeypatch.setattr("signal.signal", lambda *_: None)
     monkeypatch.setattr(init_main, "Bundle", lambda path: path)
+    monkeypatch.setattr(machines, "executable", Path)
     monkeypatch.setattr(floor, "measure", lambda: 3.0)
     monkeypatch.setattr(init_main, "prepared", prepared)
     monkeypatch.setattr(init_main, "one", one)
@@ -193,6 +194,12 @@ def test_the_table_has_medians_ranges_and_the_saving() -> None:
         "| floor | 3.2 (3.0-4.0) | | | |",
     ]
     assert shown[-1].endswith("kubeboot-at-0123abcd: 20.0%, 50.0%, -, -")
+
+
+def test_joins_are_kept_while_the_later_rounds_fit_without_them() -> None:
+    assert init_main.joins_fit(240, rounds=4, seconds=840)
+    assert not init_main.joins_fit(240, rounds=2, seconds=360)
+    assert init_main.joins_fit(240, rounds=1, seconds=240)
 
 
 def test_only_a_missed_limit_is_a_failure() -> None:
