@@ -238,7 +238,7 @@ def save_scheduled_snapshot(machine: Any) -> None:
 @each(IN_A_DATA_CENTRE)
 def test_a_command_for_a_cluster(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
     if case.line.endswith("snapshot save"):  # the snapshot is not on the real disk
-        monkeypatch.setattr(snapshot, "_sha256", str)
+        monkeypatch.setattr(snapshot, "file_sha256", str)
     check_in_data_centre(case, [])
 
 

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
-from collections.abc import Iterable
 
 from kubeboot import errors, timeouts
 from kubeboot.config.node import NodeSettings
-from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, StepRef, Target, View
+from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Key, Secret, Values
 from kubeboot.kube.bootstrap import bootstrap_tokens
 from kubeboot.kube.clients.api import ApiView
@@ -103,7 +102,6 @@ def steps(
     node: NodeSettings,
     requested: RequestedToken = None,
     ttl: datetime.timedelta = timeouts.TOKEN_LIFETIME,
-    requires: Iterable[StepRef] = ("cluster/namespace-kube-system", "cluster/info"),
     clock: build.Clock = build.utc_now,
 ) -> tuple[Step, ...]:
     """Return the step that creates the token. A token with a `ttl` of zero does not expire."""
@@ -113,7 +111,9 @@ def steps(
             id="token/bootstrap",
             title="Create a bootstrap token",
             on=CLUSTER,
-            requires=frozenset({*requires, "control-plane/kube-controller-manager"}),
+            requires=frozenset(
+                {"cluster/namespace-kube-system", "cluster/info", "control-plane/kube-controller-manager"}
+            ),
             produces=frozenset({TOKEN}),
             settle=ClusterInfoSigned(init_token, node.name),
             init_token=init_token,

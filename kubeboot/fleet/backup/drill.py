@@ -28,7 +28,7 @@ from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.fleet.runs import execute, machine_preflight
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.hooks import Hooks
-from kubeboot.fleet.runs.results import run_started
+from kubeboot.fleet.runs.results import report_steps, run_started
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up.packages import RequireIp
@@ -134,10 +134,7 @@ def _preview(run: FleetRun, task: Task) -> None:
         planned = execute.preview(machine_preflight.with_missing_packages(run, task), answers).steps
     title = "Decrypt every Secret, and read all other objects"
     steps = (*planned, StepFinished("drill/objects", task.on, title, "later", 0.0, 0.0))
-    for step in steps:
-        run.runner.emit(step)
-    ok = sum(step.state == "ok" for step in steps)
-    run.results.add(HostFinished(task.name, "drift", ok, len(steps) - ok))
+    run.results.add(report_steps(task.name, steps, run.runner.emit))
 
 
 def _read_secrets(run: FleetRun, task: Task, backup: Backup) -> Secrets | None:

@@ -21,6 +21,7 @@ from kubeboot.fleet.discovery import members as cluster_members
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.options import UpgradeOptions
 from kubeboot.fleet.runs import execute, health, machine_preflight, pod_traffic
+from kubeboot.fleet.runs.results import report_steps
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up.create import FirstMachineFailed, NewCluster
@@ -109,10 +110,7 @@ class RestoredCluster(NewCluster):
             )
         for name, preview in previews.items():
             steps = (*preview.steps, *self._later(name))
-            for step in steps:
-                run.runner.emit(step)
-            ok = sum(step.state == "ok" for step in steps)
-            run.results.add(HostFinished(name, "drift", ok, len(steps) - ok))
+            run.results.add(report_steps(name, steps, run.runner.emit))
 
     def _later(self, name: str) -> Iterable[StepFinished]:
         if name in self._comparisons:

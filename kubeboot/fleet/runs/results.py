@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import dataclasses
 import threading
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TypeVar
 
 from kubeboot import errors
-from kubeboot.engine.events import Emit, HostFinished, HostState, RunFinished, RunStarted
+from kubeboot.engine.events import Emit, HostFinished, HostState, RunFinished, RunStarted, StepFinished
 from kubeboot.engine.step import CLUSTER
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.options import FleetOptions, FleetResult
@@ -34,6 +34,14 @@ def run_finished(result: FleetResult, *, interrupted: bool = False) -> RunFinish
     changed = count("changed") + count("drift")
     cluster = any(host.host == CLUSTER for host in result.hosts)
     return RunFinished(count("ok"), changed, failed, count("skipped"), result.seconds, interrupted, cluster)
+
+
+def report_steps(name: str, steps: Sequence[StepFinished], emit: Emit) -> HostFinished:
+    """Emit the steps of a dry run, and return the outcome of a machine that would change."""
+    for step in steps:
+        emit(step)
+    ok = sum(step.state == "ok" for step in steps)
+    return HostFinished(name, "drift", ok, len(steps) - ok)
 
 
 class MachineResults:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import time
 from collections.abc import Iterable
 
@@ -17,7 +18,7 @@ from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.fleet.runs import execute, hooks
 from kubeboot.fleet.runs.execute import TaskRunner
-from kubeboot.fleet.runs.results import MachineResults, run_finished, run_started
+from kubeboot.fleet.runs.results import MachineResults, report_steps, run_finished, run_started
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up import down_checks, leaving
 from kubeboot.host.api import CommandFailed
@@ -130,7 +131,5 @@ def _split_by_work(
 
 
 def _report(preview: execute.Preview, emit: Emit) -> HostFinished:
-    for step in preview.steps:
-        emit(step)
-    ok = sum(step.state == "ok" for step in preview.steps)
-    return HostFinished(preview.task.name, "ok" if preview.clean else "drift", ok, len(preview.steps) - ok)
+    result = report_steps(preview.task.name, preview.steps, emit)
+    return dataclasses.replace(result, state="ok") if preview.clean else result

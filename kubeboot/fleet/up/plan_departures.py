@@ -11,6 +11,7 @@ from kubeboot.components.node.drain import Drain
 from kubeboot.components.node.leave import endpoint_outage
 from kubeboot.engine.events import HostFinished, StepFinished
 from kubeboot.fleet.runs import execute
+from kubeboot.fleet.runs.results import report_steps
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up import leaving
 from kubeboot.fleet.up.departures import Clients
@@ -30,13 +31,11 @@ def report(clients: Clients, departure: Departure) -> HostFinished:
         error = steps.error
         step = StepFinished("remove/checks", name, f"Remove {name}", "blocked", 0.0, 0.0, error.message)
         steps = [dataclasses.replace(step, reason=error.reason, hint=error.hint)]
-    for step in steps:
-        emit(dataclasses.replace(step, host=name))
-    ok = sum(step.state == "ok" for step in steps)
+    result = report_steps(name, [dataclasses.replace(step, host=name) for step in steps], emit)
     message = _DEMOTED if departure.new_role else _REMOVED
     if departure.reached is None:
         message = f"{_REMOVED}, but not reset: {departure.absence}"
-    result = HostFinished(name, "drift", ok, len(steps) - ok, message=message)
+    result = dataclasses.replace(result, message=message)
     if blocked := next((step for step in steps if step.state == "blocked"), None):
         message = "`kubeboot up` would refuse to remove this machine"
         result = dataclasses.replace(result, message=message, hint=blocked.hint, reason=blocked.reason)

@@ -9,7 +9,7 @@ import contextlib
 import dataclasses
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
-from typing import Protocol
+from typing import NoReturn, Protocol
 
 from kubeboot import errors, waiting
 from kubeboot.kube.etcd import lease
@@ -144,44 +144,14 @@ class Etcd(EtcdView, Protocol):
 class NoEtcd:
     """A placeholder for runs that do not use etcd."""
 
-    def _unavailable(self) -> EtcdUnavailable:
-        return NoEtcdMember("etcd is not available yet")
+    def _unavailable(self, *args: object, **kwargs: object) -> NoReturn:
+        raise NoEtcdMember("etcd is not available yet")
 
-    def members(self) -> tuple[Member, ...]:
-        raise self._unavailable()
-
-    def member_status(self, member: Member) -> MemberStatus:
-        raise self._unavailable()
+    members = member_status = value_heads = read_values = write_values = _unavailable
+    add_learner = promote = set_peer_url = remove = move_leader = downgrade = _unavailable
 
     def health_problem(self, member: Member) -> str | None:
         return "etcd is not available yet"
-
-    def value_heads(self, prefix: str) -> Mapping[str, bytes]:
-        raise self._unavailable()
-
-    def read_values(self, prefix: str) -> Mapping[str, bytes]:
-        raise self._unavailable()
-
-    def write_values(self, values: Mapping[str, bytes | None]) -> None:
-        raise self._unavailable()
-
-    def add_learner(self, peer_url: str) -> None:
-        raise self._unavailable()
-
-    def promote(self, member: Member) -> None:
-        raise self._unavailable()
-
-    def set_peer_url(self, member: Member, peer_url: str) -> None:
-        raise self._unavailable()
-
-    def remove(self, member: Member) -> None:
-        raise self._unavailable()
-
-    def move_leader(self, to: Member) -> None:
-        raise self._unavailable()
-
-    def downgrade(self, version: str) -> None:
-        raise self._unavailable()
 
     def exclusively(self) -> AbstractContextManager[None]:
         return contextlib.nullcontext()

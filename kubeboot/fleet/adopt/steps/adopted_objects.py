@@ -18,6 +18,7 @@ from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import FIELD_MANAGER, ApiView, Object, describe_object
 from kubeboot.kube.objects.edited_fields import entries_of_others, split_fields
 from kubeboot.kube.records.adoption_record import Adoption
+from kubeboot.pki.tokens import SIGNATURE_PREFIX
 from kubeboot.steps.objects import comparable, object_key
 
 SECRET = "kubeboot-adoption"  # noqa: S105 - its name
@@ -25,8 +26,6 @@ _KEY = "objects"
 
 
 _CONTROLLERS_ANNOTATIONS = ("deployment.kubernetes.io/revision", "deprecated.daemonset.template.generation")
-_SIGNATURE = "jws-kubeconfig-"
-"""The prefix of each bootstrap token's signature in the cluster-info ConfigMap."""
 
 Key = tuple[str, str, str, str | None]
 
@@ -76,7 +75,9 @@ def _without_controllers(obj: Object) -> dict[str, Any]:
     """Return the object without the fields that controllers and the API server write."""
     kept = comparable(obj, {})
     if "data" in kept:
-        kept["data"] = {name: text for name, text in kept["data"].items() if not name.startswith(_SIGNATURE)}
+        kept["data"] = {
+            name: text for name, text in kept["data"].items() if not name.startswith(SIGNATURE_PREFIX)
+        }
     annotations = kept["metadata"].get("annotations") or {}
     own = {name: value for name, value in annotations.items() if name not in _CONTROLLERS_ANNOTATIONS}
     others = {name: value for name, value in kept["metadata"].items() if name != "annotations"}
