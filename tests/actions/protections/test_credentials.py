@@ -6,7 +6,6 @@ import datetime
 
 import pytest
 
-from kubeboot.kube.bootstrap import bootstrap_tokens
 from kubeboot.pki import build
 from kubeboot.pki.profiles import PKI_DIRECTORY
 from tests.actions.protections.scene import WAYS, Scene
@@ -94,7 +93,7 @@ def test_only_what_was_withdrawn_is_listed(monkeypatch: pytest.MonkeyPatch) -> N
     scene.save("snapshot")
     scene.local("token delete leaked")
     later = build.utc_now() + datetime.timedelta(hours=2)
-    monkeypatch.setattr(bootstrap_tokens, "utc_now", lambda: later)
+    monkeypatch.setattr(build, "utc_now", lambda: later)
     assert "protections" not in scene.restore().text and not scene.warnings
 
 

@@ -18,6 +18,7 @@ from kubeboot.engine.step import Target
 from kubeboot.engine.values import Values
 from kubeboot.fleet.options import FleetOptions, UpgradeOptions
 from kubeboot.fleet.runs import edited_manifests
+from kubeboot.fleet.runs.results import MachineResults
 from kubeboot.fleet.upgrade import checks
 from kubeboot.fleet.upgrade.begin import NextUpgrade
 from kubeboot.host.model import Facts
@@ -85,7 +86,7 @@ class Cluster:
         run = SimpleNamespace(
             factory=SimpleNamespace(spec=self.spec, ignored=ignored, sources=source),
             etcd=SimpleNamespace(access=SimpleNamespace(etcd=self.etcd)),
-            results=SimpleNamespace(fail=lambda failed: self.emitted.extend(failed.values())),
+            results=MachineResults(self.emitted.append),
             runner=SimpleNamespace(emit=self.emitted.append),
         )
         facts = SimpleNamespace(spec=self.spec, upgrade=self.current)
