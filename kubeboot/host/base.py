@@ -7,7 +7,7 @@ import threading
 from collections.abc import Hashable, Iterable, Mapping
 from typing import TypeVar
 
-from kubeboot import errors, read_only
+from kubeboot import errors, read_only, unknown
 from kubeboot.config import cri
 from kubeboot.host import (
     commands,
@@ -436,13 +436,15 @@ class CommandTarget(CommandView):
     def unmount(self, point: str) -> None:
         """Unmount; lazily if it is busy, and by force if that hangs or fails, as when its server is gone."""
         plain = commands.unmount(point, lazily=False)
-        try:
+
+        def attempt() -> None:
             result = self._runner(plain.argv, (), 30.0)
             if b"busy" in result.err:
                 self._execute(commands.unmount(point, lazily=True))
             else:
                 plain.verify(result, self._name)
-        except (errors.TimedOut, CommandFailed):
+
+        if isinstance(unknown.attempt(attempt, errors.TimedOut, CommandFailed), unknown.Unknown):
             self._execute(commands.force_unmount(point))
 
     def set_mtu(self, link: str, mtu: int) -> None:

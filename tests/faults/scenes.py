@@ -155,8 +155,7 @@ SCENES = {
     "access revoke": Scene("access revoke ada --yes", prepare=_after("access issue ada --role edit")),
     "kubeconfig": Scene("kubeconfig"),
     "status": Scene("status"),
-    # The simulation has no VXLAN routes. Any further finding changes the output.
-    "doctor": Scene("doctor", code=1),
-    "doctor on a worker": Scene("doctor", on="w-1", code=1),
+    "doctor": Scene("doctor"),
+    "doctor on a worker": Scene("doctor", on="w-1"),
     "verify": Scene("verify"),
 }

@@ -122,7 +122,7 @@ def test_a_dead_endpoint_is_not_blamed_on_the_api_server(endpoint: str) -> None:
     centre.run(f"init --control-plane-endpoint {endpoint}", on="cp-1")
     (error,) = errors(centre, "cp-1").values()
     assert error["name"] == "APIEndpoint" and endpoint in error["message"]
-    assert "kubeboot doctor" in centre.run("token create", on="cp-1").err
+    assert error["hint"] in centre.run("token create", on="cp-1").err
     fix = error["hint"].rpartition("sudo kubeboot ")[2].replace("HOST:PORT", "192.0.2.11:8443")
     centre.run(fix, on="cp-1").require_success()
     assert errors(centre, "cp-1") == {}

@@ -7,10 +7,13 @@ from collections.abc import Callable
 
 import pytest
 
-from kubeboot.actions.verify import blame, causes, hops
-from kubeboot.actions.verify.model import Check, Endpoint, Outcome, Probe, Result
+from kubeboot.actions.doctor import symptoms
+from kubeboot.actions.doctor.examination import Diagnosis
+from kubeboot.actions.verify import blame, hops
+from kubeboot.actions.verify.model import Check, Endpoint, Probe, Result
 from kubeboot.actions.verify.pods import Pair
 from kubeboot.actions.verify.survey import Node
+from kubeboot.errors import Symptom
 from kubeboot.preflight.model import Finding
 
 FAULTS: dict[str, Callable[[Probe, str], bool]] = {
@@ -65,4 +68,4 @@ def test_a_cause_must_be_an_error_that_concerns_the_check_and_the_node() -> None
         Finding("EtcdSize", "", "", host="n1"),
         Finding("PacketRules", "", "", "warning", "n1"),
     )
-    assert causes.explaining(Outcome(Check.SERVICE, "n1", Result.FAILED), (*others, right)) == (right,)
+    assert symptoms.explaining([Symptom(Check.SERVICE, ("n1",))], Diagnosis((*others, right), 0)) == (right,)

@@ -13,6 +13,7 @@ from kubeboot import timeouts, waiting
 from kubeboot.config.spec import ClusterSpec, Networking
 from kubeboot.engine.events import Notice
 from kubeboot.fleet.runs import health
+from kubeboot.fleet.runs.results import MachineResults
 from tests.fakes.etcd import FakeEtcd, member
 
 DEAD = {"cp-1": "cp-1 does not answer: bring it back"}
@@ -60,6 +61,7 @@ def awaited(
 ) -> str | None:
     run: Any = SimpleNamespace(
         etcd=SimpleNamespace(access=SimpleNamespace(etcd=etcd)),
+        results=MachineResults(lambda event: None),
         factory=SimpleNamespace(spec=spec),
     )
     with timeouts.scaled_by(scale), waiting.interrupted_by(stop or threading.Event()):
