@@ -48,8 +48,7 @@ class Run:
 
     @property
     def errors(self) -> list[str]:
-        """The simulation has no VXLAN routes."""
-        return re.findall(r"\[ERROR (?!Route-)(\S+)\]", self.result.out)
+        return re.findall(r"\[ERROR (\S+)\]", self.result.out)
 
 
 def run(centre: DataCentre, line: str, place: str, fault: Fault = lambda *_: None) -> Run:

@@ -76,10 +76,10 @@ def broken(machines: str, faults: str = "") -> DataCentre:
 
 
 def errors(centre: DataCentre, on: str = "workstation") -> dict[str, Any]:
-    """Return the errors by machine and name. The simulation has no VXLAN routes."""
+    """Return the errors by machine and name."""
     selection = "--config cluster.yaml" if on == "workstation" else ""
     findings = centre.run(f"doctor -o json {selection}", on=on).events[0]["findings"]
-    real = (each for each in findings if each["level"] == "error" and not each["name"].startswith("Route-"))
+    real = (each for each in findings if each["level"] == "error")
     return {f"{each['host']}:{each['name']}": each for each in real if not each["cause"]}
 
 
