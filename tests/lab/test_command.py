@@ -119,10 +119,13 @@ def test_an_unknown_lab_or_machine_is_a_usage_error() -> None:
 def test_ssh_passes_the_command_to_the_machine_unchanged(
     arguments: list[str], argv: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    class Host:
-        def run(self, argv: tuple[str, ...], *_streams: object) -> int:
+    class Connection:
+        def stream(self, argv: tuple[str, ...], *_streams: object) -> int:
             seen.append(argv)
             return 7
+
+    class Host:
+        connection = Connection()
 
         def close(self) -> None:
             seen.append(("closed",))

@@ -69,7 +69,7 @@ def _collect_one(lab: Lab, name: str, into: Path) -> None:
     host = machine_vagrant.connect(lab, name)
     try:
         archive, complaints = io.BytesIO(), io.BytesIO()
-        host.run(("sudo", "sh", "-c", script()), None, archive, complaints)
+        host.connection.stream(("sudo", "sh", "-c", script()), None, archive, complaints)
         archive.seek(0)
         with tarfile.open(fileobj=archive) as tar:
             tar.extraction_filter = getattr(tarfile, "data_filter", None)  # not in Debian 12's Python

@@ -160,7 +160,7 @@ def ssh(lab_name: str, machine: str, command: tuple[str, ...]) -> None:
     argv = command if len(command) > 1 else ("sh", "-c", command[0])
     host = machine_vagrant.connect(lab, machine)
     try:
-        status = host.run(argv, sys.stdin.buffer, sys.stdout.buffer, sys.stderr.buffer)
+        status = host.connection.stream(argv, sys.stdin.buffer, sys.stdout.buffer, sys.stderr.buffer)
     finally:
         host.close()
     sys.exit(status)

@@ -56,7 +56,7 @@ class Machine:
         with tempfile.TemporaryFile() as given:
             given.write(stdin or b"")
             given.seek(0)
-            code = self.host.run(("sudo", *argv), given, out, err)
+            code = self.host.connection.stream(("sudo", *argv), given, out, err)
         done = Done(code, out.getvalue().decode(), err.getvalue().decode())
         assert not check or code == 0, f"{self.name}: {' '.join(argv)}: {code}\n{done.out}\n{done.err}"
         return done
