@@ -72,6 +72,7 @@ class Version:
             "PATH": os.defpath,
             "HOME": str(self.home),
             "PYTHONPATH": str(self.tree),
+            "KUBEBOOT_TIMEOUT_SCALE": os.environ.get("KUBEBOOT_TIMEOUT_SCALE", "1"),
             **restoring.PASSPHRASE,
         }
         ran = subprocess.run(argv, cwd=self.home, env=env, input="", capture_output=True, text=True)
@@ -219,7 +220,16 @@ class TestFrom11(Stages):
 
 
 class TestFrom12(Stages):
-    release = Release("1.2.0", "ef076053", saves_id=True, rewritten=("/usr/local/lib/kubeboot/backends",))
+    release = Release(
+        "1.2.0",
+        "ef076053",
+        saves_id=True,
+        rewritten=(
+            "*/kubeboot/backends",
+            "*/kubeboot/restore-packet-rules",
+            "*/kubeboot-packet-rules.service",
+        ),
+    )
 
     def test_the_restored_control_plane_keeps_its_defaults(
         self, cp: Machine, printed: dict[str, str]
