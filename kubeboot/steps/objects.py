@@ -114,6 +114,17 @@ def check_api(view: View, check: Callable[[], Check]) -> Check:
     return Later("the API server", result.error) if isinstance(result, unknown.Unknown) else result
 
 
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class ApiStep(Step):
+    """A step whose whole check reads from the API, under the rule of `check_api`."""
+
+    def check(self, view: View, values: Values) -> Check:
+        return check_api(view, lambda: self._check(view))
+
+    def _check(self, view: View) -> Check:
+        raise NotImplementedError
+
+
 def ensure_object(
     obj: Object,
     group: str = "cluster",

@@ -33,14 +33,11 @@ def read(api: ApiView) -> bytes:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class EnsureKeyCopy(Step):
+class EnsureKeyCopy(objects.ApiStep):
     """Keeps the ConfigMap current for the files and recipients, or deletes it if there are no recipients."""
 
     paths: tuple[str, ...]
     recipients: tuple[str, ...]
-
-    def check(self, view: View, values: Values) -> Check:
-        return objects.check_api(view, lambda: self._check(view))
 
     def _check(self, view: View) -> Check:
         stored = view.api.get(*_CONFIG_MAP)

@@ -126,13 +126,10 @@ class RemoveRecord(Step):
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class ReplaceMachines(Step):
+class ReplaceMachines(objects.ApiStep):
     """Replaces the fields of the stored inventory that describe the original cluster's machines."""
 
     fields: Mapping[str, str] = dataclasses.field(repr=False)
-
-    def check(self, view: View, values: Values) -> Check:
-        return objects.check_api(view, lambda: self._check(view))
 
     def _check(self, view: View) -> Check:
         secret = view.api.get("v1", "Secret", configmaps.FLEET, KUBE_SYSTEM)

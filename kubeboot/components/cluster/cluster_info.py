@@ -67,12 +67,12 @@ class EnsureAdministrators(objects.EnsureObject):
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class RemoveEnvironment(Step):
+class RemoveEnvironment(objects.ApiStep):
     """Deletes the Secret with the values of `extraEnvs` after the last variable is removed."""
 
-    def check(self, view: View, values: Values) -> Check:
+    def _check(self, view: View) -> Check:
         drift = Drift(f"delete Secret {rbac.KUBE_SYSTEM}/{environment.ENVIRONMENT_SECRET}", "remove")
-        return objects.check_api(view, lambda: drift if view.api.get(*_ENVIRONMENT) else Ok())
+        return drift if view.api.get(*_ENVIRONMENT) else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
         target.api.delete(*_ENVIRONMENT)

@@ -65,16 +65,14 @@ def choose(host: HostView, published: str = "", *, saved: str | None = None) -> 
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class PublishIdentity(Step):
+class PublishIdentity(objects.ApiStep):
     """Patches the ID into ConfigMap kubeboot-config, where applying the settings does not remove it."""
 
     cluster_id: str
 
-    def check(self, view: View, values: Values) -> Check:
+    def _check(self, view: View) -> Check:
         drift = Drift(f"publish the cluster ID in ConfigMap {KUBE_SYSTEM}/{configmaps.KUBEBOOT}")
-        return objects.check_api(
-            view, lambda: Ok() if cluster.read_identity(view.api) == self.cluster_id else drift
-        )
+        return Ok() if cluster.read_identity(view.api) == self.cluster_id else drift
 
     def apply(self, target: Target, values: Values) -> None:
         patch = {"metadata": {"annotations": {cluster.IDENTITY_ANNOTATION: self.cluster_id}}}

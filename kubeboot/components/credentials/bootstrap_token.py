@@ -66,15 +66,14 @@ class ClusterInfoSigned:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class EnsureToken(Step):
+class EnsureToken(objects.ApiStep):
     """The cluster has a valid bootstrap token."""
 
     init_token: InitToken
     ttl: datetime.timedelta
 
-    def check(self, view: View, values: Values) -> Check:
-        drift = Drift("create a bootstrap token")
-        return objects.check_api(view, lambda: Ok() if self.init_token.find(view.api) else drift)
+    def _check(self, view: View) -> Check:
+        return Ok() if self.init_token.find(view.api) else Drift("create a bootstrap token")
 
     def apply(self, target: Target, values: Values) -> None:
         requested = self.init_token.requested

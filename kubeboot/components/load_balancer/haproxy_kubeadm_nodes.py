@@ -87,14 +87,11 @@ def values(spec: ClusterSpec) -> Mapping[str, object]:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class EnsureServer(Step):
+class EnsureServer(objects.ApiStep):
     """The ConfigMap has this control plane's server line; the other keys stay."""
 
     node: str
     line: str
-
-    def check(self, view: View, values: Values) -> Check:
-        return objects.check_api(view, lambda: self._check(view))
 
     def _check(self, view: View) -> Check:
         if _servers(view).get(_key(self.node)) == self.line:

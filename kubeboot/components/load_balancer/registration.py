@@ -19,13 +19,10 @@ NOT_PERMITTED = (
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class Register(Step):
+class Register(objects.ApiStep):
     """The cluster lists this machine at its address. Like a Node, it keeps the name that it joined with."""
 
     address: str
-
-    def check(self, view: View, values: Values) -> Check:
-        return objects.check_api(view, lambda: self._check(view))
 
     def _check(self, view: View) -> Check:
         entries, own = load_balancers.read_if_permitted(view.api), self._entry(view.host)

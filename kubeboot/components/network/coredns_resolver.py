@@ -24,7 +24,7 @@ from kubeboot.host.model import is_reachable_by_pods
 from kubeboot.kube.clients import client
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
 from kubeboot.pki.addresses import is_ip
-from kubeboot.steps.objects import check_api
+from kubeboot.steps.objects import ApiStep
 
 STEP_ID = "node/dns-resolver"
 _PASSED_ON = 3
@@ -89,19 +89,16 @@ def is_in_service(host: HostView, api: ApiView, name: str) -> bool:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class ReplaceOutdatedPods(Step):
+class ReplaceOutdatedPods(ApiStep):
     """The CoreDNS pods on this machine have the name servers that a new pod would get."""
 
     spec: ClusterSpec = dataclasses.field(repr=False)
     node: NodeSettings = dataclasses.field(repr=False)
     impact: Impact = Impact.RESTART
 
-    def check(self, view: View, values: Values) -> Check:
-        def compare() -> Check:
-            names = ", ".join(self._outdated(view.host, view.api))
-            return Drift(f"replace {names}, whose resolv.conf is outdated", "change") if names else Ok()
-
-        return check_api(view, compare)
+    def _check(self, view: View) -> Check:
+        names = ", ".join(self._outdated(view.host, view.api))
+        return Drift(f"replace {names}, whose resolv.conf is outdated", "change") if names else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
         for name in self._outdated(target.host, target.api):

@@ -124,14 +124,11 @@ def machine_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class RemoveEnforcer(Step):
+class RemoveEnforcer(objects.ApiStep):
     """Removes the DaemonSet and its RBAC objects, unless they are not managed by kubeboot."""
 
-    def check(self, view: View, values: Values) -> Check:
-        return objects.check_api(view, lambda: self._check(view.api))
-
-    def _check(self, api: ApiView) -> Check:
-        live = api.get(*_DAEMON_SET)
+    def _check(self, view: View) -> Check:
+        live = view.api.get(*_DAEMON_SET)
         if live is None or _is_foreign(live):
             return Ok()
         return Drift(f"remove {NAME}: NetworkPolicies will no longer be enforced", "remove")

@@ -188,11 +188,8 @@ class RemoveRestriction(Step):
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class RemoveRole(Step):
+class RemoveRole(objects.ApiStep):
     """The ClusterRole with which kubelets watch Nodes does not exist, and neither does its binding."""
-
-    def check(self, view: View, values: Values) -> Check:
-        return objects.check_api(view, lambda: self._check(view))
 
     def _check(self, view: View) -> Check:
         exists = any(view.api.get(*objects.object_key(obj)) for obj in _ROLE_OBJECTS)

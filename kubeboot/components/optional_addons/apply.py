@@ -19,7 +19,7 @@ from kubeboot.kube.clients.api import ApiAccessDenied, ApiError, ApiView, Object
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.objects.storage_classes import IS_DEFAULT, is_default
 from kubeboot.kube.records.addon_records import LABEL, ObjectKey
-from kubeboot.steps.objects import EnsureObject, check_api
+from kubeboot.steps.objects import ApiStep, EnsureObject
 
 _NOT_FOUND, _INVALID = 404, 422
 _TOO_EARLY = re.compile("failed calling webhook|error looking up service account")
@@ -30,7 +30,7 @@ _DRY_RUN_NAME = "kubeboot-trial"
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class RequireApplicable(Step):
+class RequireApplicable(ApiStep):
     """Checks that the addon replaces no user-managed object, and that the API server accepts its objects."""
 
     addon: str
@@ -40,11 +40,8 @@ class RequireApplicable(Step):
     """The kinds that addons of the same run define."""
     expected_namespaces: frozenset[str] = frozenset()
 
-    def check(self, view: View, values: Values) -> Check:
-        return check_api(view, lambda: self._check(view.api))
-
-    def _check(self, api: ApiView) -> Check:
-        live = {ObjectKey.of(obj): api.get(*ObjectKey.of(obj)) for obj in self.objects}
+    def _check(self, view: View) -> Check:
+        live = {ObjectKey.of(obj): view.api.get(*ObjectKey.of(obj)) for obj in self.objects}
         foreign = {key: found for key, found in live.items() if found is not None and not has_label(found)}
         shared = {key: found for key, found in foreign.items() if gateway_kinds.is_provided(found)}
         for definition in shared.values():
@@ -64,10 +61,14 @@ class RequireApplicable(Step):
                 if key not in shared and (missing := _missing_labels(obj, foreign[key])):
                     return _lacks(key, missing)
             elif error := _refusal(
-                api, _in_existing_namespace(obj) if key.namespace in new else _as_new(obj)
+                view.api, _in_existing_namespace(obj) if key.namespace in new else _as_new(obj)
             ):
                 is_missing = isinstance(error, ApiError) and error.status == _NOT_FOUND
-                if blocked := self._missing(api, obj) if is_missing else self._refused(obj, live[key], error):
+                if (
+                    blocked := self._missing(view.api, obj)
+                    if is_missing
+                    else self._refused(obj, live[key], error)
+                ):
                     return blocked
         return Ok()
 

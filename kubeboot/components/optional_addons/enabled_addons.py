@@ -27,7 +27,7 @@ from kubeboot.kube.clients.api import ApiError, ApiView, Object
 from kubeboot.kube.records import addon_records
 from kubeboot.kube.records.addon_records import ObjectKey, Record, record_of
 from kubeboot.steps import waits
-from kubeboot.steps.objects import EnsureObject, check_api, ensure_object
+from kubeboot.steps.objects import ApiStep, EnsureObject, ensure_object
 
 GROUP = "addons"
 _FIRST = ("Namespace", "CustomResourceDefinition", "PriorityClass")
@@ -257,7 +257,7 @@ class Accepted:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class EnsureRecord(Step):
+class EnsureRecord(ApiStep):
     """Adds an addon's objects to its record. With `exact`, also sets its options and drops other objects.
 
     Object names are recorded before the objects are applied, so that none is ever lost. Options are recorded
@@ -269,11 +269,8 @@ class EnsureRecord(Step):
     exposing: tuple[str, ...] = ()
     """The objects that show the credentials of an option."""
 
-    def check(self, view: View, values: Values) -> Check:
-        return check_api(view, lambda: self._check(view.api))
-
-    def _check(self, api: ApiView) -> Check:
-        live = addon_records.read(api, self.record.name)
+    def _check(self, view: View) -> Check:
+        live = addon_records.read(view.api, self.record.name)
         if live is None:
             return Ok() if self.exact else Drift(f"record {len(self.record.objects)} objects")
         if live == self._wanted(live):
@@ -307,7 +304,7 @@ class EnsureRecord(Step):
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class RequireImages(Step):
+class RequireImages(ApiStep):
     """Checks that every Node of an offline cluster has the addon's images, or gets them in this run.
 
     `given`: the images of the run's source. `receivers`: the Nodes that get them; None means all Nodes.
@@ -317,11 +314,8 @@ class RequireImages(Step):
     given: frozenset[str] = dataclasses.field(repr=False)
     receivers: frozenset[str] | None = None
 
-    def check(self, view: View, values: Values) -> Check:
-        return check_api(view, lambda: self._check(view.api))
-
-    def _check(self, api: ApiView) -> Check:
-        lacking = {name: images for name, images in self._lacking(api) if images}
+    def _check(self, view: View) -> Check:
+        lacking = {name: images for name, images in self._lacking(view.api) if images}
         if not lacking:
             return Ok()
         everywhere = set.union(*map(set, lacking.values()))

@@ -20,7 +20,7 @@ from kubeboot.kube.objects.names import full_name, shortened
 from kubeboot.kube.objects.selectors import selects
 from kubeboot.kube.records import addon_records
 from kubeboot.kube.records.addon_records import LABEL, ObjectKey, Record
-from kubeboot.steps.objects import check_api
+from kubeboot.steps.objects import ApiStep
 
 _API_EXTENSIONS = ("APIService", "ValidatingWebhookConfiguration", "MutatingWebhookConfiguration")
 """While their servers are down, the API server rejects other requests, and no namespace can be deleted."""
@@ -49,7 +49,7 @@ def stage(key: ObjectKey) -> int:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class DeleteObjects(Step):
+class DeleteObjects(ApiStep):
     """Deletes the addon's objects that belong to these stages, except for those in `keep`.
 
     Objects that others created or use are kept, and so are PersistentVolumeClaims unless `volumes` is set.
@@ -60,11 +60,8 @@ class DeleteObjects(Step):
     keep: frozenset[ObjectKey] = dataclasses.field(default=frozenset(), repr=False)
     stages: tuple[int, ...] = tuple(STAGES)
 
-    def check(self, view: View, values: Values) -> Check:
-        return check_api(view, lambda: self._check(view.api))
-
-    def _check(self, api: ApiView) -> Check:
-        objects = self.remaining(api)
+    def _check(self, view: View) -> Check:
+        objects = self.remaining(view.api)
         if not objects:
             return Ok()
         diff = "".join(f"-{key}\n" for key in objects)
@@ -167,18 +164,15 @@ def _released_volumes(api: ApiView, record: Record | None) -> tuple[str, ...]:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class Forget(Step):
+class Forget(ApiStep):
     """Deletes the addon's record, or reduces it to what is kept: volumes, and objects that others use."""
 
     addon: str
     volumes: bool = False
 
-    def check(self, view: View, values: Values) -> Check:
-        return check_api(view, lambda: self._check(view.api))
-
-    def _check(self, api: ApiView) -> Check:
-        record = addon_records.read(api, self.addon)
-        left = self._remainder(api, record)
+    def _check(self, view: View) -> Check:
+        record = addon_records.read(view.api, self.addon)
+        left = self._remainder(view.api, record)
         if record == left:
             return Ok()
         stays = f", except for {', '.join(map(str, left.objects))}" if left else ""
@@ -223,18 +217,15 @@ def count_volumes(api: ApiView, record: Record) -> int:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class DeleteVolumes(Step):
+class DeleteVolumes(ApiStep):
     """Deletes the volumes of the addon's storage classes, while the addon still runs to delete their data."""
 
     addon: str
 
-    def check(self, view: View, values: Values) -> Check:
-        return check_api(view, lambda: self._check(view.api))
-
-    def _check(self, api: ApiView) -> Check:
-        found = self._volumes(api)
-        claims = {claim["metadata"]["uid"]: claim for claim in _bound_claims(api, found)}
-        if pods := _users(api, claims.values()):
+    def _check(self, view: View) -> Check:
+        found = self._volumes(view.api)
+        claims = {claim["metadata"]["uid"]: claim for claim in _bound_claims(view.api, found)}
+        if pods := _users(view.api, claims.values()):
             return Blocked(
                 f"volumes of {self.addon} are in use by {', '.join(pods)}",
                 "delete these pods first, or omit --delete-volumes to keep the volumes",

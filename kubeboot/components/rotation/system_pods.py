@@ -7,11 +7,11 @@ from collections.abc import Iterator
 
 from kubeboot.components.network import other_pod_network
 from kubeboot.config.security import SYSTEM_NAMESPACES
-from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.step import Check, Drift, Ok, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.records import addon_records
-from kubeboot.steps.objects import check_api
+from kubeboot.steps.objects import ApiStep
 
 ANNOTATION = "kubeboot.io/authority"
 """An annotation on a workload's pods that identifies the CA that was published when they started."""
@@ -19,7 +19,7 @@ _KINDS = ("DaemonSet", "Deployment")
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class RestartSystemPods(Step):
+class RestartSystemPods(ApiStep):
     """Restarts the pods of system namespaces and addons that started before this CA was published.
 
     If `has_flannel` is false, the pods of the user-managed pod network are restarted too.
@@ -28,11 +28,8 @@ class RestartSystemPods(Step):
     authority: str
     has_flannel: bool = True
 
-    def check(self, view: View, values: Values) -> Check:
-        return check_api(view, lambda: self._check(view.api))
-
-    def _check(self, api: ApiView) -> Check:
-        names = ", ".join(each["metadata"]["name"] for each in self._older(api))
+    def _check(self, view: View) -> Check:
+        names = ", ".join(each["metadata"]["name"] for each in self._older(view.api))
         return Drift(f"restart the pods of {names}", "change") if names else Ok()
 
     def apply(self, target: Target, values: Values) -> None:

@@ -11,13 +11,13 @@ import math
 from collections.abc import Callable, Iterator
 
 from kubeboot import waiting
-from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.step import Check, Drift, Ok, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.objects.selectors import label_selector
 from kubeboot.steps import waits
-from kubeboot.steps.objects import check_api
+from kubeboot.steps.objects import ApiStep
 
 
 @dataclasses.dataclass(frozen=True)
@@ -32,7 +32,7 @@ class _Pod:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class ReplaceHeldPods(Step):
+class ReplaceHeldPods(ApiStep):
     """Updates these DaemonSets' pods on Ready Nodes to the current template while other machines are down.
 
     The pods are replaced one at a time, so that a broken template affects only the first Node.
@@ -43,11 +43,8 @@ class ReplaceHeldPods(Step):
     within: float = 240.0
     """Seconds for a new pod to be Ready."""
 
-    def check(self, view: View, values: Values) -> Check:
-        return check_api(view, lambda: self._check(view.api))
-
-    def _check(self, api: ApiView) -> Check:
-        names = [f"{namespace}/{pod.name}" for namespace, _, pod in self._held(api)]
+    def _check(self, view: View) -> Check:
+        names = [f"{namespace}/{pod.name}" for namespace, _, pod in self._held(view.api)]
         if not names:
             return Ok()
         return Drift(f"replace {shortened(names)}, because machines that are down block the update", "change")

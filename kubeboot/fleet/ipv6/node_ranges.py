@@ -19,13 +19,13 @@ from kubeboot.components.network.flannel_routes import MANAGED
 from kubeboot.config import node_cidrs
 from kubeboot.config.node_cidrs import Network
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.step import Check, Drift, Impact, Later, Ok, Step, Target, View
+from kubeboot.engine.step import Check, Drift, Impact, Later, Ok, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import Api, ApiError, ApiView, Object
 from kubeboot.steps import files, units
-from kubeboot.steps.objects import check_api
+from kubeboot.steps.objects import ApiStep
 
 DIRECTORY = "/var/lib/kubeboot/nodes"
 """The objects that are being created, by name."""
@@ -109,7 +109,7 @@ def _annotations(obj: Object) -> Mapping[str, str]:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class AddRange(Step):
+class AddRange(ApiStep):
     """Gives a Node pod CIDRs of both IP families. Its IPv4 range and all its other fields are kept.
 
     Objects that the Node owns, such as its CSINode, would be deleted with it, so their owner reference is
@@ -120,9 +120,6 @@ class AddRange(Step):
     ranges: PodRanges
     impact: Impact = Impact.RESTART
     cost: float = 3.0
-
-    def check(self, view: View, values: Values) -> Check:
-        return check_api(view, lambda: self._check(view))
 
     def _check(self, view: View) -> Check:
         node, pending = view.api.get("v1", "Node", self.node), self._read_pending(view.host)
