@@ -1,18 +1,20 @@
 """The reads of a command that changes nothing: each is made once, and may start before it is needed.
 
-Outside of a `scope`, nothing is remembered or read ahead, so a changing command never sees an old value.
+Outside of a `scope`, `once` and `ahead` keep nothing, so a changing command never sees an old value.
 """
 
 from __future__ import annotations
 
 import contextlib
+import functools
 import threading
 import time
 from collections.abc import Callable, Hashable, Iterator
 from concurrent.futures import Future
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 T = TypeVar("T")
+_Read = TypeVar("_Read", bound=Callable[..., object])
 
 _GRACE = 1.0
 """Seconds to wait for reads that were started ahead, and that nobody has needed."""
@@ -83,6 +85,18 @@ def once(key: Hashable, read: Callable[[], T], keeps: Callable[[T], bool] = lamb
                 current.forget(key)
             future.set_result(result)
         return result
+
+
+def cached(read: _Read) -> _Read:
+    """Return a function that reuses results, in any command. A thread waits for another's read."""
+    remembered = functools.cache(read)
+    turns: dict[Hashable, threading.Lock] = {}
+
+    def read_cached(*args: Hashable) -> object:
+        with turns.setdefault(args, threading.Lock()):
+            return remembered(*args)
+
+    return cast(_Read, read_cached)
 
 
 def ahead(*reads: Callable[[], object]) -> None:

@@ -109,6 +109,12 @@ def replacing(path: str | os.PathLike[str], mode: int = 0o644) -> Iterator[IO[by
             raise
 
 
+def replace(path: str | os.PathLike[str], data: bytes, mode: int = 0o644) -> None:
+    """Replace a file with these bytes, as `replacing` does."""
+    with replacing(path, mode) as file:
+        file.write(data)
+
+
 def check_writable(path: str | os.PathLike[str], *, parents: bool = False) -> None:
     """Raise the OSError that `replacing` would, without writing. `parents`: directories get created first."""
     existing, directory = _stat(path), os.path.dirname(os.path.realpath(path))

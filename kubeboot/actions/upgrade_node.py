@@ -76,7 +76,7 @@ def upgrade_worker(
     version = _require_version(host, cluster)
     node, plan = _plan(spec, host, cluster, version, emit, dry=dry)
     drain, uncordon = None, plans.plan_uncordon(node.name, node.name, version)
-    running = host.kubelet_version() or _running_version(api, node.name)
+    running = host.kubelet_version() or kube_cluster.kubelet_version(api.get("v1", "Node", node.name) or {})
     if drain_seconds is not None and versions.is_other_minor(running, version):
         drain = plans.plan_drain(node.name, node.name, drain_seconds)
     if workloads.waits and running != version:
@@ -162,7 +162,3 @@ def _plan(
     source = artifact_source.select(spec, facts.arch, emit, role="worker", dry=dry)
     plan = join_plan.plan_worker(spec, node, source, cluster)
     return node, plans.plan_machine(plan, node, version)
-
-
-def _running_version(api: Client, node: str) -> str:
-    return kube_cluster.kubelet_version(api.get("v1", "Node", node) or {})

@@ -144,8 +144,8 @@ def copy_release(root: Path, stock: ReleaseSource) -> None:
         for name in release.image_names():
             _copy_image(root, stock, name)
         merged = UserLock(root / LOCK).add(release_lock(release, lock_data))
-        _replace(root / oci.LAYOUT_NAME, oci.LAYOUT)
-        _replace(root / oci.INDEX_NAME, oci.index(tuple(_index_entries(root, merged))))
+        user_files.replace(root / oci.LAYOUT_NAME, oci.LAYOUT)
+        user_files.replace(root / oci.INDEX_NAME, oci.index(tuple(_index_entries(root, merged))))
     except OSError as error:
         raise invalid_artifact(f"{error.filename or root} cannot be written: {error.strerror}") from None
 
@@ -184,8 +184,3 @@ def _copy_verified(source: Path, target: Path, sha256: str) -> None:
     with user_files.replacing(target) as file:
         for chunk in cache.read_verified(source, sha256):
             file.write(chunk)
-
-
-def _replace(path: Path, data: bytes) -> None:
-    with user_files.replacing(path) as file:
-        file.write(data)

@@ -211,5 +211,4 @@ def _directory_lock(directory: Path) -> Iterator[None]:
 def write(path: Path, lock_data: LockData) -> None:
     """Write a lock file, which replaces an old one atomically."""
     text = HEADER + render.dump({"format": FORMAT, **to_dict(lock_data)})
-    with user_files.replacing(path) as file:
-        file.write(text.encode())
+    user_files.replace(path, text.encode())

@@ -63,8 +63,7 @@ def sign(bundle: Path, key: Path) -> Path:
         )
     path = signature_path(bundle)
     try:
-        with user_files.replacing(path) as file:
-            file.write(result.stdout)
+        user_files.replace(path, result.stdout)
     except OSError as error:
         raise _error(f"{path} cannot be written: {error.strerror}") from None
     return path

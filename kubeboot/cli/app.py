@@ -128,7 +128,7 @@ def _invoke(arguments: Sequence[str], runtime: Runtime) -> int:
     except click.ClickException as error:
         raise convert_click_error(error) from None
     except (KeyboardInterrupt, click.Abort):
-        raise interrupted_error() from None
+        raise errors.Interrupted("interrupted", hint=_INTERRUPTED_HINT) from None
     except errors.KubebootError as error:
         _log_traceback(error, runtime)
         raise
@@ -306,8 +306,3 @@ def _exceeded_limit(error: BaseException) -> str | None:
     if isinstance(error, RuntimeError) and "start new thread" in str(error):
         return "threads"
     return _LIMITS.get(error.errno or 0) if isinstance(error, OSError) else None
-
-
-def interrupted_error() -> errors.KubebootError:
-    """Return the error that is reported after Ctrl-C."""
-    return errors.Interrupted("interrupted", hint=_INTERRUPTED_HINT)

@@ -11,7 +11,7 @@ import re
 from kubeboot.config import containerd
 from kubeboot.host import commands
 from kubeboot.host.api import HostView
-from kubeboot.host.model import Mount
+from kubeboot.host.model import find_mount
 from kubeboot.pki import pem, profiles
 
 SWAPS_FILE = "/proc/swaps"
@@ -102,7 +102,8 @@ def is_port_in_use(host: HostView, line: str) -> bool:
 
 def is_noexec(host: HostView, line: str) -> bool:
     """Return whether the program in the line is on a file system that is mounted noexec."""
-    return any("noexec" in _mount_of(host, path).options for path in _PROGRAM.findall(line))
+    mounts = (find_mount(host.mounts(), path) for path in _PROGRAM.findall(line))
+    return any(mount is not None and "noexec" in mount.options for mount in mounts)
 
 
 def is_fapolicyd_active(host: HostView, line: str) -> bool:
@@ -144,9 +145,3 @@ def _start(host: HostView, path: str) -> datetime.datetime | None:
         return pem.certificates(host.read(path) or b"")[0].not_valid_before_utc
     except ValueError:
         return None
-
-
-def _mount_of(host: HostView, path: str) -> Mount:
-    """Return the mount that holds a path. Of several mounts at one mount point, the last one applies."""
-    mounts = [mount for mount in host.mounts() if f"{path}/".startswith(f"{mount.point.rstrip('/')}/")]
-    return max(reversed(mounts), key=lambda mount: len(mount.point), default=Mount("", "/", ""))

@@ -8,17 +8,16 @@ from __future__ import annotations
 import contextlib
 import copy
 import errno
-import functools
 import os
 import shutil
 import socket
 import subprocess
 import threading
-from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import IO, TypeVar, cast
+from typing import IO, cast
 
-from kubeboot import timeouts
+from kubeboot import read_only, timeouts
 from kubeboot.host import (
     callers,
     commands,
@@ -36,20 +35,6 @@ from kubeboot.host.base import CommandTarget, CommandView
 from kubeboot.host.command import NOT_FOUND_STATUS, Result, timeout_error
 from kubeboot.host.model import UMASK, FileSystemSpace, Listener, Process, Stat, Unit
 
-_Read = TypeVar("_Read", bound=Callable[..., object])
-
-
-def _once(read: _Read) -> _Read:
-    """Return a function that reuses results. A thread waits for a read that another thread has started."""
-    cached = functools.cache(read)
-    turns: dict[Hashable, threading.Lock] = {}
-
-    def read_cached(*args: Hashable) -> object:
-        with turns.setdefault(args, threading.Lock()):
-            return cached(*args)
-
-    return cast(_Read, read_cached)
-
 
 class LocalView(CommandView):
     """This machine, read-only."""
@@ -62,8 +47,11 @@ class LocalView(CommandView):
     def with_cached_commands(self) -> LocalView:
         """Return a view that runs each command and each scan of /proc once. It must not outlive a change."""
         view = copy.copy(self)
-        view._runner = _once(self._runner)
-        view._processes, view._listeners = _once(self._processes), _once(self._listeners)
+        view._runner = read_only.cached(self._runner)
+        view._processes, view._listeners = (
+            read_only.cached(self._processes),
+            read_only.cached(self._listeners),
+        )
         return view
 
     def read(self, path: str) -> bytes | None:

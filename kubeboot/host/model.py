@@ -68,6 +68,12 @@ class Mount:
     options: tuple[str, ...] = ()
 
 
+def find_mount(mounts: tuple[Mount, ...], path: str) -> Mount | None:
+    """Return the mount that holds a path. Of several mounts at one mount point, the last one applies."""
+    above = [mount for mount in mounts if f"{path}/".startswith(f"{mount.point.rstrip('/')}/")]
+    return max(reversed(above), key=lambda mount: len(mount.point), default=None)
+
+
 @dataclasses.dataclass(frozen=True)
 class Link:
     """A network interface with its addresses in CIDR notation."""

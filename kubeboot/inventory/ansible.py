@@ -39,6 +39,7 @@ from kubeboot.inventory.model import (
     Machine,
     inventory_error,
     parse_host_key,
+    raise_for_problems,
     require_usable,
 )
 
@@ -92,10 +93,7 @@ def read_in_background(path: Path, executor: Executor) -> Future[Inventory]:
 def parse(listed: Mapping[str, Any], path: Path) -> Inventory:
     """Build the inventory from the output of `ansible-inventory --list`, with evaluated variables."""
     problems = list(_format_problems(listed))
-    if problems:
-        raise inventory_error(
-            str(path), "cannot be used", "fix the problems listed above", "\n".join(problems)
-        )
+    raise_for_problems(str(path), problems)
     groups, variables = _groups(listed), _host_variables(listed)
     folder = path if path.is_dir() else path.parent
     problems += _groups_as_hosts(groups, variables)
@@ -111,10 +109,7 @@ def parse(listed: Mapping[str, Any], path: Path) -> Inventory:
         machines = list(_with_bastion(machines, groups, variables, folder))
     except ValueError as error:
         problems.append(str(error))
-    if problems:
-        raise inventory_error(
-            str(path), "cannot be used", "fix the problems listed above", "\n".join(problems)
-        )
+    raise_for_problems(str(path), problems)
     inventory = Inventory(
         str(path),
         tuple(machines),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import dataclasses
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from kubeboot import errors
@@ -144,12 +144,14 @@ def parse_host_key(text: str) -> str:
 
 def require_usable(inventory: Inventory) -> Inventory:
     """Return the inventory. Raise ConfigInvalid (KB_INVENTORY) with all its problems if it is unusable."""
-    problems = tuple(_problems(inventory))
-    if problems:
-        raise inventory_error(
-            inventory.source, "cannot be used", "fix the problems listed above", "\n".join(problems)
-        )
+    raise_for_problems(inventory.source, tuple(_problems(inventory)))
     return inventory
+
+
+def raise_for_problems(source: str, problems: Sequence[str]) -> None:
+    """Raise ConfigInvalid (KB_INVENTORY) if there are problems."""
+    if problems:
+        raise inventory_error(source, "cannot be used", "fix the problems listed above", "\n".join(problems))
 
 
 def _problems(inventory: Inventory) -> Iterator[str]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ipaddress
 import re
 from collections.abc import Iterable
 
@@ -10,6 +9,7 @@ from kubeboot.components.network import docker_forwarding, firewall, restricted_
 from kubeboot.host.model import Chain, Rule
 from kubeboot.preflight import config_dirs, other_clusters
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
+from kubeboot.preflight.network import is_public
 
 UFW_CONFIG = "/etc/ufw/ufw.conf"
 _PORTS = re.compile(r"\bdport (!= )?(?:\{([^}]*)\}|(\S+))")
@@ -103,7 +103,7 @@ def public_ports(context: PreflightContext) -> Iterable[Finding]:
     networking = context.spec.networking
     if not (context.node.is_node and restricted_ports.ports(context.spec, context.node)):
         return
-    public = [nic.name for nic in context.facts.nics if any(map(_is_public, nic.addresses))]
+    public = [nic.name for nic in context.facts.nics if any(map(is_public, nic.addresses))]
     if public and _is_unrestricted(context):
         has_vxlan = networking.has_flannel and networking.encryption == "none"
         example = ", including the pod network's VXLAN port," if has_vxlan else ""
@@ -115,10 +115,6 @@ def public_ports(context: PreflightContext) -> Iterable[Finding]:
             "init --restrict-ports true` on each control plane, then repeat `kubeboot join` on each worker",
             "warning",
         )
-
-
-def _is_public(address: str) -> bool:
-    return ipaddress.ip_interface(address).ip.is_global
 
 
 def _is_unrestricted(context: PreflightContext) -> bool:

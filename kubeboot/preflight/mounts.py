@@ -6,7 +6,7 @@ import posixpath
 from collections.abc import Iterable
 
 from kubeboot.config import containerd
-from kubeboot.host.model import Mount
+from kubeboot.host.model import Mount, find_mount
 from kubeboot.preflight.model import Check, Finding, Level, PreflightContext, on_member
 
 EXEC_DIRS = ("/usr/local/bin", "/usr/local/lib", "/opt/cni/bin", containerd.DATA_DIR)
@@ -55,12 +55,6 @@ def _find_option(
                 fix.format(point=mount.point),
                 level,
             )
-
-
-def find_mount(mounts: tuple[Mount, ...], path: str) -> Mount | None:
-    """Return the mount that holds a path. Of several mounts at one mount point, the last one applies."""
-    above = [mount for mount in mounts if f"{path}/".startswith(f"{mount.point.rstrip('/')}/")]
-    return max(reversed(above), key=lambda mount: len(mount.point), default=None)
 
 
 @on_member("same")

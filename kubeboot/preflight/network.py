@@ -173,11 +173,11 @@ def address(context: PreflightContext) -> Iterable[Finding]:
 def public_fallback(context: PreflightContext) -> Iterable[Finding]:
     """Check that a Node does not move to a public address only because its VPN or private link is down."""
     chosen = context.node.address
-    if context.spec.node.advertise_address or not _is_public(chosen):
+    if context.spec.node.advertise_address or not is_public(chosen):
         return
     own_flags, _ = parse_flags(context.text(kubelet_service.FLAGS))
     former = own_flags.get("node-ip", "")
-    if is_ip(former) and not _is_public(former) and former not in machine_addresses(context.facts):
+    if is_ip(former) and not is_public(former) and former not in machine_addresses(context.facts):
         yield Finding(
             "NodeAddressLost",
             f"no interface has this Node's private address {former}, so the cluster's traffic would move to "
@@ -187,8 +187,9 @@ def public_fallback(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
-def _is_public(address: str) -> bool:
-    return ipaddress.ip_address(address).is_global
+def is_public(address: str) -> bool:
+    """Return whether an address, with or without a prefix length, is reachable from the internet."""
+    return ipaddress.ip_interface(address).ip.is_global
 
 
 @on_member("same")

@@ -8,9 +8,9 @@ from typing import NamedTuple
 from kubeboot.components.effective.kubelet import read_next_value
 from kubeboot.config import containerd, derived
 from kubeboot.host.commands import EVICTION_THRESHOLDS, is_low_on_bytes, is_low_on_inodes
-from kubeboot.host.model import FileSystemSpace, Mount
+from kubeboot.host.model import FileSystemSpace, Mount, find_mount
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member, read_each
-from kubeboot.preflight.mounts import find_mount, path_to_name
+from kubeboot.preflight.mounts import path_to_name
 
 MIB = 1 << 20
 

@@ -6,9 +6,9 @@ import re
 from collections.abc import Iterable
 
 from kubeboot.components.node import kernel
+from kubeboot.host.model import find_mount
 from kubeboot.preflight import config_dirs
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member, read_each
-from kubeboot.preflight.mounts import find_mount
 
 SYSCTL_DIRS = (
     "/etc/sysctl.d",

@@ -225,11 +225,6 @@ ConfigMapFiles = Sequence[tuple[str, str]]
 """The data of a ConfigMap: names and contents."""
 
 
-def load_template(template: str, **values: object) -> tuple[Object, ...]:
-    """Return the objects in a template, in its order."""
-    return tuple(render.load_all(render.template(template, **values)))
-
-
 def object_steps(
     objects: Iterable[Object],
     group: str,

@@ -194,7 +194,7 @@ class PodReadyOn:
 
     def explain(self, view: View) -> str:
         pods = self._on_node(view.api.list("v1", "Pod", self.namespace, self.labels))
-        conditions = (condition for pod in pods for condition in _conditions(pod))
+        conditions = (condition for pod in pods for condition in conditions(pod))
         return "\n".join(f"{condition['type']}: {condition.get('message', '')}" for condition in conditions)
 
     def _on_node(self, pods: Iterable[Object]) -> list[Object]:
@@ -245,14 +245,15 @@ def count_silent_nodes(api: ApiView) -> int:
 
 def condition_status(obj: Object, kind: str) -> str:
     """Return the status of a condition: `True`, `False` or `Unknown`; empty if it was never reported."""
-    return next((str(c.get("status")) for c in _conditions(obj) if c.get("type") == kind), "")
+    return next((str(c.get("status")) for c in conditions(obj) if c.get("type") == kind), "")
 
 
 def condition_message(obj: Object, kind: str) -> str | None:
     """Return the message or reason of a Node's or a Pod's condition."""
-    condition = next((condition for condition in _conditions(obj) if condition["type"] == kind), {})
+    condition = next((condition for condition in conditions(obj) if condition["type"] == kind), {})
     return condition.get("message") or condition.get("reason")
 
 
-def _conditions(obj: Object) -> Iterator[Mapping[str, Any]]:
-    yield from obj.get("status", {}).get("conditions") or ()
+def conditions(obj: Object) -> Iterator[Mapping[str, Any]]:
+    """Yield the conditions in an object's status."""
+    yield from (obj.get("status") or {}).get("conditions") or ()

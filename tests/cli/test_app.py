@@ -66,7 +66,7 @@ BLOCKS = {
         "30 findings", output="\n".join(f"[ERROR A{n}] x" for n in range(30))
     ),
     "usage": app.convert_click_error(click.UsageError("Got unexpected extra argument (x).")),
-    "interrupted": app.interrupted_error(),
+    "interrupted": errors.Interrupted("interrupted", hint=app._INTERRUPTED_HINT),
     "bug": app.unexpected_error(ValueError("two\nlines"), logged=True),
     "bug-unlogged": app.unexpected_error(KeyError(), logged=False),
 }

@@ -205,8 +205,7 @@ def _save(addon: Addon, directory: Path, *, is_secret: bool, dry_run: bool) -> N
             return
         directory.mkdir(parents=True, exist_ok=True)
         for name, text, is_private in files:
-            with user_files.replacing(directory / name, 0o600 if is_private else 0o644) as file:
-                file.write(text.encode())
+            user_files.replace(directory / name, text.encode(), 0o600 if is_private else 0o644)
     except OSError as error:
         raise errors.UsageProblem(
             f"{directory} cannot be written: {(error.strerror or str(error)).lower()}",

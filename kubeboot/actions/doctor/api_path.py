@@ -19,6 +19,7 @@ from kubeboot.kube.clients.api import Api, ApiUnavailable, ForwardingApi
 from kubeboot.kube.clients.client import Client
 from kubeboot.pki import addresses
 from kubeboot.preflight.model import CONNECT_TIMEOUT, Finding
+from kubeboot.steps import connections
 
 _CHANGE_ENDPOINT = "if the endpoint is wrong: sudo kubeboot init --control-plane-endpoint HOST:PORT"
 
@@ -104,11 +105,7 @@ def findings(path: ApiPath, context: DoctorContext) -> Iterator[Finding]:
 
 
 def _resolves(host: HostView, name: str, port: int) -> bool:
-    try:
-        host.dial(name, port, CONNECT_TIMEOUT).close()
-    except OSError as error:
-        return not isinstance(error, socket.gaierror)
-    return True
+    return not isinstance(connections.dial_error(host, name, port, CONNECT_TIMEOUT), socket.gaierror)
 
 
 def api_server(context: DoctorContext) -> Iterable[Finding]:

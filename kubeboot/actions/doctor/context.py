@@ -16,7 +16,7 @@ from kubeboot.engine.diagnosis import Failure
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object, whole
 from kubeboot.kube.clients.client import Client
-from kubeboot.kube.objects.cluster import without_images
+from kubeboot.kube.objects.cluster import pod_ranges, without_images
 from kubeboot.kube.records.network_switch_record import NetworkSwitch
 
 _JOIN = "sudo kubeboot token create --print-join-command"
@@ -125,3 +125,9 @@ class DoctorContext:
         nodes = self.list_objects("Node", keep=without_images)
         own = self.api.get("v1", "Node", self.name) if self.api_ready and not nodes else None
         return nodes or ((own,) if own else ())
+
+    @property
+    def own_ranges(self) -> list[str]:
+        """This Node's pod ranges."""
+        nodes = (node for node in self.nodes if node["metadata"]["name"] == self.name)
+        return [part for node in nodes for part in pod_ranges(node)]

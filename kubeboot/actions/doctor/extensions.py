@@ -9,6 +9,7 @@ from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.kube.clients.api import Object
 from kubeboot.pki import build
 from kubeboot.preflight.model import Finding
+from kubeboot.steps.waits import conditions
 
 REGISTRATION = "apiregistration.k8s.io/v1"
 _TERMINATION_GRACE = datetime.timedelta(minutes=2)
@@ -24,7 +25,7 @@ def aggregated_apis(context: DoctorContext) -> Iterable[Finding]:
 def unavailable_apis(services: Iterable[Object]) -> Iterator[Finding]:
     """Yield a finding for each of these APIServices that is not available."""
     for service in services:
-        found = [c for c in _conditions(service) if c["type"] == "Available" and c["status"] not in _NORMAL]
+        found = [c for c in conditions(service) if c["type"] == "Available" and c["status"] not in _NORMAL]
         server = service["spec"].get("service")
         if found and server:
             name, where = service["metadata"]["name"], f"{server['namespace']}/{server['name']}"
@@ -55,8 +56,4 @@ def ending_namespaces(context: DoctorContext) -> Iterable[Finding]:
 
 def deletion_obstacles(namespace: Object) -> dict[str, str]:
     """Return the messages of the conditions that keep a namespace from being deleted, by their type."""
-    return {each["type"]: each["message"] for each in _conditions(namespace) if each["status"] == "True"}
-
-
-def _conditions(obj: Object) -> Iterator[Object]:
-    yield from (obj.get("status") or {}).get("conditions") or ()
+    return {each["type"]: each["message"] for each in conditions(namespace) if each["status"] == "True"}

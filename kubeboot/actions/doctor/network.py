@@ -24,6 +24,7 @@ from kubeboot.components.network import network_policies as policies
 from kubeboot.components.network.flannel_backends import VXLAN
 from kubeboot.config import endpoint
 from kubeboot.host.api import HostView
+from kubeboot.host.routes import read_routes
 from kubeboot.kube.objects.cluster import node_addresses, pod_ranges
 from kubeboot.kube.objects.names import shortened
 from kubeboot.pki import addresses
@@ -68,10 +69,8 @@ def flannel(context: DoctorContext) -> Iterable[Finding]:
         message = f"there is no interface {' and no '.join(sorted(missing))} on this machine"
         yield Finding("Flannel", message, "kubectl -n kube-flannel get pods -o wide")
         return
-    known_macs, routes = (
-        _neighbours(context.host),
-        ipv4_routes(context.host) | flannel_routes.ipv6_routes(context.host),
-    )
+    known_macs = {row[3] for row in _arp(context.host)}
+    routes = ipv4_routes(context.host) | flannel_routes.ipv6_routes(context.host)
     no_route: dict[str, str] = {}
     no_neighbour: dict[str, str] = {}
     for node in others:
@@ -141,13 +140,7 @@ def free_addresses(context: DoctorContext) -> Iterable[Finding]:
     if not context.spec.networking.has_flannel:
         return
     reserved, leaked = pod_addresses.reserved(context.host), pod_addresses.leaked(context.host)
-    own = (
-        part
-        for node in context.nodes
-        if node["metadata"]["name"] == context.name
-        for part in pod_ranges(node)
-    )
-    full = [part for part in own if _count_free(part, reserved) <= 0]
+    full = [part for part in context.own_ranges if _count_free(part, reserved) <= 0]
     problems = [f"{part} has no free address, so no further pod can start here" for part in full]
     hint = "move pods to other Nodes, and set kubelet.maxPods to the number of addresses in a Node's range"
     if leaked:
@@ -221,10 +214,6 @@ def _missing_labels(context: DoctorContext) -> Finding:
     )
 
 
-def _neighbours(host: HostView) -> frozenset[str]:
-    return frozenset(row[3] for row in _arp(host))
-
-
 def vxlan_peers(host: HostView) -> frozenset[str]:
     """Return the first address of each pod range for which flannel has added a neighbour entry."""
     return frozenset(row[0] for row in _arp(host) if int(row[2], 16) & _ATF_PERM)
@@ -237,12 +226,8 @@ def _arp(host: HostView) -> list[list[str]]:
 
 def ipv4_routes(host: HostView) -> frozenset[str]:
     """Return the networks that this machine routes through flannel.1."""
-    rows = (line.split() for line in (host.read("/proc/net/route") or b"").decode().splitlines()[1:])
-    return frozenset(
-        ".".join(str(byte) for byte in bytes.fromhex(row[1])[::-1])
-        for row in rows
-        if row[0] == VXLAN.ipv4.name
-    )
+    routes = (each for each in read_routes(host) if each.device == VXLAN.ipv4.name)
+    return frozenset(str(each.destination[0]) for each in routes if each.destination.version == 4)
 
 
 # The load balancer

@@ -17,15 +17,9 @@ from kubeboot.preflight.model import Finding
 _IFF_UP = 0x1
 
 
-def own_ranges(context: DoctorContext) -> list[str]:
-    """Return this Node's pod ranges."""
-    nodes = (node for node in context.nodes if node["metadata"]["name"] == context.name)
-    return [part for node in nodes for part in pod_ranges(node)]
-
-
 def other_ranges(context: DoctorContext) -> list[str]:
     """Return the pod ranges of the other Nodes. A worker knows them from VXLAN's neighbour entries."""
-    own, nodes = own_ranges(context), context.fleet_nodes or context.nodes
+    own, nodes = context.own_ranges, context.fleet_nodes or context.nodes
     if len(nodes) > 1 or context.control_plane:
         return [part for node in nodes for part in pod_ranges(node) if part not in own]
     sizes = [part.partition("/")[2] for part in own if ":" not in part]
@@ -61,7 +55,7 @@ def routes(context: DoctorContext) -> Iterator[Finding]:
         return
     # The kernel lists the routes to one destination by their metric, and uses the first.
     used = {route.destination: route for route in reversed(list(read_routes(context.host)))}
-    own = [ipaddress.ip_network(part) for part in own_ranges(context)]
+    own = [ipaddress.ip_network(part) for part in context.own_ranges]
     ranges = (*own, *(ipaddress.ip_network(part, strict=False) for part in other_ranges(context)))
     for target, route in used.items():
         is_foreign = not route.device or (backend is VXLAN and _is_detour(route))

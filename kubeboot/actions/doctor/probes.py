@@ -13,6 +13,7 @@ from kubeboot.host.api import HostView
 from kubeboot.kube.clients import client
 from kubeboot.kube.clients.http import Endpoint
 from kubeboot.pki import addresses, profiles
+from kubeboot.steps import connections
 
 T = TypeVar("T")
 
@@ -21,15 +22,15 @@ _CONFIRMATION = 2.0
 """Seconds after a failure. A probe that hangs is repeated once."""
 
 
-def confirmed(probe: Callable[[], T], is_doubtful: Callable[[T], bool] = bool) -> T:
-    """Return the result of a probe, which is repeated briefly while it is doubtful."""
+def confirmed(probe: Callable[[], T]) -> T:
+    """Return the result of a probe, which is repeated briefly while it finds a problem."""
     results = [probe()]
 
     def repeat() -> waiting.NotYet | None:
         results.append(probe())
-        return waiting.NotYet("it has failed") if is_doubtful(results[-1]) else None
+        return waiting.NotYet("it has failed") if results[-1] else None
 
-    if is_doubtful(results[0]):
+    if results[0]:
         limit = waiting.Deadline(_CONFIRMATION, clock=retries.CLOCK)
         waiting.poll(repeat, "a probe", limit, interval=1.0, report=waiting.silently)
     return results[-1]
@@ -37,15 +38,7 @@ def confirmed(probe: Callable[[], T], is_doubtful: Callable[[T], bool] = bool) -
 
 def connection_error(host: HostView, address: str, port: int) -> OSError | None:
     """Return why the machine cannot connect to this port, or None if it can."""
-
-    def connect() -> OSError | None:
-        try:
-            host.dial(address, port, _CONNECT).close()
-        except OSError as error:
-            return error
-        return None
-
-    return confirmed(connect)
+    return confirmed(lambda: connections.dial_error(host, address, port, _CONNECT))
 
 
 def readiness_problem(host: HostView, server: str) -> str | None:

@@ -30,6 +30,7 @@ from kubeboot.kube.records import maintenance_record, unfinished_changes
 from kubeboot.kube.records.upgrade_record import Upgrade
 from kubeboot.pki import inspect
 from kubeboot.preflight.model import Level
+from kubeboot.steps import waits
 
 KUBELET_CONF = "/etc/kubernetes/kubelet.conf"
 _KUBELET = "/var/lib/kubelet/pki/kubelet-client-current.pem"
@@ -295,7 +296,7 @@ def _node(node: Object) -> NodeStatus:
     return NodeStatus(
         name=node["metadata"]["name"],
         role="control-plane" if CONTROL_PLANE_LABEL in node["metadata"].get("labels", {}) else "worker",
-        ready=_condition(status, "Ready"),
+        ready=waits.is_ready(node),
         version=info.get("kubeletVersion", ""),
         address=next(iter(node_addresses(node)), ""),
         runtime=info.get("containerRuntimeVersion", ""),
@@ -348,7 +349,7 @@ def _pod(pod: Object, at: datetime.datetime) -> PodStatus | None:
     # A mirror pod has no status for its first seconds, although its static pod runs.
     began = status.get("startTime") or pod["metadata"].get("creationTimestamp")
     is_new = began is not None and at - datetime.datetime.fromisoformat(began) < _STARTS_WITHIN
-    ready, detail = _condition(status, "Ready"), _detail(pod, status)
+    ready, detail = waits.is_ready(pod), _detail(pod, status)
     return PodStatus(
         namespace=pod["metadata"]["namespace"],
         name=pod["metadata"]["name"],
@@ -372,10 +373,6 @@ def _detail(pod: Object, status: Mapping[str, Any]) -> str:
     problems = (reason for reason in waiting if reason != "PodInitializing")
     reasons = (*problems, status.get("reason"), unscheduled, *waiting)
     return next((str(reason) for reason in reasons if reason), str(status.get("phase", "")))
-
-
-def _condition(status: Mapping[str, Any], kind: str) -> bool:
-    return any(c["type"] == kind and c["status"] == "True" for c in status.get("conditions", ()))
 
 
 def read_certificates(host: HostView, at: datetime.datetime) -> tuple[CertificateStatus, ...]:

@@ -19,6 +19,7 @@ from kubeboot.host.api import HostTarget
 from kubeboot.host.pod_packets import PodProbe, PodReplies
 from kubeboot.kube.clients import dns
 from kubeboot.kube.objects.names import shortened
+from kubeboot.steps import connections
 
 NO_NETWORK = "no pod network is installed yet"
 _PLUGIN = "/opt/cni/bin/flannel"
@@ -172,11 +173,7 @@ class _Attempt:
         if not node.address:
             return True
         port = self.spec.api_server.bind_port if node.is_control_plane else serving.PORT
-        try:
-            self.host.dial(node.address, port, 1.0).close()
-        except OSError:
-            return False
-        return True
+        return connections.dial_error(self.host, node.address, port, 1.0) is None
 
 
 def _resolves(answer: bytes | None) -> bool:

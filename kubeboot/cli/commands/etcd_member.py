@@ -180,8 +180,7 @@ def _write(path: str, data: bytes, *, dry_run: bool) -> None:
         if dry_run:
             user_files.check_writable(path)
             return
-        with user_files.replacing(path, 0o600) as file:
-            file.write(data)
+        user_files.replace(path, data, 0o600)
 
 
 @click.command(

@@ -9,7 +9,7 @@ import click
 
 from kubeboot.cli import fleet_options, options, prompt
 from kubeboot.cli.command import Group
-from kubeboot.cli.commands.upgrade import Share
+from kubeboot.cli.commands.upgrade import max_unavailable_option
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import Runtime, current_runtime
 
@@ -30,14 +30,7 @@ _shared_options = options.combine(
         is_flag=True,
         help="do not ask for confirmation; this is implied without a terminal and with `-o json`",
     ),
-    click.option(
-        "--max-unavailable",
-        type=Share(),
-        default="10%",
-        show_default=True,
-        metavar="NUMBER|PERCENT",
-        help="how many workers to process at once, after the first one has succeeded",
-    ),
+    max_unavailable_option("workers to process"),
     click.option(
         "--no-drain", is_flag=True, help="do not drain the Nodes; a reboot then terminates their pods"
     ),

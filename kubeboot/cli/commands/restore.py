@@ -10,7 +10,7 @@ import click
 from kubeboot import errors
 from kubeboot.cli import backup_options, drill, fleet_options, options
 from kubeboot.cli.command import Command
-from kubeboot.cli.commands.upgrade import Share
+from kubeboot.cli.commands.upgrade import max_unavailable_option, no_drain_option
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import Runtime, current_runtime
 
@@ -43,19 +43,8 @@ if TYPE_CHECKING:
 @options.install_packages_option
 @options.ignore_preflight_errors_option
 @options.drain_timeout_option
-@click.option(
-    "--max-unavailable",
-    type=Share(),
-    default="10%",
-    show_default=True,
-    metavar="NUMBER|PERCENT",
-    help="how many kubelets of another version to replace at once, after the first one has succeeded",
-)
-@click.option(
-    "--no-drain",
-    is_flag=True,
-    help="replace kubelets without draining their Nodes, which Kubernetes does not support",
-)
+@max_unavailable_option("kubelets of another version to replace")
+@no_drain_option
 @options.dry_run_option
 @click.option(
     "-y", "--yes", is_flag=True, help="has no effect: a restore overwrites no data and needs no confirmation"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import itertools
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -39,7 +39,19 @@ class Share(click.ParamType[str]):
         return str(value)
 
 
-_no_drain_option = click.option(
+def max_unavailable_option(what: str) -> Callable[[options.F], options.F]:
+    """Return --max-unavailable. `what` completes "how many … at once"."""
+    return click.option(
+        "--max-unavailable",
+        type=Share(),
+        default="10%",
+        show_default=True,
+        metavar="NUMBER|PERCENT",
+        help=f"how many {what} at once, after the first one has succeeded",
+    )
+
+
+no_drain_option = click.option(
     "--no-drain",
     is_flag=True,
     help="replace kubelets without draining their Nodes, which Kubernetes does not support",
@@ -51,7 +63,7 @@ _machine_options = options.combine(
     fleet_options.from_option,
     options.config_option,
     options.bundle_option,
-    _no_drain_option,
+    no_drain_option,
     fleet_options.login_options,
 )
 """The options that select the machines: from an inventory, from the cluster, or only this one."""
@@ -59,14 +71,7 @@ _machine_options = options.combine(
 
 _run_options = options.combine(
     options.drain_timeout_option,
-    click.option(
-        "--max-unavailable",
-        type=Share(),
-        default="10%",
-        show_default=True,
-        metavar="NUMBER|PERCENT",
-        help="how many workers to upgrade at once, after the first one has succeeded",
-    ),
+    max_unavailable_option("workers to upgrade"),
     options.dry_run_option,
     options.timeout_scale_option,
 )
@@ -175,7 +180,7 @@ def abort(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 )
 @options.config_option
 @options.bundle_option
-@_no_drain_option
+@no_drain_option
 @options.drain_timeout_option
 @options.workload_options
 @options.dry_run_option

@@ -56,13 +56,8 @@ def storage_flags(original: ClusterSpec) -> control_plane_pods.Flags:
     pod = control_plane_pods.api_server_pod(original, NodeSettings("drill", ADDRESS, "control_plane"), "")
     manifest = render.load(static_pod.with_patches(pod, original).render(""))
     container = next(each for each in manifest["spec"]["containers"] if each["name"] == NAME)
-    words = [static_pod.unescape(str(word)) for word in (*container["command"], *container.get("args", ()))]
-    flags = []
-    for word, following in zip(words, (*words[1:], "-"), strict=True):
-        name, equals, value = word.removeprefix("--").partition("=")
-        if name in _STORAGE_FLAGS:
-            flags.append((name, value if equals else "true" if following.startswith("-") else following))
-    return tuple(flags)
+    flags = static_pod.parse_flags((*container["command"], *container.get("args", ())))
+    return tuple((name, value) for name, value in flags if name in _STORAGE_FLAGS)
 
 
 def kms_sockets(encryption: bytes) -> tuple[str, ...]:

@@ -10,6 +10,7 @@ import dataclasses
 import functools
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
+from kubeboot import render
 from kubeboot.artifacts.api import LATER_IMAGES, Catalog
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.control_plane.control_plane_pods import READY, SCHEDULER
@@ -24,7 +25,7 @@ from kubeboot.engine.step import CLUSTER, Step, StepRef
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects.selectors import label_selector
 from kubeboot.steps import waits
-from kubeboot.steps.objects import EnsureObject, load_template, object_steps
+from kubeboot.steps.objects import EnsureObject, object_steps
 
 IN_KUBE_SYSTEM = (READY, "cluster/namespace-kube-system")
 """An API server reports that it is ready before it has created its namespaces."""
@@ -62,7 +63,7 @@ class Addon:
 
     def objects(self, spec: ClusterSpec, image: str) -> tuple[Object, ...]:
         """Return the addon's objects with the user's patches applied."""
-        objects = load_template(self.template, image=image, **self.values(spec))
+        objects = render.load_all(render.template(self.template, image=image, **self.values(spec)))
         variables = memory.node_variables(spec) if self.is_go else ()
         return tuple(
             user_patches.apply(obj, user_patches.for_target(spec, f"{self.image}{obj['kind'].lower()}"))

@@ -187,7 +187,7 @@ def scheduler_pod(spec: ClusterSpec, image: str) -> StaticPod:
     pod = StaticPod(
         name,
         image,
-        static_pod.build_command(name, scheduler_flags(), component.extra_args),
+        static_pod.build_command(name, _client_flags("scheduler"), component.extra_args),
         port=10259,
         probes=static_pod.build_probes("/livez", "/readyz", "/livez"),
         volumes=(_kubeconfig_volume("scheduler"), _SCHEDULER_CERTIFICATE),
@@ -270,11 +270,6 @@ def controller_manager_flags(spec: ClusterSpec) -> Flags:
         ("service-cluster-ip-range", spec.networking.service_subnet),
         ("use-service-account-credentials", "true"),
     )
-
-
-def scheduler_flags() -> Flags:
-    """Return kubeadm's flags for the scheduler."""
-    return _client_flags("scheduler")
 
 
 def _client_flags(name: str) -> Flags:

@@ -448,3 +448,12 @@ def escape_variables(wanted: Iterable[tuple[str, str]]) -> tuple[tuple[str, str]
     pairs = tuple(wanted)
     names = [name for name, _ in pairs]
     return tuple((name, escape(value, names[:n])) for n, (name, value) in enumerate(pairs))
+
+
+def parse_flags(words: Iterable[object]) -> Iterator[tuple[str, str]]:
+    """Yield the name and value of each `--name=value`, `--name value` and `--name`."""
+    texts = [unescape(str(word)) for word in words]
+    for word, following in zip(texts, (*texts[1:], "-"), strict=True):
+        name, has_value, value = word.lstrip("-").partition("=")
+        if word.startswith("-"):
+            yield name, value if has_value else "true" if following.startswith("-") else following

@@ -11,7 +11,7 @@ import base64
 import dataclasses
 import hashlib
 import posixpath
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from kubeboot import errors
@@ -23,7 +23,7 @@ from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import Object
 from kubeboot.pki import build, inspect, pem, profiles
-from kubeboot.steps import files
+from kubeboot.steps import files, waits
 from kubeboot.steps.restarts import KUBELET_UNIT
 from kubeboot.steps.units import undo_unit
 
@@ -187,7 +187,7 @@ def client_request(
 
 def refusal_reason(csr: Object) -> str | None:
     """Return why the CSR was denied or failed, or None if it was not."""
-    for condition in conditions(csr):
+    for condition in waits.conditions(csr):
         if condition.get("type") in ("Denied", "Failed"):
             return f"{condition['type'].lower()}: {condition.get('message') or condition.get('reason', '')}"
     return None
@@ -197,11 +197,6 @@ def issued_certificate(csr: Object) -> bytes | None:
     """Return the issued certificate, once there is one."""
     text = csr.get("status", {}).get("certificate")
     return base64.b64decode(text) if text else None
-
-
-def conditions(csr: Object) -> list[Mapping[str, Any]]:
-    """Return the CSR's conditions, oldest first."""
-    return list(csr.get("status", {}).get("conditions") or ())
 
 
 # A worker's kubelet certificate: requested with the join token, signed by the cluster.
@@ -241,7 +236,7 @@ class Issued:
                 hint="run the same command again to create a new certificate signing request",
                 reason="KB_CSR_REFUSED",
             )
-        approved = any(condition.get("type") == "Approved" for condition in conditions(csr))
+        approved = any(condition.get("type") == "Approved" for condition in waits.conditions(csr))
         return (
             None
             if issued_certificate(csr)

@@ -17,7 +17,7 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.host.routes import read_routes
 from kubeboot.kube.clients.api import ApiView, Object
-from kubeboot.kube.objects.cluster import node_addresses
+from kubeboot.kube.objects.cluster import node_addresses, pod_ranges
 from kubeboot.kube.objects.names import shortened
 from kubeboot.steps import waits
 
@@ -113,7 +113,7 @@ class KnowsIpv6Ranges:
         def keep(node: Object) -> tuple[str, ...]:
             meta = node["metadata"]
             is_other = meta["name"] != self.node and _ADDRESS in (meta.get("annotations") or {})
-            parts = node.get("spec", {}).get("podCIDRs") or ()
+            parts = pod_ranges(node)
             return tuple(part for part in parts if ":" in part) if is_other and waits.is_ready(node) else ()
 
         for parts in view.api.list("v1", "Node", keep=keep):

@@ -89,9 +89,7 @@ def current_pair(subject: str, shared_files: Mapping[str, bytes]) -> build.KeyPa
     return build.KeyPair(b"", data)
 
 
-def new_pair(
-    subject: str, spec: ClusterSpec, old: build.KeyPair | None = None, clock: build.Clock = build.utc_now
-) -> build.KeyPair:
+def new_pair(subject: str, spec: ClusterSpec, old: build.KeyPair | None = None) -> build.KeyPair:
     """Create a new CA or key. An encryption key covers the same resources as `old`."""
     if subject == ENCRYPTION:
         resources = encrypted_resources(old) if old else (secret_encryption.SECRETS,)
@@ -102,7 +100,8 @@ def new_pair(
         return build.KeyPair(pem.encode_public_key(key.public_key()), pem.encode_key(key))
     row = authority_row(subject)
     days = spec.certificates.ca_validity_days
-    return build.KeyPair(build.authority(row.common_name, key, days=days, at=clock()), pem.encode_key(key))
+    certificate = build.authority(row.common_name, key, days=days, at=build.utc_now())
+    return build.KeyPair(certificate, pem.encode_key(key))
 
 
 def require_bridge(pairs: Pairs) -> None:

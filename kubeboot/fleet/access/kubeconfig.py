@@ -172,8 +172,7 @@ def _write(path: Path, text: str, *, dry_run: bool) -> None:
             return
         path.resolve().parent.mkdir(parents=True, exist_ok=True, mode=0o700)
         mode = path.stat().st_mode & 0o770 if path.exists() else 0o600
-        with user_files.replacing(path, mode) as file:
-            file.write(text.encode())
+        user_files.replace(path, text.encode(), mode)
 
 
 def read_local(options: MergeOptions, warn: Callable[[str], None]) -> str:

@@ -8,7 +8,7 @@ from typing import Any
 
 from kubeboot.config import syntax
 from kubeboot.config.spec import API_VERSION, ClusterSpec
-from kubeboot.engine.events import Emit, HostFinished, Notice
+from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access import login
 from kubeboot.fleet.adopt import begin, checks
 from kubeboot.fleet.adopt.comparison import report
@@ -44,15 +44,11 @@ def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
         findings = () if record.is_under_way else checks.find_problems(run, found, comparison)
         is_done = record.finished and not found.foreign
         stages = () if is_done else tuple(s for s in ClusterAdoption(run, found, record).stages() if s.title)
-        failed = tuple(_as_finding(result) for result in run.final_results() if result.state == "failed")
-        findings = (*failed, *findings)
+        failed = (result for result in run.final_results() if result.state == "failed")
+        findings = (*(Finding("Machine", r.message, r.hint or "", host=r.host) for r in failed), *findings)
         for outage in outages.find(run, found.foreign, "is adopted"):
             emit(Notice("warning", outage.message))
         return AdoptionPlan(record, _document(run.factory.spec), stages, findings, comparison.changes)
-
-
-def _as_finding(result: HostFinished) -> Finding:
-    return Finding("Machine", result.message, result.hint or "", host=result.host)
 
 
 def _document(spec: ClusterSpec) -> dict[str, Any]:

@@ -192,7 +192,7 @@ class ClusterAdoption(KubeletRestarts):
         self._report_other_daemon_sets()
         if not all(machine.access.local for machine in self._run.machines):
             stored_inventory.save_inventory(self._run, self._cluster)
-        lead, ended = self._tasks[self._lead], dataclasses.replace(self._record, finished=True)
+        lead, ended = self._tasks[self._lead], self._record.ended()
         self._run_on_lead(plans.plan_record(lead.on, lead.plan, ended), "recording")
         self.report_finished()
 

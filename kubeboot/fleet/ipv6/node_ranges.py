@@ -24,6 +24,7 @@ from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import Api, ApiError, ApiView, Object
+from kubeboot.kube.objects.cluster import pod_ranges
 from kubeboot.steps import files, units
 from kubeboot.steps.objects import ApiStep
 
@@ -58,7 +59,7 @@ class PodRanges:
 
     def choose(self, node: Object, others: Iterable[Object]) -> str:
         """Return the IPv6 range with the same index as the Node's IPv4 range, or else the first free one."""
-        taken = {text for other in others for text in ranges_of(other) if ":" in text}
+        taken = {text for other in others for text in pod_ranges(other) if ":" in text}
         for number in (self._number(node), *range(self.count)):
             found = str(self._part(number))
             if number < self.count and found not in taken:
@@ -75,7 +76,7 @@ class PodRanges:
         return int(2 ** (self.lengths[1] - self.cluster[1].prefixlen))
 
     def _number(self, node: Object) -> int:
-        own = next((ipaddress.ip_network(text) for text in ranges_of(node) if ":" not in text), None)
+        own = next((ipaddress.ip_network(text) for text in pod_ranges(node) if ":" not in text), None)
         if own is None:
             return 0
         return (int(own[0]) - int(self.cluster[0][0])) >> (32 - self.lengths[0])
@@ -85,14 +86,9 @@ class PodRanges:
         return ipaddress.IPv6Network((start, self.lengths[1]))
 
 
-def ranges_of(node: Object) -> tuple[str, ...]:
-    """Return the pod CIDRs of a Node."""
-    return tuple(node.get("spec", {}).get("podCIDRs") or ())
-
-
 def has_both(node: Object) -> bool:
     """Return whether the Node's pods get addresses of both IP families."""
-    return len(ranges_of(node)) > 1
+    return len(pod_ranges(node)) > 1
 
 
 def _count_endpoints(api: ApiView, node: str) -> int:
@@ -126,7 +122,7 @@ class AddRange(ApiStep):
         if node is None and pending is None:
             return Later(f"the Node {self.node}")
         if node is None or not has_both(node):
-            known = ranges_of(pending or node or {})
+            known = pod_ranges(pending or node or {})
             text = ", ".join(known) if len(known) > 1 else f"{', '.join(known)} and an IPv6 range"
             return Drift(f"recreate Node {self.node} with the pod ranges {text}", "change")
         if pending is not None or not all(each.belongs_to(node) for each in _dependents(view.api, self.node)):
@@ -172,9 +168,9 @@ class AddRange(ApiStep):
     def _wanted(self, api: ApiView, node: Object | None, pending: Object | None) -> Object:
         """Return the current Node with both ranges, reusing those that an interrupted run chose."""
         current = node or pending or {}
-        ranges = ranges_of(pending or {})
+        ranges = pod_ranges(pending or {})
         if len(ranges) < 2:
-            ranges = (*ranges_of(current)[:1], self.ranges.choose(current, api.list("v1", "Node")))
+            ranges = (*pod_ranges(current)[:1], self.ranges.choose(current, api.list("v1", "Node")))
         meta = {name: value for name, value in current["metadata"].items() if name not in _OF_SERVER}
         if MANAGED in _annotations(current):
             meta["annotations"] = {**_annotations(current), MANAGED: "true"}

@@ -53,7 +53,7 @@ def preview(run: FleetRun) -> dict[str, Task]:
     tasks = network_change.plan_tasks(run, run.factory.spec)
     staged = _prepare(run, tasks)
     staged.list_stages(staged.stages())
-    lead, ended = tasks[run.lead.name], dataclasses.replace(_find_record(run), finished=True)
+    lead, ended = tasks[run.lead.name], _find_record(run).ended()
     return {**tasks, lead.name: network_change.with_steps(lead, [plans.plan_record(lead.on, ended)])}
 
 

@@ -21,7 +21,7 @@ from kubeboot.fleet.network_switch import plans
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import RunStopped, Stage, StagedRun, node_of, stop_for
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.kube.clients.api import Object
+from kubeboot.kube.objects.cluster import read_nodes
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records.network_switch_record import NetworkSwitch
 
@@ -90,8 +90,7 @@ class ClusterSwitch(StagedRun):
 
     def finish(self) -> None:
         """Record that the switch has finished."""
-        ended = dataclasses.replace(self._record, finished=True)
-        self._run_on_lead(plans.plan_record(self._lead, ended), "recording")
+        self._run_on_lead(plans.plan_record(self._lead, self._record.ended()), "recording")
 
     def _run_on_nodes(self, stage: str, make: Callable[[NodeSettings, Handover], Plan]) -> None:
         handovers = self._read_handovers()
@@ -99,7 +98,7 @@ class ClusterSwitch(StagedRun):
 
     def _read_handovers(self) -> dict[str, Handover]:
         """Return each machine's part. Raise RunStopped if the cluster has a Node that the run would miss."""
-        ranges = dict(self._cluster.api.list("v1", "Node", keep=_pod_ranges))
+        ranges = {node.name: node.pod_ranges for node in read_nodes(self._cluster.api)}
         names = {name: node_of(task).name for name, task in self._tasks.items()}
         if unknown := sorted(ranges.keys() - names.values()):
             raise RunStopped(f"the switch would cut off {shortened(unknown)}; run it again with all Nodes")
@@ -149,7 +148,3 @@ class ClusterSwitch(StagedRun):
     @property
     def _ports(self) -> str:
         return f"UDP {' and '.join(map(str, self._backend.ports(self._spec)))}"
-
-
-def _pod_ranges(node: Object) -> tuple[str, tuple[str, ...]]:
-    return node["metadata"]["name"], tuple(node.get("spec", {}).get("podCIDRs") or ())

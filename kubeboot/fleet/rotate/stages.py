@@ -112,7 +112,7 @@ class ClusterRotation(StagedRun):
             date = self._record.started_at[:10]
             kept = f"/etc/kubernetes/pki/encryption-until-{date}-{self._record.old[:8]}.yaml"
         self._run_all(self._control_planes(), "finishing", lambda task: plans.plan_end(node_of(task), kept))
-        self._write(dataclasses.replace(self._record, finished=True))
+        self._write(self._record.ended())
         if kept:
             self._notify(f"earlier snapshots need the old key, which is kept in {kept}")
         if not self._record.undone:

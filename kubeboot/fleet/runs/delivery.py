@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from types import MappingProxyType
 
-from kubeboot import errors, unknown
+from kubeboot import errors, read_only, unknown
 from kubeboot.actions.machine import artifact_source
 from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Binary, Catalog, Image, Source
@@ -236,7 +236,7 @@ class ArtifactSources:
     def _find_source(self, arch: str) -> Source:
         catalog = self._stored_catalogs.get(arch)
         if catalog is not None and self._is_complete(catalog):
-            known = KnownCatalog(catalog, _once(lambda: self._open_source(arch, catalog)))
+            known = KnownCatalog(catalog, read_only.cached(lambda: self._open_source(arch, catalog)))
             return self._with_later_images(known, arch)
         return self._open_source(arch)
 
@@ -281,14 +281,3 @@ class ArtifactSources:
         else:
             source.verify()
         return source
-
-
-def _once(open_source: Callable[[], Source]) -> Callable[[], Source]:
-    """Return a function that opens the source only once, even if several threads call it together."""
-    lock, cached = threading.Lock(), functools.cache(open_source)
-
-    def call() -> Source:
-        with lock:
-            return cached()
-
-    return call

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable, Mapping, Sequence
-from typing import TypeVar
 
 from kubeboot import errors
 from kubeboot.actions.machine import cluster_access
@@ -30,8 +29,6 @@ from kubeboot.fleet.up import moved_member_plans as plans
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, PEER_PORT, Etcd, Member, NoEtcd
 from kubeboot.pki import addresses
-
-T = TypeVar("T")
 
 
 @dataclasses.dataclass(frozen=True)

@@ -111,5 +111,4 @@ def _read(path: Path) -> tuple[str, str]:
 
 
 def _replace(path: Path, data: bytes) -> None:
-    with user_files.replacing(path, path.stat().st_mode & 0o777) as file:
-        file.write(data)
+    user_files.replace(path, data, path.stat().st_mode & 0o777)

@@ -19,10 +19,10 @@ from kubeboot.engine.plan import Plan
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
+from kubeboot.host.model import find_mount
 from kubeboot.kube.etcd.etcd_api import EtcdView
 from kubeboot.plans import upgrade as plans
 from kubeboot.preflight.model import Finding
-from kubeboot.preflight.mounts import find_mount
 
 
 @dataclasses.dataclass(frozen=True)

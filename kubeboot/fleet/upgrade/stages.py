@@ -287,8 +287,7 @@ class ClusterUpgrade(StagedRun):
             self._spread_dns()
             stored_inventory.save_inventory(self._run, self._cluster)
         if record.source != record.target:
-            ended = dataclasses.replace(record, finished=True)
-            self._run_on_lead(plans.plan_record(self._lead, ended), "recording")
+            self._run_on_lead(plans.plan_record(self._lead, record.ended()), "recording")
         self._finish_other_nodes()
 
     def save_etcd(self) -> None:

@@ -9,7 +9,7 @@ import contextlib
 import dataclasses
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
-from typing import NoReturn, Protocol
+from typing import Any, NoReturn, Protocol
 
 from kubeboot import errors, waiting
 from kubeboot.kube.etcd import lease
@@ -57,6 +57,12 @@ class Member:
     peer_urls: tuple[str, ...]
     client_urls: tuple[str, ...] = ()
     learner: bool = False
+
+    @classmethod
+    def from_json(cls, member_id: str, fields: Mapping[str, Any]) -> Member:
+        """Read the fields that etcd uses both in its API and in its database."""
+        peers, clients = tuple(fields.get("peerURLs") or ()), tuple(fields.get("clientURLs") or ())
+        return cls(member_id, str(fields.get("name", "")), peers, clients, bool(fields.get("isLearner")))
 
     @property
     def label(self) -> str:

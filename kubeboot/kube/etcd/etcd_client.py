@@ -97,7 +97,7 @@ class Client:
 
     def _list_members(self, *, linearizable: bool) -> tuple[Member, ...]:
         body = self._request("/v3/cluster/member/list", {"linearizable": linearizable})
-        members = tuple(_member(entry) for entry in body.get("members", ()))
+        members = tuple(Member.from_json(str(entry["ID"]), entry) for entry in body.get("members", ()))
         urls = [url for member in members if not member.learner for url in member.client_urls]
         self._servers = tuple(dict.fromkeys((*self._servers, *urls)))
         return tuple(sorted(members, key=lambda member: member.peer_urls))
@@ -368,16 +368,6 @@ def _decode_chunk(line: bytes) -> bytes:
         return base64.b64decode(message["result"].get("blob", ""))
     except (ValueError, KeyError, TypeError, AttributeError):
         raise EtcdRefused(f"etcd reports: {line[:200].decode(errors='replace')}") from None
-
-
-def _member(entry: Mapping[str, Any]) -> Member:
-    return Member(
-        id=str(entry["ID"]),
-        name=str(entry.get("name", "")),
-        peer_urls=tuple(entry.get("peerURLs", ())),
-        client_urls=tuple(entry.get("clientURLs", ())),
-        learner=bool(entry.get("isLearner", False)),
-    )
 
 
 # Read-only probes of an external etcd: the health of its members, and which cluster's data it holds.

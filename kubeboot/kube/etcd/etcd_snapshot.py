@@ -227,11 +227,4 @@ def _revision(database: _Database) -> int:
 
 def _members(database: _Database) -> Iterator[Member]:
     for key, value in database.bucket(b"members"):
-        fields = json.loads(value)
-        yield Member(
-            id=str(int(key, 16)),
-            name=str(fields.get("name", "")),
-            peer_urls=tuple(fields.get("peerURLs") or ()),
-            client_urls=tuple(fields.get("clientURLs") or ()),
-            learner=bool(fields.get("isLearner", False)),
-        )
+        yield Member.from_json(str(int(key, 16)), json.loads(value))

@@ -214,10 +214,7 @@ def _slice_addresses(endpoint_slice: Object) -> Iterator[tuple[str, int]]:
 def require_free_name(api: ApiView, name: str, own_id: str) -> None:
     """Occupied when another machine's Node has this name and is Ready. `own_id`: this machine's ID."""
     node = api.get("v1", "Node", name)
-    if node is None or machine_id(node) == own_id:
-        return
-    conditions = node.get("status", {}).get("conditions") or ()
-    if any(c.get("type") == "Ready" and c.get("status") == "True" for c in conditions):
+    if node is not None and machine_id(node) != own_id and _node_info(node).is_ready:
         raise errors.Occupied(
             f"the Node name {name} is already used by another machine, and that Node is Ready",
             hint="choose another name with --node-name, or remove that Node first",

@@ -67,6 +67,10 @@ class ChangeRecord:
         """Return the error of a command that has to wait for the end of the change."""
         return errors.Occupied(f"{self.progress}: nothing was changed", hint=self.hint, reason=self.REASON)
 
+    def ended(self) -> Self:
+        """Return this record, marked as finished."""
+        return dataclasses.replace(self, finished=True)
+
     def encode(self) -> str:
         """Return the annotation's value."""
         return json.dumps(dataclasses.asdict(self), sort_keys=True)

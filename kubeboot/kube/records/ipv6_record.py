@@ -32,7 +32,3 @@ class Ipv6Addition(ChangeRecord):
     @property
     def resume_command(self) -> str:
         return "kubeboot up"
-
-    def ended(self) -> Ipv6Addition:
-        """Return this record, marked as finished."""
-        return dataclasses.replace(self, finished=True)

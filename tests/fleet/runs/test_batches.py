@@ -15,12 +15,9 @@ from tests.every import every
 from tests.fakes.api import FakeApi
 
 
-@every(
-    ("workers", "size", "batches"),
-    [("", None, []), ("a", None, ["a"]), ("abcd", None, ["a", "bcd"]), ("abcdef", 2, ["a", "bc", "de", "f"])],
-)
-def test_the_first_worker_changes_alone(workers: str, size: int | None, batches: list[str]) -> None:
-    assert ["".join(batch) for batch in worker_batches(workers, size)] == batches
+@every(("workers", "batches"), [("", []), ("a", ["a"]), ("abcd", ["a", "bcd"])])
+def test_the_first_worker_changes_alone(workers: str, batches: list[str]) -> None:
+    assert ["".join(batch) for batch in worker_batches(workers)] == batches
 
 
 @every(("share", "at_once"), [("10%", 1), ("50%", 5), ("3", 3), ("1%", 1)])

@@ -51,7 +51,7 @@ def read_settings(pod: StaticPod, manifest: bytes) -> PodSettings:
     try:
         spec = render.load_untrusted(manifest)["spec"]
         container = next(each for each in spec["containers"] if each["name"] == pod.name)
-        flags = _by_name(_flags((*container["command"][1:], *(container.get("args") or ()))))
+        flags = _by_name(static_pod.parse_flags((*container["command"][1:], *(container.get("args") or ()))))
         mounts = tuple(_mounts(spec, container))
         data, data_dir = _find_data(flags["data-dir"][-1], mounts) if pod.name == "etcd" else (None, "")
         variables = (each for each in container.get("env") or () if "valueFrom" not in each)
@@ -65,15 +65,6 @@ def read_settings(pod: StaticPod, manifest: bytes) -> PodSettings:
         raise ValueError(f"{pod.path} is missing or damaged") from error
 
 
-def _flags(words: Iterable[object]) -> Iterator[tuple[str, str]]:
-    """Yield the name and value of each `--name=value`, `--name value` and `--name`."""
-    texts = [static_pod.unescape(str(word)) for word in words]
-    for word, following in zip(texts, (*texts[1:], "-"), strict=True):
-        name, has_value, value = word.lstrip("-").partition("=")
-        if word.startswith("-"):
-            yield name, value if has_value else "true" if following.startswith("-") else following
-
-
 def _by_name(flags: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
     grouped: dict[str, list[str]] = {}
     for name, value in flags:
@@ -83,7 +74,7 @@ def _by_name(flags: Iterable[tuple[str, str]]) -> dict[str, list[str]]:
 
 def _arguments(found: Mapping[str, Sequence[str]], pod: StaticPod) -> Iterator[tuple[str, str]]:
     """Yield the custom flags. A repeated flag keeps all values, because the first replaces kubeboot's."""
-    wanted = _by_name(_flags(pod.command[1:]))
+    wanted = _by_name(static_pod.parse_flags(pod.command[1:]))
     for name, values in found.items():
         if values != wanted.get(name) and not (pod.name == "etcd" and name in _PER_MEMBER):
             yield from ((name, value) for value in values)

@@ -58,14 +58,7 @@ def with_last_step(plan: Plan, step: Step) -> Plan:
 
 def with_start_record(plan: Plan, host: str, identifier: str) -> Plan:
     """Add a first step that lets a later run distinguish this machine from one of the former cluster."""
-    step = _record(
-        "restore/started",
-        "Record the restore, so that it can be resumed",
-        host,
-        restore_steps.STARTED,
-        identifier,
-    )
-    return with_steps(plan, (step,), (each.id for each in plan.steps))
+    return _with_first_record(plan, "restore/started", host, restore_steps.STARTED, identifier)
 
 
 def plan_end(host: str, identifier: str) -> Plan:
@@ -155,14 +148,7 @@ def with_inventory(plan: Plan, fields: Mapping[str, str]) -> Plan:
 
 def with_pending(plan: Plan, host: str, work: restore_steps.Work, identifier: str) -> Plan:
     """Add a first step that makes a later run finish this work, instead of only reconnecting the machine."""
-    step = _record(
-        "restore/pending",
-        "Record the restore, so that it can be resumed",
-        host,
-        restore_steps.PENDING,
-        f"{work} {identifier}",
-    )
-    return with_steps(plan, (step,), (each.id for each in plan.steps))
+    return _with_first_record(plan, "restore/pending", host, restore_steps.PENDING, f"{work} {identifier}")
 
 
 def without_pending(plan: Plan, host: str) -> Plan:
@@ -200,6 +186,11 @@ def plan_removal(host: str, lost: Iterable[NodeInfo]) -> Plan:
         if isinstance(step, leave.DeleteNode)
     )
     return Plan(COMMAND, "remove the lost machines", tuple(steps), {host: "control_plane"})
+
+
+def _with_first_record(plan: Plan, step_id: str, host: str, path: str, text: str) -> Plan:
+    step = _record(step_id, "Record the restore, so that it can be resumed", host, path, text)
+    return with_steps(plan, (step,), (each.id for each in plan.steps))
 
 
 def _record(step_id: str, title: str, host: str, path: str, text: str) -> Step:
