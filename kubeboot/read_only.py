@@ -88,7 +88,7 @@ def once(key: Hashable, read: Callable[[], T], keeps: Callable[[T], bool] = lamb
 
 
 def cached(read: _Read) -> _Read:
-    """Return a function that reuses results, in any command. A thread waits for another's read."""
+    """Return a function that reuses results, also without a scope. Threads share a read that has begun."""
     remembered = functools.cache(read)
     turns: dict[Hashable, threading.Lock] = {}
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import functools
 import hashlib
@@ -106,7 +107,7 @@ class Published(Protocol):
     def fetch(self, artifact: api.Binary | api.Image) -> int: ...
 
 
-class ReleaseSource:
+class ReleaseSource(contextlib.AbstractContextManager["ReleaseSource"]):
     """One release in a storage. Unknown checksums are empty, and match nothing."""
 
     def __init__(self, release: Release, depot: Storage) -> None:
@@ -115,9 +116,6 @@ class ReleaseSource:
         self._fetched: set[str] = set()
         self._fetch_locks: dict[str, threading.Lock] = {}
         self._sizes_lock = threading.Lock()
-
-    def __enter__(self) -> ReleaseSource:
-        return self
 
     def __exit__(self, *_: object) -> None:
         self.storage.close()

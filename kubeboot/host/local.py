@@ -48,10 +48,8 @@ class LocalView(CommandView):
         """Return a view that runs each command and each scan of /proc once. It must not outlive a change."""
         view = copy.copy(self)
         view._runner = read_only.cached(self._runner)
-        view._processes, view._listeners = (
-            read_only.cached(self._processes),
-            read_only.cached(self._listeners),
-        )
+        view._processes = read_only.cached(self._processes)
+        view._listeners = read_only.cached(self._listeners)
         return view
 
     def read(self, path: str) -> bytes | None:

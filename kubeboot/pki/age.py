@@ -193,16 +193,13 @@ def _split_header(head: bytes) -> tuple[bytes, bytes]:
     return key + end, rest
 
 
-class _Transfer:
+class _Transfer(contextlib.AbstractContextManager["_Transfer"]):
     """The reader and writer for pyrage. It raises the first I/O error, which pyrage would hide or drop."""
 
     def __init__(self, chunks: Iterable[bytes], output: IO[bytes]) -> None:
         self._chunks, self._output = filter(None, chunks), output
         self._rest = memoryview(b"")
         self._error: BaseException | None = None
-
-    def __enter__(self) -> _Transfer:
-        return self
 
     def __exit__(self, *_: object) -> None:
         if self._error is not None:

@@ -177,12 +177,8 @@ def _time_problems(certificate: x509.Certificate, at: datetime.datetime, renew_d
         return (f"is not valid before {certificate.not_valid_before_utc:%Y-%m-%d %H:%M} UTC",)
     if at >= certificate.not_valid_after_utc:
         return (f"expired on {certificate.not_valid_after_utc:%Y-%m-%d}",)
-    days = _days_left(certificate, at)
+    days = (certificate.not_valid_after_utc - at).days
     return (f"expires in {days} day{'' if days == 1 else 's'}",) if days < renew_days else ()
-
-
-def _days_left(certificate: x509.Certificate, at: datetime.datetime) -> int:
-    return (certificate.not_valid_after_utc - at).days
 
 
 def _common_name(subject: x509.Name) -> str:

@@ -116,7 +116,9 @@ def run_checks(
         else:
             findings = dict(zip(checks, pool.map(lambda check: _run(check, context), checks), strict=True))
     found = tuple(
-        _with_host_and_level(finding, context, ignored) for check in checks for finding in findings[check]
+        dataclasses.replace(with_level(finding, ignored), host=context.node.name)
+        for check in checks
+        for finding in findings[check]
     )
     in_use = (finding for finding in found if isinstance(finding, MachineInUse) and finding.level == "error")
     return found if context.is_managed else tuple(in_use) or found
@@ -165,10 +167,6 @@ def _member_hint(finding: Finding, context: PreflightContext) -> str:
     hint = finding.member_hint or finding.hint
     stops_pods = context.node.is_node and re.search(r"\breboot\b", hint)
     return f"{hint} (drain the Node before the reboot)" if stops_pods else hint
-
-
-def _with_host_and_level(finding: Finding, context: PreflightContext, ignored: frozenset[str]) -> Finding:
-    return dataclasses.replace(with_level(finding, ignored), host=context.node.name)
 
 
 def with_level(finding: Finding, ignored: frozenset[str]) -> Finding:

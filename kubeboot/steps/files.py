@@ -32,6 +32,16 @@ from kubeboot.steps.units import FileReader
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
+class FileStep(Step):
+    """A step that changes only the file `path`, so that restoring that file undoes it."""
+
+    path: str
+
+    def undo(self, view: View) -> Sequence[Undo]:
+        return undo_path(view, self.path)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureFile(Step):
     """A regular file with this content, mode and owner."""
 

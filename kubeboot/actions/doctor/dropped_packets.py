@@ -72,7 +72,7 @@ def are_policies_harmless(host: HostView, spec: ClusterSpec, interface: str) -> 
 
 def _packets(context: DoctorContext, backend: Backend) -> Iterator[tuple[str, Packet]]:
     others = pod_paths.other_ranges(context)[:_SAMPLED_NODES]
-    for own in pod_paths.own_ranges(context):
+    for own in context.own_ranges:
         ways = [("between the pods of this Node", Packet("forward", own, own, BRIDGE, BRIDGE))]
         for other in (each for each in others if (":" in each) == (":" in own)):
             directions = (f"to the pods in {other}", f"from the pods in {other}")

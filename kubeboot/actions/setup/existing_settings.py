@@ -125,7 +125,7 @@ def _spec_from_manifests(host: HostView) -> ClusterSpec | None:
             "encryption": "wireguard" if host.stat(wireguard.UNIT_FILE) else None,
             "podSubnet": controller_manager.get("cluster-cidr"),
             "serviceSubnet": api_server.get("service-cluster-ip-range"),
-            "dnsDomain": _kubelet_config(host).get("clusterDomain"),
+            "dnsDomain": read_fields(host.read(kubelet_service.CONFIG)).get("clusterDomain"),
             "restrictPorts": ports is not None or None,
             "restrictMetrics": _METRICS_PORT.search(ports or b"") is not None or None,
         },
@@ -151,10 +151,6 @@ def _profile(api_server: Mapping[str, str]) -> str:
     lenient = security.api_server_flags(ClusterSpec(profile="default", compatibility=True))
     is_default = security.SHORT_TOKENS[0] in api_server or all(name in api_server for name, _ in lenient)
     return "default" if is_default else "kubeadm"
-
-
-def _kubelet_config(host: HostView) -> Mapping[str, Any]:
-    return read_fields(host.read(kubelet_service.CONFIG))
 
 
 def read_fields(data: bytes | None) -> Mapping[str, Any]:

@@ -426,7 +426,7 @@ class EnsureAuthority(Step):
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class EnsureCaCertificate(Step):
+class EnsureCaCertificate(files.FileStep):
     """The cluster's CA certificate on a worker, for its kubelet and its haproxy."""
 
     data: bytes = dataclasses.field(repr=False)
@@ -444,9 +444,6 @@ class EnsureCaCertificate(Step):
         if problem or not expected <= present:
             return Drift(problem or f"{name} is missing one of the cluster's CA certificates", "change")
         return Ok()
-
-    def undo(self, view: View) -> Sequence[Undo]:
-        return files.undo_path(view, self.path)
 
     def apply(self, target: Target, values: Values) -> None:
         target.host.write(self.path, self.data, CERTIFICATE_MODE)

@@ -140,20 +140,16 @@ class EnsureStandaloneKubeconfig(EnsureKubeconfig):
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class EnsureComponentKubeconfig(Step):
+class EnsureComponentKubeconfig(files.FileStep):
     """The kubeconfig that a component mounts. It refers to files, so a renewal needs no restart."""
 
     identity: profiles.Identity
     pair: certificates.PairFiles
     server: str
     cluster: str
-    path: str
 
     def check(self, view: View, values: Values) -> Check:
         return _check(self.path, view, values, self._problems)
-
-    def undo(self, view: View) -> Sequence[Undo]:
-        return files.undo_path(view, self.path)
 
     def apply(self, target: Target, values: Values) -> None:
         wanted = self._wanted(values.need(certificates.CA).reveal())

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import posixpath
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.control_plane.static_pod import PKI, RUNS, Volume
@@ -12,7 +12,6 @@ from kubeboot.components.etcd import local_member
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, ExternalEtcd
 from kubeboot.engine.step import Check, ConfiguredUnit, Drift, Impact, Ok, Step, Target, View
-from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
@@ -116,7 +115,7 @@ def read_manifest(view: HostView) -> ExternalEtcd | None:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class EnsureEtcdServers(Step):
+class EnsureEtcdServers(file_steps.FileStep):
     """The API server connects to these URLs, at which dedicated etcd machines serve clients."""
 
     urls: tuple[str, ...]
@@ -130,9 +129,6 @@ class EnsureEtcdServers(Step):
             if self.is_current(view.host)
             else Drift(f"{self.path}: connect to etcd at {', '.join(self.urls)}", "change")
         )
-
-    def undo(self, view: View) -> Sequence[Undo]:
-        return file_steps.undo_path(view, self.path)
 
     def apply(self, target: Target, values: Values) -> None:
         manifest = (target.host.read(self.path) or b"").decode()

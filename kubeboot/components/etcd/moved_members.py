@@ -117,7 +117,7 @@ class EnsureAddresses(Step):
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class EnsureManifestAddress(Step):
+class EnsureManifestAddress(files.FileStep):
     """etcd listens at the machine's current address."""
 
     former: str
@@ -132,9 +132,6 @@ class EnsureManifestAddress(Step):
             if self.is_current(view.host)
             else Drift(f"{self.path}: {self.former} → {self.current}", "change")
         )
-
-    def undo(self, view: View) -> Sequence[Undo]:
-        return files.undo_path(view, self.path)
 
     def apply(self, target: Target, values: Values) -> None:
         manifest = target.host.read(self.path) or b""

@@ -317,10 +317,9 @@ def _read_base(host: HostView) -> bytes | None:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class EnsureServers(Step):
+class EnsureServers(files.FileStep):
     """haproxy.cfg with its base and servers. haproxy reloads it without closing connections."""
 
-    path: str
     spec: ClusterSpec = dataclasses.field(repr=False)
     node: NodeSettings
     backends: tuple[Backend, ...]
@@ -339,9 +338,6 @@ class EnsureServers(Step):
         summary = f"change {self.path}" if current else f"create {self.path}"
         diff = files.unified_diff(self.path, current or b"", wanted)
         return Drift(summary, "change" if current else "create", diff)
-
-    def undo(self, view: View) -> Sequence[Undo]:
-        return files.undo_path(view, self.path)
 
     def apply(self, target: Target, values: Values) -> None:
         """Remove the record of the loaded configuration first, so that haproxy reloads in any case."""

@@ -27,7 +27,12 @@ _ADDRESS = "flannel.alpha.coreos.com/public-ipv6"
 """The annotation of a Node whose flannel has IPv6."""
 _IPV6_PEER = "flannel.alpha.coreos.com/backend-v6-data"
 
-SEE_LOG = "see the log of the flannel pod; `kubectl -n kube-flannel get pods -o wide` lists the pods"
+
+class FlannelCondition:
+    """The base of the conditions that flannel has to meet."""
+
+    def explain(self, view: View) -> str:
+        return "see the log of the flannel pod; `kubectl -n kube-flannel get pods -o wide` lists the pods"
 
 
 def ipv6_routes(host: HostView, link: str = VXLAN.ipv6.name) -> frozenset[str]:
@@ -65,7 +70,7 @@ def _missing_addresses(api: ApiView) -> dict[str, str]:
 
 
 @dataclasses.dataclass(frozen=True)
-class AnnouncesIpv6:
+class AnnouncesIpv6(FlannelCondition):
     """flannel has an IPv6 address on every Node and has published it to the other Nodes."""
 
     deadline: float = 120.0
@@ -75,9 +80,6 @@ class AnnouncesIpv6:
         nodes = view.api.list("v1", "Node", keep=_name_of_silent)
         silent = [name for name in nodes if name]
         return f"flannel has no IPv6 address on {shortened(silent)}" if silent else None
-
-    def explain(self, view: View) -> str:
-        return SEE_LOG
 
 
 def _name_of_silent(node: Object) -> str:
@@ -89,7 +91,7 @@ def _name_of_silent(node: Object) -> str:
 
 
 @dataclasses.dataclass(frozen=True)
-class KnowsIpv6Ranges:
+class KnowsIpv6Ranges(FlannelCondition):
     """flannel on a machine has a route to each other Node's IPv6 range, and gives pods IPv6 addresses."""
 
     node: str
@@ -118,9 +120,6 @@ class KnowsIpv6Ranges:
 
         for parts in view.api.list("v1", "Node", keep=keep):
             yield from parts
-
-    def explain(self, view: View) -> str:
-        return SEE_LOG
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

@@ -7,7 +7,7 @@ import dataclasses
 from kubeboot import unknown
 from kubeboot.components.network import flannel, flannel_backends, handover
 from kubeboot.components.network.flannel_backends import Backend
-from kubeboot.components.network.flannel_routes import SEE_LOG
+from kubeboot.components.network.flannel_routes import FlannelCondition
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
@@ -67,7 +67,7 @@ class DeleteLeftovers(DeleteFormerDevices):
 
 
 @dataclasses.dataclass(frozen=True)
-class FormerFlannelEnded:
+class FormerFlannelEnded(FlannelCondition):
     """flannel no longer runs with the other backend, in which case it would recreate a deleted device."""
 
     backend: Backend
@@ -81,9 +81,6 @@ class FormerFlannelEnded:
         if _has_leftovers(view, self.backend) and not _devices(view.host, self.backend):
             return f"the machine has only a {flannel_backends.other(self.backend).title} device"
         return None
-
-    def explain(self, view: View) -> str:
-        return SEE_LOG
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:

@@ -17,7 +17,7 @@ from kubeboot.components.kubelet import serving
 from kubeboot.components.network import flannel_backends
 from kubeboot.components.network.flannel import BACKEND_TYPE
 from kubeboot.components.network.flannel_backends import Backend
-from kubeboot.components.network.flannel_routes import SEE_LOG
+from kubeboot.components.network.flannel_routes import FlannelCondition
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostTarget, HostView
@@ -192,7 +192,7 @@ class RestoreRoutes(Step):
 
 
 @dataclasses.dataclass(frozen=True)
-class Announced:
+class Announced(FlannelCondition):
     """flannel has created the backend's device on every Node, and has told the other Nodes."""
 
     backend: Backend
@@ -207,16 +207,13 @@ class Announced:
         behind = [name for name, used in types if used != self.backend.name]
         return f"flannel does not use it on {shortened(behind)}" if behind else None
 
-    def explain(self, view: View) -> str:
-        return SEE_LOG
-
 
 def _backend_type(node: Object) -> tuple[str, str | None]:
     return node["metadata"]["name"], (node["metadata"].get("annotations") or {}).get(BACKEND_TYPE)
 
 
 @dataclasses.dataclass(frozen=True)
-class HasRoutes:
+class HasRoutes(FlannelCondition):
     """flannel has a route to every other Node through the new backend."""
 
     handover: Handover
@@ -229,9 +226,6 @@ class HasRoutes:
     def unmet_reason(self, view: View, values: Values) -> str | None:
         missing = self.handover.unrouted(view.host)
         return f"there is no route to {shortened(missing)}" if missing else None
-
-    def explain(self, view: View) -> str:
-        return SEE_LOG
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 
 from kubeboot import errors, render
 from kubeboot.artifacts import mirrors, registry
@@ -19,7 +19,6 @@ from kubeboot.config.containerd import CONFIG, CONFIG_DIR, KEPT, UNIT
 from kubeboot.config.node import NODE_ROLES, NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec, Registry
 from kubeboot.engine.step import Blocked, Check, Drift, Ok, Semaphore, Step, Target, View
-from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.render import toml_string
 from kubeboot.steps import artifacts, units
@@ -225,7 +224,7 @@ def _api(url: str) -> str:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class EnsureCredentials(Step):
+class EnsureCredentials(file_steps.FileStep):
     """The kubelet's file of registry credentials, whose content is never shown."""
 
     source: str
@@ -244,9 +243,6 @@ class EnsureCredentials(Step):
             return Drift(f"copy {self.source} to {self.path}", "change")
         mode_drift = file_steps.describe_mode_drift(stat, MODE, "root:root")
         return Drift(f"{self.path}: {mode_drift}", "change") if mode_drift else Ok()
-
-    def undo(self, view: View) -> Sequence[Undo]:
-        return file_steps.undo_path(view, self.path)
 
     def apply(self, target: Target, values: Values) -> None:
         data = target.view.host.read(self.source)

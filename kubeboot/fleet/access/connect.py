@@ -47,7 +47,7 @@ class ConnectResult:
     failures: Mapping[str, errors.KubebootError]
 
 
-class Connector:
+class Connector(contextlib.AbstractContextManager["Connector"]):
     """Connects to machines when they are needed, and closes all connections on exit.
 
     `prepare` is called for each machine before it is used. It may raise the same errors as a connection.
@@ -70,9 +70,6 @@ class Connector:
         self._background = ThreadPoolExecutor(MAX_CONNECTIONS, thread_name_prefix="connect")
         self._connecting: dict[str, Future[ConnectedMachine]] = {}
         self._latest: dict[str, ConnectedMachine] = {}
-
-    def __enter__(self) -> Connector:
-        return self
 
     def __exit__(self, *exception: object) -> None:
         self._background.shutdown()

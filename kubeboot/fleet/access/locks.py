@@ -17,7 +17,7 @@ MAX_MACHINES = 200
 """The most machines that one run changes besides the primary, since each lock keeps a connection open."""
 
 
-class Locks:
+class Locks(contextlib.AbstractContextManager["Locks"]):
     """The locks of one run. The primary control plane is locked first, and its lock covers the whole fleet.
 
     Safe to use from several threads.
@@ -28,9 +28,6 @@ class Locks:
         self._stack = contextlib.ExitStack()
         self._mutex = threading.Lock()
         self._locked: set[str] = set()
-
-    def __enter__(self) -> Locks:
-        return self
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None

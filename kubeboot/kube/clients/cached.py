@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import threading
 from collections.abc import Callable, Hashable, Mapping, Sequence
@@ -19,16 +20,13 @@ CONCURRENT_READS = 8
 """Equal to the number of connections of a client."""
 
 
-class ClusterReadCache:
+class ClusterReadCache(contextlib.AbstractContextManager["ClusterReadCache"]):
     """Results of reads, shared by any number of threads; an error is a result too."""
 
     def __init__(self) -> None:
         self._pool = ThreadPoolExecutor(CONCURRENT_READS, thread_name_prefix="api")
         self._lock = threading.Lock()
         self._futures: dict[tuple[int, Hashable], tuple[object, Future[Any]]] = {}
-
-    def __enter__(self) -> ClusterReadCache:
-        return self
 
     def __exit__(self, *exception: object) -> None:
         self._pool.shutdown(cancel_futures=True)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
-from collections.abc import Collection, Iterable
+from collections.abc import Collection
 
 from kubeboot.kube.clients.api import ApiView, Object
 
@@ -51,12 +51,9 @@ def _time(text: str) -> datetime.datetime | None:
 
 def _refusal(request: Object) -> str:
     """Whoever made the request could write this too, so it is shown as plain text."""
-    denied = (str(c.get("message") or c.get("reason") or "denied") for c in _denials(request))
+    conditions = request.get("status", {}).get("conditions") or ()
+    denials = (c for c in conditions if c.get("type") in ("Denied", "Failed"))
+    denied = (str(c.get("message") or c.get("reason") or "denied") for c in denials)
     annotation = (request["metadata"].get("annotations") or {}).get(REFUSED, "")
     text = next(denied, str(annotation))[:_LONGEST]
     return "".join(character if character.isprintable() else "?" for character in text)
-
-
-def _denials(request: Object) -> Iterable[Object]:
-    conditions = request.get("status", {}).get("conditions") or ()
-    return (condition for condition in conditions if condition.get("type") in ("Denied", "Failed"))
