@@ -37,7 +37,9 @@ class Networked(FakeHost):
         super().__init__(facts=Facts("cp-1", nameservers=(NAME_SERVER,)))
         self.limits, self.codes = limits, codes or {}
         self.link_table["flannel.1"] = Link("flannel.1", mtu=1450)
-        routes = "".join(f"flannel.1 00{number + 1:02X}F40A\n" for number in range(len(limits)))
+        routes = "".join(
+            f"flannel.1 00{number + 1:02X}F40A 0 3 0 0 0 00FFFFFF\n" for number in range(len(limits))
+        )
         self.write("/proc/net/route", f"Iface\n{routes}".encode())
         self.write(kubelet_service.CONFIG, b"resolvConf: /etc/resolv.conf")
 
