@@ -45,8 +45,8 @@ def add_to(error: errors.KubebootError, runtime: Runtime, *, is_local: bool) -> 
     found, hint = explain(runtime, error.symptoms), error.hint or ""
     error.output = "\n".join(filter(None, (error.output, *found.lines))) or None
     if found.causes and not isinstance(error, errors.PreflightFailed):
-        alternatives = "".join(hint.partition("; or ")[1:])
-        error.hint = f"{found.causes[0].hint}; then run the same command again{alternatives}"
+        first, alternatives = found.causes[0], "".join(hint.partition("; or ")[1:])
+        error.hint = f"for {first.host}: {first.hint}; then run the same command again{alternatives}"
     elif found.guess:
         error.hint = "; ".join(filter(None, (found.guess, hint)))
 

@@ -89,8 +89,8 @@ def members(context: PreflightContext) -> Iterable[Finding]:
         yield Finding(
             f"ExternalEtcd-{_host(member)}",
             f"etcd at {member.server}: {member.problem}",
-            "check that this is etcd's client URL, that its port is open from this machine, and that its "
-            "certificate is signed by etcd.external.caFile",
+            "check that etcd is running with this client URL, that its port is open from this machine, and "
+            "that its certificate is signed by etcd.external.caFile",
             "warning" if len(down) * 2 < len(probed) else "error",
             about=urlsplit(member.server).hostname or "",
         )

@@ -21,8 +21,8 @@ _STAGED = {
     "upgrade abort": "KB_UPGRADE",
     "certs rotate-ca": "KB_ROTATION",
     "adopt": "KB_ADOPTION",
-    "etcd recover": "KB_ETCD_REPAIR",
-    "etcd snapshot restore": "KB_ETCD_REPAIR",
+    "etcd recover": "KB_ETCD_REPAIR|UnfinishedRepair",
+    "etcd snapshot restore": "KB_ETCD_REPAIR|UnfinishedRepair",
     facts.ENCRYPTION.fact: "KB_NETWORK_SWITCH",
     facts.DUAL_STACK.fact: "KB_IPV6",
 }

@@ -51,6 +51,6 @@ def _sentences(found: list[Any], result: Result) -> str:
 
 
 def _sentence(event: Any) -> str:
-    fields = ("host", "step", "message", "warnings", "hint", "reason")
+    fields = ("host", "step", "message", "warnings", "output", "hint", "reason")
     commands = (f"`{each}`" for each in event.get("commands", ()))
     return ": ".join((*(str(event[name]) for name in fields if event.get(name)), *commands))

@@ -14,7 +14,7 @@ from kubeboot.preflight.model import Finding
 _SERVICES = "Unit-kubelet Unit-containerd CRI"
 _FULL_ETCD = "EtcdAlarm-* EtcdLeader"
 _MACHINE = f"{_SERVICES} Address Clock ClockSkew Image-* *Pressure-{{machine}} {_FULL_ETCD}"
-_ETCD = f"Etcd EtcdData ExternalEtcd-* {_FULL_ETCD}"
+_ETCD = f"Etcd EtcdData UnfinishedRepair ExternalEtcd-* {_FULL_ETCD}"
 _API = f"API APIEndpoint* APICredentials LoadBalancer VirtualIP {_FULL_ETCD}"
 _FLANNEL = "Flannel FlannelNode-* PodRange-* *-kube-flannel-*"
 _NODE = f"{_MACHINE} {_API} {_FLANNEL} NodeReady-*"

@@ -165,6 +165,7 @@ def _leave_etcd(etcd: EtcdMachines | None, machine: Machine, reached: ConnectedM
             hint="make sure that the other etcd machines are reachable (`kubeboot doctor` on one of them),"
             " then run the same command again",
             reason="KB_ETCD_SILENT",
+            symptoms=(errors.Symptom("etcd"),),
         )
     access = etcd.access
     plan = etcd_plans.plan_removal(

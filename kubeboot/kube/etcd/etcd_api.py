@@ -27,6 +27,7 @@ class EtcdUnavailable(errors.Unreachable):
     """No etcd member responds."""
 
     reason = "KB_ETCD_UNAVAILABLE"
+    symptoms = (errors.Symptom("etcd"),)
     is_temporary = True
 
 
