@@ -315,10 +315,6 @@ class CommandTarget(CommandView):
         """Start a unit and wait until systemd reports it as started."""
         self._execute(commands.start(unit))
 
-    def start_transient(self, name: str, script: str, variables: Mapping[str, str], part_of: str) -> None:
-        """Start a script as a service with the directory /run/NAME. It stops before the unit `part_of`."""
-        self._execute(commands.start_transient(name, script, variables, part_of))
-
     def restart(self, unit: str) -> None:
         """Stop and start a unit."""
         self._execute(commands.restart(unit))

@@ -164,17 +164,6 @@ def run_nft() -> Command:
     return Command(("nft", "-f", "-"))
 
 
-def start_transient(name: str, script: str, variables: Mapping[str, str], part_of: str) -> Command:
-    """The script is passed as a variable, because systemd would expand its variables in an argument."""
-    properties = (f"RuntimeDirectory={name}", f"PartOf={part_of}", f"After={part_of}")
-    options = (
-        *("--quiet", "--collect", f"--unit={name}", f"--description={name}"),
-        *(f"--property={each}" for each in properties),
-        *(f"--setenv={key}={value}" for key, value in {**variables, "SCRIPT": script}.items()),
-    )
-    return Command(("systemd-run", *options, "/bin/sh", "-c", "${SCRIPT}"), repeatable=False)
-
-
 def delete_nft_table(family: str, name: str) -> Command:
     return Command(("nft", "delete", "table", family, name), (b"No such file or directory",))
 

@@ -22,8 +22,8 @@ from kubeboot.components.etcd import defragmentation, external_etcd, snapshots, 
 from kubeboot.components.etcd.learner import CorrectAddress
 from kubeboot.components.kubelet import config, kubelet_service
 from kubeboot.components.load_balancer import haproxy, keepalived
-from kubeboot.components.network import api_shortcut, flannel
-from kubeboot.components.node import node_registration
+from kubeboot.components.network import flannel
+from kubeboot.components.node import cleanup, node_registration
 from kubeboot.components.optional_addons import enabled_addons
 from kubeboot.config import endpoint
 from kubeboot.config.node import NodeSettings
@@ -65,7 +65,7 @@ def plan(
         *addon_steps,
         *_cluster_info(spec, node),
         *node_registration.steps(spec, node),
-        api_shortcut.removal_step(node),
+        cleanup.former_table_step(node.name),
         *token_steps,
     )
     title = (
@@ -92,6 +92,25 @@ def with_member(plan: Plan, node: NodeSettings, ready: StepRef = control_plane_p
         peer_url=stacked_etcd.peer_url(member.pod),
     )
     return dataclasses.replace(plan, steps=(*plan.steps, address))
+
+
+def with_range_check(plan: Plan) -> Plan:
+    """Check the pod network again once the Node has its range, and reset it if it has another one.
+
+    An earlier version wrote flannel's files for a predicted range, and its `init` may have been interrupted.
+    """
+    steps = {step.id: step for step in plan.steps}
+    if not {"node/registered", "node/mark", "network/pod-cidr"} <= steps.keys():
+        return plan
+    check = dataclasses.replace(
+        steps["node/registered"],
+        id="node/first-range",
+        title="Check that flannel's files have the Node's pod range",
+        requires=frozenset({"network/pod-cidr", "node/mark"}),
+    )
+    for later in steps.keys() & {flannel.FIRST_PODS, "node/ready"}:
+        steps[later] = dataclasses.replace(steps[later], after=steps[later].after | {check.id})
+    return dataclasses.replace(plan, steps=(*steps.values(), check))
 
 
 def _certificates(spec: ClusterSpec, node: NodeSettings, etcd_files: Mapping[str, bytes]) -> tuple[Step, ...]:

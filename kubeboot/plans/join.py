@@ -26,8 +26,8 @@ from kubeboot.components.load_balancer import (
     registration,
 )
 from kubeboot.components.load_balancer.haproxy import MANIFEST, Backend
-from kubeboot.components.network import api_shortcut, coredns, flannel
-from kubeboot.components.node import node_registration
+from kubeboot.components.network import coredns, flannel
+from kubeboot.components.node import cleanup, node_registration
 from kubeboot.config import endpoint, existing_cluster
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -150,7 +150,7 @@ def plan_control_plane(
         *haproxy.ready_steps(spec, node, control_plane_pods.READY),
         *kubelet_service.steps(spec, node, catalog, source, cluster.kubelet_config, before_kubelet),
         *node_registration.steps(spec, node),
-        api_shortcut.removal_step(node),
+        cleanup.former_table_step(node.name),
         *haproxy_kubeadm_nodes.server_steps(spec, node),
         *((coredns.spread_step("node/ready"),) if spec.dns.managed else ()),
     )

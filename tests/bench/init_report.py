@@ -41,7 +41,6 @@ MILESTONES = {
 JOIN_MILESTONES = {
     "kubelet/service": "the kubelet runs",
     "node/registered": "it has registered the Node",
-    "node/pod-cidr": "the Node has its range",
     "node/ready": "flannel runs: the Node is Ready",
 }
 

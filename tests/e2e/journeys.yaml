@@ -23,7 +23,7 @@ download_artifacts: {minutes: 7, core: true, paths: [kubeboot/artifacts/, kubebo
 encrypt_traffic: {minutes: 9, core: true, paths: [kubeboot/actions/doctor/tunnel.py, kubeboot/components/network/handover.py, kubeboot/components/network/wireguard.py, kubeboot/fleet/network_switch/, templates/flannel/]}
 follow_advice: {minutes: 8, paths: [kubeboot/actions/doctor/, kubeboot/fleet/examine.py]}
 follow_manual: {minutes: 35, paths: [docs/quick-start.md, docs/add-machines.md, docs/publish.md, docs/repair.md, docs/remove.md]}
-init_and_join: {minutes: 3, core: true, default: true, paths: [kubeboot/actions/setup/, kubeboot/actions/removal/, kubeboot/actions/support/, kubeboot/steps/, .ci/package, kubeboot/plans/early_network.py, kubeboot/plans/new_machine.py, kubeboot/components/network/api_shortcut.py, kubeboot/components/network/pod_gate.py, templates/flannel/pod-gate.sh, kubeboot/components/control_plane/serving_certificate.py, kubeboot/cli/preloading.py, .ci/build_hook.py]}
+init_and_join: {minutes: 3, core: true, default: true, paths: [kubeboot/actions/setup/, kubeboot/actions/removal/, kubeboot/actions/support/, kubeboot/steps/, .ci/package, kubeboot/plans/new_machine.py, kubeboot/components/control_plane/serving_certificate.py, kubeboot/cli/preloading.py, .ci/build_hook.py]}
 keep_applications: {minutes: 25, paths: [kubeboot/actions/workloads/, kubeboot/components/workloads/, kubeboot/components/node/volumes.py, kubeboot/fleet/runs/disruptions.py, kubeboot/preflight/replacements.py]}
 lifecycle: {minutes: 9, core: true, default: true, paths: [kubeboot/fleet/, kubeboot/components/control_plane/serving_certificate.py]}
 make_release: {minutes: 2, core: true, paths: [.ci/release, .ci/packagelib/release.py, .ci/init-single, .ci/as-root]}
@@ -39,7 +39,7 @@ recover_etcd: {minutes: 12, core: true, paths: [kubeboot/actions/etcd/, kubeboot
 renew_credentials: {minutes: 6, core: true, paths: [kubeboot/components/credentials/, kubeboot/kube/bootstrap/, kubeboot/pki/, templates/certificates/, kubeboot/components/control_plane/serving_certificate.py]}
 rent_servers: {minutes: 8, core: true, paths: [docs/rented-servers.md, templates/addons/gateway/]}
 restore_backup: {minutes: 9, core: true, paths: [kubeboot/actions/protections/, kubeboot/components/backup/, kubeboot/fleet/backup/, kubeboot/actions/etcd/scheduled.py, kubeboot/components/etcd/snapshots.py, templates/etcd/]}
-resume_runs: {minutes: 11, paths: [kubeboot/engine/, kubeboot/steps/, kubeboot/host/locks.py, kubeboot/plans/early_network.py, kubeboot/plans/new_machine.py, kubeboot/components/network/api_shortcut.py, kubeboot/components/network/pod_gate.py, templates/flannel/pod-gate.sh]}
+resume_runs: {minutes: 11, paths: [kubeboot/engine/, kubeboot/steps/, kubeboot/host/locks.py, kubeboot/plans/new_machine.py]}
 resume_upgrade: {minutes: 7, core: true, paths: [kubeboot/plans/upgrade.py, kubeboot/components/upgrade/, kubeboot/actions/upgrade_node.py]}
 rotate_keys: {minutes: 11, core: true, paths: [kubeboot/components/rotation/, kubeboot/fleet/rotate/]}
 run_dedicated_etcd: {minutes: 5, core: true, paths: [kubeboot/actions/etcd/member.py, kubeboot/actions/removal/leave_cluster.py, kubeboot/components/etcd/etcd_machine.py, kubeboot/components/etcd/external_etcd.py, kubeboot/preflight/external_etcd.py]}

@@ -109,20 +109,10 @@ def test_workers_join_through_either_port_and_become_ready(cp: Machine, workers:
     assert ready(cp) == {"cp-1": "True", "worker-1": "True", "worker-2": "True"}
 
 
-def test_the_pod_network_opened_early_and_its_aids_are_gone(
-    cp: Machine, workers: tuple[Machine, ...]
-) -> None:
-    cp.run(
-        "test", "/etc/cni/net.d/10-flannel.conflist", "-ot", "/etc/kubernetes/manifests/kube-scheduler.yaml"
-    )
-    assert "kubeboot-first-start" not in cp.run("nft", "list", "tables").out
+def test_the_first_pods_got_their_network_without_a_retry(cp: Machine) -> None:
     await_pods(cp, "pending")
-    for worker in workers:
-        assert "kubeboot-pod-gate" in worker.run("journalctl", "-q", "-u", "kubeboot-pod-gate").out
-        worker.run("timeout", "30", "sh", "-c", "while [ -e /run/kubeboot-pod-gate ]; do sleep 0.1; done")
-        assert worker.run("stat", "-c", "%F", "/run/flannel/subnet.env").out == "regular file\n"
-        early = ("/var/lib/cni/networks", "-name", "10.*", "!", "-newer", "/run/flannel/subnet.env")
-        assert worker.run("find", *early).out == "", "a pod got its address before the tunnel existed"
+    failed = kubectl(cp, "get", "events", "-A", "--field-selector=reason=FailedCreatePodSandBox")
+    assert "failed to setup network" not in failed
     kubectl(cp, "delete", "pod", "pending", "--now")
 
 

@@ -76,16 +76,6 @@ def test_init_can_be_repeated_after_a_power_cut(lab: Lab, first: Trial) -> None:
     first.back()
 
 
-@pytest.mark.parametrize("is_repeated", [True, False])
-def test_a_rerun_or_a_reset_removes_the_table_of_a_killed_init(first: Trial, is_repeated: bool) -> None:
-    machine, table = first.machine, "kubeboot-first-start"
-    assert killing.killed(machine, ["control-plane/kube-scheduler:journal"], *INIT)
-    assert table in machine.run("nft", "list", "tables").out
-    machine.run(*(INIT if is_repeated else killing.RESET))
-    assert table not in machine.run("nft", "list", "tables").out
-    first.back()
-
-
 def test_init_resumes_after_kills_at_a_tenth_of_its_steps(first: Trial, seed: int) -> None:
     interruptions.chain(first, seed)
 
@@ -108,7 +98,6 @@ def test_init_hides_its_token_refuses_a_second_init_and_stops_at_ctrl_c(cp: Mach
 
 def test_join_resumes_after_kills_at_a_tenth_of_its_steps(lab: Lab, cp: Machine, seed: int) -> None:
     worker = interruptions.worker(cp, lab["worker-1"])
-    assert interruptions.deaths(worker, ["network/first-pods:after-1"])  # The gate outlives this run.
     interruptions.chain(worker, seed)
     # Otherwise, the garbage collector would delete these pods between two of the next comparisons.
     kubectl(cp, "delete", "pods", "--all-namespaces", "--field-selector=spec.nodeName=worker-1", "--force")

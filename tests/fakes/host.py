@@ -223,10 +223,6 @@ class FakeHost(FakeView):
     def start(self, unit: str) -> None:
         self._start("start", unit)
 
-    def start_transient(self, name: str, script: str, variables: Mapping[str, str], part_of: str) -> None:
-        with self._change("start_transient", name):
-            pass
-
     def restart(self, unit: str) -> None:
         self._start("restart", unit)
 

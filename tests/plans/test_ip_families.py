@@ -137,7 +137,7 @@ def test_flannel_uses_the_nodes_own_ipv6_address() -> None:
         for family, spec in FAMILIES.items()
     }
     assert {family for family, text in templates.items() if "--public-ipv6" in text} == {"dual stack"}
-    assert not flannel.can_open_early(DUAL_STACK, machine(DUAL_STACK, 11, "control_plane"))
+    assert not flannel.first_pod_steps(DUAL_STACK, machine(DUAL_STACK, 11, "control_plane"))
 
 
 def test_kube_proxy_listens_in_the_first_family() -> None:

@@ -55,7 +55,7 @@ from kubeboot.kube.objects import cluster
 from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.kube.records import kubeboot_version, unfinished_changes
 from kubeboot.pki import addresses, sealed, tokens
-from kubeboot.plans import early_network, first_start, new_machine, revival, settings
+from kubeboot.plans import first_start, new_machine, revival, settings
 from kubeboot.plans import init as init_plan
 from kubeboot.preflight.model import ClusterToJoin, PreflightContext
 from kubeboot.steps import restarts
@@ -241,13 +241,11 @@ def _plan(
         return plan.without(options.skip, strict=True), others
     plan = init_plan.plan(spec, node, source, token_steps, _etcd_client_files(options))
     plan = plan.without(options.skip, strict=True)
-    if facts.uid == 0 and pod_network.unused_range(host) not in (None, early_network.first_range(spec)):
-        plan = early_network.without_former_range(plan, node)
+    if facts.uid == 0 and pod_network.has_unused_subnet_file(host):
+        plan = init_plan.with_range_check(plan)
     if (access := _connect_member(host, facts, api)) is not None:
         return init_plan.with_member(plan, node), access
     is_new = facts.uid == 0 and not restarts.has_api_server(host)
-    if is_new and pod_network.is_unopened(host) and host.stat(f"{spec.etcd.data_dir}/member") is None:
-        plan = early_network.for_first_machine(plan, spec, node)
     return first_start.reorder(plan) if is_new else plan, None
 
 

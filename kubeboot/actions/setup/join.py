@@ -31,7 +31,7 @@ from kubeboot.artifacts.api import Source
 from kubeboot.components.cluster import drill_machine, identity
 from kubeboot.components.kubelet import kubeconfig
 from kubeboot.components.load_balancer import registration
-from kubeboot.components.network import other_pod_network, pod_network
+from kubeboot.components.network import other_pod_network
 from kubeboot.config import endpoint, own_address
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -48,8 +48,8 @@ from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.kube.objects import environment
 from kubeboot.kube.records import kubeboot_version, load_balancers, unfinished_changes
 from kubeboot.pki import addresses, tokens
-from kubeboot.plans import early_network, new_machine, settings
 from kubeboot.plans import join as join_plan
+from kubeboot.plans import new_machine, settings
 from kubeboot.preflight.model import ClusterToJoin, PreflightContext
 from kubeboot.steps import restarts
 
@@ -81,8 +81,6 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
     )
     installation = _run_preflight(machine, emit)
     plan = _plan(machine, source).without(options.skip, strict=True)
-    if machine.is_new_worker:
-        plan = early_network.for_new_worker(plan, machine.spec, machine.node)
     if machine.facts.uid == 0:
         plan = new_machine.shorten(plan, machine.host)
     plan = identity.add_to(plan, machine.node.name, machine.cluster.identity)
@@ -153,12 +151,6 @@ class _Machine:
         own = machine_addresses(self.facts)
         nodes = (peer for peer in self.surroundings.peers if peer.name == self.node.name)
         return tuple(address for node in nodes for address in node.addresses if address not in own)
-
-    @property
-    def is_new_worker(self) -> bool:
-        """Whether this machine becomes a worker, and has never had a kubelet or a pod network."""
-        is_new = self.facts.uid == 0 and not self.facts.joined
-        return self.node.role == "worker" and is_new and pod_network.is_unopened(self.host)
 
     @property
     def runs_etcd(self) -> bool:

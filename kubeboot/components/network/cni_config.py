@@ -42,7 +42,7 @@ def _parse(data: bytes | None) -> dict[str, Any] | None:
 
 
 def has_subnet_file(host: HostView) -> bool:
-    """Return whether the subnet file exists. A link is from pod_gate.py, and precedes flannel's file."""
+    """Return whether the subnet file exists. A link was left by an earlier version, before flannel ran."""
     stat = host.stat(SUBNET_FILE)
     return stat is not None and stat.kind != "link"
 

@@ -8,7 +8,6 @@ import json
 import posixpath
 import signal
 from collections.abc import Mapping, Sequence
-from typing import TypeVar
 
 from kubeboot import render, timeouts, unknown, waiting
 from kubeboot.components.network import cni_config, flannel_backends, wireguard
@@ -20,7 +19,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import CLUSTER, Check, Drift, Impact, Later, Ok, Step, StepRef, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
-from kubeboot.host.api import HostTarget, HostView
+from kubeboot.host.api import HostView
 from kubeboot.host.model import Process
 from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
 from kubeboot.pki import addresses
@@ -109,7 +108,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
             cost=2.0,
         ),
         wait_for_root_ca(NAMESPACE, "network/root-ca", f"network/namespace-{NAMESPACE}"),
-        *((open_step(OpenPodNetwork, spec, node),) if can_open_early(spec, node) else ()),
+        *first_pod_steps(spec, node),
     )
 
 
@@ -158,7 +157,7 @@ def net_conf(
 # Pods on a single machine need nothing but a bridge and addresses. flannel writes the same files a second
 # later, because it checks its cache only once a second; `init` waits for its pod anyway. Pods start after
 # kube-proxy: otherwise CoreDNS cannot connect to the API, and repeats that only after one and two more
-# seconds. plans/early_network.py avoids that wait on a new machine.
+# seconds.
 
 FIRST_PODS = "network/first-pods"
 FALLBACK_MTU = 1500
@@ -173,8 +172,6 @@ class OpenPodNetwork(Step):
     network: str
     mtu: int | None
     backend: Backend
-    pod_range: str = ""
-    """The Node's range, if it is known before the Node exists."""
 
     def check(self, view: View, values: Values) -> Check:
         if view.host.stat(SUBNET_FILE) is not None and view.host.stat(cni_config.PATH) is not None:
@@ -188,18 +185,16 @@ class OpenPodNetwork(Step):
         return tuple(undo for path in (SUBNET_FILE, cni_config.PATH) for undo in files.undo_path(view, path))
 
     def apply(self, target: Target, values: Values) -> None:
-        if pod_subnet := self._pod_cidr(target.view):
-            self.publish(target.host, subnet_env(self.network, pod_subnet, self._mtu(target.view)))
-
-    def publish(self, host: HostTarget, subnet: str) -> None:
-        """Write the files. The CNI configuration comes last, because containerd waits for it."""
-        if host.stat(SUBNET_FILE) is None:
-            host.write(SUBNET_FILE, subnet.encode(), 0o644)
-        host.write(cni_config.PATH, cni_config.content(host))
+        """The CNI configuration comes last, because containerd waits for it."""
+        pod_subnet = self._pod_cidr(target.view)
+        if pod_subnet is None:
+            return
+        if target.host.stat(SUBNET_FILE) is None:
+            subnet = subnet_env(self.network, pod_subnet, self._mtu(target.view))
+            target.host.write(SUBNET_FILE, subnet.encode(), 0o644)
+        target.host.write(cni_config.PATH, cni_config.content(target.host))
 
     def _pod_cidr(self, view: View) -> str | None:
-        if self.pod_range:
-            return self.pod_range
         node = view.api.get("v1", "Node", self.node) or {}
         pod_cidr = node.get("spec", {}).get("podCIDR")
         return str(pod_cidr) if pod_cidr else None
@@ -221,18 +216,12 @@ def subnet_env(network: str, pod_range: str, mtu: int) -> str:
     return "".join(f"{line}\n" for line in lines)
 
 
-def can_open_early(spec: ClusterSpec, node: NodeSettings) -> bool:
-    """Return whether kubeboot can write flannel's files, which needs IPv4 only and a known interface."""
+def first_pod_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
+    """Return the step, only for IPv4 and a known interface. Otherwise pods start once flannel runs."""
     subnets = spec.networking.pod_ranges
-    return len(subnets) == 1 and ":" not in subnets[0] and bool(node.interface)
-
-
-_Opening = TypeVar("_Opening", bound=OpenPodNetwork)
-
-
-def open_step(kind: type[_Opening], spec: ClusterSpec, node: NodeSettings) -> _Opening:
-    """Return the step that writes flannel's files."""
-    return kind(
+    if len(subnets) != 1 or ":" in subnets[0] or not node.interface:
+        return ()
+    opened = OpenPodNetwork(
         id=FIRST_PODS,
         title="Write flannel's subnet file and CNI configuration",
         on=node.name,
@@ -241,10 +230,11 @@ def open_step(kind: type[_Opening], spec: ClusterSpec, node: NodeSettings) -> _O
         ),
         node=node.name,
         interface=node.interface,
-        network=str(ipaddress.ip_network(spec.networking.pod_ranges[0])),
+        network=str(ipaddress.ip_network(subnets[0])),
         mtu=spec.networking.mtu,
         backend=flannel_backends.of(spec),
     )
+    return (opened,)
 
 
 # flannel reads the machine's address, and annotates its Node, only when it starts.

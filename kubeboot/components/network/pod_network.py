@@ -5,15 +5,12 @@ flannel reads the CIDR at startup, and the bridge keeps the address with which i
 
 from __future__ import annotations
 
-import dataclasses
 import ipaddress
 import signal
 from collections.abc import Iterator
 
 from kubeboot.components.network import cni_config, flannel_backends
 from kubeboot.components.network.cni_config import SUBNET_FILE
-from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
-from kubeboot.engine.values import Values
 from kubeboot.host.api import HostTarget, HostView
 from kubeboot.host.model import Container
 from kubeboot.kube.clients.api import Object
@@ -40,30 +37,10 @@ def _used_ranges(host: HostView) -> Iterator[str]:
             yield str(interface.network)
 
 
-def is_unopened(host: HostView) -> bool:
-    """Return whether the machine has neither flannel's subnet file nor any CNI configuration."""
-    return host.stat(SUBNET_FILE) is None and not host.listdir(cni_config.PATH.rpartition("/")[0])
-
-
-def unused_range(host: HostView) -> str | None:
-    """Return the range in a subnet file that kubeboot wrote in advance, if no pod or flannel has run yet."""
+def has_unused_subnet_file(host: HostView) -> bool:
+    """Return whether kubeboot has written the subnet file, and neither a pod nor flannel has run yet."""
     links = (BRIDGE, *flannel_backends.LINKS)
-    if host.stat(SUBNET_FILE) is None or any(link.name in links for link in host.links()):
-        return None
-    return next(_used_ranges(host), None)
-
-
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class DiscardUnusedFiles(Step):
-    """flannel's files do not exist unless something has used them."""
-
-    def check(self, view: View, values: Values) -> Check:
-        unused = unused_range(view.host)
-        return Drift(f"remove {SUBNET_FILE}, which has the range {unused}", "remove") if unused else Ok()
-
-    def apply(self, target: Target, values: Values) -> None:
-        for path in (cni_config.PATH, SUBNET_FILE):
-            target.host.remove(path)
+    return host.stat(SUBNET_FILE) is not None and not any(link.name in links for link in host.links())
 
 
 def reset(target: HostTarget) -> None:

@@ -10,7 +10,6 @@ from collections.abc import Sequence
 from kubeboot import errors
 from kubeboot.components.load_balancer import keepalived
 from kubeboot.components.network import (
-    api_shortcut,
     flannel_backends,
     handover,
     packet_rules,
@@ -131,12 +130,14 @@ def steps(
 # The network: the virtual IP, interfaces, nftables tables.
 
 LINKS = ("cni0", *flannel_backends.LINKS, "kube-ipvs0")
+FORMER_TABLE = "kubeboot-first-start"
+"""An interrupted `init` of an earlier version leaves this table, which leads pods to its own API server."""
 _COMPONENT_TABLES = (
     "kube-proxy",
     "flannel-ipv4",
     "flannel-ipv6",
     "kube-network-policies",
-    api_shortcut.TABLE[1],
+    FORMER_TABLE,
     policy_labels.TABLE[1],
     restricted_ports.TABLE[1],
 )
@@ -206,6 +207,17 @@ class DeleteNftTables(Step):
     def apply(self, target: Target, values: Values) -> None:
         for family, name in _tables(target.view, self.names):
             target.host.delete_nft_table(family, name)
+
+
+def former_table_step(host: str) -> Step:
+    """Return the step for every plan of a control plane, any of which may follow that `init`."""
+    return DeleteNftTables(
+        id="packet-rules/api-shortcut-removed",
+        title="Remove an earlier version's packet rule for the first pods",
+        on=host,
+        after=frozenset({"dns/"}),
+        names=(FORMER_TABLE,),
+    )
 
 
 def _tables(view: View, names: tuple[str, ...]) -> tuple[tuple[str, str], ...]:

@@ -14,7 +14,6 @@ from kubeboot.components.network import (
     flannel,
     former_backend,
     pod_addresses,
-    pod_gate,
     pod_mtu,
     pod_network,
 )
@@ -294,9 +293,7 @@ def _wait_for_registration(spec: ClusterSpec, node: NodeSettings, requires: Iter
 
 
 def _wait_until_ready(spec: ClusterSpec, node: NodeSettings, step: type[waits.Await] = waits.Await) -> Step:
-    condition = (
-        pod_gate.NodeReadyWithTunnel if spec.networking.has_flannel else waits.NodeReadyOrWithoutNetwork
-    )
+    condition = waits.NodeReady if spec.networking.has_flannel else waits.NodeReadyOrWithoutNetwork
     return step(
         id="node/ready",
         title=f"Wait for {node.name} to be Ready",

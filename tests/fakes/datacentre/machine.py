@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from kubeboot.components.kubelet import certificate, kubeconfig
 from kubeboot.components.load_balancer import haproxy, haproxy_machine
-from kubeboot.components.network import api_shortcut, docker_forwarding, handover
+from kubeboot.components.network import docker_forwarding, handover
 from kubeboot.components.network.flannel_backends import Backend
 from kubeboot.config import containerd
 from kubeboot.engine.journal import STATE_DIR
@@ -200,7 +200,7 @@ class Machine(FakeHost):
         self.files = {path: file for path, file in self.files.items() if not path.startswith("/run/")}
         self.link_table = {name: self.link_table[name] for name in ("lo", "eth0")}
         self.route_table, self.rule_table, self.tunnel_peers = [], [], {}
-        self.nft = [table for table in self.nft if table not in (handover.NFT_TABLE, api_shortcut.TABLE)]
+        self.nft = [table for table in self.nft if table != handover.NFT_TABLE]
         self.locks.clear()
 
     def power_on(self) -> None:

@@ -74,6 +74,7 @@ def _start(machine: Machine, network: Any, pod_range: str, ipv6_range: str = "")
     device, mtu = backend.ipv4.name, network["Backend"].get("MTU", flannel.FALLBACK_MTU) - backend.overhead
     machine.leave(cni_config.PATH, render.template("flannel/cni-conf.json").encode())
     machine.files.pop(cni_config.SUBNET_FILE, None)
+    machine.symlinks.pop(cni_config.SUBNET_FILE, None)
     ipv6 = f"FLANNEL_IPV6_SUBNET={ipv6_range}\n" if network.get("EnableIPv6") else ""
     machine.leave(
         cni_config.SUBNET_FILE, (flannel.subnet_env(network["Network"], pod_range, mtu) + ipv6).encode()
