@@ -194,8 +194,8 @@ class PodReadyOn:
 
     def explain(self, view: View) -> str:
         pods = self._on_node(view.api.list("v1", "Pod", self.namespace, self.labels))
-        conditions = (condition for pod in pods for condition in conditions(pod))
-        return "\n".join(f"{condition['type']}: {condition.get('message', '')}" for condition in conditions)
+        found = (condition for pod in pods for condition in conditions(pod))
+        return "\n".join(f"{condition['type']}: {condition.get('message', '')}" for condition in found)
 
     def _on_node(self, pods: Iterable[Object]) -> list[Object]:
         return [pod for pod in pods if self.node in ("", pod.get("spec", {}).get("nodeName"))]

@@ -80,4 +80,4 @@ def test_each_pinned_version_has_a_comment_with_its_evidence() -> None:
     for addon in sorted((lock.HERE.parent / "templates/addons").glob("*/addon.yaml")):
         pins += re.findall(r"^  \w+: \S+/\S+:\S+.*", addon.read_text().partition("\noptions:")[0], re.M)
     assert len(pins) > 40
-    assert [pin for pin in pins if not re.search(r" # (release|manifest|in use)\b", pin)] == []
+    assert [pin for pin in pins if not re.search(r" # (release|manifest|in use|tag)\b", pin)] == []

@@ -128,10 +128,8 @@ def test_renewing_a_kubeconfig_changes_only_its_certificate(machine: Machine, na
         new.certificate, new.key, ADMIN.profile, machine.signers["ca"].certificate,
         at=build.utc_now(), renew_days=364,
     ) == ()  # fmt: skip
-    encode = kubeconfig._base64
-    assert conf.read_bytes() == text.replace(
-        encode(pair.certificate).encode(), encode(new.certificate).encode()
-    )
+    encode = base64.b64encode
+    assert conf.read_bytes() == text.replace(encode(pair.certificate), encode(new.certificate))
     assert conf.stat().st_mode & 0o777 == 0o600
 
 
