@@ -69,6 +69,11 @@ def diagnose(runtime: Runtime, nodes: Collection[str]) -> Diagnosis | None:
             found = unknown.attempt(lambda: runtime.examined and _examine(runtime, runtime.examined(), nodes))
     except (KeyboardInterrupt, errors.Interrupted):
         return None
+    except Exception as error:  # A bug in a check must not take the place of the command's own error.
+        if runtime.settings.debug:
+            raise
+        runtime.say(f"note: the examination has met a bug ({type(error).__name__}); --debug shows where")
+        return None
     if isinstance(found, unknown.Unknown):
         runtime.say_safely(f"note: the machines cannot be examined: {found.why}")
         return None

@@ -261,6 +261,7 @@ class DataCentre:
         self.count_replicas()
         records = (self._changes, self._disruptions, self.contacted, self._availability)
         result = Result(code, out.getvalue(), err.getvalue(), *records)
+        assert "has met a bug" not in result.err, result.err
         self._begin(None)
         for machine in self.machines.values():
             machine.locks.clear()
