@@ -128,6 +128,16 @@ def test_join_repairs_a_worker_that_has_got_another_range(cp: Machine, worker: M
     await_health(cp, worker)
 
 
+def test_join_restores_the_file_that_flannel_writes_only_at_its_start(cp: Machine, worker: Machine) -> None:
+    eventually(
+        "flannel to be past its start", 60, lambda: int(worker.run("ps", "-oetimes=", "-Cflanneld").out) > 20
+    )
+    worker.run("rm", "/run/flannel/subnet.env")
+    assert "subnet.env is missing" in only_error(worker, "Drift-node/flannel-address")["message"]
+    worker.run(*join_command(cp))
+    await_health(cp, worker)
+
+
 def test_the_fix_for_a_running_ufw_survives_its_reload(cp: Machine, worker: Machine) -> None:
     debian_packages.install(cp, "ufw")
     cp.run("sh", "-c", "ufw allow 22/tcp; ufw --force enable")

@@ -237,13 +237,13 @@ def first_pod_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     return (opened,)
 
 
-# flannel reads the machine's address, and annotates its Node, only when it starts.
+# flannel reads the machine's address, annotates its Node and writes its subnet file only when it starts.
 
 PROGRAM = "flanneld"
 BACKEND_TYPE = "flannel.alpha.coreos.com/backend-type"
 _INTERFACE = "--iface="
 _START = 5.0
-"""Seconds after which a flannel that was restarted has annotated its Node."""
+"""Seconds after which a flannel that was restarted has written everything again."""
 _RESTART = 60.0
 
 
@@ -254,7 +254,7 @@ def is_announced(node: Object) -> bool:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RestartOutdated(Step):
-    """flannel uses no address that this machine has lost, and its Node has not registered again since."""
+    """flannel uses no address that this machine has lost, and what it has written is still there."""
 
     address: str
     impact: Impact = Impact.RESTART
@@ -262,33 +262,38 @@ class RestartOutdated(Step):
     def check(self, view: View, values: Values) -> Check:
         if addresses := ", ".join(self._former(view).values()):
             return Drift(f"restart flannel, which uses {addresses} instead of {self.address}", "change")
-        reason = f"restart flannel, because the Node {self.on} lacks its annotations"
-        return objects.check_api(view, lambda: Drift(reason, "change") if self._unannounced(view) else Ok())
+        return objects.check_api(view, lambda: self._check_output(view))
 
     def apply(self, target: Target, values: Values) -> None:
         """Terminate flannel. The kubelet restarts it with the Node's current address."""
         former = self._former(target.view)
-        for pid in former or self._unannounced(target.view):
+        for pid in former or self._started(target.host):
             target.host.kill(pid, STOP_SIGNAL)
         if not former:
-            waiting.until(
-                lambda: waiting.NotYet("they are missing") if self._lacks_annotations(target.api) else None,
-                f"flannel's annotations on the Node {self.on}",
-                _RESTART,
-            )
+            waiting.until(lambda: waiting.unless(self._lost(target.view)), "flannel to start again", _RESTART)
 
-    def _unannounced(self, view: View) -> list[int]:
-        """Return the PIDs of a flannel that has started. Its tunnel gets an address after the annotations."""
-        pids = [process.pid for process in view.host.processes() if process.name == PROGRAM]
-        has_tunnel = any(link.addresses for link in view.host.links() if link.name in flannel_backends.LINKS)
-        if not (pids and has_tunnel and self._lacks_annotations(view.api)):
-            return []
-        latest = restarts.now(view.host) - timeouts.scaled(_START)
-        return [pid for pid in pids if (restarts.process_start_time(view.host, pid) or 0.0) < latest]
+    def _check_output(self, view: View) -> Check:
+        is_running = any(process.name == PROGRAM for process in view.host.processes())
+        lost = self._lost(view) if is_running else None
+        return (
+            Drift(f"restart flannel, because {lost}", "change") if lost and self._started(view.host) else Ok()
+        )
 
-    def _lacks_annotations(self, api: ApiView) -> bool:
-        node = api.get("v1", "Node", self.on)
-        return node is not None and not is_announced(node)
+    def _lost(self, view: View) -> str | None:
+        """Return what is missing of the things that flannel writes when it starts."""
+        node = view.api.get("v1", "Node", self.on)
+        if node is not None and not is_announced(node):
+            return f"the Node {self.on} lacks its annotations"
+        return (
+            f"{SUBNET_FILE} is missing, so no pod can start" if view.host.stat(SUBNET_FILE) is None else None
+        )
+
+    def _started(self, host: HostView) -> list[int]:
+        """Return the PIDs of a flannel that is past its start, which ends with the tunnel's address."""
+        has_tunnel = any(link.addresses for link in host.links() if link.name in flannel_backends.LINKS)
+        pids = (process.pid for process in host.processes() if process.name == PROGRAM and has_tunnel)
+        latest = restarts.now(host) - timeouts.scaled(_START)
+        return [pid for pid in pids if (restarts.process_start_time(host, pid) or 0.0) < latest]
 
     def _former(self, view: View) -> Mapping[int, str]:
         """Return, by PID, the addresses that flannel uses but no interface has."""
