@@ -267,17 +267,19 @@ class RestartOutdated(Step):
     def apply(self, target: Target, values: Values) -> None:
         """Terminate flannel. The kubelet restarts it with the Node's current address."""
         former = self._former(target.view)
-        for pid in former or self._started(target.host):
+        for pid in former or self._with_tunnel(target.host):
             target.host.kill(pid, STOP_SIGNAL)
         if not former:
             waiting.until(lambda: waiting.unless(self._lost(target.view)), "flannel to start again", _RESTART)
 
     def _check_output(self, view: View) -> Check:
-        is_running = any(process.name == PROGRAM for process in view.host.processes())
-        lost = self._lost(view) if is_running else None
-        return (
-            Drift(f"restart flannel, because {lost}", "change") if lost and self._started(view.host) else Ok()
-        )
+        pids = self._with_tunnel(view.host)
+        lost = self._lost(view) if pids else None
+        if lost is None:
+            return Ok()
+        latest = restarts.now(view.host) - timeouts.scaled(_START)
+        is_starting = any((restarts.process_start_time(view.host, pid) or 0.0) > latest for pid in pids)
+        return Ok() if is_starting else Drift(f"restart flannel, because {lost}", "change")
 
     def _lost(self, view: View) -> str | None:
         """Return what is missing of the things that flannel writes when it starts."""
@@ -288,12 +290,10 @@ class RestartOutdated(Step):
             f"{SUBNET_FILE} is missing, so no pod can start" if view.host.stat(SUBNET_FILE) is None else None
         )
 
-    def _started(self, host: HostView) -> list[int]:
-        """Return the PIDs of a flannel that is past its start, which ends with the tunnel's address."""
+    def _with_tunnel(self, host: HostView) -> list[int]:
+        """Return flannel's PIDs, unless its tunnel has no address yet, as during its first start."""
         has_tunnel = any(link.addresses for link in host.links() if link.name in flannel_backends.LINKS)
-        pids = (process.pid for process in host.processes() if process.name == PROGRAM and has_tunnel)
-        latest = restarts.now(host) - timeouts.scaled(_START)
-        return [pid for pid in pids if (restarts.process_start_time(host, pid) or 0.0) < latest]
+        return [process.pid for process in host.processes() if process.name == PROGRAM and has_tunnel]
 
     def _former(self, view: View) -> Mapping[int, str]:
         """Return, by PID, the addresses that flannel uses but no interface has."""
@@ -317,6 +317,7 @@ def address_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         title=f"Ensure that flannel uses {node.address}",
         on=node.name,
         requires=frozenset({"node/ready"}),
+        after=frozenset({"node/mark"} if node.role == "control_plane" else ()),
         address=node.address,
     )
     return (step,)
