@@ -100,13 +100,24 @@ def test_init_fails_while_the_packets_of_pods_are_not_forwarded(cp: Machine) -> 
 
 
 def register_again(cp: Machine, machine: Machine, *, keeps_range: bool) -> None:
-    """A controller manager that has restarted gives out the lowest free range, and otherwise the next one."""
+    """A controller manager that has restarted gives out the lowest range that no Node has."""
+    former = kubectl(cp, "get", "node", machine.name, "-o", "jsonpath={.spec.podCIDR}")
     kubectl(cp, "delete", "node", machine.name)
     if keeps_range:
         cp.run("sh", "-c", "kill $(pidof kube-controller-manager)")
+    else:
+        holder = {
+            "apiVersion": "v1",
+            "kind": "Node",
+            "metadata": {"name": "holder"},
+            "spec": {"podCIDR": former},
+        }
+        cp.put("/run/holder.json", json.dumps(holder).encode())
+        kubectl(cp, "create", "-f", "/run/holder.json")
     machine.run("systemctl", "restart", "kubelet")
     ready = "jsonpath={range .items[*]}{.metadata.name}={.spec.podCIDR} {end}"
     eventually("a new range", 120, lambda: f"{machine.name}=10." in kubectl(cp, "get", "nodes", "-o", ready))
+    kubectl(cp, "delete", "node", "holder", "--ignore-not-found")
     kubectl(cp, "wait", "--for=condition=Ready", f"node/{machine.name}", "--timeout=60s")
 
 
