@@ -38,8 +38,9 @@ def foreign_addresses(
 ) -> Iterator[Finding]:
     """Report pods outside the `ranges` of their Node. Each pod is given by its Node, name and address."""
     misplaced: dict[str, list[str]] = {}
+    networks = {node: [ipaddress.ip_network(each) for each in parts] for node, parts in ranges.items()}
     for node, name, address in pods:
-        own = [ipaddress.ip_network(each) for each in ranges.get(node, ())]
+        own = networks.get(node)
         if own and not any(ipaddress.ip_address(address) in each for each in own):
             misplaced.setdefault(node, []).append(f"{name} ({address})")
     for node, names in misplaced.items():

@@ -73,10 +73,11 @@ _CLUSTER_WIDE = (
 
 def explaining(symptoms: Iterable[Symptom], diagnosis: Diagnosis) -> tuple[Finding, ...]:
     """Return the causes that concern a symptom and its Nodes, directly or through a consequence."""
+    causes = {is_step: tuple(_causes(diagnosis, is_step=is_step)) for is_step in (False, True)}
     found = (
         cause
         for symptom in dict.fromkeys(symptoms)
-        for cause in _causes(diagnosis, is_step="/" in symptom.name)
+        for cause in causes["/" in symptom.name]
         if any(_concerns(each, symptom, diagnosis.names) for each in (cause, *cause.consequences))
     )
     return tuple({(each.name, each.about): each for each in found}.values())
