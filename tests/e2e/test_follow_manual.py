@@ -1,7 +1,7 @@
 """A new user installs kubeboot from a git URL, and types the commands of the manual's task pages.
 
 Only the network part of the addresses is replaced, and KUBEBOOT_BUNDLE stands in for the internet.
-Five machines may share two cores, so KUBEBOOT_TIMEOUT_SCALE is 3, as the manual advises for slow machines.
+The timeouts are the default ones, unless you set KUBEBOOT_TIMEOUT_SCALE.
 
 To continue after a failure, use a lab of your own, which is kept. Each run reinstalls kubeboot:
 

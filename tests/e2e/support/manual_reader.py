@@ -67,7 +67,8 @@ class Reader:
         shutil.copy(key, self.home / ".ssh/key")
         (self.home / ".ssh/config").write_text(f"IdentityFile {self.home}/.ssh/key\n")
         (self.home / ".ssh/known_hosts").write_text(known_hosts)
-        profile = f"export KUBEBOOT_BUNDLE={self.top}/bundle.tar KUBEBOOT_TIMEOUT_SCALE=3\n"
+        scale = os.environ.get("KUBEBOOT_TIMEOUT_SCALE", "1")
+        profile = f"export KUBEBOOT_BUNDLE={self.top}/bundle.tar KUBEBOOT_TIMEOUT_SCALE={scale}\n"
         (self.home / ".profile").write_text(profile)
         self.directory.mkdir()
         subprocess.run(("chown", "-R", "nobody:", self.home), check=True)
