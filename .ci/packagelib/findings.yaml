@@ -91,7 +91,7 @@
       ResolverOverlap: A name server's address is in the pod or service subnet.
       PeerOverlap: A control plane's address is in the pod or service subnet.
       CIDRCapacity: The pod subnet leaves little room for more Nodes. It is an error if the planned Nodes do not fit, or, without `--single`, if no worker does.
-      CIDRFull: The pod subnet has no range left for this Node.
+      CIDRFull: The pod subnet has no range left for this Node, counting the others that the same run adds.
       MetalLBPool: MetalLB's pool contains the virtual IP, or an address of a machine or of etcd.
     Proxies, firewalls and DNS:
       ProxyBypass: The command's environment has a proxy, and `NO_PROXY` lacks the cluster's subnets or endpoint.

@@ -116,18 +116,20 @@ def capacity(context: PreflightContext) -> Iterable[Finding]:
     max_nodes, is_fixed = min(rooms.values()), _has_fixed_subnets(context)
     peers = context.cluster.peers if context.cluster else ()
     others = [peer for peer in peers if peer.name != context.node.name]
+    joining = context.cluster.joining if context.cluster else 0
     # In a running cluster, the warning comes only when no further Node fits.
-    wanted = len(others) + 2 if is_fixed else max(MIN_NODES, 2 * planned)
+    wanted = len(others) + joining + 2 if is_fixed else max(MIN_NODES, 2 * planned)
     # Without `single`, ordinary pods need a Node besides the control plane.
     is_too_small = not is_fixed and max_nodes < max(planned, 1 if spec.single else 2)
     size = f"the pod subnet {spec.networking.pod_subnet} is large enough for"
     recreate = f"{_CANNOT_GROW}, so for more Nodes, {RECREATE}"
-    if context.cluster is not None and len(others) >= max_nodes:
+    if context.cluster is not None and len(others) + joining >= max_nodes:
         removal = "".join(
             f"if {name} no longer exists, run `sudo kubeboot node remove {name}` on a control plane; "
             for name in [peer.name for peer in others if not peer.is_ready][:_MAX_NAMED]
         )
         message = f"{size} {max_nodes} nodes, and the cluster has {len(others)} already"
+        message += f"; {joining + 1} more are planned" if joining else ""
         yield Finding("CIDRFull", message, removal + recreate, member_hint=f"{removal}{_CANNOT_GROW}")
     elif is_too_small or (max_nodes < wanted and not spec.single):
         larger = ",".join(_LARGE[net.version] if room < wanted else str(net) for net, room in rooms.items())

@@ -81,6 +81,8 @@ class ClusterToJoin:
     """Seconds by which the machine's clock is ahead of the cluster's."""
     addons: Mapping[str, Mapping[str, Any]] = dataclasses.field(default_factory=dict)
     """The options of the addons that a machine can read by name, although it cannot list addons."""
+    joining: int = 0
+    """The number of Nodes that the same run adds before this machine, and that are not among `peers`."""
 
 
 @dataclasses.dataclass(frozen=True)

@@ -169,3 +169,25 @@ def test_a_cluster_with_a_range_for_one_node_can_still_be_updated_and_restored()
     centre.run(f"backup create site.backup {PASSPHRASE} {config}").require_success()
     centre.install("cp-1")
     centre.run(f"restore site.backup --yes {PASSPHRASE} {config}").require_success()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("prefix", "existing", "added"),
+    [
+        (23, "cp-1", "w-1 w-2"),
+        long(22, "cp-1 w-1", "w-2 w-3"),
+        long(22, "cp-1 w-1", "w-2 w-3 w-4 w-5"),
+        long(22, "cp-1 w-1", "cp-2 cp-3 w-2"),
+    ],
+)
+def test_machines_that_join_in_one_run_share_the_free_pod_ranges(
+    prefix: int, existing: str, added: str
+) -> None:
+    centre, networking = DataCentre(), {"podSubnet": f"10.244.0.0/{prefix}"}
+    centre.run(f"up --config {centre.config(existing, networking=networking)}").require_success()
+    machines = f"{existing} {added}"
+    report = centre.run(f"up --config {centre.config(machines, networking=networking)}")
+    excess = max(0, len(machines.split()) - 2 ** (24 - prefix))
+    assert bool(report.code) == ("CIDRFull" in report.text) == bool(excess)
+    assert all(nodes(centre).values()) and len(nodes(centre)) <= len(machines.split()) - excess

@@ -7,11 +7,9 @@ from collections.abc import Mapping
 
 from kubeboot.actions.setup import packages, preflight
 from kubeboot.engine.events import INSTALLING_PACKAGES, PREFLIGHT, HostFinished, HostStage
-from kubeboot.fleet.discovery import (
-    owners_parts,
-)
+from kubeboot.fleet.discovery import owners_parts
 from kubeboot.fleet.discovery.discover import Cluster
-from kubeboot.fleet.runs.new_machines import check_new_machines
+from kubeboot.fleet.runs.new_machines import check_new_machines, with_joining_nodes
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.preflight import checks
@@ -86,7 +84,7 @@ def with_missing_packages(run: FleetRun, task: Task) -> Task:
 def _find_problems(run: FleetRun, task: Task, cluster: Cluster | None) -> tuple[Finding, ...]:
     run.runner.emit(HostStage(task.name, PREFLIGHT))
     earlier = () if task.is_member else run.arrivals.add(task)
-    findings = run.factory.run_preflight(task, cluster)
+    findings = run.factory.run_preflight(task, cluster and with_joining_nodes(cluster, earlier))
     if "preflight" not in run.factory.skip:
         findings += check_new_machines(task, earlier, run.factory.ignored)
         findings += _find_missing_proxy(run, task, cluster)

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import dataclasses
 import itertools
 import threading
 from collections.abc import Sequence
 
 from kubeboot.config.spec import ClusterSpec
+from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.preflight import checks
@@ -26,6 +28,14 @@ class NewMachines:
         with self._lock:
             self._tasks.setdefault(task.name, task)
             return tuple(itertools.takewhile(lambda other: other.name != task.name, self._tasks.values()))
+
+
+def with_joining_nodes(cluster: Cluster, earlier: Sequence[Task]) -> Cluster:
+    """Return the cluster with the number of earlier machines that will need a pod range too."""
+    names = {other.node.name for other in earlier if other.node and other.node.is_node}
+    joining = len(names - {peer.name for peer in cluster.surroundings.peers})
+    surroundings = dataclasses.replace(cluster.surroundings, joining=joining)
+    return dataclasses.replace(cluster, surroundings=surroundings)
 
 
 def check_new_machines(task: Task, earlier: Sequence[Task], ignored: frozenset[str]) -> tuple[Finding, ...]:
