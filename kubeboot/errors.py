@@ -110,8 +110,10 @@ class Interrupted(KubebootError):
 
 
 def causes(error: BaseException | None) -> Iterator[BaseException]:
-    """Yield an exception and the chain of exceptions that caused it."""
-    while error is not None:
+    """Yield an exception and the chain of exceptions that caused it, each once: the chain may be a cycle."""
+    seen: set[int] = set()
+    while error is not None and id(error) not in seen:
+        seen.add(id(error))
         yield error
         error = error.__cause__ or error.__context__
 

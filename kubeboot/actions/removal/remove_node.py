@@ -104,8 +104,10 @@ def _connect(kubeconfig: str, emit: Emit) -> _Cluster:
     credentials = own_cluster.etcd_credentials(host) if stacked else {}
     try:
         control_planes = tuple(address for address, _ in cluster.control_planes(api))
-    except errors.Unreachable as error:
-        raise (_explain_unavailable_api(host, credentials, error) if stacked else error) from error
+    except errors.Unreachable:
+        if stacked:
+            _require_quorum(host, credentials)
+        raise
     if api.server != existing_settings.local_api_server(host) and own_cluster.is_other_cluster(host, api):
         raise errors.Occupied(
             f"{kubeconfig} leads to {affiliation.describe(cluster_spec(api))}, to which this machine does "
@@ -182,21 +184,16 @@ def local_api_or_endpoint(host: HostView, kubeconfig: str) -> Client:
     return cluster_access.connect_with_kubeconfig(kubeconfig)
 
 
-def _explain_unavailable_api(
-    host: HostView, credentials: Mapping[str, bytes], error: errors.KubebootError
-) -> errors.KubebootError:
-    """Return the API's error, or a more specific one if etcd has lost quorum."""
+def _require_quorum(host: HostView, credentials: Mapping[str, bytes]) -> None:
+    """Raise Unreachable if this machine's etcd member responds, but has no leader."""
     own = local_member.find_member(host)
-    if own is None:
-        return error
-    if etcd_local.has_leader(cluster_access.connect_etcd(credentials, (own.address,)), own) is not False:
-        return error
-    return errors.Unreachable(
-        "etcd has lost quorum: the cluster accepts no changes",
-        hint="start the other control planes again; if they are lost, run `sudo kubeboot etcd recover` on one"
-        " that remains, then run this command again",
-        reason="KB_ETCD_UNAVAILABLE",
-    )
+    if own and etcd_local.has_leader(cluster_access.connect_etcd(credentials, (own.address,)), own) is False:
+        raise errors.Unreachable(
+            "etcd has lost quorum: the cluster accepts no changes",
+            hint="start the other control planes again; if they are lost, run `sudo kubeboot etcd recover` "
+            "on one that remains, then run this command again",
+            reason="KB_ETCD_UNAVAILABLE",
+        )
 
 
 # Finding the machine that the user means. Its Node, its etcd member or both may still exist.
