@@ -59,6 +59,7 @@ def select(ctx: click.Context) -> Fleet:
 
     def announce(lead: HostTarget, cluster_id: str) -> None:
         """If the run is interrupted, the saved file must not seem to have lost its cluster."""
+        resolver.before_creation(lead, cluster_id)
         if not (saved or identity.read(lead)):
             succession.Vacancy("creating", cluster_id, ()).write(lead)
 

@@ -15,6 +15,7 @@ import click
 
 from kubeboot import errors, unknown, user_files
 from kubeboot.cli import config_flags
+from kubeboot.cli.removed_clusters import RemovedClusters
 from kubeboot.cli.runtime import Runtime
 from kubeboot.config import yaml_document
 from kubeboot.config.schema import KIND
@@ -22,7 +23,6 @@ from kubeboot.fleet.up import saved_identity
 
 if TYPE_CHECKING:
     from kubeboot.fleet.access.login import OpenHost
-    from kubeboot.host.api import HostTarget
     from kubeboot.inventory.model import Inventory
 
 
@@ -63,12 +63,21 @@ class ClusterFile:
 
     @property
     def is_regular(self) -> bool:
-        """Whether another command can read the file again, unlike a pipe or a descriptor of this process."""
-        return Path(self.path).is_file() and not self.path.startswith(("/dev/fd/", "/dev/stdin", "/proc/"))
+        return Path(self.path).is_file() and is_lasting(self.path)
 
     @property
     def option(self) -> str:
         return f"--config {shlex.quote(self.path) if self.is_regular else 'FILE'}"
+
+    def unreadable_machines(self, failures: Mapping[str, errors.KubebootError]) -> errors.Unreachable:
+        """Return the error for a removed cluster whose machines cannot all be shown to be empty."""
+        return errors.Unreachable(
+            f"the cluster of {self.path} was removed, but {', '.join(failures)} could not be examined, and "
+            "may belong to a later one; nothing was changed",
+            hint="make these machines reachable, and run the same command again",
+            output="\n".join(error.message for error in failures.values()),
+            reason="KB_NO_CONTROL_PLANE",
+        )
 
     def missing_cluster(
         self, state: str, flags: str, failures: Mapping[str, errors.KubebootError], *, is_empty: bool
@@ -91,6 +100,11 @@ class ClusterFile:
         message = f"the cluster of {self.path} {what}; nothing was changed"
         causes = "\n".join(error.message for error in failures.values()) or None
         return errors.Unreachable(message, hint=hint, output=causes, reason="KB_NO_CONTROL_PLANE")
+
+
+def is_lasting(path: str) -> bool:
+    """Return whether another command can read the path again, unlike a descriptor of this process."""
+    return bool(path) and not path.startswith(("/dev/fd/", "/dev/stdin", "/proc/"))
 
 
 def read(ctx: click.Context, paths: Sequence[str]) -> tuple[ClusterFile, ...]:
@@ -141,11 +155,12 @@ class SavedFiles:
         file = self._listing
         return str(Path(file.path).absolute()) if file and file.id and file.is_regular else ""
 
-    def before_creation(self, lead: HostTarget, cluster_id: str) -> None:
+    def before_creation(self) -> None:
         self._is_new = True
 
     def before_changes(self, cluster_id: str) -> None:
         self._cluster_id = cluster_id
+        RemovedClusters(self._runtime).forget(cluster_id)
 
     def confirm(self) -> None:
         """Make sure that the files protect the cluster, now that it exists."""

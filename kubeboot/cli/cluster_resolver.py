@@ -11,12 +11,13 @@ import dataclasses
 import functools
 import shlex
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 import click
 
-from kubeboot import errors, unknown
+from kubeboot import errors, retries, unknown
 from kubeboot.actions.machine import affiliation, named_cluster, user_kubeconfig
 from kubeboot.actions.machine.named_cluster import Found, Named
 from kubeboot.actions.machine.user_kubeconfig import UserKubeconfig
@@ -26,9 +27,10 @@ from kubeboot.cli.cluster_files import ClusterFile
 from kubeboot.cli.cluster_sources import BY_KUBECONFIG, BY_SSH, THIS_MACHINE, Choice, Kind, Source, Trait
 from kubeboot.cli.effects import EFFECTS, Effect
 from kubeboot.cli.machine_lists import MachineLists
+from kubeboot.cli.removed_clusters import Place, RemovedClusters
 from kubeboot.cli.runtime import current_runtime
 from kubeboot.components.cluster import drill_machine, succession
-from kubeboot.host.api import CommandFailed, HostView
+from kubeboot.host.api import CommandFailed, HostTarget, HostView
 from kubeboot.inventory import comparison
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.clients.api import ApiError, ApiUnavailable, ApiView
@@ -50,6 +52,9 @@ class Resolver:
         self.traits = cluster_sources.traits_of(command, merges_kubeconfig=ctx.params.get("merge", False))
         self.is_changing = EFFECTS[command] in (Effect.CLUSTER, Effect.SESSION)
         self.is_member = affiliation.has_cluster_files(host)
+        self.removed, self._uses_removal = RemovedClusters(self._runtime), False
+        if not self.removed.is_empty and self._own:
+            self.note(self._own)
         self._config = cluster_sources.read(ctx, Kind.HOSTS)
         self._use_files((*saved, *ctx.params["config"]))
         self._choice = self._choose()
@@ -300,7 +305,10 @@ class Resolver:
             return named
         with contextlib.closing(config.connect()) as api:  # If it is down, the CAs are compared.
             found = unknown.attempt(lambda: cluster.read_identity(api), ApiUnavailable, ApiError)
-        return named if isinstance(found, unknown.Unknown) else dataclasses.replace(named, id=found)
+        if isinstance(found, unknown.Unknown):
+            return named
+        self.removed.forget(found)
+        return dataclasses.replace(named, id=found)
 
     def _named_by_machines(self, source: Source, named: Named) -> Named | None:
         """Ask the machines only if nothing else shows their cluster. Their addresses are the last resort."""
@@ -351,8 +359,11 @@ class Resolver:
 
     def verify_machines(self, machines: Sequence[Machine], *more: Named) -> Survey | None:
         """Raise Occupied if one of them is in another cluster. Return None if nothing names a cluster."""
-        named = (*more, *self.named)
-        return self._probe(machines, named) if named else None
+        if named := (*more, *self.named):
+            return self._probe(machines, named)
+        if not self.removed.is_empty:
+            self._probe(machines, ())
+        return None
 
     def verify_inventory(self, inventory: Inventory, *more: Named) -> None:
         """Raise unless the inventory has the named cluster, or may be without one."""
@@ -371,12 +382,25 @@ class Resolver:
             return
         rest = [machine for machine in inventory.machines if machine.role != "control_plane"]
         others = self._probe(rest, self.named)
+        is_remembered = not (state or others.found) and self.removed.permits_creation(
+            file.id, self._place(inventory)
+        )
+        failures = {**planes.failures, **others.failures}
+        if is_remembered and not (failures or planes.has_drill or others.has_drill):
+            state = "removed"
+            if "new_cluster" in self._ctx.params:
+                self._use_removal(file)
+            if Trait.CREATES in self.traits:
+                return
         if state not in ("", "removed") or Trait.ANY_STATE in self.traits:
             return
         # The command itself explains control planes that are all down, or are listed with another role.
         is_down = len(planes.failures) + len(rest) == len(inventory.machines)
-        if not (is_down or any(each.spec for each in others.found)):
-            raise file.missing_cluster(state, self.flags, planes.failures, is_empty=not others.found)
+        if is_down or any(each.spec for each in others.found):
+            return
+        if is_remembered and failures:
+            raise file.unreadable_machines(failures)
+        raise file.missing_cluster(state, self.flags, planes.failures, is_empty=not others.found)
 
     def verify_lists(self, inventory: Inventory, *, is_new: bool = False) -> None:
         """Raise Occupied if `hosts` of the same rank, or for a new cluster of any rank, would be dropped."""
@@ -397,7 +421,46 @@ class Resolver:
         from kubeboot.fleet.access import cluster_probe
 
         preload = functools.partial(preloading.preload, self._ctx)
-        return self._ctx.with_resource(cluster_probe.probing(machines, self.lists.prompter, named, preload))
+        probing = cluster_probe.probing(machines, self.lists.prompter, named, preload, self.note)
+        return self._ctx.with_resource(probing)
+
+    # What this workstation remembers of `down`.
+
+    def note(self, found: Found) -> None:
+        """Forget the removal of a cluster if this one has taken its place."""
+        if found.id:
+            self.removed.forget(found.id)
+
+    def note_api(self, api: ApiView) -> None:
+        """Like `note`, for a command that has no other reason to ask which cluster it has reached."""
+        if not self.removed.is_empty:
+            with retries.briefly():
+                found = unknown.attempt(lambda: cluster.read_identity(api), ApiUnavailable, ApiError)
+            if not isinstance(found, unknown.Unknown):
+                self.removed.forget(found)
+
+    def remember_removal(self, inventory: Inventory, cluster_id: str) -> None:
+        self.removed.remember(cluster_id, self._place(inventory))
+
+    def before_creation(self, lead: HostTarget, cluster_id: str) -> None:
+        """Pass a remembered removal's permission on to the machine, so that an interrupted run resumes."""
+        if self._uses_removal:
+            succession.Vacancy("creating", cluster_id, ()).write(lead)
+
+    def _use_removal(self, file: ClusterFile) -> None:
+        self._uses_removal = True
+        self._runtime.say(
+            f"{self._runtime.stderr.paint('warn', 'warning:')} the machines are empty, and `down` on this "
+            f"computer has removed the cluster of {file.path}, so `up` creates a new, empty one; if another "
+            "was created from this file since and is lost, use `kubeboot restore` instead"
+        )
+
+    def _place(self, inventory: Inventory) -> Place:
+        files = (each.path for each in self.files[::-1] if each.has_hosts)
+        path = self._ctx.params["inventory"] if self.kind is Kind.INVENTORY else next(files, "")
+        is_lasting = self.kind is not Kind.FROM and cluster_files.is_lasting(path)
+        hosts = tuple(sorted(comparison.control_plane_hosts(inventory)))
+        return Place(str(Path(path).resolve()) if is_lasting else "", hosts)
 
 
 def _known_as(files: Sequence[ClusterFile]) -> frozenset[str]:

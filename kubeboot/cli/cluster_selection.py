@@ -259,6 +259,7 @@ class Selection:
         named, place = self._resolver.named, f"the server {api.server}"
         own = Named(found.source, "", found.link.id, authority=found.authority, is_saved=True)
         if not (own.id or named):
+            self._resolver.note_api(api)
             return
         try:
             if not self._waits and (problem := api.readiness_problem()):
@@ -278,6 +279,7 @@ class Selection:
                 raise
             self._runtime.say("warning: your roles do not allow checking which cluster this is")
         else:
+            self._resolver.note(reached)
             if own.id and own.id != reached.id:
                 cause = "the kubeconfig is outdated if its cluster was replaced"
                 own = dataclasses.replace(own, hint=f"{cause}; {self._renewal(found, reached.id)}")

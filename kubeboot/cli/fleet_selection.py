@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import platform
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
@@ -23,6 +24,7 @@ from kubeboot.inventory.model import Access, Inventory, Machine
 if TYPE_CHECKING:
     from kubeboot.config.loader import LoadedConfig
     from kubeboot.fleet.access.login import LoginPrompter
+    from kubeboot.host.api import HostTarget
 
 
 @dataclasses.dataclass(frozen=True)
@@ -65,8 +67,17 @@ def select(ctx: click.Context, only: Callable[[Inventory], Sequence[Machine]] | 
     elif machines := only(inventory):
         resolver.verify_machines(machines)
     catalogs = lists.stored.catalogs if kind is Kind.FROM else {}
+
+    def before_creation(lead: HostTarget, cluster_id: str) -> None:
+        resolver.before_creation(lead, cluster_id)
+        files.before_creation()
+
     options = dataclasses.replace(
-        options, catalogs=catalogs, before_creation=files.before_creation, before_changes=files.before_changes
+        options,
+        catalogs=catalogs,
+        before_creation=before_creation,
+        before_changes=files.before_changes,
+        after_removal=functools.partial(resolver.remember_removal, inventory),
     )
     return Fleet(options, prompter, files, flags=resolver.flags)
 

@@ -69,8 +69,7 @@ def use_inventory(
 
 def _known_hosts(runtime: Runtime, cluster: str = "") -> Path:
     """Return the known_hosts file of a cluster, or the one for machines whose cluster is not known yet."""
-    state = runtime.environ.get("XDG_STATE_HOME") or Path("~/.local/state").expanduser()
-    return Path(state) / "kubeboot" / cluster / "known_hosts"
+    return runtime.state_directory / cluster / "known_hosts"
 
 
 @dataclasses.dataclass

@@ -7,6 +7,7 @@ import dataclasses
 import os
 from collections.abc import Callable, MutableMapping
 from contextlib import AbstractContextManager
+from pathlib import Path
 from typing import TYPE_CHECKING, Literal
 
 import click
@@ -73,6 +74,12 @@ class Runtime:
 
             self._redactor = Redactor()
         return self._redactor
+
+    @property
+    def state_directory(self) -> Path:
+        """Where kubeboot keeps what it knows about the user's clusters, also if the user is root."""
+        state = self.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")  # noqa: PTH111
+        return Path(state) / "kubeboot"
 
     @property
     def stderr(self) -> Terminal:

@@ -46,6 +46,8 @@ class FleetOptions:
     """Called with the cluster's ID when `up` or `restore` is about to change machines."""
     before_creation: Callable[[HostTarget, str], None] = lambda lead, cluster_id: None
     """Called before that, with the first control plane and the ID, if the cluster is being created."""
+    after_removal: Callable[[str], None] = lambda cluster_id: None
+    """Called with the cluster's ID when `down` has reset all of its machines."""
     drain_seconds: float = timeouts.DRAIN_SECONDS
     """How long budgets may block the drain of one Node."""
     workloads: WorkloadOptions = dataclasses.field(default_factory=WorkloadOptions)

@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.sim, pytest.mark.slow]
 RESTORE = f"restore backup {PASSPHRASE}"
 MOVES = {
     "running": ("down", "down", "killed down", "reinstall", "reset", "backup"),
-    "removed": ("up", "killed up", "restore", "down"),
+    "removed": ("up", "killed up", "restore", "down", "reinstall", "reinstall"),
     "lost": ("new cluster", "restore", "down"),
 }
 
@@ -72,7 +72,7 @@ class Pipeline:
                 self.centre.run("reset --yes --force", on="cp-1").require_success()
             else:
                 self.centre.install("cp-1")
-            self.state = "lost"
+            self.state = "removed" if self.state == "removed" else "lost"
 
     def check(self) -> None:
         result = self.run("up" if self.state == "lost" else "token list")

@@ -143,8 +143,19 @@ def init(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
     with command_output.open_output(ctx, dry_run=init_options.dry_run) as emit:
         result = init_action.init(init_options, emit)
     if not init_options.dry_run:
+        _forget_removal(current_runtime(ctx))
         _print_result(current_runtime(ctx), result)
     return 0
+
+
+def _forget_removal(runtime: Runtime) -> None:
+    """This machine may also be the workstation that has removed the cluster's predecessor."""
+    from kubeboot.actions.machine import named_cluster
+    from kubeboot.cli.removed_clusters import RemovedClusters
+
+    removed = RemovedClusters(runtime)
+    if not removed.is_empty and (own := named_cluster.read_this_machine()) and own.id:
+        removed.forget(own.id)
 
 
 def _init_options(ctx: click.Context, params: dict[str, Any]) -> InitOptions:

@@ -56,8 +56,9 @@ def choose(host: HostView, published: str = "", *, saved: str | None = None) -> 
         return recorded
     if not restarts.has_api_server(host):
         vacancy = succession.read(host) if saved else None
-        is_resumed = vacancy and vacancy.state == "creating" and vacancy.cluster_id == saved
-        return saved if saved and is_resumed else succession.new_id(saved or "")
+        if vacancy and vacancy.state == "creating" and succession.stands_for(saved or "", vacancy.cluster_id):
+            return vacancy.cluster_id
+        return succession.new_id(saved or "")
     if published and host.stat(RESTORED) is None:
         return published
     certificate = host.read("/etc/kubernetes/pki/apiserver.crt") or b""

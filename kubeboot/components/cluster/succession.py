@@ -2,8 +2,8 @@
 
 * A cluster that is created or restored in the place of another is its successor. It has its own ID, which
   shows this relation. A saved ID stands for its cluster and for that cluster's successors.
-* Empty control planes get a successor from `up` or `init` only if they have a `Vacancy`. Otherwise, the
-  cluster may be lost, and an empty one would hide that.
+* Empty control planes get a successor from `up` or `init` only if they have a `Vacancy`, or if the
+  workstation remembers their removal. Otherwise, the cluster may be lost, and an empty one would hide that.
 """
 
 from __future__ import annotations

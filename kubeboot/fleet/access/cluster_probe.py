@@ -13,9 +13,9 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 
 from kubeboot import errors
-from kubeboot.actions.machine import named_cluster
+from kubeboot.actions.machine import affiliation, named_cluster
 from kubeboot.actions.machine.named_cluster import Found, Named
-from kubeboot.fleet.access.connect import GRACE, Connector
+from kubeboot.fleet.access.connect import GRACE, Connector, map_all
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.access.login import LoginPrompter
 from kubeboot.inventory.model import Machine
@@ -32,6 +32,14 @@ class Survey:
     machines: tuple[ConnectedMachine, ...] = ()
     """Those that were read."""
 
+    @property
+    def has_drill(self) -> bool:
+        """Whether a machine runs a restore drill, which is no cluster, but does not leave it empty."""
+        files = map_all(
+            {each.name: each for each in self.machines}, lambda m: affiliation.read_files(m.view())
+        )
+        return any(each.is_drill for each in files.values())
+
 
 @contextlib.contextmanager
 def probing(
@@ -39,6 +47,7 @@ def probing(
     prompter: LoginPrompter,
     named: Sequence[Named],
     meanwhile: Callable[[], None] = lambda: None,
+    on_found: Callable[[Found], None] = lambda cluster: None,
 ) -> Iterator[Survey]:
     """Raise Occupied if a machine is not in the named cluster. The logins last until the block ends."""
     with Connector(lambda event: None, prompter, takes_over=False) as connector:
@@ -56,9 +65,13 @@ def probing(
 
         def take_over(reading: _Reading) -> ConnectedMachine:
             connected, cluster = reading.result()
+            if cluster:
+                on_found(cluster)
             compare(cluster)
             return connected
 
+        for each in found:
+            on_found(each)
         for each in found:
             compare(each)
         failures = {}

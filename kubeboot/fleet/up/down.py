@@ -90,6 +90,8 @@ def down(
         results.in_order(machine.name for machine in machines), time.monotonic() - start, kept
     )
     emit(run_finished(total, interrupted=stop.is_set()))
+    if vacancies and not (dry_run or total.failed or stop.is_set()):
+        options.after_removal(next(iter(vacancies.values())).cluster_id)
     return total
 
 

@@ -33,10 +33,11 @@ def down(op: Operator, cluster: Cluster) -> None:
 def reuse_machines_and_file(op: Operator, old: Cluster) -> None:
     """The cluster ends, often another takes its machines, and then its saved file is used again."""
     machines = {name: old.members[name] for name in (*old.having(CONTROL_PLANE)[:1], *old.having(WORKER)[:1])}
-    if is_vacant := op.chance(0.3):
+    former = dict(old.members)
+    if is_vacant := op.chance(0.5):
         op.fleet("down", old, members={})
-    else:
-        op.reinstall(old.members)
+    if not is_vacant or op.chance(0.5):  # After `down`, only the workstation then knows of the removal.
+        op.reinstall(former)
     if op.chance(0.6):
         new, is_vacant = op.estate.new_cluster(), False
         op.type(Command("up", new, (Source(Way.ADDRESSES, new, machines),), members=machines))
@@ -48,9 +49,18 @@ def reuse_machines_and_file(op: Operator, old: Cluster) -> None:
             successor.saved_file, successor.is_successor = old.saved_file, True
             op.type(Command(line, successor, (Source(Way.SAVED, successor, machines),), members=machines))
             op.estate.deploy(successor, "shop")
+            if op.chance(0.5):
+                _lose_successor(op, successor)
             return
         result = op.execute(Command(line, old, (Source(Way.SAVED, old, machines),)))
         is_vacant |= line == "down" and result.code == 0
+
+
+def _lose_successor(op: Operator, successor: Cluster) -> None:
+    """A removal permits only one creation, so the file must not hide the loss of that cluster."""
+    machines = dict(successor.members)
+    op.reinstall(machines)
+    op.execute(Command("up", successor, (Source(Way.SAVED, successor, machines),)))
 
 
 @rule(when=lambda cluster: cluster.has_user_data and not cluster.former_inventories)
