@@ -1,6 +1,6 @@
 """Repeats requests to the API, etcd, SSH and registries while they fail temporarily.
 
-A command remembers each server's outage, so only the first request waits for a server that is down.
+A command remembers each outage (`outages`), so only the first request waits for it.
 """
 
 from __future__ import annotations
@@ -9,11 +9,11 @@ import contextlib
 import contextvars
 import dataclasses
 import itertools
-import math
 from collections.abc import Callable, Hashable, Iterable
 from typing import Generic, TypeVar
 
 from kubeboot import errors, timeouts, waiting
+from kubeboot.outages import Outages, Route, Service
 from kubeboot.unknown import Unknown
 
 T = TypeVar("T")
@@ -28,48 +28,68 @@ reconnects with its own backoff of up to two minutes, plus jitter. Until then, i
 """
 _PAUSES = (0.1, 0.2, 0.5, 0.5, 0.5, 0.5, 1.0)
 """Seconds before each repetition. The last value applies to all further ones."""
+_LAST_CHANCE = 1.0
+"""Seconds within which the one repetition after the end of a period must begin."""
 
 CLOCK = waiting.CLOCK
 
 
-@dataclasses.dataclass
-class _Server:
-    has_responded: bool = False
-    failing_since: float = math.inf
-    last_failure: float = -math.inf
-    final_error: errors.KubebootError | None = None
-    """Set when a brief command has given up this server."""
+def period(*, has_responded: bool, may_last: bool, is_hurried: bool) -> float:
+    """Return the unscaled seconds for which an outage is waited for, over all of a command's requests.
 
-    def outage_start(self, now: float) -> float:
-        """An outage that nobody has observed for a while may be over."""
-        is_recent = now - self.last_failure <= timeouts.extended(SHORT)
-        return min(self.failing_since, now) if is_recent else now
+    | the server          | its error                        | the request                     | period |
+    |---------------------|----------------------------------|---------------------------------|--------|
+    | has never responded | any                              | any                             | SHORT  |
+    | has responded       | a refused or broken connection   | any                             | SHORT  |
+    | has responded       | a timeout, "busy" or "not ready" | optional, or of a brief command | SHORT  |
+    | has responded       | a timeout, "busy" or "not ready" | any other                       | LONG   |
+    """
+    return LONG if has_responded and may_last and not is_hurried else SHORT
 
 
-@dataclasses.dataclass
+@dataclasses.dataclass(frozen=True)
 class _Command:
     is_brief: bool = False
-    servers: dict[Hashable, _Server] = dataclasses.field(default_factory=dict)
+    outages: Outages = dataclasses.field(default_factory=Outages)
+    given_up: dict[Hashable, errors.KubebootError] = dataclasses.field(default_factory=dict)
+    """The last error of each server that has been silent until a brief command's deadline."""
 
-    def silence_start(self, now: float) -> float:
-        """Return since when the servers that have never responded have been failing."""
-        silent = (each for each in tuple(self.servers.values()) if not each.has_responded)
-        return min((each.outage_start(now) for each in silent), default=now)
+    def announces(self, server: Hashable) -> bool:
+        return self.outages.announce(server, is_only_one=self.is_brief)
+
+
+@dataclasses.dataclass(frozen=True)
+class _Failure:
+    """A failed attempt. Its outage has been waited for as long as if it had begun at `since`."""
+
+    server: Hashable
+    since: float
+    period: float
+    is_news: bool
+    """Whether it may be a single failure, which is repeated once even after the end of the period."""
+
+    @property
+    def end(self) -> float:
+        return self.since + self.period
 
 
 _commands = [_Command()]
-_periods = contextvars.ContextVar[list[tuple[float, float]] | None]("periods", default=None)
-"""Collects the start and the length of the period that each of this thread's failed checks has."""
+_failures = contextvars.ContextVar[list[_Failure] | None]("failures", default=None)
+"""Collects this thread's failed checks for `first`."""
 _is_optional = contextvars.ContextVar("is_optional", default=False)
 
 
 def command(*, is_brief: bool = False) -> contextlib.AbstractContextManager[None]:
     """Start a command, which knows nothing about any server.
 
-    A brief command reports an outage instead of waiting for its end: every server gets the SHORT period, and
-    those that have never responded share it.
+    A brief command reports an outage instead of waiting for its end: all servers share one SHORT period.
     """
     return timeouts.pushed(_commands, _Command(is_brief))
+
+
+def as_brief_command() -> contextlib.AbstractContextManager[None]:
+    """Within the block, the current command is brief. What it has already waited still counts."""
+    return timeouts.pushed(_commands, _Command(is_brief=True, outages=_commands[-1].outages))
 
 
 def is_brief() -> bool:
@@ -82,85 +102,114 @@ def briefly() -> contextlib.AbstractContextManager[None]:
     return waiting.assigned(_is_optional, True)
 
 
-def _server(key: Hashable) -> _Server:
-    return _commands[-1].servers.setdefault(key, _Server())
-
-
 def record_response(server: Hashable) -> None:
     """Record that this server exists, even if its response was an error."""
-    _server(server).has_responded = True
+    _commands[-1].outages.record_response(server)
+
+
+def record_silence(server: Hashable, since: float) -> None:
+    """Record that another loop has waited for this server in vain, from this time of CLOCK until now."""
+    _commands[-1].outages.record_failure(
+        server, since, CLOCK.now(), may_last=False, longest_gap=timeouts.extended(SHORT)
+    )
+
+
+def announces_outage() -> bool:
+    """Return True once for an outage of the cluster. Another loop that waits for it `may_print` only then."""
+    return _commands[-1].announces(Route(Service.API, None))
 
 
 def call(
-    request: Callable[[], T], server: Hashable, *, is_check: bool = False, is_optional: bool = False
+    request: Callable[[], T],
+    server: Hashable,
+    *,
+    is_check: bool = False,
+    is_optional: bool = False,
+    ends_outage: Callable[[T], bool] = lambda _: True,
 ) -> T:
     """Repeat `request` while it raises a temporary error. At the end of the period, raise the last one.
 
-    It must be safe to repeat: a write checks the result of its previous attempt. `server` is any key for the
-    server and the route to it. Within a wait, there is one attempt if the request `is_check` of the server's
-    health, or if the server has never responded. A request that `is_optional` gets only the SHORT period.
+    It must be safe to repeat: a write checks the result of its previous attempt. `server` is an
+    `outages.Route` for a cluster's server, and any key for another. Within a wait, there is one attempt if
+    the request `is_check` of the server's health, or if the server has never responded. A request that
+    `is_optional` gets only the SHORT period. `ends_outage` is false for a result that needs no quorum.
     """
-    state = _server(server)
-    if state.final_error is not None and not state.has_responded:
-        state.last_failure = CLOCK.now()
-        state.final_error.record_attempts(state.last_failure - state.failing_since)
-        raise state.final_error
-    return _Request(request, state, is_check, is_optional or _is_optional.get()).repeat()
+    current = _commands[-1]
+    is_silent = current.outages.is_silent(server) and not current.outages.has_responded(server)
+    if is_silent and server in current.given_up:
+        raise current.given_up[server]
+    result = _Request(request, server, is_check, is_optional or _is_optional.get()).repeat()
+    current.outages.record_response(server)
+    if ends_outage(result):
+        current.outages.record_success(server)
+    return result
 
 
 class _Request(Generic[T]):
     """The attempts of one request."""
 
-    def __init__(self, send: Callable[[], T], server: _Server, is_check: bool, is_optional: bool) -> None:
+    def __init__(self, send: Callable[[], T], server: Hashable, is_check: bool, is_optional: bool) -> None:
         self._send, self._server, self._is_check, self._is_optional = send, server, is_check, is_optional
         self._command, self._is_probe = _commands[-1], waiting.is_probing()
-        self._begun = CLOCK.now()
-        self._since = server.outage_start(self._begun)
+        self._begun = self._since = CLOCK.now()
         self._deadline = waiting.Deadline(0.0, clock=CLOCK)
-        self._failures: list[errors.KubebootError] = []
+        self._errors: list[errors.KubebootError] = []
 
     def repeat(self) -> T:
-        report = waiting.silently if self._is_probe else None
-        outcome = waiting.poll(self._attempt, "an answer", self._deadline, report=report)
+        outcome = waiting.poll(self._attempt, "an answer", self._deadline, may_print=self._announces)
         if not isinstance(outcome, waiting.Expired):
             return outcome[0]
-        error, tried = self._failures[-1], CLOCK.now() - min(self._since, self._begun)
+        error, tried = self._errors[-1], CLOCK.now() - min(self._since, self._begun)
         if not self._is_probe and tried >= 1.0:
             error.record_attempts(tried)
         raise error
 
+    def _announces(self) -> bool:
+        return not self._is_probe and self._command.announces(self._server)
+
     def _attempt(self) -> tuple[T] | waiting.NotYet:
         try:
-            result = self._send()
+            return (self._send(),)
         except errors.KubebootError as error:
             if not error.is_temporary:
                 raise
-            pause = error.retry_after or _PAUSES[min(len(self._failures), len(_PAUSES) - 1)]
-            self._record(error, CLOCK.now())
-            return waiting.NotYet(error.message, pause)
-        self._server.has_responded, self._server.failing_since = True, math.inf
-        return (result,)
+            pause = error.retry_after or _PAUSES[min(len(self._errors), len(_PAUSES) - 1)]
+            now = CLOCK.now()
+            failure = self._record(error, now)
+            self._set_deadline(error, failure, now)
+            return waiting.NotYet(error.message, pause if now < failure.end else error.retry_after)
 
-    def _record(self, error: errors.KubebootError, now: float) -> None:
-        """Record a failure, and set the deadline to the end of its period."""
-        server, is_brief = self._server, self._command.is_brief
-        is_long = server.has_responded and error.may_last and not (is_brief or self._is_optional)
-        period = timeouts.extended(LONG if is_long else SHORT)
-        if is_brief and not server.has_responded:
-            self._since = min(self._since, self._command.silence_start(self._begun))
-        elif server.has_responded and not self._failures and self._since == self._begun <= now - period:
-            self._since = now  # One slow attempt is never the whole period.
-        if server.last_failure < self._begun:
-            server.failing_since = self._since
-        server.failing_since, server.last_failure = min(server.failing_since, now), now
-        self._failures.append(error)
-        end = self._since + period
-        if (periods := _periods.get()) is not None:
-            periods.append((self._since, period))
-        if is_brief and now >= end:
-            server.final_error = error
-        is_single = self._is_probe and (self._is_check or not server.has_responded)
-        self._deadline.seconds = 0.0 if is_single or now + error.retry_after > end else end - self._begun
+    def _record(self, error: errors.KubebootError, now: float) -> _Failure:
+        outages, server, is_first = self._command.outages, self._server, not self._errors
+        has_responded, is_hurried = outages.has_responded(server), self._command.is_brief or self._is_optional
+        seconds = timeouts.extended(
+            period(has_responded=has_responded, may_last=error.may_last, is_hurried=is_hurried)
+        )
+        if is_first and has_responded and now - self._begun >= seconds:
+            self._since = now  # One slow attempt, such as a long download, is never the whole period.
+        waited = outages.record_failure(
+            server,
+            max(self._since, self._begun),
+            now,
+            may_last=error.may_last,
+            longest_gap=timeouts.extended(SHORT),
+        )
+        if is_first:
+            self._since = now - max(waited.seconds, outages.total() if self._command.is_brief else 0.0)
+        self._errors.append(error)
+        failure = _Failure(server, self._since, seconds, is_first and waited.is_news)
+        if (collected := _failures.get()) is not None:
+            collected.append(failure)
+        return failure
+
+    def _set_deadline(self, error: errors.KubebootError, failure: _Failure, now: float) -> None:
+        end = max(failure.end, now + _LAST_CHANCE if failure.is_news else now)
+        if self._command.is_brief and end <= now:
+            self._command.given_up[self._server] = error
+        has_responded = self._command.outages.has_responded(self._server)
+        is_single = self._is_probe and (self._is_check or not has_responded)
+        is_over = is_single or end <= now or now + error.retry_after > end
+        self._deadline.seconds = 0.0 if is_over else end - self._begun
 
 
 def first(candidates: Iterable[T], problem_of: Callable[[T], str | None]) -> T | Unknown:
@@ -168,34 +217,43 @@ def first(candidates: Iterable[T], problem_of: Callable[[T], str | None]) -> T |
 
     All are checked in turn, until the retry period of each has ended. Within a wait, each is checked once.
     """
-    is_probe, unchecked = waiting.is_probing(), iter(candidates)
+    current, is_probe, unchecked = _commands[-1], waiting.is_probing(), iter(candidates)
     checked: list[T] = []
     problems: dict[int, str] = {}
-    deadline, latest_start = waiting.Deadline(0.0, clock=CLOCK), math.inf
+    failures: list[_Failure] = []
+    deadline = waiting.Deadline(0.0, clock=CLOCK)
+    first_round_end: float | None = None
+    owes_round = False
 
     def attempt() -> tuple[T] | waiting.NotYet:
-        nonlocal latest_start
-        periods: list[tuple[float, float]] = []
-        with waiting.assigned(_periods, periods):
+        nonlocal first_round_end, owes_round
+        failures.clear()
+        with waiting.assigned(_failures, failures):
             for position, candidate in enumerate(itertools.chain(tuple(checked), unchecked)):
-                if position and position in problems and not deadline.remaining:
+                if position and position in problems and not (deadline.remaining or owes_round):
                     break
                 checked[position : position + 1] = [candidate]
                 if (problem := problem_of(candidate)) is None:
                     return (candidate,)
                 problems[position] = problem
-        # After a slow round, an outage has been forgotten. Its period must not start again.
-        latest_start = min(latest_start, CLOCK.now())
-        end = max((min(start, latest_start) + seconds for start, seconds in periods), default=-math.inf)
-        deadline.seconds = 0.0 if is_probe else deadline.elapsed + end - CLOCK.now()
-        return waiting.NotYet(
-            "; ".join(dict.fromkeys(problems.values())) or "no server is known", _PAUSES[-1]
-        )
+        now = CLOCK.now()
+        owes_round = first_round_end is None and any(each.is_news for each in failures)
+        first_round_end = now if first_round_end is None else first_round_end
+        # The gaps in a slow round do not count as waiting, but the search must still end.
+        ends = [min(each.since, first_round_end) + each.period for each in failures]
+        left = max(ends, default=now) - now
+        deadline.seconds = 0.0 if is_probe else deadline.elapsed + max(left, _LAST_CHANCE * owes_round)
+        state = "; ".join(dict.fromkeys(problems.values())) or "no server is known"
+        return waiting.NotYet(state, _PAUSES[-1] if left > 0 else 0.0)
 
-    outcome = waiting.poll(attempt, "a server that is ready", deadline)
+    def announces() -> bool:
+        return current.announces(max(failures, key=lambda each: each.end).server)
+
+    outcome = waiting.poll(attempt, "a server that is ready", deadline, may_print=announces)
     if not isinstance(outcome, waiting.Expired):
         return outcome[0]
     error = errors.Unreachable(outcome.state)
-    if not is_probe and outcome.waited >= 1.0:
-        error.record_attempts(outcome.waited)
+    tried = max([outcome.waited, *(CLOCK.now() - each.since for each in failures)])
+    if not is_probe and tried >= 1.0:
+        error.record_attempts(tried)
     return Unknown(error)

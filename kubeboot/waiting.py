@@ -140,11 +140,12 @@ def poll(
     interval: float = INTERVAL,
     report: Report | None = None,
     stop: threading.Event | None = None,
+    may_print: Callable[[], bool] = lambda: True,
 ) -> T | Expired:
     """Call `probe` at least once, until it returns something else than NotYet or the limit is reached.
 
     A temporary error counts as NotYet, and other errors end the wait. `what` completes "waiting for".
-    Without `report`, a long wait prints one progress line.
+    Without `report`, a long wait prints one progress line, if it then `may_print`.
     """
     deadline = limit if isinstance(limit, Deadline) else Deadline(limit)
     reported: str | None = None
@@ -165,7 +166,8 @@ def poll(
             report(reported := result.state)
         elif reported is None and deadline.elapsed + (result.pause or 0.0) >= QUIET_SECONDS:
             reported = result.state
-            _printers[-1](f"waiting up to {deadline.seconds:.0f}s for {what}: {reported}")
+            if may_print():
+                _printers[-1](f"waiting up to {deadline.seconds:.0f}s for {what}: {reported}")
         paced = max(interval, (time.thread_time() - cpu_before) / MAX_CPU_SHARE)
         pause = paced if result.pause is None else result.pause
         if deadline.clock.pause(min(pause, deadline.remaining + _TICK), stop or _stops[-1]):

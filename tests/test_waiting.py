@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 
 import pytest
 from hypothesis import given
@@ -12,7 +12,10 @@ from hypothesis import strategies as st
 
 from kubeboot import errors, retries, timeouts, unknown, waiting
 from kubeboot.kube.clients.api import ApiBusy, ApiConnectionError, ApiTimeout, ApiUnavailable
+from kubeboot.outages import Route, Service
 from kubeboot.waiting import Expired, NotYet
+
+API, OTHER_API, ETCD = Route(Service.API, "cp-1"), Route(Service.API, "cp-2"), Route(Service.ETCD, "cp-1")
 
 
 class _Clock(waiting.Clock):
@@ -40,6 +43,16 @@ def failing(kind: type[errors.KubebootError], until: float = 1e9) -> Callable[[]
         return "answer"
 
     return request
+
+
+def failing_once() -> Callable[[], str]:
+    requests = iter((failing(ApiTimeout), lambda: "answer"))
+    return lambda: next(requests)()
+
+
+def give_up(server: Hashable) -> None:
+    with pytest.raises(ApiTimeout):
+        retries.call(failing(ApiTimeout), server)
 
 
 def test_a_wait_ends_with_its_last_state_after_the_scaled_limit(clock: _Clock) -> None:
@@ -86,10 +99,77 @@ def test_one_outage_is_waited_for_once(clock: _Clock, kind: type[errors.Kubeboot
     assert clock.time < 16
 
 
-def test_a_later_outage_has_its_own_period(clock: _Clock) -> None:
-    unknown.attempt(lambda: retries.call(failing(ApiTimeout), "a"))
-    clock.time += 60
-    assert retries.call(failing(ApiTimeout, clock.time + 12), "a") == "answer"
+@pytest.mark.parametrize(
+    ("has_responded", "may_last", "is_hurried", "seconds"),
+    [(False, True, False, 15), (True, False, False, 15), (True, True, True, 15), (True, True, False, 150)],
+)
+def test_only_a_known_server_that_hangs_gets_the_long_period(
+    has_responded: bool, may_last: bool, is_hurried: bool, seconds: float
+) -> None:
+    assert retries.period(has_responded=has_responded, may_last=may_last, is_hurried=is_hurried) == seconds
+
+
+def test_a_cluster_is_waited_for_once_on_all_routes_and_with_one_line(clock: _Clock) -> None:
+    lines: list[str] = []
+    with waiting.printed_by(lines.append):
+        for server in (API, OTHER_API, ETCD, API):
+            retries.record_response(server)
+            give_up(server)
+            clock.time += 1000
+    assert 150 <= clock.time - 4000 < 151
+    assert lines == ["waiting up to 150s for an answer: no answer"]
+
+
+def test_an_answer_that_needs_no_quorum_does_not_end_the_outage(clock: _Clock) -> None:
+    give_up(ETCD)
+    retries.call(lambda: "no leader", ETCD, ends_outage=lambda _: False)
+    give_up(ETCD)
+    assert clock.time < 151
+
+
+@pytest.mark.parametrize("is_brief", [False, True])
+def test_a_single_failure_is_repeated_after_the_period_of_another_server(
+    clock: _Clock, is_brief: bool
+) -> None:
+    def problem_of(server: Hashable) -> str | None:
+        result = unknown.attempt(lambda: retries.call(requests[server], server, is_check=True))
+        return result.why if isinstance(result, unknown.Unknown) else None
+
+    requests = {API: failing(ApiTimeout), OTHER_API: failing_once()}
+    with retries.command(is_brief=is_brief):
+        give_up(API)
+        assert retries.first(requests, problem_of) == OTHER_API
+        give_up(API)
+        assert retries.call(failing_once(), ETCD) == "answer"
+
+
+def test_a_server_that_has_returned_gives_the_whole_cluster_a_new_period(clock: _Clock) -> None:
+    for server in (API, OTHER_API, ETCD):
+        give_up(server)
+    retries.call(lambda: "answer", API)
+    for server in (OTHER_API, ETCD, API):
+        assert retries.call(failing(ApiTimeout, clock.time + 12), server) == "answer"
+
+
+def test_a_dead_server_neither_uses_up_the_period_of_a_working_one_nor_gets_another(clock: _Clock) -> None:
+    for _ in range(3):
+        give_up(OTHER_API)
+        retries.call(lambda: "answer", API)
+    assert clock.time < 16
+    assert retries.call(failing(ApiConnectionError, clock.time + 12), API) == "answer"
+
+
+def test_other_servers_do_not_share_the_outage_of_a_cluster_or_of_each_other(clock: _Clock) -> None:
+    give_up(API)
+    give_up("a mirror")
+    assert retries.call(failing(ApiTimeout, clock.time + 12), "a registry") == "answer"
+
+
+def test_the_time_without_requests_is_not_waiting(clock: _Clock) -> None:
+    with waiting.probing():
+        give_up(API)
+    clock.time += 600
+    assert retries.call(failing(ApiConnectionError, clock.time + 12), API) == "answer"
 
 
 def test_a_block_can_shorten_the_period_of_a_server_that_has_responded(clock: _Clock) -> None:
@@ -99,14 +179,23 @@ def test_a_block_can_shorten_the_period_of_a_server_that_has_responded(clock: _C
     assert retries.call(failing(ApiTimeout, clock.time + 60), "a") == "answer"
 
 
-def test_a_brief_command_waits_once_for_all_silent_servers(clock: _Clock) -> None:
-    with retries.command(is_brief=True):
-        retries.record_response("known")
-        for server in "abc":
-            with pytest.raises(ApiTimeout):
-                retries.call(failing(ApiTimeout), server)
-        assert clock.time < 16
-        assert retries.call(failing(ApiTimeout, clock.time + 12), "known") == "answer"
+def test_a_brief_command_has_one_deadline_and_one_line_for_all_servers(clock: _Clock) -> None:
+    lines: list[str] = []
+    with retries.command(is_brief=True), waiting.printed_by(lines.append):
+        retries.record_response(ETCD)
+        clock.time += 6
+        retries.record_silence("a machine", since=0.0)
+        for server in ("a", API, ETCD, "b"):
+            give_up(server)
+    assert 15 <= clock.time < 16
+    assert len(lines) == 1
+
+
+def test_the_brief_part_of_a_command_does_not_wait_for_its_outage_again(clock: _Clock) -> None:
+    give_up(API)
+    with retries.as_brief_command():
+        give_up(ETCD)
+    assert clock.time < 16
 
 
 @pytest.mark.parametrize(("asked", "waited"), [(8.0, 16.0), (3600.0, 0.0)])

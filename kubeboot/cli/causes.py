@@ -65,7 +65,7 @@ def explain(runtime: Runtime, found: Sequence[Symptom]) -> Explanation:
 def diagnose(runtime: Runtime, nodes: Collection[str]) -> Diagnosis | None:
     """Examine the machines that the command has used. Return None if that is impossible or interrupted."""
     try:
-        with retries.command(is_brief=True), read_only.scope(is_thorough=True):
+        with retries.as_brief_command(), read_only.scope(is_thorough=True):
             found = unknown.attempt(lambda: runtime.examined and _examine(runtime, runtime.examined(), nodes))
     except (KeyboardInterrupt, errors.Interrupted):
         return None

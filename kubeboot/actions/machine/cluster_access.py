@@ -290,7 +290,7 @@ def first_usable(apis: Iterable[A]) -> A | unknown.Unknown:
     ready = readiness.first_ready(candidates)
     if not isinstance(ready, unknown.Unknown):
         return ready
-    with waiting.probing(), retries.briefly():  # The outage may be forgotten while other servers hang.
+    with waiting.probing(), retries.briefly():
         answers = (
             (api, unknown.attempt(functools.partial(cluster.control_planes, api))) for api in candidates
         )

@@ -104,7 +104,7 @@ def status(ctx: click.Context) -> int:
     if isinstance(foreign, foreign_cluster.ForeignCluster):
         runtime.say(f"this machine is {foreign}, not kubeboot")
     found = status_action.read_certificates(host, datetime.datetime.now(datetime.UTC))
-    with retries.command(is_brief=True):
+    with retries.as_brief_command():
         api = cluster_access.lazy_api(host, (ADMIN_CONF,)) if host.stat(ADMIN_CONF) else None
         read = unknown.attempt(lambda: status_action.read_requests(api) if api else (), errors.Unreachable)
     if isinstance(read, unknown.Unknown):

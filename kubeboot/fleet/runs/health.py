@@ -188,9 +188,12 @@ def wait_for_api(
 
     deadline = waiting.Deadline(API_START)
     notice = Notice("info", f"waiting up to {deadline.seconds:.0f} s for the API server", planes[0].name)
-    waiting.poll(
-        probe, "the API server", deadline, interval=CHECK_INTERVAL, report=lambda _: runner.emit(notice)
-    )
+
+    def report(_: str) -> None:
+        if retries.announces_outage():
+            runner.emit(notice)
+
+    waiting.poll(probe, "the API server", deadline, interval=CHECK_INTERVAL, report=report)
 
 
 @dataclasses.dataclass(frozen=True)

@@ -56,6 +56,8 @@ MAX_REUSED = 1 << 20
 """Bytes."""
 PAGE = 500
 """Objects per page of a list, as in kubectl. The page size is reduced if the objects are large."""
+_WITHOUT_ETCD = re.compile(r"/version|/openid/.*|/api(/v1)?|/apis(/[^/]+){0,2}")
+"""The paths that a server also serves during an outage of etcd."""
 
 
 class Client:
@@ -310,7 +312,7 @@ class Client:
 
     def clock(self) -> float | None:
         """Return the server's time, in whole seconds since the epoch."""
-        return self._retry(lambda: self._session.request("GET", "/version")).date
+        return self._retry(lambda: self._session.request("GET", "/version"), needs_etcd=False).date
 
     def _creation_path(self, api_version: str, kind: str, meta: Mapping[str, Any]) -> str:
         """Return the path to POST an object to: its collection, or its parent's for a subresource."""
@@ -338,9 +340,17 @@ class Client:
         timeout: float = http.ANSWER,
     ) -> Response:
         """An idempotent request, with retries. `accept`: the type of the answer, if it is not JSON."""
-        return self._retry(lambda: self._send(method, path, query, data, content, accept, timeout))
+        send = functools.partial(self._send, method, path, query, data, content, accept, timeout)
+        return self._retry(send, needs_etcd=not _WITHOUT_ETCD.fullmatch(path))
 
-    def _retry(self, send: Callable[[], Response], *, is_optional: bool = False, final: int = 0) -> Response:
+    def _retry(
+        self,
+        send: Callable[[], Response],
+        *,
+        is_optional: bool = False,
+        final: int = 0,
+        needs_etcd: bool = True,
+    ) -> Response:
         """Return the first response that is not a temporary error, or that has the status `final`."""
 
         def attempt() -> Response:
@@ -350,7 +360,8 @@ class Client:
                 raise response_error(self.server, answer)
             return answer
 
-        return retries.call(attempt, self._session.route, is_optional=is_optional)
+        route = self._session.route
+        return retries.call(attempt, route, is_optional=is_optional, ends_outage=lambda _: needs_etcd)
 
     def _write(
         self, send: Callable[[], Response], path: str, is_done: Callable[[Response], bool]

@@ -19,7 +19,7 @@ from collections.abc import Callable, Hashable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from urllib.parse import unquote, urlsplit
 
-from kubeboot import errors, timeouts, tls
+from kubeboot import errors, outages, timeouts, tls
 from kubeboot.answer_limits import AnswerLimits, TooLarge, TooSlow, from_socket
 from kubeboot.kube.clients.api import (
     AnswerTooLarge,
@@ -154,9 +154,9 @@ class Session:
         return self if self.endpoint.plugin else (self.endpoint, self._dialler)
 
     @property
-    def route(self) -> Hashable:
-        """Equal for sessions that reach the same server by the same route."""
-        return self.endpoint.server, self._dialler
+    def route(self) -> outages.Route:
+        """Equal for sessions that reach the same API server by the same route."""
+        return outages.Route(outages.Service.API, (self.endpoint.server, self._dialler))
 
     def request(
         self,

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any
 
-from kubeboot import read_only, retries, unknown
+from kubeboot import outages, read_only, retries, unknown
 from kubeboot.kube.clients import answers, http
 from kubeboot.kube.clients.api import ApiBusy, ApiTimeout, ApiUnavailable
 from kubeboot.kube.clients.http import Endpoint, Session
@@ -32,6 +32,7 @@ from kubeboot.render import to_base64
 
 REQUEST_TIMEOUT = 5.0
 _STATUS = "/v3/maintenance/status"
+_MEMBERS = "/v3/cluster/member/list"
 _DOWNGRADING = "downgrade job in progress"
 _LEARNER_REFUSES = "not supported for learner"
 _PAGE = 25
@@ -81,7 +82,7 @@ class Client:
         self._credentials = credentials
         self._server_name = tls_server_name
         self._servers = tuple(servers)
-        self._route = (self._servers, dialler)
+        self._route = outages.Route(outages.Service.ETCD, (self._servers, dialler))
         self._lock = lock
         self._dialler = dialler
         self._sessions: dict[str, Session] = {}
@@ -96,7 +97,7 @@ class Client:
         return self._list_members(linearizable=False)
 
     def _list_members(self, *, linearizable: bool) -> tuple[Member, ...]:
-        body = self._request("/v3/cluster/member/list", {"linearizable": linearizable})
+        body = self._request(_MEMBERS, {"linearizable": linearizable}, needs_quorum=linearizable)
         members = tuple(Member.from_json(str(entry["ID"]), entry) for entry in body.get("members", ()))
         urls = [url for member in members if not member.learner for url in member.client_urls]
         self._servers = tuple(dict.fromkeys((*self._servers, *urls)))
@@ -111,14 +112,14 @@ class Client:
             if not knows_leader(_own_status(member, self._status_once(server))):
                 raise ApiBusy(f"{member.label} has no leader")
 
-        route = self._session_to(server).route
+        route = _route_of(self._session_to(server))
         result = unknown.attempt(lambda: retries.call(check, route, is_check=True, is_optional=True))
         return None if result is None else result.why
 
     def status(self, server: str) -> Mapping[str, Any]:
         """Return the status of the member at this URL. Raise ApiUnavailable if it does not respond."""
-        route = self._session_to(server).route
-        return retries.call(lambda: self._status_once(server), route, is_optional=True)
+        read, route = functools.partial(self._status_once, server), _route_of(self._session_to(server))
+        return retries.call(read, route, is_optional=True, ends_outage=knows_leader)
 
     def _status_once(self, server: str) -> Mapping[str, Any]:
         return self._post(server, _STATUS, {}, REQUEST_TIMEOUT)
@@ -241,9 +242,10 @@ class Client:
         """Send a read-only request to the JSON gateway of any member, and return the response."""
         return self._request(path, data)
 
-    def _request(self, path: str, data: Mapping[str, Any]) -> Mapping[str, Any]:
+    def _request(self, path: str, data: Mapping[str, Any], *, needs_quorum: bool = True) -> Mapping[str, Any]:
         """Send a request that is safe to repeat."""
-        return retries.call(lambda: self._send(path, data, is_repeatable=True), self._route)
+        send = functools.partial(self._send, path, data, is_repeatable=True)
+        return retries.call(send, self._route, ends_outage=lambda _: needs_quorum)
 
     def _send(
         self,
@@ -330,6 +332,10 @@ class MemberClient(Client):
         is_repeatable: bool = False,
     ) -> Mapping[str, Any]:
         return self._post(self._server, path, data, REQUEST_TIMEOUT)
+
+
+def _route_of(session: Session) -> outages.Route:
+    return dataclasses.replace(session.route, service=outages.Service.ETCD)
 
 
 def _own_status(member: Member, fields: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -449,7 +455,8 @@ def _probe(session: Session, path: str, data: Mapping[str, Any] | None = None) -
             raise ApiBusy(f"{url} responds with HTTP {answer.status}")
         return answer
 
-    answer = retries.call(send, session.route, is_check=True, is_optional=True)
+    # Each member of an external etcd is judged by itself, so it has a period of its own.
+    answer = retries.call(send, session.route.path, is_check=True, is_optional=True)
     if body is not None and answer.status != 200:
         raise EtcdRefused(f"{url} responds with HTTP {answer.status}")
     if (fields := http.json_object(answer.body)) is None:
