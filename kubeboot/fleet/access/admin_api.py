@@ -55,6 +55,15 @@ def choose(machines: Sequence[ConnectedMachine]) -> tuple[ConnectedMachine, Clie
     return apis[chosen], chosen
 
 
+def find_outage(machines: Sequence[ConnectedMachine]) -> str:
+    """Return why none of these control planes has a ready API server; empty if one has, or none can ask."""
+    with contextlib.ExitStack() as stack:
+        members = (machine for machine in machines if machine.host.stat(ADMIN_CONF))
+        apis = [stack.enter_context(contextlib.closing(_own_api(machine))) for machine in members]
+        ready = readiness.first_ready(apis)
+    return ready.why if apis and isinstance(ready, Unknown) else ""
+
+
 def require_one_cluster(machines: Sequence[ConnectedMachine]) -> None:
     """Raise Occupied if the machines have different cluster IDs."""
     by_cluster = {found: machine.name for machine in machines if (found := identity.read(machine.host))}

@@ -26,6 +26,8 @@ class AdminAccess:
     """The server in the control plane's own kubeconfig."""
     problems: tuple[str, ...] = ()
     """The failure of each address, if none of them works."""
+    outage: str = ""
+    """Why no API server is ready even on its own machine. The addresses are then not to blame."""
 
 
 def choose(

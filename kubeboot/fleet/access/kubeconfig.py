@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from kubeboot import errors, render, unknown, user_files
+from kubeboot import errors, render, retries, unknown, user_files
 from kubeboot.actions.machine import cluster_access, endpoint_check
 from kubeboot.actions.machine.user_kubeconfig import Link, read_link, with_link
 from kubeboot.actions.options import ADMIN_CONF
@@ -180,7 +180,8 @@ def read_local(options: MergeOptions, warn: Callable[[str], None]) -> str:
     text = cluster_access.read_kubeconfig(
         drill_machine.local_kubeconfig(options.path), options.server
     ).reveal()
-    endpoint_check.check_kubeconfig(text, warn)
+    with retries.as_brief_command():  # An outage causes only a warning.
+        endpoint_check.check_kubeconfig(text, warn)
     return text
 
 
@@ -190,8 +191,14 @@ def read_access(options: MergeOptions, opener: login.OpenHost, warn: Callable[[s
         text = read_local(options, warn)
         cluster_id = identity.read(LocalView()) if os.access(identity.PATH, os.R_OK) else ""
         return AdminAccess(_decode(text.encode(), options.path), cluster_id)
-    access = fetch(options.inventory, opener, server=options.server, warn=warn)
-    if access.problems:
+    with retries.as_brief_command():  # An outage causes only a warning.
+        access = fetch(options.inventory, opener, server=options.server, warn=warn)
+    if access.outage:
+        warn(
+            "the kubeconfig cannot be tested, because no API server is ready; `kubeboot doctor` looks for "
+            f"the cause\n  {access.outage}"
+        )
+    elif access.problems:
         headline = (
             "this computer cannot reach the cluster; open the port in the firewall, or pass --server URL"
         )
@@ -209,7 +216,9 @@ def fetch(
             for path in (ADMIN_CONF, drill_machine.KUBECONFIG):
                 if (data := reached.host.read(path)) is not None:
                     stored, cluster_id = _decode(data, path), identity.read(reached.host)
-                    return api_address.choose(stored, cluster_id, connected.machines, server, warn)
+                    access = api_address.choose(stored, cluster_id, connected.machines, server, warn)
+                    outage = admin_api.find_outage(connected.machines) if access.problems else ""
+                    return dataclasses.replace(access, outage=outage)
     raise errors.Unreachable(
         f"no reachable control plane has {ADMIN_CONF}",
         hint="`kubeboot plan` shows the state of the machines",
