@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TypeVar
 
-from kubeboot import clocks, errors
+from kubeboot import clocks, errors, retries
 from kubeboot.config.node import Role
 from kubeboot.engine.events import CONNECTING, Emit, HostStage
 from kubeboot.fleet.access.connected import ConnectedMachine
@@ -129,10 +129,12 @@ class Connector(contextlib.AbstractContextManager["Connector"]):
             self._hosts[machine.name] = connected.host
             return connected
         for _ in range(MAX_PROMPTS):
-            host = self._open(machine)
+            host, begun = self._open(machine), retries.CLOCK.now()
             try:
                 return self._log_in(machine, host)
             except errors.KubebootError as error:
+                if retries.is_brief():  # The login has used up a part of the command's one deadline.
+                    retries.record_silence(machine.name, begun)
                 if not (isinstance(self.opener, LoginPrompter) and self.opener.ask_about(error)):
                     raise
                 disconnect(host)
