@@ -84,6 +84,19 @@ class RequireReplacements(Step):
         """Do nothing: the check either blocks or passes."""
 
 
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class CannotLeaveEtcd(Step):
+    """Takes the place of the steps that leave a cluster whose etcd is known to accept no change."""
+
+    obstacle: Blocked
+
+    def check(self, view: View, values: Values) -> Check:
+        return self.obstacle
+
+    def apply(self, target: Target, values: Values) -> None:
+        """Do nothing: the check always blocks."""
+
+
 def leave_steps(prefix: str, leaving: LeavingMachine) -> tuple[Step, ...]:
     """Release the clients, remove the etcd member, move the endpoint, delete the Node.
 
@@ -244,6 +257,11 @@ def plan_stop(host: str, cri_socket: str) -> Plan:
 ETCD = "leave/etcd"
 RESET_GUARDS = ("leave/clients", ETCD)
 """The steps without which a reset changes nothing, unless it is forced."""
+
+
+def blocked_leave(name: str, obstacle: Blocked) -> Step:
+    """Return the guard of a reset that fails at once. `name` is the machine's display name."""
+    return CannotLeaveEtcd(id=ETCD, title=f"Remove {name} from etcd", on=CLUSTER, obstacle=obstacle)
 
 
 def has_kubeboot_files(host: HostView) -> bool:

@@ -252,7 +252,8 @@ def connect_etcd(
     def lock() -> AbstractContextManager[None]:
         if api is None:
             return contextlib.nullcontext()
-        return lease.held(api, holder, lease.Wait(timeouts.extended(lease.TIMEOUT), tell))
+        seconds = timeouts.extended(retries.SHORT if retries.is_brief() else lease.TIMEOUT)
+        return lease.held(api, holder, lease.Wait(seconds, tell))
 
     return etcd_client.Client(identity, etcd_client.client_urls(hosts), lock, dialler)
 

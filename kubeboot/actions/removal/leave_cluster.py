@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from kubeboot import errors, unknown
 from kubeboot.actions.machine import cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess
-from kubeboot.actions.removal import load_balancer, own_cluster
+from kubeboot.actions.removal import load_balancer, own_cluster, quorum
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.cluster import drill_machine
 from kubeboot.components.etcd import etcd_machine, external_etcd, local_member
@@ -16,11 +16,11 @@ from kubeboot.components.etcd.stored_members import read_stored_members
 from kubeboot.components.load_balancer import haproxy, haproxy_machine, registration
 from kubeboot.components.node.server_clients import CheckedClients
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.step import Step
+from kubeboot.engine.step import Blocked, Step
 from kubeboot.host.api import HostView
 from kubeboot.host.model import machine_addresses
 from kubeboot.kube.clients import http
-from kubeboot.kube.clients.api import Api, LazyApi
+from kubeboot.kube.clients.api import Api, LazyApi, NoApiServer
 from kubeboot.kube.etcd.etcd_api import Member
 from kubeboot.kube.objects import cluster
 from kubeboot.kube.objects.machine_identity import MachineIdentity
@@ -30,6 +30,8 @@ from kubeboot.unknown import Unknown
 
 Server = tuple[str, int]
 """An API server: address and port."""
+_FORCE = "`kubeboot reset --force` resets this machine without removing its member"
+_UNCHECKED = "the cluster does not respond, so it is neither checked nor changed"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -40,6 +42,8 @@ class LeavePlan:
     access: ClusterAccess = dataclasses.field(default_factory=ClusterAccess)
     remark: str = ""
     """The reason why the machine does not leave the cluster, or what could not be checked."""
+    obstacle: Blocked | None = None
+    """Why the machine cannot leave etcd, if that is known before the steps run."""
 
 
 def plan_leaving(
@@ -70,16 +74,18 @@ def _leave_load_balancer(host: HostView, dialler: http.Dialler) -> LeavePlan:
 
 def _leave_control_plane(host: HostView, dialler: http.Dialler, force: bool) -> LeavePlan:
     own, is_stacked = machine_addresses(host.facts()), external_etcd.read_manifest(host) is None
+    credentials = own_cluster.etcd_credentials(host) if is_stacked else {}
+    if is_stacked and (stopped := _without_leader(host, credentials, own, dialler, force)):
+        return stopped
     listed, foreign = _api_servers(host, own, dialler)
     servers = [server for server in listed if server[0] not in own]
-    credentials = own_cluster.etcd_credentials(host) if is_stacked else {}
     others = _other_members(host, credentials, own, dialler) if is_stacked else None
     peers = _hosts(others, own) if isinstance(others, tuple) else []
     remaining = list(dict.fromkeys([*(address for address, _ in servers), *peers]))
     if foreign and not remaining:
         return LeavePlan(remark=f"{foreign} serves another cluster with the same CA, which is not changed")
     if not isinstance(others, tuple) and not listed:
-        return LeavePlan(remark="the cluster does not respond, so it is neither checked nor changed")
+        return LeavePlan(remark=_UNCHECKED)
     if others == () or not remaining:
         return LeavePlan()
     port = servers[0][1] if servers else 6443
@@ -98,6 +104,29 @@ def _leave_control_plane(host: HostView, dialler: http.Dialler, force: bool) -> 
     authority, clients = own_cluster.read_authority(host), None if force else CheckedClients()
     leaving = leave.LeavingMachine(node_name(host), identity, successor, authority, is_stacked, clients)
     return LeavePlan(leave.leave_steps("leave", leaving), access)
+
+
+def _without_leader(
+    host: HostView, credentials: Mapping[str, bytes], own: tuple[str, ...], dialler: http.Dialler, force: bool
+) -> LeavePlan | None:
+    """Return the plan of a control plane whose etcd has lost its quorum, or with `force` is silent."""
+    others = quorum.other_voters(host)
+    problem = quorum.find_problem(credentials, (*own, *others), dialler) if others else None
+    if problem is None or not (force or isinstance(problem, quorum.NoLeader)):
+        return None
+    if force and not any(address in others for address, _ in haproxy.read_api_servers(host)):
+        return LeavePlan(remark=_UNCHECKED)
+    return _blocked(host, problem)
+
+
+def _blocked(host: HostView, problem: errors.KubebootError) -> LeavePlan:
+    cause = "etcd has lost quorum: " if isinstance(problem, quorum.NoLeader) else ""
+    obstacle = Blocked(
+        f"cannot remove this machine from etcd: {cause}{problem.message}",
+        f"{quorum.REPAIR}; {_FORCE}",
+        problem.reason,
+    )
+    return LeavePlan((leave.blocked_leave(node_name(host), obstacle),), obstacle=obstacle)
 
 
 def node_name(host: HostView) -> str:
@@ -157,21 +186,26 @@ def _leave_etcd_machine(host: HostView, dialler: http.Dialler, force: bool) -> L
     if host.stat(f"{spec.etcd.data_dir}/member") is None:
         return LeavePlan()
     own, credentials = machine_addresses(host.facts()), own_cluster.etcd_credentials(host)
+    stored = read_stored_members(host)
+    known = (*sorted(stored.others if stored else ()), *etcd_machine.initial_peers(host))
+
+    def without_etcd() -> LeavePlan | None:
+        if stored and stored.is_removed:
+            return LeavePlan()
+        advice = f"if it still lists this member, run `kubeboot etcd remove {node_name(host)}` on another one"
+        return LeavePlan(remark=f"etcd does not respond, so it is not changed; {advice}") if force else None
+
+    problem = quorum.find_problem(credentials, (*own, *known), dialler)
+    if problem is not None and (force or isinstance(problem, quorum.NoLeader)):
+        return without_etcd() or _blocked(host, problem)
     listed = _other_members(host, credentials, own, dialler)
     others = [] if isinstance(listed, Unknown) else _hosts(listed, own)
-    stored = read_stored_members(host)
-    hosts = dict.fromkeys(
-        (*others, *sorted(stored.others if stored else ()), *etcd_machine.initial_peers(host), *own)
-    )
-    etcd = cluster_access.connect_etcd(credentials, hosts, dialler=dialler)
+    etcd = cluster_access.connect_etcd(credentials, dict.fromkeys((*others, *known, *own)), dialler=dialler)
     identity = _identify(host, own)
     member = unknown.attempt(lambda: identity.find_member(etcd.members()))
     if isinstance(member, Unknown):
-        if stored and stored.is_removed:
-            return LeavePlan()
-        if force:
-            advice = f"if it still lists this member, run `kubeboot etcd remove {node_name(host)}`"
-            return LeavePlan(remark=f"etcd does not respond, so it is not changed; {advice} on another one")
+        if plan := without_etcd():
+            return plan
         member = None  # The step asks again, and refuses.
     if member is not None and identity.runs_elsewhere(etcd, member):
         return _copy_of(member)
@@ -199,6 +233,11 @@ def _usable_apis(host: HostView, urls: Iterable[str], dialler: http.Dialler) -> 
         yield left.pop(api), api
 
 
-def _first_own_api(host: HostView, urls: Iterable[str], dialler: http.Dialler) -> Api | None:
-    apis = (api for _, api in _usable_apis(host, urls, dialler))
-    return next((api for api in apis if not own_cluster.is_other_cluster(host, api)), None)
+def _first_own_api(host: HostView, urls: Iterable[str], dialler: http.Dialler) -> Api:
+    for _, api in _usable_apis(host, urls, dialler):
+        if not own_cluster.is_other_cluster(host, api):
+            return api
+    raise NoApiServer(
+        "no other control plane of this cluster has a usable API server",
+        hint=f"repair one first: `sudo kubeboot doctor` there looks for the cause; {_FORCE}",
+    )

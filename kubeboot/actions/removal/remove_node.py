@@ -6,12 +6,11 @@ import dataclasses
 from collections.abc import Iterable, Iterator, Mapping
 
 from kubeboot import errors, retries
-from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.etcd import member
 from kubeboot.actions.machine import affiliation, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import ADMIN_CONF, NO_WAIT, NodeRemoveOptions, NodeRemoveResult
-from kubeboot.actions.removal import load_balancer, own_cluster
+from kubeboot.actions.removal import load_balancer, own_cluster, quorum
 from kubeboot.actions.setup import existing_settings
 from kubeboot.actions.workloads.guard import WorkloadGuard
 from kubeboot.components.cluster import foreign_cluster
@@ -185,14 +184,12 @@ def local_api_or_endpoint(host: HostView, kubeconfig: str) -> Client:
 
 
 def _require_quorum(host: HostView, credentials: Mapping[str, bytes]) -> None:
-    """Raise Unreachable if this machine's etcd member responds, but has no leader."""
+    """Raise Unreachable if etcd's members respond, but have no leader."""
     own = local_member.find_member(host)
-    if own and etcd_local.has_leader(cluster_access.connect_etcd(credentials, (own.address,)), own) is False:
+    problem = quorum.find_problem(credentials, (own.address, *quorum.other_voters(host))) if own else None
+    if isinstance(problem, quorum.NoLeader):
         raise errors.Unreachable(
-            "etcd has lost quorum: the cluster accepts no changes",
-            hint="start the other control planes again; if they are lost, run `sudo kubeboot etcd recover` "
-            "on one that remains, then run this command again",
-            reason="KB_ETCD_UNAVAILABLE",
+            "etcd has lost quorum: the cluster accepts no changes", hint=quorum.REPAIR, reason=problem.reason
         )
 
 

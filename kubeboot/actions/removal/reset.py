@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 
-from kubeboot import errors, unknown, waiting
+from kubeboot import errors, retries, unknown, waiting
 from kubeboot.actions.machine import affiliation, cluster_access
 from kubeboot.actions.machine.run_plan import dry_run, run_and_report
 from kubeboot.actions.options import ResetOptions, ResetResult
@@ -19,6 +19,7 @@ from kubeboot.components.load_balancer import haproxy, haproxy_machine
 from kubeboot.components.network import other_pod_network
 from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.engine.events import Emit, Notice
+from kubeboot.engine.step import CLUSTER
 from kubeboot.host.api import HostView
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.kube.clients.api import NoApi
@@ -31,7 +32,18 @@ def reset(options: ResetOptions, emit: Emit) -> ResetResult:
     """Remove kubeboot and its changes from this machine; a second reset changes nothing.
 
     A control plane leaves etcd first. If etcd would lose quorum, nothing is changed unless `force` is set.
+    With `force`, a cluster that does not respond gets only the short retry period.
     """
+    with retries.as_brief_command() if options.force else contextlib.nullcontext():
+        return _reset(options, emit, may_refuse=not (options.force or options.dry_run))
+
+
+def preview(emit: Emit) -> None:
+    """Show the plan for the confirmation. If the reset is known to refuse, raise that error instead."""
+    _reset(ResetOptions(dry_run=True), emit, may_refuse=True)
+
+
+def _reset(options: ResetOptions, emit: Emit, *, may_refuse: bool) -> ResetResult:
     host = LocalView()
     if foreign := foreign_cluster.find(host):
         emit(Notice("info", f"this machine is {foreign}, not kubeboot: nothing was changed"))
@@ -39,6 +51,10 @@ def reset(options: ResetOptions, emit: Emit) -> ResetResult:
     scope = reset_scope.read(host)
     undo_list = scope.undo_list
     leaving = _leave(host, emit, options.force) if undo_list else LeavePlan()
+    if may_refuse and (obstacle := leaving.obstacle):
+        raise errors.KubebootError(
+            obstacle.message, hint=obstacle.hint, reason=obstacle.reason, host=CLUSTER, step=leave.ETCD
+        )
     if leaving.remark:
         emit(Notice("warning", leaving.remark))
     if remaining := snapshots.describe_remaining(host, undo_list):

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager
 from typing import Any, NoReturn, Protocol
 
-from kubeboot import errors, waiting
+from kubeboot import errors, retries, waiting
 from kubeboot.kube.etcd import lease
 from kubeboot.pki import addresses
 
@@ -196,6 +196,7 @@ def retry_until_applied(
             raise
         return None if done() else waiting.NotYet("etcd has accepted the change, but does not show it")
 
+    within = min(within, retries.SHORT) if retries.is_brief() else within
     outcome = waiting.poll(attempt, "a change of etcd's membership", within, interval=0.2)
     if outcome is not None:
         raise outcome.error or errors.TimedOut(outcome.message, hint="run the same command again")

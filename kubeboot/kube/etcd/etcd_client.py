@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any
 
-from kubeboot import outages, read_only, retries, unknown
+from kubeboot import errors, outages, read_only, retries, unknown
 from kubeboot.kube.clients import answers, http
 from kubeboot.kube.clients.api import ApiBusy, ApiTimeout, ApiUnavailable
 from kubeboot.kube.clients.http import Endpoint, Session
@@ -268,14 +268,7 @@ class Client:
                 self._servers = (*(s for s in self._servers if s != server), server)
                 if isinstance(error, ApiTimeout) and not is_repeatable:
                     break
-        reasons = "; ".join(each.message for each in failures) or "no member is known"
-        silence = EtcdUnavailable(
-            f"no etcd member responds: {reasons}",
-            hint="see the etcd log on a control plane: /var/log/pods/kube-system_etcd-*",
-        )
-        silence.is_temporary = any(each.is_temporary for each in failures)
-        silence.may_last = any(each.is_temporary and each.may_last for each in failures)
-        raise silence
+        raise silence(failures)
 
     def _post(self, server: str, path: str, data: Mapping[str, Any], timeout: float) -> Mapping[str, Any]:
         body = json.dumps(data).encode()
@@ -332,6 +325,18 @@ class MemberClient(Client):
         is_repeatable: bool = False,
     ) -> Mapping[str, Any]:
         return self._post(self._server, path, data, REQUEST_TIMEOUT)
+
+
+def silence(failures: Sequence[errors.KubebootError]) -> EtcdUnavailable:
+    """Return the error for a request that has failed on every member."""
+    reasons = "; ".join(each.message for each in failures) or "no member is known"
+    error = EtcdUnavailable(
+        f"no etcd member responds: {reasons}",
+        hint="see the etcd log on a control plane: /var/log/pods/kube-system_etcd-*",
+    )
+    error.is_temporary = any(each.is_temporary for each in failures)
+    error.may_last = any(each.is_temporary and each.may_last for each in failures)
+    return error
 
 
 def _route_of(session: Session) -> outages.Route:

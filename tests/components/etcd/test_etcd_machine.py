@@ -144,7 +144,7 @@ def test_export_is_refused_on_a_machine_that_is_not_a_dedicated_etcd_machine() -
 def test_the_machine_leaves_etcd_before_it_is_reset() -> None:
     host = a_machine(initial_cluster="etcd-1=https://192.0.2.11:2380")
     host.write("/data/etcd/member/wal", b"")
-    found = leave_cluster.plan_leaving(host)
+    found = leave_cluster.plan_leaving(host, host.dial)
     assert [step.id for step in found.steps] == ["leave/etcd"]
     assert isinstance(found.steps[0], LeaveEtcd) and not found.steps[0].machine.name
 
