@@ -15,13 +15,17 @@ THREE = "cp-1 w-1 w-2"
 FEWER_PODS = {"kubelet": {"maxPods": 50}}
 
 
+def _unprepared(cluster: Cluster) -> None:
+    pass
+
+
 @dataclasses.dataclass(frozen=True)
 class Scene:
     """A command line. On the workstation, it gets a Cluster file with the `listed` machines."""
 
     line: str
     machines: str = SMALL
-    prepare: Callable[[Cluster], object] = lambda _: None
+    prepare: Callable[[Cluster], object] = _unprepared
     listed: str = ""
     settings: Mapping[str, object] = dataclasses.field(default_factory=dict)
     on: str = "workstation"
@@ -36,6 +40,11 @@ class Scene:
         if self.on == "workstation":
             line += f" --config {cluster.centre.config(self.listed or self.machines, **self.settings)}"
         return cluster, line
+
+    @property
+    def has_cluster(self) -> bool:
+        """Whether a cluster, or at least its etcd, exists before the command."""
+        return self.create is not _empty or self.prepare is not _unprepared
 
     def run(self) -> tuple[DataCentre, Result]:
         cluster, line = self.start
