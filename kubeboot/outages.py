@@ -85,7 +85,7 @@ class Outages:
         """
         own = _keys(server)
         with self._lock:
-            is_news = any(not self._is_recent(key, begun - longest_gap) for key in own)
+            is_news = server not in self._silences or not self._is_recent(own[-1], begun - longest_gap)
             for key in {*own, _ANY, *(Service if may_last and isinstance(server, Route) else ())}:
                 before = self._silences.get(key, _Silence(0.0, begun))
                 start = before.last_failure if self._is_recent(key, begun - longest_gap) else begun
@@ -102,12 +102,12 @@ class Outages:
     def announce(self, server: Hashable, *, is_only_one: bool) -> bool:
         """Return True once for each outage, or once for all of them if the line `is_only_one`."""
         with self._lock:
-            subject = server.service if isinstance(server, Route) else server
-            if subject in self._announced or (is_only_one and self._announced):
+            if _keys(server)[-1] in self._announced or (is_only_one and self._announced):
                 return False
             self._announced.update(Service if isinstance(server, Route) else (server,))
             return True
 
 
 def _keys(server: Hashable) -> tuple[Hashable, ...]:
+    """Return the keys whose silence counts for this server. The widest is last."""
     return (server, server.service) if isinstance(server, Route) else (server,)

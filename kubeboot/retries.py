@@ -30,6 +30,8 @@ _PAUSES = (0.1, 0.2, 0.5, 0.5, 0.5, 0.5, 1.0)
 """Seconds before each repetition. The last value applies to all further ones."""
 _LAST_CHANCE = 1.0
 """Seconds within which the one repetition after the end of a period must begin."""
+_LATE_TIMEOUT = 2.0
+"""Seconds. A server that is not ready may still serve reads, but without etcd each of them hangs."""
 
 CLOCK = waiting.CLOCK
 
@@ -112,6 +114,13 @@ def record_silence(server: Hashable, since: float) -> None:
     _commands[-1].outages.record_failure(
         server, since, CLOCK.now(), may_last=False, longest_gap=timeouts.extended(SHORT)
     )
+
+
+def attempt_timeout(server: Hashable, seconds: float) -> float:
+    """Return the timeout of a request. Once a brief command has given up a server, it must answer quickly."""
+    current = _commands[-1]
+    is_late = server in current.given_up and current.outages.is_silent(server)
+    return min(seconds, _LATE_TIMEOUT) if is_late else seconds
 
 
 def announces_outage() -> bool:

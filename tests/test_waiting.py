@@ -191,6 +191,15 @@ def test_a_brief_command_has_one_deadline_and_one_line_for_all_servers(clock: _C
     assert len(lines) == 1
 
 
+def test_a_server_that_a_brief_command_has_given_up_must_answer_quickly(clock: _Clock) -> None:
+    with retries.command(is_brief=True):
+        retries.record_response(API)
+        give_up(API)
+        assert retries.attempt_timeout(API, 10) < retries.attempt_timeout(OTHER_API, 10) == 10
+        retries.call(lambda: "answer", API)
+        assert retries.attempt_timeout(API, 10) == 10
+
+
 def test_the_brief_part_of_a_command_does_not_wait_for_its_outage_again(clock: _Clock) -> None:
     give_up(API)
     with retries.as_brief_command():

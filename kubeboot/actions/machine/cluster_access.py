@@ -5,7 +5,9 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import functools
+import itertools
 from collections.abc import Callable, Iterable, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import TypeVar
@@ -291,11 +293,14 @@ def first_usable(apis: Iterable[A]) -> A | unknown.Unknown:
     ready = readiness.first_ready(candidates)
     if not isinstance(ready, unknown.Unknown):
         return ready
-    with waiting.probing(), retries.briefly():
-        answers = (
-            (api, unknown.attempt(functools.partial(cluster.control_planes, api))) for api in candidates
-        )
-        return next((api for api, answer in answers if not isinstance(answer, unknown.Unknown)), ready)
+
+    def serves_reads(api: A) -> bool:
+        with waiting.probing(), retries.briefly():
+            return not isinstance(unknown.attempt(lambda: cluster.control_planes(api)), unknown.Unknown)
+
+    # Without etcd, each of these requests hangs until its timeout.
+    with ThreadPoolExecutor(len(candidates) or 1, thread_name_prefix="api") as pool:
+        return next(itertools.compress(candidates, pool.map(serves_reads, candidates)), ready)
 
 
 def _temporary_super_admin(host: HostView) -> bytes | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 from collections.abc import Iterable, Iterator, Mapping
 
 from kubeboot import errors, unknown
@@ -90,7 +91,7 @@ def _leave_control_plane(host: HostView, dialler: http.Dialler, force: bool) -> 
         return LeavePlan()
     port = servers[0][1] if servers else 6443
     urls = [addresses.url(address, port) for address in remaining]
-    api = LazyApi(lambda: _first_own_api(host, urls, dialler))
+    api = _first_own_api(host, urls, dialler)
     identity = dataclasses.replace(_identify(host, own), machine_id=host.facts().machine_id)
     access = ClusterAccess(api)
     if is_stacked:
@@ -234,10 +235,19 @@ def _usable_apis(host: HostView, urls: Iterable[str], dialler: http.Dialler) -> 
 
 
 def _first_own_api(host: HostView, urls: Iterable[str], dialler: http.Dialler) -> Api:
-    for _, api in _usable_apis(host, urls, dialler):
-        if not own_cluster.is_other_cluster(host, api):
-            return api
-    raise NoApiServer(
-        "no other control plane of this cluster has a usable API server",
-        hint=f"repair one first: `sudo kubeboot doctor` there looks for the cause; {_FORCE}",
-    )
+    """Return a client that looks for a server of this machine's cluster once, at its first use."""
+
+    @functools.cache
+    def find() -> Api | None:
+        apis = (api for _, api in _usable_apis(host, urls, dialler))
+        return next((api for api in apis if not own_cluster.is_other_cluster(host, api)), None)
+
+    def require() -> Api:
+        if (api := find()) is None:
+            raise NoApiServer(
+                "no other control plane of this cluster has a usable API server",
+                hint=f"repair one first: `sudo kubeboot doctor` there looks for the cause; {_FORCE}",
+            )
+        return api
+
+    return LazyApi(require)

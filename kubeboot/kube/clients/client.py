@@ -396,6 +396,7 @@ class Client:
         target = f"{path}?{urlencode(query)}" if query else path
         named = {"Content-Type": content, "Accept": accept}
         headers = {name: value for name, value in named.items() if value}
+        timeout = retries.attempt_timeout(self._session.route, timeout)
         send = functools.partial(self._session.request, method, target, body, headers, timeout)
         if method != "GET":
             return send()

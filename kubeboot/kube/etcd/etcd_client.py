@@ -32,7 +32,6 @@ from kubeboot.render import to_base64
 
 REQUEST_TIMEOUT = 5.0
 _STATUS = "/v3/maintenance/status"
-_MEMBERS = "/v3/cluster/member/list"
 _DOWNGRADING = "downgrade job in progress"
 _LEARNER_REFUSES = "not supported for learner"
 _PAGE = 25
@@ -97,7 +96,7 @@ class Client:
         return self._list_members(linearizable=False)
 
     def _list_members(self, *, linearizable: bool) -> tuple[Member, ...]:
-        body = self._request(_MEMBERS, {"linearizable": linearizable}, needs_quorum=linearizable)
+        body = self._request("/v3/cluster/member/list", {"linearizable": linearizable})
         members = tuple(Member.from_json(str(entry["ID"]), entry) for entry in body.get("members", ()))
         urls = [url for member in members if not member.learner for url in member.client_urls]
         self._servers = tuple(dict.fromkeys((*self._servers, *urls)))
@@ -145,11 +144,16 @@ class Client:
         return tuple(Alarm(str(e.get("alarm", "UNKNOWN")), str(e.get("memberID", "0"))) for e in entries)
 
     def sample_values(self, prefix: str, count: int) -> Mapping[str, bytes]:
-        """Return the `count` oldest and the `count` newest values under a prefix, by their last change."""
+        """Return the `count` oldest and the `count` newest values under a prefix, by their last change.
+
+        This needs no quorum, so the values may be slightly out of date.
+        """
         start = prefix.encode()
         request = {"key": to_base64(start), "range_end": to_base64(range_end(start)), "limit": count}
         pages = (
-            self._request("/v3/kv/range", {**request, "sort_target": "MOD", "sort_order": order})
+            self._request(
+                "/v3/kv/range", {**request, "sort_target": "MOD", "sort_order": order, "serializable": True}
+            )
             for order in ("ASCEND", "DESCEND")
         )
         return {
@@ -242,8 +246,9 @@ class Client:
         """Send a read-only request to the JSON gateway of any member, and return the response."""
         return self._request(path, data)
 
-    def _request(self, path: str, data: Mapping[str, Any], *, needs_quorum: bool = True) -> Mapping[str, Any]:
+    def _request(self, path: str, data: Mapping[str, Any]) -> Mapping[str, Any]:
         """Send a request that is safe to repeat."""
+        needs_quorum = data.get("linearizable", not data.get("serializable"))
         send = functools.partial(self._send, path, data, is_repeatable=True)
         return retries.call(send, self._route, ends_outage=lambda _: needs_quorum)
 
