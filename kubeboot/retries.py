@@ -53,8 +53,8 @@ def period(*, has_responded: bool, may_last: bool, is_hurried: bool) -> float:
 class _Command:
     is_brief: bool = False
     outages: Outages = dataclasses.field(default_factory=Outages)
-    given_up: dict[Hashable, errors.KubebootError] = dataclasses.field(default_factory=dict)
-    """The last error of each server that has been silent until a brief command's deadline."""
+    given_up: dict[Hashable, tuple[errors.KubebootError, float]] = dataclasses.field(default_factory=dict)
+    """The last error and the outage's start, for each server that was silent at a brief deadline."""
 
     def announces(self, server: Hashable) -> bool:
         return self.outages.announce(server, is_only_one=self.is_brief)
@@ -146,7 +146,9 @@ def call(
     current = _commands[-1]
     is_silent = current.outages.is_silent(server) and not current.outages.has_responded(server)
     if is_silent and server in current.given_up:
-        raise current.given_up[server]
+        error, since = current.given_up[server]
+        error.record_attempts(CLOCK.now() - since)
+        raise error
     result = _Request(request, server, is_check, is_optional or _is_optional.get()).repeat()
     current.outages.record_response(server)
     if ends_outage(result):
@@ -214,7 +216,7 @@ class _Request(Generic[T]):
     def _set_deadline(self, error: errors.KubebootError, failure: _Failure, now: float) -> None:
         end = max(failure.end, now + _LAST_CHANCE if failure.is_news else now)
         if self._command.is_brief and end <= now:
-            self._command.given_up[self._server] = error
+            self._command.given_up[self._server] = error, failure.since
         has_responded = self._command.outages.has_responded(self._server)
         is_single = self._is_probe and (self._is_check or not has_responded)
         is_over = is_single or end <= now or now + error.retry_after > end
