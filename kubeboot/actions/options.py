@@ -117,6 +117,8 @@ class ResetOptions:
 
     dry_run: bool = False
     force: bool = False
+    precedes_question: bool = False
+    """Whether this dry run is shown for a confirmation, which is pointless if the reset will refuse."""
 
 
 @dataclasses.dataclass(frozen=True)

@@ -35,15 +35,10 @@ def reset(options: ResetOptions, emit: Emit) -> ResetResult:
     With `force`, a cluster that does not respond gets only the short retry period.
     """
     with retries.as_brief_command() if options.force else contextlib.nullcontext():
-        return _reset(options, emit, may_refuse=not (options.force or options.dry_run))
+        return _reset(options, emit)
 
 
-def preview(emit: Emit) -> None:
-    """Show the plan for the confirmation. If the reset is known to refuse, raise that error instead."""
-    _reset(ResetOptions(dry_run=True), emit, may_refuse=True)
-
-
-def _reset(options: ResetOptions, emit: Emit, *, may_refuse: bool) -> ResetResult:
+def _reset(options: ResetOptions, emit: Emit) -> ResetResult:
     host = LocalView()
     if foreign := foreign_cluster.find(host):
         emit(Notice("info", f"this machine is {foreign}, not kubeboot: nothing was changed"))
@@ -51,6 +46,7 @@ def _reset(options: ResetOptions, emit: Emit, *, may_refuse: bool) -> ResetResul
     scope = reset_scope.read(host)
     undo_list = scope.undo_list
     leaving = _leave(host, emit, options.force) if undo_list else LeavePlan()
+    may_refuse = options.precedes_question or not (options.force or options.dry_run)
     if may_refuse and (obstacle := leaving.obstacle):
         raise errors.KubebootError(
             obstacle.message, hint=obstacle.hint, reason=obstacle.reason, host=CLUSTER, step=leave.ETCD

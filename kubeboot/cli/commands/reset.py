@@ -43,7 +43,7 @@ def reset(ctx: click.Context, /, yes: bool, force: bool, dry_run: bool, **_: flo
             runtime,
             f"reset removes this machine from {cluster}",
             f"remove this machine from {cluster}, and lose its pods and its etcd data?",
-            reset_action.preview,
+            lambda emit: reset_action.reset(ResetOptions(dry_run=True, precedes_question=True), emit),
         )
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
         result = reset_action.reset(ResetOptions(dry_run, force), emit)
