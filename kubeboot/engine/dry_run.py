@@ -24,7 +24,7 @@ from kubeboot.engine.step import (
     effective_impact,
 )
 from kubeboot.engine.values import Values
-from kubeboot.host import batch_reads
+from kubeboot.host import batch_reads, repeats
 from kubeboot.host.api import NotFetchedYet
 
 TRIGGERED = "restart, because of"
@@ -70,6 +70,8 @@ class _Checks:
         self._pending = set(self._order)
         self._triggers: set[StepKey] = set()
         self._written: dict[str, journal.Written] = {}
+        self._silences: dict[str, Blocked] = {}
+        """The result of all further checks of each machine that has stayed silent."""
 
     def run_pending(self) -> bool:
         """Run the incomplete checks. Return True if all data that they read was available."""
@@ -80,7 +82,7 @@ class _Checks:
     def _run(self, key: StepKey) -> bool:
         step, start = self._steps[key], time.monotonic()
         try:
-            result = _check(step, self._views[key[0]], self._values)
+            result = self._silences.get(step.on) or self._check(step)
             if isinstance(result, Drift):
                 result = _assess(step, self._views[key[0]], self._with_edits(step, result))
         except NotFetchedYet:
@@ -93,6 +95,21 @@ class _Checks:
         ):
             self._pending.discard(key)
         return True
+
+    def _check(self, step: Step) -> Check:
+        view = self._views[step.on]
+        try:
+            result = step.check(view, self._values)
+            if isinstance(result, Ok) or (isinstance(result, Drift) and result.no_impact):
+                for key in step.produces:
+                    self._values.put(key, step.read(view, key))
+        except errors.Interrupted:
+            raise
+        except errors.KubebootError as error:
+            result = Blocked(error.message, error.hint, error.reason)
+            if step.on != CLUSTER and repeats.is_given_up(error):
+                self._silences[step.on] = result
+        return result
 
     def _with_edits(self, step: Step, drift: Drift) -> Drift:
         """Add the manual edits that the step would overwrite to the drift, if the journal can be read."""
@@ -152,19 +169,6 @@ def _event(step: Step, result: Check, start: float, began: float) -> StepFinishe
         hint=result.hint if isinstance(result, Blocked) else None,
         outage=result.outage if isinstance(result, Drift) else "",
     )
-
-
-def _check(step: Step, view: View, values: Values) -> Check:
-    try:
-        result = step.check(view, values)
-        if isinstance(result, Ok) or (isinstance(result, Drift) and result.no_impact):
-            for key in step.produces:
-                values.put(key, step.read(view, key))
-    except errors.Interrupted:
-        raise
-    except errors.KubebootError as error:
-        return Blocked(error.message, error.hint, error.reason)
-    return result
 
 
 def _state(result: Check) -> State:

@@ -27,6 +27,7 @@ from kubeboot.engine.journal import Journal
 from kubeboot.engine.plan import Plan, StepKey, predecessors, remaining_seconds, required_steps, step_key
 from kubeboot.engine.step import CLUSTER, Drift, Semaphore, Step, Target, effective_impact
 from kubeboot.engine.values import Values
+from kubeboot.host import repeats
 from kubeboot.host.api import PRIORITY, ConnectionLost
 
 MAX_RUNNING = 24
@@ -52,8 +53,9 @@ def run(
 ) -> Outcome:
     """Run all steps of the plan. `hosts` maps each host name, and CLUSTER, to its context.
 
-    If a step fails, only the steps that depend on it are skipped. Any error other than KubebootError is a
-    bug, and is raised when the running steps have finished.
+    If a step fails, only the steps that depend on it are skipped. If its machine has stayed silent, so are
+    all other steps of that machine: each would wait again, or act on a state that is unknown. Any error other
+    than KubebootError is a bug, and is raised when the running steps have finished.
     """
     context = RunContext(values or Values(), emit, stop or threading.Event(), failpoints)
     names = tuple(name for name in hosts if name != CLUSTER)
@@ -75,6 +77,7 @@ class _Run:
         self._slots_in_use: Counter[tuple[str, Semaphore]] = Counter()
         self._running: set[StepKey] = set()
         self._failed_or_skipped: set[StepKey] = set()
+        self._silent_hosts: set[str] = set()
         self._results: queue.SimpleQueue[StepResult] = queue.SimpleQueue()
         self._stats = RunStats(context)
         self._rollback_cause: tuple[Step, errors.KubebootError] | None = None
@@ -159,7 +162,7 @@ class _Run:
         while self._ready and len(self._running) < MAX_RUNNING:
             entry = heapq.heappop(self._ready)
             key = entry[1]
-            if self._is_stopping():
+            if self._is_stopping() or key[0] in self._silent_hosts:
                 self._finish_without_success(StepResult(key, "skipped"))
             elif any(self._slots_in_use[slot] >= slot[1].capacity for slot in self._slots_of(key)):
                 blocked.append(entry)
@@ -203,6 +206,8 @@ class _Run:
             and self._rollback_cause is None
         ):
             self._rollback_cause = step, error
+        if step.on != CLUSTER and repeats.is_given_up(error):
+            self._silent_hosts.add(step.on)
         self._stats.add_error(step, error)
         self._finish_without_success(result)
 

@@ -31,6 +31,11 @@ def write(machine: Hashable, request: Callable[[], T], *, is_repeatable: bool) -
     )
 
 
+def is_given_up(error: BaseException) -> bool:
+    """Return whether this error of `read` or `write` means that the machine has stayed silent."""
+    return isinstance(error, errors.TimedOut | ConnectionLost) and error.is_temporary
+
+
 def _call(machine: Hashable, request: Callable[[], T], is_safe: Callable[[errors.KubebootError], bool]) -> T:
     """A failed login is not repeated here: the connection itself waits for a machine that reboots."""
 

@@ -11,14 +11,15 @@ import pytest
 
 from kubeboot import errors, waiting
 from kubeboot.actions.machine.run_plan import run_and_report
-from kubeboot.engine import execute, journal
+from kubeboot.engine import dry_run, execute, journal
 from kubeboot.engine.events import Event, StepFinished, StepStarted, StepWaiting
 from kubeboot.engine.journal import Journal
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.scheduler import HostContext, run
-from kubeboot.engine.step import Blocked, ConfiguredUnit, Drift, Later, Target, View
+from kubeboot.engine.step import Blocked, Check, ConfiguredUnit, Drift, Later, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
+from kubeboot.host import repeats
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.model import Unit
 from kubeboot.kube.clients.api import NoApi
@@ -59,6 +60,31 @@ def test_a_step_that_is_only_ordered_after_a_failed_step_still_runs() -> None:
         ("bad", "failed"),
         ("next", "changed"),
     ]
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Hangs(Says):
+    """A step whose read of its machine always times out."""
+
+    def check(self, view: View, values: Values) -> Check:
+        def read() -> Check:
+            raise errors.TimedOut("`stat` did not finish")
+
+        return repeats.read(self.on, read)
+
+
+def test_a_machine_that_stays_silent_gets_no_further_step() -> None:
+    hangs = Hangs(id="hangs", title="Hangs", on="cp-1")
+    outcome, events = go(FakeHost(), hangs, dataclasses.replace(put("next"), after=frozenset({"hangs"})))
+    assert states(events) == {"hangs": "failed", "next": "skipped"} and len(outcome.failures) == 1
+
+
+def test_a_dry_run_waits_for_a_silent_machine_only_once() -> None:
+    hangs = Hangs(id="hangs", title="Hangs", on="cp-1")
+    steps = (hangs, dataclasses.replace(put("next"), after=frozenset({"hangs"})))
+    events: list[Event] = []
+    assert not dry_run.preview(plan(*steps), {"cp-1": View(FakeHost(), NoApi())}, events.append)
+    assert states(events) == {"hangs": "blocked", "next": "blocked"}
 
 
 def test_a_step_succeeds_if_its_change_took_effect_despite_an_error() -> None:

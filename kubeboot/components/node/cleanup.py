@@ -250,7 +250,14 @@ class RemovePods(Step):
             hint = f"{advice.start_hint(self.cri_socket)}; if the runtime was uninstalled, remove {path}"
             blocked = Blocked(advice.describe_problem(self.cri_socket, problem), hint, "KB_RUNTIME")
             return blocked if view.host.stat(path) else Ok()
-        containers = _pods(view)
+        try:
+            containers = _pods(view)
+        except errors.TimedOut as error:
+            error.hint = (
+                "if the container runtime hangs, restart it, for example with `systemctl restart "
+                "containerd`, and run the same command again"
+            )
+            raise
         return Drift(f"remove {len(containers)} containers", "remove") if containers else Ok()
 
     def apply(self, target: Target, values: Values) -> None:
