@@ -232,7 +232,7 @@ def plan_drain(host: str, node: str, seconds: float, recovery: Recovery | None =
 def plan_reconnection(plan: Plan, node: str, running: str) -> Plan:
     """Point a worker at the current API servers, and wait for its kubelet, which a drain needs."""
     kept = plan.only(lambda step: step.id == haproxy.SERVERS)
-    reports = version_change.Reconnect(
+    reports = waits.Await(
         id="upgrade/reconnected",
         title=f"Wait for the kubelet of {node} to reach the API",
         on=node,

@@ -38,7 +38,10 @@ class Await(Step):
             return Later("etcd" if isinstance(error, EtcdUnavailable) else "the API server", error)
 
     def apply(self, target: Target, values: Values) -> None:
-        """Nothing to change: the engine waits for the condition."""
+        """Nothing to change: the engine waits for the condition.
+
+        It also calls this if the check got no answer, so a subclass changes only what its own reads justify.
+        """
 
 
 # Conditions on API objects.

@@ -5,16 +5,21 @@ from __future__ import annotations
 import dataclasses
 import datetime
 from collections.abc import Callable
+from unittest import mock
 
 import pytest
 
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.engine.plan import Plan
+from kubeboot.engine.step import Drift, Ok, Target
+from kubeboot.engine.values import Values
+from kubeboot.kube.clients.api import NoApi
 from kubeboot.pki import build
 from kubeboot.steps import waits as step_waits
 from kubeboot.steps.restarts import MANIFEST_DIR
 from tests.fakes import entries
 from tests.fakes.commands import INIT, after, init_plan
+from tests.fakes.deaths import Killed
 from tests.fakes.drift import announced, look, rerun, rerun_until
 from tests.fakes.world import World
 
@@ -225,6 +230,18 @@ def test_a_repaired_haproxy_config_is_reloaded_immediately() -> None:
     rerun(world, init_plan(world))
     assert world.host.stat(haproxy.LOADED) is None, "the next look reloads, whatever was loaded"
     assert entries.Change("start", haproxy.SERVICE) in world.host.changes, "and that is now"
+
+
+def test_haproxy_is_reloaded_after_a_run_that_has_only_written_its_config() -> None:
+    world = after(INIT)()
+    edit(haproxy.CONFIG)(world)
+    step = next(each for each in init_plan(world).steps if each.id == haproxy.SERVERS)
+    target = Target(world.host, NoApi())
+    with mock.patch.object(world.host, "start", side_effect=Killed), pytest.raises(Killed):
+        step.apply(target, Values())
+    assert isinstance(step.check(target.view, Values()), Drift)
+    step.apply(target, Values())
+    assert isinstance(step.check(target.view, Values()), Ok)
 
 
 def test_a_run_that_is_interrupted_while_repairing_a_file_still_restarts_its_service_later() -> None:

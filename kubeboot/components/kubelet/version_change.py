@@ -6,12 +6,10 @@ import dataclasses
 from typing import ClassVar
 
 from kubeboot import unknown
-from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.node import placement
 from kubeboot.config import versions
 from kubeboot.engine.plan import Plan
-from kubeboot.engine.step import Blocked, Drift, Impact, Target, View
-from kubeboot.engine.values import Values
+from kubeboot.engine.step import Blocked, Drift, Impact, View
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects.cluster import kubelet_version
@@ -95,11 +93,3 @@ class KubeletReports(waits.NodeReady):
         is_current = placement.reports(node) and kubelet_version(node) == self.version
         bypass = "if it never does, `systemctl stop kubelet` allows its replacement without a drain"
         return None if is_current else f"it has not reported its status; {bypass}"
-
-
-@dataclasses.dataclass(frozen=True, kw_only=True)
-class Reconnect(waits.Await):
-    """Reloads haproxy before the wait, because an interrupted run may only have written its servers."""
-
-    def apply(self, target: Target, values: Values) -> None:
-        haproxy.reload(target.host)

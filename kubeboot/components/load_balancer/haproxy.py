@@ -217,7 +217,7 @@ SERVERS = "load-balancer/servers"
 MANIFEST = "load-balancer/manifest"
 READY = "load-balancer/ready"
 RELOAD_PENDING = f"{STATE}/reload-pending"
-"""Exists from before `write_and_reload` changes the configuration until haproxy has been signalled."""
+"""Exists from before a step changes the configuration until haproxy has been signalled."""
 LOADED = f"{STATE}/loaded"
 
 
@@ -341,16 +341,22 @@ class EnsureServers(files.FileStep):
 
     def apply(self, target: Target, values: Values) -> None:
         """Remove the record of the loaded configuration first, so that haproxy reloads in any case."""
-        wanted = self._wanted(target.host, target.host.read(self.path))
-        if target.host.stat(LOADED):
-            target.host.remove(LOADED)
-        target.host.write(self.path, wanted)
-        if target.host.unit(TIMER).active == "active":
-            if target.host.unit(SERVICE).stale:
-                target.host.daemon_reload()
-            target.host.start(SERVICE)
-        if target.host.stat(RELOAD_PENDING):
-            _finish_reload(target.host)
+        host = target.host
+        current, was_interrupted = host.read(self.path), host.stat(RELOAD_PENDING) is not None
+        wanted, has_updater = self._wanted(host, current), host.unit(TIMER).active == "active"
+        if host.stat(LOADED):
+            host.remove(LOADED)
+        if current:
+            host.write(RELOAD_PENDING, b"")
+        host.write(self.path, wanted)
+        if has_updater:
+            if host.unit(SERVICE).stale:
+                host.daemon_reload()
+            host.start(SERVICE)
+        if was_interrupted or (current and not has_updater):
+            _finish_reload(host)
+        elif current:
+            host.remove(RELOAD_PENDING)
 
     def _wanted(self, host: HostView, current: bytes | None) -> bytes:
         listed = dict.fromkeys((*parse_servers(current), *self.required) if current else ())
@@ -421,7 +427,7 @@ def _finish_reload(host: HostTarget) -> None:
 
 
 def _check_reloaded(host: HostView) -> Check:
-    """Report the reload that an interrupted `write_and_reload` has missed."""
+    """Report the reload that an interrupted run has missed."""
     return Drift("reload haproxy", "change") if host.stat(RELOAD_PENDING) else Ok()
 
 
