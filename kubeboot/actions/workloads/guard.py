@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Callable, Collection, Mapping, Sequence
 
-from kubeboot import errors, unknown
+from kubeboot import errors, unknown, waiting
 from kubeboot.actions.options import WorkloadOptions
 from kubeboot.actions.workloads import health_check
 from kubeboot.components.node import placement
@@ -36,12 +36,15 @@ class WorkloadGuard:
 
     def __init__(self, api: Api, command: str, options: WorkloadOptions, emit: Emit) -> None:
         self._api, self._command, self._options, self._emit = api, command, options, emit
-        self._recovery = Recovery(api, options.seconds, self._tell)
+        self._recovery = Recovery(api, options.seconds, self._tell, self._find_lost)
+        self._start = waiting.CLOCK.now()
         self._has_begun = self._is_recorded = False
         self._nodes: Mapping[str, NodeState] = {}
         self._ready: set[str] = set()
         self._silent: set[str] = set()
         """The Nodes that were lost shortly before the run, and still look Ready."""
+        self._ready_earlier: frozenset[str] = frozenset()
+        """The Nodes that were Ready in the run that this one resumes, so that their loss is its failure."""
         self._awaited: dict[tuple[Workload, str], Expectation] = {}
         self._disrupted: set[str] = set()
         self._unfinished: set[str] = set()
@@ -62,6 +65,7 @@ class WorkloadGuard:
                 self._awaited = {each.key: each for each in earlier.workloads}
                 self._disrupted, self._ready = {*earlier.disrupted}, {*earlier.ready}
                 self._leave_out(self._disrupted.difference(upcoming))
+                self._ready_earlier = frozenset(self._ready)
             else:
                 self._forget()
         self._unfinished |= self._disrupted.intersection(upcoming)
@@ -116,6 +120,8 @@ class WorkloadGuard:
             self._disrupted |= nodes
             if found:
                 self._save()
+            if misplaced := list(filter(self._recovery.has_misplaced_pod, found)):
+                self._wait(misplaced, ())
 
     def before_reboot(self, node: str) -> None:
         """Note that a machine of the batch is about to reboot."""
@@ -169,6 +175,12 @@ class WorkloadGuard:
             self._silent = new & placement.find_silent(self._api)
             self._ready |= new - self._silent
         self._silent -= self._ready
+
+    def _find_lost(self) -> set[str]:
+        """Return the Nodes that were lost before the run. Just after an outage, that is not evident yet."""
+        lost = placement.find_silent(self._api, waiting.CLOCK.now() - self._start) - self._ready_earlier
+        self._ready -= lost
+        return lost
 
     def _save(self) -> None:
         if self._options.stops:

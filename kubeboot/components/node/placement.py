@@ -145,12 +145,16 @@ def read_nodes(api: ApiView) -> tuple[NodeState, ...]:
     return tuple(api.list("v1", "Node", keep=_read_node))
 
 
-def find_silent(api: ApiView) -> set[str]:
-    """Return the Nodes that have stopped renewing their Leases. They stay Ready for up to a minute."""
+def find_silent(api: ApiView, seconds_ago: float = 0.0) -> set[str]:
+    """Return the Nodes that had stopped renewing their Leases by then. They stay Ready for up to a minute.
+
+    The newest Lease serves as the clock, so after an outage none is found until a kubelet has reconnected.
+    """
     leases = api.list("coordination.k8s.io/v1", "Lease", "kube-node-lease", keep=_read_lease)
     renewed = {name: datetime.datetime.fromisoformat(time) for name, time in leases if time}
     newest = max(renewed.values(), default=None)
-    return {name for name, time in renewed.items() if newest and newest - time > _TWO_RENEWALS}
+    silence = _TWO_RENEWALS + datetime.timedelta(seconds=seconds_ago)
+    return {name for name, time in renewed.items() if newest and newest - time > silence}
 
 
 def _read_lease(lease: Object) -> tuple[str, str | None]:

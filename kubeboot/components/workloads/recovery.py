@@ -34,16 +34,29 @@ STEADY = 2.0
 DOUBTFUL = 20.0
 """The same for a pod that has crashed before, or whose status may be older than its kubelet."""
 _INTERVAL = 1.0
+_LOST_INTERVAL = 3.0
+"""Seconds between two searches for lost Nodes, while a wait lasts."""
 
 
 class Recovery:
     """Follows the workloads of disrupted Nodes through one run. It never lists all pods.
 
-    `seconds` is the limit of each wait, and `tell` prints what a wait is waiting for.
+    `seconds` is the limit of each wait, and `tell` prints what a wait is waiting for. `find_lost` returns
+    the Nodes that were lost before the run, which may have looked Ready at first.
     """
 
-    def __init__(self, api: ApiView, seconds: float, tell: Callable[[str], None]) -> None:
-        self._api, self._seconds, self._tell = api, seconds, tell
+    def __init__(
+        self,
+        api: ApiView,
+        seconds: float,
+        tell: Callable[[str], None],
+        find_lost: Callable[[], Collection[str]] = frozenset,
+    ) -> None:
+        self._api, self._seconds, self._tell, self._find_lost = api, seconds, tell, find_lost
+        self._was_counted: dict[str, bool] = {}
+        """For the UID of each pod that existed before a disruption, whether an expectation includes it."""
+        self._misplaced: set[tuple[Workload, str]] = set()
+        """The expectations for which a wait has done without a new pod that was placed on a lost Node."""
         self._known: dict[tuple[Workload, str], Expectation] = {}
         self._is_small: dict[Workload, bool] = {}
         self._on_batch: Sequence[Replica] = ()
@@ -99,6 +112,8 @@ class Recovery:
             return None
         down = [pod for pod in state.pods if pod.is_ready and places.is_down(pod.node)]
         self._needed |= {pod.report: math.inf if pod in down else 0.0 for pod in state.pods}
+        for pod in state.pods:
+            self._was_counted.setdefault(pod.uid, pod.is_ready and pod not in down)
         ready = state.ready - len(down)
         expectation = Expectation(workload, first.node, ready, state.generation, first.owner_label)
         if workload.is_daemon_set:
@@ -132,7 +147,7 @@ class Recovery:
                 known = self._known.get(shortfalls.key_of(replica.workload, replica.node))
                 if known and known.at_once and replica.is_ready and replica.uid in waiting_pods:
                     groups[known].append(pod)
-            self.wait([each for each in groups if each.at_once == 1 or each in moved])
+            self.wait([each for each in groups if each.at_once == 1 or each in moved], is_before=True)
             moved = {each for each, pods in groups.items() if self._is_crowded(each, pods)}
             turn = [pod for each in groups if each in moved for pod in groups[each][: each.at_once]]
             if not turn:
@@ -170,14 +185,28 @@ class Recovery:
         self._needed[pod.report] = max(self._needed.get(pod.report, 0.0), timeouts.scaled(seconds))
         self._first_seen.pop(pod.report, None)
 
-    def wait(self, expectations: Sequence[Expectation], nodes: Collection[str] = ()) -> None:
-        """Wait for the workloads, and until these Nodes are Ready. Raise TimedOut with the causes."""
+    def has_misplaced_pod(self, expectation: Expectation) -> bool:
+        """Return whether an earlier wait has left a replica of this workload pending on a lost Node."""
+        return expectation.key in self._misplaced
+
+    def wait(
+        self, expectations: Sequence[Expectation], nodes: Collection[str] = (), *, is_before: bool = False
+    ) -> None:
+        """Wait for the workloads, and until these Nodes are Ready. Raise TimedOut with the causes.
+
+        `is_before`: a drain is about to evict more of their replicas.
+        """
         pending, deadline, told = list(expectations), waiting.Deadline(self._seconds), set[str]()
         lacking: list[Shortfall] = []
+        lost, next_search = frozenset[str](), waiting.Deadline(_LOST_INTERVAL)
 
         def probe() -> waiting.NotYet | None:
-            nonlocal pending, lacking
-            lacking = [each for each in _map(self._find_shortfall, pending) if each is not None]
+            nonlocal pending, lacking, nodes, lost, next_search
+            if not next_search.remaining:
+                lost, next_search = frozenset(self._find_lost()), waiting.Deadline(_LOST_INTERVAL)
+                nodes = set(nodes) - lost
+            found = _map(lambda each: self._find_shortfall(each, lost, is_before), pending)
+            lacking = [each for each in found if each is not None]
             pending = [each.expectation for each in lacking]
             state = shortfalls.summarize(lacking or shortfalls.find_failed_nodes(self._api, nodes))
             is_ending = told and lacking and all(each.ready >= each.target for each in lacking)
@@ -190,12 +219,34 @@ class Recovery:
         if expired is not None:
             raise expired.error or shortfalls.explain(self._api, lacking, nodes, expired)
 
-    def _find_shortfall(self, expectation: Expectation) -> Shortfall | None:
+    def _find_shortfall(
+        self, expectation: Expectation, lost: Collection[str] = (), is_before: bool = False
+    ) -> Shortfall | None:
         state = expectation.read(self._api)
         if state is None or replicas.is_exempt(state.obj):
             return None
-        steady = state.unlisted + sum(self._is_steady(pod, state) for pod in state.pods if pod.is_ready)
-        return Shortfall.of(expectation, state) if steady < expectation.target(state) else None
+        excused = [pod for pod in state.pods if self._is_excused(pod, expectation, lost, is_before)]
+        ready = (pod for pod in state.pods if pod.is_ready and pod not in excused)
+        steady = state.unlisted + len(excused) + sum(self._is_steady(pod, state) for pod in ready)
+        if steady < expectation.target(state):
+            return Shortfall.of(expectation, state)
+        if any(pod.uid not in self._was_counted for pod in excused):
+            self._misplaced.add(expectation.key)
+        return None
+
+    def _is_excused(
+        self, pod: Replica, expected: Expectation, lost: Collection[str], is_before: bool
+    ) -> bool:
+        """Return whether the expectation includes the pod, although it is on a lost Node.
+
+        The scheduler also puts new pods on a Node that still looks Ready. Kubernetes moves them after five
+        minutes, which is worth waiting for only before another working replica goes down.
+        """
+        if pod.node not in lost or pod.node == expected.node:
+            return False
+        protects_replica = is_before and expected.node not in lost
+        is_new_and_excused = not protects_replica and pod.reason != replicas.TERMINATING
+        return self._was_counted.get(pod.uid, is_new_and_excused)
 
     def _is_steady(self, pod: Replica, state: State) -> bool:
         now, available = waiting.CLOCK.now(), state.spec.get("minReadySeconds")
