@@ -18,6 +18,7 @@ from kubeboot.host.model import Facts, machine_addresses
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.clients.http import Endpoint, tls_context
 from kubeboot.pki import addresses
+from kubeboot.steps import connections
 
 _TIMEOUT = 3.0
 IS_COPY = "KB_NODE_NAME_TAKEN"
@@ -45,13 +46,17 @@ def _runs_at(host: HostView, url: str, node: str, authority: bytes) -> bool:
     """Return whether the server at `url` has this Node's certificate. The address may be reassigned."""
     context = tls_context(Endpoint(url, authority))
     address, port = addresses.split(url.split("://")[-1], serving.PORT)
-    try:
+
+    def shake_hands() -> None:
         with contextlib.closing(host.dial(address, port, _TIMEOUT)) as connection:
             connection.settimeout(timeouts.extended(_TIMEOUT))
-            with context.wrap_socket(connection, server_hostname=node):
-                return True
+            context.wrap_socket(connection, server_hostname=node).close()
+
+    try:
+        connections.repeat_timeouts(host, address, port, shake_hands)
     except OSError:
         return False
+    return True
 
 
 def with_kubelet_address(spec: ClusterSpec, host: HostView, facts: Facts) -> ClusterSpec:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import itertools
 import socket
 from collections.abc import Iterator
 
@@ -21,6 +22,7 @@ from kubeboot.host.model import Facts, Nic
 from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.plans import settings
 from kubeboot.steps.restarts import API_SERVER
+from kubeboot.waiting import Clock
 from tests.fakes import tls
 from tests.fakes.api import FakeApi
 from tests.fakes.host import FakeHost
@@ -37,6 +39,10 @@ def kubelet_at(host: FakeHost, address: str, *names: str) -> Iterator[None]:
         yield
 
 
+def time_out() -> socket.socket:
+    raise TimeoutError
+
+
 def require_original(host: FakeHost) -> None:
     moved_machine.require_original(host, "worker-1", (OLD,), tls.authority().certificate)
 
@@ -47,6 +53,23 @@ def test_a_copy_is_refused_while_the_original_runs() -> None:
         require_original(host)
     assert refused.value.reason == "KB_NODE_NAME_TAKEN"
     assert f"copy is a copy of worker-1, which still runs at {OLD}" in refused.value.message
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_a_copy_is_refused_although_the_original_is_slow_at_first(count: int) -> None:
+    host, attempts = FakeHost("copy"), itertools.count()
+    with kubelet_at(host, OLD, "worker-1", OLD), pytest.raises(errors.Occupied):
+        connect = host.dialers[OLD, serving.PORT]
+        host.dialers[OLD, serving.PORT] = lambda: time_out() if next(attempts) < count else connect()
+        require_original(host)
+
+
+def test_a_former_address_that_stays_silent_is_given_up_after_15_seconds(retry_clock: Clock) -> None:
+    host, start = FakeHost("worker-1"), retry_clock.now()
+    host.dialers[OLD, serving.PORT] = time_out
+    require_original(host)
+    require_original(host)
+    assert 15 <= retry_clock.now() - start < 20
 
 
 def test_another_machine_may_have_the_former_address() -> None:
