@@ -123,6 +123,14 @@ def attempt_timeout(server: Hashable, seconds: float) -> float:
     return min(seconds, _LATE_TIMEOUT) if is_late else seconds
 
 
+def short_period_left(server: Hashable) -> float:
+    """Return the scaled seconds for which a loop that calls `record_silence` may wait for this server."""
+    current = _commands[-1]
+    if current.outages.is_silent(server):
+        return 0.0
+    return max(timeouts.extended(SHORT) - (current.outages.total() if current.is_brief else 0.0), 0.0)
+
+
 def announces_outage() -> bool:
     """Return True once for an outage of the cluster. Another loop that waits for it `may_print` only then."""
     return _commands[-1].announces(Route(Service.API, None))

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import socket
 import types
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
+import paramiko
 import pytest
 
 from kubeboot import errors, retries, waiting
@@ -157,7 +159,9 @@ def test_a_port_is_silent_only_if_the_machine_is_not(clock: Clock, answer_second
     ("failure", "seconds", "seconds_left", "is_brief", "limits"),
     [
         (TimeoutError, 8.0, None, False, (15, 17)),
-        (ConnectionRefusedError, 0.0, None, False, (0, 0)),
+        (ConnectionRefusedError, 0.0, None, False, (15, 16)),
+        (ConnectionRefusedError, 0.0, None, True, (15, 16)),
+        (socket.gaierror, 0.0, None, False, (0, 0)),
         (EOFError, 15.0, None, True, (15, 15)),
         (ConnectionRefusedError, 0.0, 120.0, False, (119, 121)),
         (TimeoutError, 8.0, 120.0, True, (15, 17)),
@@ -181,3 +185,40 @@ def test_how_long_a_login_is_tried(
         transport.connect(login, login.connection(), seconds_left)
     assert limits[0] <= waiting.CLOCK.now() <= limits[1]
     assert ("tried for" in caught.value.message) == bool(limits[0])
+
+
+@every(
+    "failure",
+    [
+        paramiko.ssh_exception.NoValidConnectionsError({("192.0.2.1", 22): ConnectionRefusedError()}),
+        paramiko.ChannelException(paramiko.common.OPEN_FAILED_CONNECT_FAILED, "Connect failed"),
+        TimeoutError(),
+    ],
+)
+def test_an_absent_machine_is_waited_for_once(monkeypatch: pytest.MonkeyPatch, failure: Exception) -> None:
+    """Each phase of a command has its own connections."""
+
+    def log_in(*_: object) -> None:
+        raise failure
+
+    monkeypatch.setattr(transport, "_log_in", log_in)
+    ends = []
+    with retries.command():
+        for address in ("192.0.2.1", "192.0.2.1", "192.0.2.2"):
+            login = Login("w-1", "", host=address)
+            with pytest.raises(errors.Unreachable):
+                transport.connect(login, login.connection(), None)
+            ends.append(round(waiting.CLOCK.now()))
+    assert ends == [15, 15, 30]
+
+
+def test_a_booting_machine_is_reached_once_its_sshd_listens(monkeypatch: pytest.MonkeyPatch) -> None:
+    def log_in(*_: object) -> str:
+        if waiting.CLOCK.now() < 14:
+            raise ConnectionRefusedError
+        return "the transport"
+
+    monkeypatch.setattr(transport, "_log_in", log_in)
+    login = Login("w-1", "", host="192.0.2.1")
+    with retries.command():
+        assert transport.connect(login, login.connection(), None) == "the transport"

@@ -67,6 +67,13 @@ def is_temporary(err: BaseException, *, was_reached: bool) -> bool:
     return not issubclass(_actual_type(err), _PERMANENT) and issubclass(_actual_type(err), _TEMPORARY)
 
 
+def is_refusal(err: BaseException) -> bool:
+    """Return whether no connection could be opened, as happens while a machine boots."""
+    if isinstance(err, paramiko.ChannelException):
+        return err.code == paramiko.common.OPEN_FAILED_CONNECT_FAILED
+    return isinstance(err, ConnectionRefusedError | paramiko.ssh_exception.NoValidConnectionsError)
+
+
 def is_silence(err: BaseException) -> bool:
     """Return whether nothing has answered, as happens with a machine that is switched off."""
     return issubclass(_actual_type(err), TimeoutError)

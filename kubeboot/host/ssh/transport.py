@@ -156,13 +156,46 @@ def connect(login: Login, hop: Hop, seconds_left: float | None) -> paramiko.Tran
     """Connect and log in; errors.Unreachable explains the last failure.
 
     `seconds_left`: how long a machine that was reached before may take to return; None on the first
-    connection.
+    connection. A machine that is absent then gets the short period, once for all connections of a command.
     """
+    server, start = (hop.shared_route, hop.host, hop.port), retries.CLOCK.now()
+    absence = waiting.Deadline(retries.short_period_left(server), is_exact=True, clock=retries.CLOCK)
+    delays, failures = _retry_delays(), list[Exception]()
+
+    def attempt() -> paramiko.Transport | waiting.Expired | waiting.NotYet:
+        result = _log_in_patiently(login, hop, seconds_left, absence.remaining, failures)
+        if (
+            isinstance(result, waiting.Expired)
+            and seconds_left is None
+            and ssh_errors.is_refusal(failures[-1])
+        ):
+            return waiting.NotYet(result.state, next(delays))
+        return result
+
+    transport: paramiko.Transport | waiting.Expired = waiting.poll(
+        attempt, f"{login.name} to accept SSH", absence, report=waiting.silently
+    )
+    if not isinstance(transport, waiting.Expired):
+        return transport
+    last = failures[-1]
+    error = ssh_errors.explain(last, login.name, hop)
+    is_absent = ssh_errors.is_refusal(last) or ssh_errors.is_silence(last)
+    if is_absent and seconds_left is None:
+        retries.record_silence(server, start)
+    was_repeated = is_absent or ssh_errors.is_temporary(last, was_reached=seconds_left is not None)
+    if was_repeated and absence.elapsed >= 1.0:
+        error.record_attempts(absence.elapsed)
+    raise error from last
+
+
+def _log_in_patiently(
+    login: Login, hop: Hop, seconds_left: float | None, silence: float, failures: list[Exception]
+) -> paramiko.Transport | waiting.Expired:
+    """Repeat the login while sshd is busy, or for `silence` seconds while nothing answers."""
     was_reached, delays = seconds_left is not None, _retry_delays()
     deadline = waiting.Deadline(
         login.deadlines.handshake if seconds_left is None else seconds_left, is_exact=True
     )
-    failures: list[Exception] = []
 
     def attempt() -> paramiko.Transport | waiting.NotYet:
         try:
@@ -172,18 +205,14 @@ def connect(login: Login, hop: Hop, seconds_left: float | None) -> paramiko.Tran
             failures.append(err)
             if not ssh_errors.is_temporary(err, was_reached=was_reached):
                 deadline.seconds = 0.0
-            elif retries.is_brief() or (not was_reached and ssh_errors.is_silence(err)):
+            elif not was_reached and ssh_errors.is_silence(err):
+                deadline.seconds = min(deadline.seconds, silence)
+            elif retries.is_brief():
                 deadline.seconds = min(deadline.seconds, timeouts.extended(retries.SHORT))
             return waiting.NotYet(ssh_errors.describe(err), next(delays))
 
     report = None if was_reached else waiting.silently
-    transport = waiting.poll(attempt, f"{login.name} to accept SSH again", deadline, report=report)
-    if not isinstance(transport, waiting.Expired):
-        return transport
-    error = ssh_errors.explain(failures[-1], login.name, hop)
-    if deadline.seconds and transport.waited >= 1.0:
-        error.record_attempts(transport.waited)
-    raise error from failures[-1]
+    return waiting.poll(attempt, f"{login.name} to accept SSH again", deadline, report=report)
 
 
 def close_hops(last: Hop) -> None:

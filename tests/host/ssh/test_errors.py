@@ -34,7 +34,7 @@ def test_a_refused_connection_is_reported_as_unreachable(sshd: Sshd) -> None:
     with reached(sshd) as host:
         error = failing(host)
     assert error.reason == "KB_UNREACHABLE"
-    assert str(error).endswith(f":{sshd.port}: connection refused")
+    assert f":{sshd.port}: connection refused" in str(error) and "tried for 15" in str(error)
 
 
 def test_a_name_that_does_not_resolve_is_reported() -> None:
