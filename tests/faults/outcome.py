@@ -20,6 +20,8 @@ _HISTORY = ("/var/lib/kubeboot/journal", "/var/lib/etcd/member")
 _DURATION = re.compile(r"\b\d[\d.m]* ?m?s\b")
 _FLANNELS = re.compile(r"/etc/cni/net.d/10-flannel|/run/flannel/")
 """kubeboot writes these files only if flannel has not been faster."""
+_RUN_RECORD = (("mkdir", "/var/lib/kubeboot"), ("append", "/var/lib/kubeboot/journal.jsonl"))
+"""If a preview cannot read, the run opens the journal and checks again. Its changes count by themselves."""
 _UNNAMED = re.compile(r"^pods/.*|^\d+$")
 """Pods, processes and etcd members."""
 _BOOKKEEPING = frozenset({"uid", "resourceVersion", "managedFields", "generation", "observedGeneration"})
@@ -73,6 +75,7 @@ class Outcome:
             for each in result.changes
             if each.op != "start"  # A rollback starts the units that ran, although most still do.
             and not each.subject.startswith("leases/")
+            and (each.op, each.subject) not in _RUN_RECORD
             and not _FLANNELS.match(each.subject)
         )
         disrupted = (
