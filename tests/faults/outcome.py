@@ -50,6 +50,8 @@ def _state(centre: DataCentre) -> Iterator[tuple[str, object]]:
                 obj = entry.obj
                 if resource == "pods":  # their names are generated
                     yield f"{number}: pod {obj['metadata'].get('labels')}", obj["spec"]["containers"]
+                elif resource == "masterleases":  # etcd's ID depends on the order in which programs started
+                    yield f"{number}: {resource}/{name}", ""
                 elif resource != "leases":
                     yield f"{number}: {resource}/{name}", json.dumps(_plain(obj), sort_keys=True)
 
