@@ -26,15 +26,18 @@ def last_log_lines(host: HostView, node: str, components: Sequence[str]) -> str:
     return "\n".join(parts)
 
 
-def count_crashes(host: HostView, node: str, component: str) -> int:
+def count_crashes(host: HostView, node: str, component: str, since: float = 0.0) -> int:
     """Return how often a static pod's container restarted, if its last runs were short; otherwise 0.
 
     Each start has its own log file, and the last ones are kept. A component that has run for a while does
     not crash because of its settings: it exits whenever the only API server is briefly unavailable.
+    Runs before the time `since` prove nothing: the count includes reboots, and a healthy log can be short.
     """
     paths = _log_files(host, node, component)
     starts = sorted((_start_time(host, path), *_start_order(path)) for path in paths)[-2:]
-    if not starts or any(_seconds(host, f"{pod}/{number}.log") > BRIEF for _, pod, number in starts):
+    if not starts or starts[0][0] < since:
+        return 0
+    if any(_seconds(host, f"{pod}/{number}.log") > BRIEF for _, pod, number in starts):
         return 0
     return starts[-1][2]
 

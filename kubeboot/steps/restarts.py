@@ -84,6 +84,8 @@ def unit_crash_error(host: HostView, unit: str) -> errors.KubebootError | None:
 def pod_crash_error(host: HostView, node: str, component: str) -> errors.KubebootError | None:
     """Return the error of a static pod that crashes repeatedly, with the last error in its log."""
     restarts = pod_logs.count_crashes(host, node, component)
+    if restarts >= MAX_RESTARTS and (since := process_start_time(host, host.unit(KUBELET_UNIT).pid)):
+        restarts = pod_logs.count_crashes(host, node, component, since)
     if restarts < MAX_RESTARTS:
         return None
     return _crash_error(component, pod_logs.tail_log(host, node, component, _LINES), restarts)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import datetime
+
 import pytest
 
 from kubeboot.steps import restarts
@@ -33,6 +35,18 @@ def test_only_a_component_that_repeatedly_exits_soon_after_starting_is_crash_loo
         host.write(f"{LOGS}/{name}", text.encode())
     error = restarts.pod_crash_error(host, "cp-1", "kube-scheduler")
     assert (error is not None) is crashes
+
+
+@pytest.mark.parametrize(("kubelet_start", "crashes"), [("18:57:00", True), ("18:58:05", False)])
+def test_short_runs_before_the_kubelet_started_are_not_crashes(
+    kubelet_start: str, crashes: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    host, since = FakeHost("cp-1"), datetime.datetime.fromisoformat(f"2026-12-21T{kubelet_start}Z")
+    host.mkdir(LOGS)
+    host.write(f"{LOGS}/2.log", REFUSED.encode())
+    host.write(f"{LOGS}/3.log", STARTED.encode())
+    monkeypatch.setattr(restarts, "process_start_time", lambda *_: since.timestamp())
+    assert (restarts.pod_crash_error(host, "cp-1", "kube-scheduler") is not None) is crashes
 
 
 def test_crashes_of_a_previous_pod_do_not_count_against_the_new_pod() -> None:
