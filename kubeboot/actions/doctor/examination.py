@@ -127,7 +127,9 @@ class _Machine:
     @functools.cached_property
     def surroundings(self) -> ClusterToJoin | None:
         """The cluster's Nodes and clock, read once; None if the API does not respond."""
-        return preflight.load_join_context(self.path.api, self.cluster) if self.cluster else None
+        with contextlib.suppress(ApiUnavailable):  # It may fail after it has served the settings.
+            return preflight.load_join_context(self.path.api, self.cluster) if self.cluster else None
+        return None
 
 
 def examine(spec: ClusterSpec, kubeconfig: str, access: MachineAccess | None = None) -> Diagnosis:
@@ -304,6 +306,15 @@ def _preflight(machine: _Machine) -> Iterable[Finding]:
     )
 
 
+def _read_status(machine: _Machine) -> status.Status:
+    """An API server that has just lost etcd's quorum is still ready for a moment."""
+    host, now = machine.access.view(), datetime.datetime.now(datetime.UTC)
+    try:
+        return status.read_status(host, machine.api, now)
+    except ApiUnavailable as error:
+        return status.read_status(host, api_path.DownApi(error.message), now)
+
+
 def _check_cluster(machine: _Machine) -> Iterable[Finding]:
     context = DoctorContext(
         machine.node.name,
@@ -311,7 +322,7 @@ def _check_cluster(machine: _Machine) -> Iterable[Finding]:
         machine.spec,
         machine.host,
         machine.api,
-        status.read_status(machine.access.view(), machine.api, datetime.datetime.now(datetime.UTC)),
+        _read_status(machine),
         machine.node.role == "control_plane",
         machine.rerun_command,
         fleet_nodes=machine.access.read_fleet_nodes(),
