@@ -119,6 +119,20 @@ def causes(error: BaseException | None) -> Iterator[BaseException]:
 
 
 @contextlib.contextmanager
+def after_changes(done: str) -> Iterator[None]:
+    """Let an error in the block admit what the command has already `done`, if that is not empty."""
+    try:
+        yield
+    except KubebootError as error:
+        if done:
+            claim = "nothing was changed"
+            admitted = error.message.replace(claim, f"{done}, but nothing else was changed")
+            error.message = admitted if claim in error.message else f"{error.message} ({done})"
+            error.args = (error.message,)
+        raise
+
+
+@contextlib.contextmanager
 def writing(path: object, hint: str) -> Iterator[None]:
     """Report an OSError in the block as a file of the user that cannot be written."""
     try:

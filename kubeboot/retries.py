@@ -55,6 +55,13 @@ class _Command:
     outages: Outages = dataclasses.field(default_factory=Outages)
     given_up: dict[Hashable, tuple[errors.KubebootError, float]] = dataclasses.field(default_factory=dict)
     """The last error and the outage's start, for each server that was silent at a brief deadline."""
+    checks: set[bool] = dataclasses.field(default_factory=set)
+    """The results of its health checks of the cluster's servers."""
+
+    @property
+    def awaits_health(self) -> bool:
+        """Whether only a health check ends the outage. Without etcd, an API server serves its caches."""
+        return self.is_brief and self.checks == {False}
 
     def announces(self, server: Hashable) -> bool:
         return self.outages.announce(server, is_only_one=self.is_brief)
@@ -78,6 +85,7 @@ class _Failure:
 _commands = [_Command()]
 _failures = contextvars.ContextVar[list[_Failure] | None]("failures", default=None)
 """Collects this thread's failed checks for `first`."""
+_is_hopeless = contextvars.ContextVar("is_hopeless", default=False)
 _is_optional = contextvars.ContextVar("is_optional", default=False)
 
 
@@ -102,6 +110,11 @@ def is_brief() -> bool:
 def briefly() -> contextlib.AbstractContextManager[None]:
     """Within the block, this thread's requests get only the SHORT period."""
     return waiting.assigned(_is_optional, True)
+
+
+def only_once() -> contextlib.AbstractContextManager[None]:
+    """Within the block, this thread repeats no request, because its servers are known to be down."""
+    return waiting.assigned(_is_hopeless, True)
 
 
 def record_response(server: Hashable) -> None:
@@ -159,7 +172,9 @@ def call(
         raise error
     result = _Request(request, server, is_check, is_optional or _is_optional.get()).repeat()
     current.outages.record_response(server)
-    if ends_outage(result):
+    if is_check and isinstance(server, Route):
+        current.checks.add(True)
+    if ends_outage(result) and not (isinstance(server, Route) and current.awaits_health):
         current.outages.record_success(server)
     return result
 
@@ -216,6 +231,8 @@ class _Request(Generic[T]):
         if is_first:
             self._since = now - max(waited.seconds, outages.total() if self._command.is_brief else 0.0)
         self._errors.append(error)
+        if self._is_check and isinstance(server, Route):
+            self._command.checks.add(False)
         failure = _Failure(server, self._since, seconds, is_first and waited.is_news)
         if (collected := _failures.get()) is not None:
             collected.append(failure)
@@ -226,15 +243,20 @@ class _Request(Generic[T]):
         if self._command.is_brief and end <= now:
             self._command.given_up[self._server] = error, failure.since
         has_responded = self._command.outages.has_responded(self._server)
-        is_single = self._is_probe and (self._is_check or not has_responded)
+        is_single = _is_hopeless.get() or (self._is_probe and (self._is_check or not has_responded))
         is_over = is_single or end <= now or now + error.retry_after > end
         self._deadline.seconds = 0.0 if is_over else end - self._begun
 
 
-def first(candidates: Iterable[T], problem_of: Callable[[T], str | None]) -> T | Unknown:
+def first(
+    candidates: Iterable[T],
+    problem_of: Callable[[T], str | None],
+    is_in_vain: Callable[[], bool] = lambda: False,
+) -> T | Unknown:
     """Return the first candidate whose health check finds no problem.
 
     All are checked in turn, until the retry period of each has ended. Within a wait, each is checked once.
+    After each round, `is_in_vain` can end the wait, because other evidence has shown the cause.
     """
     current, is_probe, unchecked = _commands[-1], waiting.is_probing(), iter(candidates)
     checked: list[T] = []
@@ -261,7 +283,8 @@ def first(candidates: Iterable[T], problem_of: Callable[[T], str | None]) -> T |
         # The gaps in a slow round do not count as waiting, but the search must still end.
         ends = [min(each.since, first_round_end) + each.period for each in failures]
         left = max(ends, default=now) - now
-        deadline.seconds = 0.0 if is_probe else deadline.elapsed + max(left, _LAST_CHANCE * owes_round)
+        is_over = is_probe or is_in_vain()
+        deadline.seconds = 0.0 if is_over else deadline.elapsed + max(left, _LAST_CHANCE * owes_round)
         state = "; ".join(dict.fromkeys(problems.values())) or "no server is known"
         return waiting.NotYet(state, _PAUSES[-1] if left > 0 else 0.0)
 

@@ -200,6 +200,16 @@ def test_a_server_that_a_brief_command_has_given_up_must_answer_quickly(clock: _
         assert retries.attempt_timeout(API, 10) == 10
 
 
+def test_an_answer_from_the_cache_of_an_unready_server_gives_no_second_deadline(clock: _Clock) -> None:
+    with retries.command(is_brief=True):
+        retries.record_response(API)
+        with pytest.raises(ApiBusy):
+            retries.call(failing(ApiBusy), API, is_check=True)
+        retries.call(lambda: "from the watch cache", API)
+        give_up(API)
+    assert clock.time < 16
+
+
 def test_the_brief_part_of_a_command_does_not_wait_for_its_outage_again(clock: _Clock) -> None:
     give_up(API)
     with retries.as_brief_command():

@@ -173,7 +173,7 @@
 
 - title: Doctor
   text: "[`doctor`](doctor.md) reports these in addition to the [preflight findings](#preflight)."
-  sources: [actions/doctor/, fleet/examine.py]
+  sources: [actions/doctor/, actions/state/, fleet/examine.py]
   tables:
     Services and files:
       NotExamined: The machine could not be examined over SSH. It is a warning for a machine of the cluster that your list lacks.
@@ -214,6 +214,10 @@
     etcd and backups:
       Etcd: The etcd member on this machine does not respond.
       EtcdLeader: etcd has no leader, because a majority of its members does not respond.
+      EtcdQuorum: The files of all machines show that etcd has no quorum. The finding names the missing members, and what helps.
+      EtcdDisputed: The machines hold different etcd clusters, and no restore or recovery explains that.
+      EtcdDropped: The machine has the data of a member that was dropped. Reset it before it runs again.
+      OtherRun: The API is down while another run has locked a machine.
       EtcdLearner: A member is joining etcd, or its join did not finish.
       EtcdData: etcd waits, because its data is missing, not mounted or outdated.
       EtcdSize: The database has exceeded 70% of its quota. Over 90% is an error.

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import functools
 import shlex
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 import click
@@ -34,6 +36,7 @@ from kubeboot.pki import profiles
 
 if TYPE_CHECKING:
     from kubeboot.fleet.access.login import LoginPrompter
+    from kubeboot.fleet.discovery.survey import Survey
 
 
 @dataclasses.dataclass(frozen=True)
@@ -62,6 +65,7 @@ class Selection:
         """The file to use if there is no `remote`."""
         self.context: str | None = None
         """The context of the user's kubeconfig, once it has been used."""
+        self._survey: Callable[[], Survey] | None = None
         self._runtime.examined = self.examined
 
     def examined(self) -> Examined:
@@ -183,11 +187,32 @@ class Selection:
         self._resolver.verify_inventory(inventory, *more)
         return inventory, prompter
 
+    def survey(self) -> Survey | None:
+        """Read the control planes and etcd machines over SSH. Return None if no list of them is known."""
+        if self._survey is None and self._kind in BY_KUBECONFIG and not self._is_about_this_machine():
+            listed = unknown.attempt(self.machines)
+            self._survey = self._prepare_survey(*listed) if isinstance(listed, tuple) else None
+        return self._survey() if self._survey else None
+
+    def _prepare_survey(self, inventory: Inventory, prompter: LoginPrompter) -> Callable[[], Survey]:
+        from kubeboot.fleet.access.connect import Connector
+
+        self._connector = self._ctx.with_resource(Connector(lambda event: None, prompter))
+
+        def begin() -> Survey:
+            from kubeboot.fleet.discovery import survey
+
+            return survey.begin(inventory, self._connector)
+
+        return functools.cache(begin)
+
     def _through_control_plane(self, inventory: Inventory) -> Remote:
         over_ssh = self._verified(inventory, "" if self._kind is Kind.FROM else self.spec.cluster_name)
         from kubeboot.fleet.access import admin_api
 
-        machine, api = self._ctx.with_resource(admin_api.connected(*over_ssh))
+        begin = self._survey = self._prepare_survey(*over_ssh)
+        waiting = (lambda: None) if self._waits else begin
+        machine, api = self._ctx.with_resource(admin_api.connected(inventory, self._connector, waiting))
         self._runtime.say(f"using the control plane {machine.name} over SSH")
         return Remote(api, machine.view() if read_only.is_active() else machine.host, over_ssh)
 
@@ -205,7 +230,7 @@ class Selection:
             renewal = error.hint if isinstance(error, OutdatedKubeconfig) else None
             file = self._linked_file(found)
             if file is None or found.link.retired:
-                message = f"the cluster's list of machines cannot be read: {error.message}"
+                message = f"no machine was examined, because their list cannot be read: {error.message}"
                 raise errors.Unreachable(message, hint=renewal or hint, reason=error.reason) from error
             parts = (error.message, renewal, f"using the machines in {file.path}")
             self._runtime.say(f"warning: {'; '.join(filter(None, parts))}")

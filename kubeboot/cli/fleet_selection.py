@@ -125,6 +125,7 @@ def options_for(ctx: click.Context, inventory: Inventory, loaded: LoadedConfig) 
         requests_dry_run=loaded.run.dry_run,
         confirm_reset=_removal_prompt(current_runtime(ctx), yes=params.get("yes", False)),
         confirm_ipv6=_ipv6_prompt(current_runtime(ctx), yes=params.get("yes", False)),
+        confirm_start=_start_prompt(current_runtime(ctx), params.get("start_without") or ""),
         skip=config_flags.skipped_phases((*params.get("skip_phases", ()), *loaded.run.skip_phases)),
         install_packages=params.get("install_packages", False),
         offer_packages=package_offer.create(ctx, dry_run=only_reads, machines=len(inventory.machines)),
@@ -162,6 +163,18 @@ def _removal_prompt(runtime: Runtime, *, yes: bool) -> Callable[[tuple[str, ...]
             return True
         pronoun = "it" if len(names) == 1 else "them"
         question = f"drain and reset {', '.join(names)}, and remove {pronoun} from {cluster}?"
+        return prompt.is_interactive(runtime) and prompt.agrees(runtime, question)
+
+    return ask
+
+
+def _start_prompt(runtime: Runtime, accepted: str) -> Callable[[tuple[str, ...], str], bool]:
+    """Return a prompt that confirms starting etcd without some members. --yes does not answer it."""
+
+    def ask(names: tuple[str, ...], risk: str) -> bool:
+        if {*names} <= {name.strip() for name in accepted.split(",")}:
+            return True
+        question = f"{risk}\nstart etcd without {', '.join(names)}?"
         return prompt.is_interactive(runtime) and prompt.agrees(runtime, question)
 
     return ask

@@ -66,8 +66,11 @@ def etcd_minor(kubernetes_version: str) -> str:
 
 def spell(flags: Iterable[tuple[str, str]], kubernetes_version: str) -> tuple[tuple[str, str], ...]:
     """Return the flags as this Kubernetes version's etcd spells them, so one configuration fits all."""
-    if etcd_minor(kubernetes_version) != WITHOUT_GATES:
-        return tuple(flags)
+    return without_gates(flags) if etcd_minor(kubernetes_version) == WITHOUT_GATES else tuple(flags)
+
+
+def without_gates(flags: Iterable[tuple[str, str]]) -> tuple[tuple[str, str], ...]:
+    """Return the flags as etcd 3.5 spells them."""
     return tuple(each for name, value in flags for each in _as_experimental(name, value))
 
 

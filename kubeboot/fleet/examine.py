@@ -18,12 +18,13 @@ from kubeboot.actions.doctor.examination import Diagnosis
 from kubeboot.actions.health.status import KUBELET_CONF
 from kubeboot.actions.machine import affiliation, cluster_access
 from kubeboot.actions.options import ADMIN_CONF
+from kubeboot.actions.state import findings as state_findings
 from kubeboot.actions.support import archive
 from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.config.spec import ClusterSpec, NodeOptions
 from kubeboot.fleet.access import admin_api, connect, login
 from kubeboot.fleet.access.connected import ConnectedMachine
-from kubeboot.fleet.discovery import left_out, members, read_ahead, record
+from kubeboot.fleet.discovery import left_out, members, read_ahead, record, survey
 from kubeboot.fleet.discovery.members import Member
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.inventory.model import Inventory, Machine
@@ -50,10 +51,12 @@ def diagnose(
     machines = inventory.select(limit)
     # Each machine has recorded its own `node` section.
     spec = spec.model_copy(update={"node": NodeOptions()})
-    with connect.Connector(lambda event: None, opener) as connector, ThreadPoolExecutor(1) as pool:
+    with connect.Connector(lambda event: None, opener) as connector, ThreadPoolExecutor(2) as pool:
         control_planes = inventory.with_role("control_plane")
         connector.connect_early(machines)
         connector.connect_early(control_planes)  # a failed login is then not repeated
+        connector.connect_early(inventory.with_role("etcd"))
+        servers = pool.submit(survey.begin, inventory, connector)
         # During an outage, this waits for the same retry period as the machines' probes.
         stored = pool.submit(_read_cluster, connector, control_planes)
         done, failed = _read_all(connector, machines, lambda machine: _diagnose(machine, spec, stored.result))
@@ -64,7 +67,10 @@ def diagnose(
         done, failed = done | completed, failed | lost
         reaches_api = any(diagnosis.reaches_api for diagnosis in done.values())
         unlisted = _find_unlisted(connector, inventory, done, spec) if reaches_api and not limit else ()
-    return _combine(machines, done, failed, unlisted)
+        verdict = servers.result().report(has_api=reaches_api)
+    diagnosis = _combine(machines, done, failed, unlisted)
+    findings = (*state_findings.of(verdict), *state_findings.with_safe_hints(diagnosis.findings, verdict))
+    return dataclasses.replace(diagnosis, findings=findings)
 
 
 def _combine(

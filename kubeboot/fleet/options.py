@@ -30,6 +30,8 @@ class FleetOptions:
     """Asks whether to reset these machines of the named cluster, which left the inventory or their role."""
     confirm_ipv6: Callable[[str], bool] = lambda cluster: False
     """Asks whether to add IPv6 to the named IPv4 cluster, which cannot be undone."""
+    confirm_start: Callable[[tuple[str, ...], str], bool] = lambda names, risk: False
+    """Asks whether to start a stopped majority without these members, despite the described risk."""
     skip: frozenset[str] = frozenset()
     ignore_preflight: frozenset[str] = frozenset()
     install_packages: bool = False

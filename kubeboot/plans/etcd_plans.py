@@ -8,7 +8,7 @@ from types import MappingProxyType
 
 from kubeboot.artifacts.api import Source
 from kubeboot.components.cluster import cluster_description
-from kubeboot.components.control_plane import control_plane_pods
+from kubeboot.components.control_plane import api_server_pause, control_plane_pods
 from kubeboot.components.credentials import certificate_timer
 from kubeboot.components.etcd import (
     data,
@@ -145,7 +145,7 @@ def plan_restore(
             requires=frozenset({f"{host}:restore/prepared"}), member=member.name, had_leader=has_leader,
         ),
         _record_repair(host, note, f"{CLUSTER}:restore/others"),
-        _stop(host, member, note),
+        *_stop(host, member, note),
         repair.RestoreData(
             id="restore/data", title="Restore the etcd data from the snapshot", on=host,
             requires=frozenset({"restore/stopped"}), data_dir=member.data_dir, note=note,
@@ -238,7 +238,7 @@ def plan_recovery(
     forced = repair.SingleMember(host, member.name, forced=True)
     steps: tuple[Step, ...] = (
         _record_repair(host, note),
-        _stop(host, member, note, moved),
+        *_stop(host, member, note, moved),
         repair.BackUpData(
             id="recover/copy", title="Back up etcd data", on=host, requires=frozenset({"recover/stopped"}),
             data_dir=member.data_dir, kept=note.kept,
@@ -246,7 +246,8 @@ def plan_recovery(
         data.mark_step(host, member.data_dir, {"recover/copy"}, "recover/data-marker"),
         repair.ForceSingleMember(
             id="recover/alone", title="Make this machine the only etcd member", on=host,
-            requires=frozenset({"recover/data-marker"}), condition=forced, settle=forced, cost=5.0,
+            requires=frozenset({"recover/data-marker", "recover/kubelet"}),
+            condition=forced, settle=forced, cost=5.0,
         ),
         *_start(host, member, note, "recover/alone"),
         *(_move_endpoint(host, member, lost, authority) if member.control_plane else ()),
@@ -286,8 +287,11 @@ def _record_repair(host: str, note: Note, *requires: str) -> Step:
     )
 
 
-def _stop(host: str, member: LocalMember, note: Note, moved: tuple[str, str] | None = None) -> Step:
-    return repair.StopStaticPods(
+def _stop(
+    host: str, member: LocalMember, note: Note, moved: tuple[str, str] | None = None
+) -> tuple[Step, ...]:
+    """A stopped kubelet is started only once it has no manifests, and so cannot start the old member."""
+    stop = repair.StopStaticPods(
         id=f"{note.verb}/stopped",
         title="Stop the local control plane" if member.control_plane else "Stop the local etcd member",
         on=host,
@@ -296,6 +300,10 @@ def _stop(host: str, member: LocalMember, note: Note, moved: tuple[str, str] | N
         cost=10.0,
         moved=moved,
     )
+    title, stopped = "Start the kubelet", frozenset({stop.id})
+    return stop, api_server_pause.StartKubelet(
+        id=f"{note.verb}/kubelet", title=title, on=host, requires=stopped
+    )
 
 
 def _start(host: str, member: LocalMember, note: Note, requires: str) -> tuple[Step, ...]:
@@ -303,7 +311,7 @@ def _start(host: str, member: LocalMember, note: Note, requires: str) -> tuple[S
         id=f"{note.verb}/etcd",
         title="Start etcd",
         on=host,
-        requires=frozenset({requires}),
+        requires=frozenset({requires, f"{note.verb}/kubelet"}),
         names=(ETCD,),
         settle=repair.SingleMember(host, member.name),
         cost=5.0,

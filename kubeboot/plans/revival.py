@@ -1,35 +1,58 @@
-"""Selects the steps that bring back the API of an existing cluster.
+"""Selects the steps that start again what a control plane or an etcd machine ran before.
 
 No guard can be checked without the API, and an upgrade or a rotation may be unfinished. A revival therefore
 leaves alone every file that is as kubeboot wrote it, and the ordinary update that follows does the rest.
+It selects from the plan of a first machine, but founds nothing: keys are copied, and etcd only joins.
 """
 
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
 from kubeboot.components.control_plane import api_server_pause
-from kubeboot.components.control_plane.control_plane_pods import API_SERVER, CONFIG_STEPS, READY
+from kubeboot.components.control_plane.control_plane_pods import (
+    API_SERVER,
+    CONFIG_STEPS,
+    READY,
+    ApiServerReady,
+)
+from kubeboot.components.control_plane.static_pod import EnsureStaticPod
+from kubeboot.components.credentials import shared_certs
 from kubeboot.components.credentials.certificates import EnsureCertificate
-from kubeboot.components.etcd import stacked_etcd
+from kubeboot.components.etcd import data, etcd_machine, joining_member, stacked_etcd
 from kubeboot.components.kubelet import kubeconfig
+from kubeboot.config import etcd_flags
+from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan, required_steps, step_key, topological_order
 from kubeboot.engine.step import Step, Target
 from kubeboot.engine.values import Values
+from kubeboot.pki import sealed
 from kubeboot.plans.step_order import KUBELET
-from kubeboot.steps import restarts, units, waits
+from kubeboot.steps import restarts, units
+from kubeboot.steps.artifacts import EnsureBinary
+from kubeboot.steps.waits import Await
 
 API_SERVER_FILES = frozenset({API_SERVER, *CONFIG_STEPS})
 KUBELET_FILES = frozenset(
     {"kubeconfig/kubelet", "kubelet/config", "kubelet/node-config", "kubelet/flags", "kubelet/inputs"}
 )
 """The steps for the files that hold a component's settings."""
-_ALWAYS = ("pki/", "runtime/service", KUBELET, "kubelet/client-certificate", "etcd/data-dir", READY)
+_OTHER_FILES = (
+    "etcd/description", "load-balancer/manifest", "control-plane/kube-controller-manager",
+    "control-plane/kube-scheduler",
+)  # fmt: skip
+"""Without these pods, the health check of an update or of a resumed change would never pass."""
+_WAITS = (READY, etcd_machine.READY)
+_ALWAYS = ("pki/", "runtime/service", KUBELET, "kubelet/client-certificate", "etcd/data-dir", *_WAITS)
 _FOR_A_START = (
     "artifacts/", "images/pause", "images/etcd", "images/kube-apiserver", "kernel/module-", "kernel/sysctl-",
     "etcd/data-marker", "control-plane/audit-log", "trees/in-use",
+)  # fmt: skip
+_FOR_A_JOIN = (
+    joining_member.TURN, joining_member.LEARNER, joining_member.STARTED, joining_member.PROMOTED,
+    data.MARKED, data.SEALED,
 )  # fmt: skip
 _RESUME = "control-plane/resumed"
 
@@ -44,6 +67,16 @@ class Damage:
     """Whether its API server or its etcd member does not run."""
     is_paused: bool
     """Whether an interrupted run has set the API server's manifest aside."""
+    images: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    """The image that a static pod ran, by the pod's name, if the plan has another."""
+    binaries: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    """The checksum of the staged executable that was installed, by its path, if the plan has another."""
+    keys: Mapping[str, bytes] = dataclasses.field(default_factory=dict, repr=False)
+    """Copies of the shared files that it has lost, by name."""
+    has_known_data: bool = False
+    """Whether its etcd data has been compared with that of the other members."""
+    rejoins: bool = False
+    """Whether its member has lost its data, and gets it from the running quorum."""
 
 
 def with_stored_settings(requested: ClusterSpec) -> ClusterSpec:
@@ -70,7 +103,7 @@ def files(whole: Plan) -> dict[str, str]:
             paths[step.id] = step.pod.path
         elif step.id == "kubeconfig/kubelet":
             paths[step.id] = kubeconfig.PATH
-        elif step.id in API_SERVER_FILES or step.id.startswith(("runtime/", "kubelet/")):
+        elif step.id in (*API_SERVER_FILES, *_OTHER_FILES) or step.id.startswith(("runtime/", "kubelet/")):
             paths[step.id] = step.exact_file() or ""
     return {step: path for step, path in paths.items() if path and not _is_for_pods(step)}
 
@@ -79,18 +112,78 @@ def _is_for_pods(step: str) -> bool:
     return step.startswith(("runtime/cni-", "kubelet/kubectl"))
 
 
-def plan(whole: Plan, damage: Damage, *, waits_for_api: bool, rolls_back: bool = False) -> Plan:
-    """Select from the plan that sets up a machine. `rolls_back`: its files return if the API stays down."""
-    prefixes = (*_ALWAYS, *(_FOR_A_START if damage.is_stopped else ()))
+def plan(
+    whole: Plan,
+    node: NodeSettings,
+    damage: Damage,
+    *,
+    waits: bool,
+    starts: bool = True,
+    rolls_back: bool = False,
+) -> Plan:
+    """Select from the plan that sets up a first machine.
+
+    It `starts` the kubelet, and `waits` until the machine serves. If not, it `rolls_back` its files.
+    """
+    is_stopped = damage.is_stopped and starts
+    prefixes = (*_ALWAYS, *(_FOR_A_START if is_stopped else ()), *(_FOR_A_JOIN if damage.rejoins else ()))
+    needed = damage.steps | ({stacked_etcd.MANIFEST} if damage.rejoins else set())
+    unwanted = {*(() if waits else _WAITS), *(() if starts else (KUBELET,))}
+    unwanted |= {f"images/{name}" for name in damage.images}
 
     def is_needed(step: Step) -> bool:
-        if isinstance(step, EnsureCertificate) or step.exact_file():
-            return step.id in damage.steps
-        return step.id in damage.steps or step.id.startswith(prefixes)
+        if isinstance(step, EnsureCertificate) or (step.exact_file() and not step.id.startswith("pki/")):
+            return step.id in needed
+        return step.id in needed or step.id.startswith(prefixes)
 
-    kept = whole.only(is_needed).without(() if waits_for_api else (READY,))
+    whole = _as_it_ran(whole, node, damage)
+    kept = whole.only(lambda step: is_needed(step) and step.id not in unwanted)
     steps = _with_indirect_requirements(kept.steps, whole)
     return dataclasses.replace(kept, steps=tuple(_adapted(steps, damage, rolls_back=rolls_back)))
+
+
+def _as_it_ran(whole: Plan, node: NodeSettings, damage: Damage) -> Plan:
+    """Replace the steps that would create a key, found an etcd cluster, or install another version."""
+    steps = {step_key(step): _with_former_version(step, damage) for step in whole.steps}
+    copies: list[Step] = [
+        dataclasses.replace(each, replaces=True) for each in shared_certs.steps(node.name, damage.keys)
+    ]
+    if config := damage.keys.get(sealed.ENCRYPTION_CONFIG):
+        copies.append(shared_certs.install_encryption_step(node.name, config))
+    for step in copies:
+        if founding := steps.get(step_key(step)):
+            steps[step_key(step)] = dataclasses.replace(step, requires=founding.requires)
+    if isinstance(etcd := steps.get((node.name, stacked_etcd.MANIFEST)), stacked_etcd.EnsureEtcd):
+        steps |= {step_key(step): step for step in _member_steps(etcd, node, damage)}
+    return dataclasses.replace(whole, steps=tuple(steps.values()))
+
+
+def _member_steps(first: stacked_etcd.EnsureEtcd, node: NodeSettings, damage: Damage) -> Iterator[Step]:
+    """A member with data starts without asking the others, which may have no quorum without it."""
+    for step in joining_member.steps_for(first.pod, first.data_dir, node, {"runtime/service", "images/etcd"}):
+        if damage.rejoins:
+            yield step
+        elif isinstance(step, stacked_etcd.EnsureDataDir):
+            yield dataclasses.replace(step, may_start_anew=False, is_known=damage.has_known_data)
+        elif step.id == first.id:
+            yield dataclasses.replace(step, requires=first.requires, consumes=frozenset())
+
+
+def _with_former_version(step: Step, damage: Damage) -> Step:
+    if isinstance(step, EnsureBinary) and (sha256 := damage.binaries.get(step.binary.path)):
+        binary = dataclasses.replace(step.binary, sha256=sha256, version="from the staged copy")
+        return dataclasses.replace(step, binary=binary)
+    if not (isinstance(step, EnsureStaticPod) and (image := damage.images.get(step.pod.name))):
+        return step
+    pod = dataclasses.replace(step.pod, image=image)
+    if isinstance(step, stacked_etcd.EnsureEtcd) and f":{etcd_flags.WITHOUT_GATES}." in image:
+        flags = etcd_flags.without_gates(
+            word.removeprefix("--").partition("=")[::2] for word in pod.command[1:]
+        )
+        pod = dataclasses.replace(
+            pod, command=(pod.command[0], *(f"--{name}={value}" for name, value in flags))
+        )
+    return dataclasses.replace(step, pod=pod)
 
 
 def _with_indirect_requirements(steps: Iterable[Step], whole: Plan) -> Iterator[Step]:
@@ -117,11 +210,13 @@ def _adapted(steps: Iterable[Step], damage: Damage, *, rolls_back: bool) -> Iter
                 unit=step.unit,
                 settle=restarts.UnitRuns(step.unit),
             )
-        elif isinstance(step, waits.Await):
-            condition = dataclasses.replace(step.condition, was_stopped=True)  # type: ignore[type-var]
+        elif isinstance(step, Await) and isinstance(step.condition, ApiServerReady):
+            condition = dataclasses.replace(step.condition, was_stopped=True)
             yield dataclasses.replace(
                 step, requires=step.requires | resumed, condition=condition, rollback_on_failure=rolls_back
             )
+        elif step.id == joining_member.PROMOTED:
+            yield dataclasses.replace(step, requires=step.requires | resumed, operation=None)
         else:
             yield dataclasses.replace(step, operation=None)
         if step.id == KUBELET and resumed:

@@ -11,6 +11,7 @@ from kubeboot import render
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.network import docker_forwarding, other_pod_network
 from kubeboot.components.node.cleanup import NFT_TABLES
+from kubeboot.components.rotation import rotation_steps
 from kubeboot.config import containerd, cri
 from kubeboot.host.model import Chain
 from kubeboot.pki import authority_chain, inspect, pem, profiles
@@ -284,6 +285,8 @@ def authority(context: PreflightContext) -> Iterable[Finding]:
         own, issuer = pem.certificates(data)[0], authority_chain.missing_issuer(data)
     except ValueError:  # the certificate steps report a damaged file
         return
+    if context.is_member and context.host.stat(rotation_steps.DIRECTORY):
+        return  # During a rotation, the file has two CAs.
     if not inspect.matches_key(own, key):
         yield Finding(
             "AuthorityKey",

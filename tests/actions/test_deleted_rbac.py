@@ -16,7 +16,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Event, Notice
 from kubeboot.engine.step import Drift, Ok, Target
 from kubeboot.engine.values import Values
-from kubeboot.fleet.discovery.machine_state import SUPER_ADMIN
+from kubeboot.fleet.runs.tasks import SUPER_ADMIN
 from kubeboot.host.model import Process
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients import answers, client

@@ -141,7 +141,7 @@ def test_init_changes_what_is_new_and_nothing_else() -> None:
         *NEW_KEYS,
         "/usr/local/bin/crictl",
         "/run/flannel/10-flannel.conflist",
-        "/var/lib/etcd-ssd/kubeboot-marker",
+        "/var/lib/etcd-ssd/member/kubeboot-marker",
         *(
             change.split()[1].rstrip(",")
             for change in CHANGED.values()

@@ -10,7 +10,7 @@ adopt_kubespray: {minutes: 7, paths: [kubeboot/fleet/adopt/installers/]}
 adopt_own_parts: {minutes: 8, paths: [kubeboot/fleet/adopt/machine_checks.py, kubeboot/fleet/adopt/rollback.py, kubeboot/fleet/adopt/steps/]}
 boot_unattended: {minutes: 6, paths: [kubeboot/actions/cloud_init/, kubeboot/actions/setup/second_cluster.py, kubeboot/host/callers.py, kubeboot/actions/setup/cluster_wait.py, kubeboot/components/node/first_boot.py, templates/first-boot/]}
 bring_own_network: {minutes: 9, paths: [kubeboot/plans/node_settings.py, kubeboot/components/network/other_pod_network.py, kubeboot/preflight/load_balancer.py]}
-change_and_repair: {minutes: 8, paths: [kubeboot/plans/revival.py, kubeboot/fleet/up/revival.py, kubeboot/actions/machine/damage.py, kubeboot/engine/edits/, kubeboot/config/removals.py, kubeboot/actions/setup/joined_control_plane.py, kubeboot/components/node/removed_settings.py]}
+change_and_repair: {minutes: 8, paths: [kubeboot/plans/revival.py, kubeboot/fleet/up/revival.py, kubeboot/actions/state/damage.py, kubeboot/engine/edits/, kubeboot/config/removals.py, kubeboot/actions/setup/joined_control_plane.py, kubeboot/components/node/removed_settings.py]}
 change_pod_network: {minutes: 6, core: true, paths: [kubeboot/components/network/, kubeboot/fleet/ipv6/, templates/flannel/, templates/firewall/restrict-ports.sh.j2, templates/kube-proxy/restore-packet-rules.sh]}
 check_conformance: {minutes: 16, paths: [templates/network-policies/, templates/kube-proxy/, kubeboot/host/scripts.py, kubeboot/cli/sudo_paths.py, pyproject.toml]}
 continue_from_60451dfb: {minutes: 6, paths: [kubeboot/kube/records/, templates/keepalived/, docs/writing-addons.md, kubeboot/actions/addons/]}
@@ -35,7 +35,7 @@ prepare_machines: {minutes: 9, paths: [kubeboot/actions/setup/endpoint_network.p
 programs: {minutes: 5, paths: [kubeboot/actions/charts/, kubeboot/components/etcd/raft_snapshot.py, kubeboot/kube/bootstrap/, kubeboot/config/kubeadm/, templates/etcd/defragment.sh.j2, .ci/package]}
 publish_site: {minutes: 15, paths: [docs/addons.md, templates/addons/cert-manager/, templates/addons/gateway/, templates/addons/metallb/]}
 receive_alerts: {minutes: 18, paths: [templates/addons/victoria-metrics/, templates/certificates/expiry.sh]}
-recover_etcd: {minutes: 12, core: true, paths: [kubeboot/actions/etcd/, kubeboot/actions/protections/, kubeboot/components/etcd/, kubeboot/kube/etcd/, kubeboot/plans/etcd_plans.py, templates/etcd/data.sh]}
+recover_etcd: {minutes: 18, core: true, paths: [kubeboot/actions/state/, kubeboot/fleet/discovery/survey.py, kubeboot/actions/etcd/, kubeboot/actions/protections/, kubeboot/components/etcd/, kubeboot/kube/etcd/, kubeboot/plans/etcd_plans.py, templates/etcd/data.sh]}
 renew_credentials: {minutes: 6, core: true, paths: [kubeboot/components/credentials/, kubeboot/kube/bootstrap/, kubeboot/pki/, templates/certificates/, kubeboot/components/control_plane/serving_certificate.py]}
 rent_servers: {minutes: 8, core: true, paths: [docs/rented-servers.md, templates/addons/gateway/]}
 restore_backup: {minutes: 9, core: true, paths: [kubeboot/actions/protections/, kubeboot/components/backup/, kubeboot/fleet/backup/, kubeboot/actions/etcd/scheduled.py, kubeboot/components/etcd/snapshots.py, templates/etcd/]}

@@ -1,6 +1,7 @@
 """An operator repairs the etcd of three control planes after ever worse accidents.
 
-The cluster survives a power outage and a missing disk. It then loses some objects, its quorum, its database,
+`up` repairs deleted manifests and lost data, and never starts an empty or a dropped member. The cluster
+survives a power outage and a missing disk. It then loses some objects, its quorum, its database,
 its RBAC bindings, and finally all of its machines.
 """
 
@@ -9,24 +10,34 @@ from __future__ import annotations
 import json
 import re
 import time
+from pathlib import Path
 
 import pytest
 
-from kubeboot.fleet.discovery.machine_state import SUPER_ADMIN
+from kubeboot.components.etcd import data, local_member
+from kubeboot.fleet.runs.tasks import SUPER_ADMIN
 from kubeboot.kube.bootstrap import rbac, removed_nodes
 from tests.e2e.support import etcd
 from tests.e2e.support.etcd import status
 from tests.e2e.support.harness import TOP, Lab, Machine, await_health, eventually, members
 from tests.e2e.support.kube import configmaps, kubectl, ready
+from tests.e2e.support.moving import Site
 from tests.e2e.support.on_machine import init
 from tests.e2e.support.power import boot
 from tests.e2e.support.restoring import destroy, download
+from tests.fakes.datacentre.store import derive_id
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=4)]
 
+DATA = "/var/lib/etcd"
 FILE = "/root/etcd.db"
 OTHERS = ("cp-2", "cp-3")
 POLICIES = ("get", "validatingadmissionpolicies")
+
+
+@pytest.fixture(scope="module")
+def site(lab: Lab, place: Path) -> Site:
+    return Site(lab, place, absent={"cp-4"})
 
 
 def test_status_reports_how_many_members_etcd_can_lose(lab: Lab, cp: Machine) -> None:
@@ -35,6 +46,72 @@ def test_status_reports_how_many_members_etcd_can_lose(lab: Lab, cp: Machine) ->
     assert (found["healthy"], found["voters"], found["survivesLossOf"]) == (True, 3, 1)
     shown = cp.run("kubeboot", "etcd", "status").out
     assert "survives the loss of 1 more member" in shown and "leader" in shown
+
+
+def test_up_repairs_one_control_plane_without_waiting_for_it(site: Site, cp: Machine) -> None:
+    site.kubeboot("up")
+    kubectl(cp, "create", "configmap", "orders")
+    etcd.delete_manifests(site["cp-3"])
+    assert "waiting up to" not in site.kubeboot("up").err
+    assert status(cp)["survivesLossOf"] == 1
+
+
+def test_up_begins_to_restore_a_quorum_within_half_a_minute(site: Site, cp: Machine) -> None:
+    etcd.delete_manifests(site["cp-2"], site["cp-3"])
+    for command in ("status", "doctor"):
+        began, shown = time.monotonic(), site.kubeboot(command, code=1).out
+        assert "etcd has no quorum" in shown and all(f"{name}: /etc/" in shown for name in OTHERS), shown
+        print(f"{command} named the lost quorum after {time.monotonic() - began:.0f} s")
+        assert time.monotonic() - began < 30
+    began = int(site["cp-2"].run("date", "+%s").out)
+    site.kubeboot("up")
+    seconds = int(site["cp-2"].run("stat", "-c", "%Y", local_member.manifest_path("etcd")).out) - began
+    print(f"etcd had its manifest again after {seconds} s")
+    assert seconds < 30 and status(cp)["survivesLossOf"] == 1
+
+
+def test_a_member_that_has_started_empty_has_the_same_ids_and_is_not_believed(
+    site: Site, cp: Machine
+) -> None:
+    """Version 1.3 left the marker beside the data. This also checks how the data centre derives the IDs."""
+    before = local_member.read_ids(cp.host, DATA)
+    member_id = derive_id(f"https://{cp.address}:2380etcd-cluster".encode())
+    assert before == (str(member_id), str(derive_id(member_id.to_bytes(8, "big"))))
+    etcd.make_cold(site.lab, "cp-1", *OTHERS)
+    unseal = f"touch {DATA}/{data.MARKER}; ln -sfn {DATA}/{data.MARKER} {data.LINK}"
+    cp.run("sh", "-ec", f"{unseal}; rm -r {DATA}/member; systemctl start kubelet")
+    is_ready = ("curl", "-sf", "http://127.0.0.1:2381/readyz")
+    eventually("an empty etcd", 180, lambda: cp.run(*is_ready, check=False).code == 0)
+    assert local_member.read_ids(cp.host, DATA) == before
+    refused = site.kubeboot("up", "--yes", code=7).err
+    assert "KB_ETCD_DISPUTED" in refused and "reset" not in refused, refused
+    cp.run("sh", "-ec", re.findall(r"`sudo (sh -c '.*?')`", refused)[0])
+    site.kubeboot("up")
+    assert "configmap/orders" in configmaps(cp) and status(cp)["survivesLossOf"] == 1
+
+
+def test_up_copies_lost_data_from_the_stopped_majority(site: Site, cp: Machine) -> None:
+    etcd.make_cold(site.lab, "cp-1", *OTHERS)
+    cp.run("rm", "-r", f"{DATA}/member", "/etc/kubernetes/pki/sa.key", "/etc/kubernetes/pki/sa.pub")
+    assert "KB_PKI" in cp.run("kubeboot", "init", check=False).err
+    site.kubeboot("up")
+    assert "configmap/orders" in configmaps(cp) and status(cp)["survivesLossOf"] == 1
+    assert len({site[name].run("cat", "/etc/kubernetes/pki/sa.key").out for name in ("cp-1", *OTHERS)}) == 1
+
+
+def test_up_leaves_the_members_that_a_restore_has_dropped_stopped(site: Site, cp: Machine) -> None:
+    cp.run("kubeboot", "etcd", "snapshot", "save", "/root/orders.db")
+    etcd.make_cold(site.lab, *OTHERS)
+    cp.run("kubeboot", "etcd", "snapshot", "restore", "/root/orders.db", "--yes")
+    etcd.delete_manifests(cp, names=("kube-apiserver",))
+    refused = site.kubeboot("up", code=1).err
+    assert "configmap/orders" in configmaps(cp) and members(cp) == {"cp-1": True}
+    for name in OTHERS:
+        assert site[name].run("pidof", "etcd", "kubelet", check=False).out == ""
+        assert f"run `sudo kubeboot reset --force` on {name}" in refused, refused
+    etcd.together(site.lab, OTHERS, "kubeboot", "reset", "--force")
+    site.kubeboot("up")
+    assert status(cp)["survivesLossOf"] == 1
 
 
 def test_a_full_disk_leaves_no_partial_snapshot(cp: Machine) -> None:

@@ -18,7 +18,7 @@ from kubeboot.components.credentials import certificate_approver
 from kubeboot.components.credentials.certificate_timer import SERVICE, TIMER
 from kubeboot.components.kubelet.certificate import CURRENT_LINK, SERVER_LINK
 from kubeboot.components.kubelet.config import ADDRESS
-from kubeboot.fleet.discovery.machine_state import SUPER_ADMIN
+from kubeboot.fleet.runs.tasks import SUPER_ADMIN
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.pki import build, pem, profiles
 from tests.e2e.support import credentials

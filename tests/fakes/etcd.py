@@ -44,9 +44,9 @@ def raft_snapshot_of(version: str) -> bytes:
     return b'"version":{"Path":"/0/version","CreatedIndex":3,"Value":"%b","Children":null}' % version.encode()
 
 
-def log_of(member_id: int) -> bytes:
-    """Return the start of a member's write-ahead log: a checksum, the member ID and a snapshot record."""
-    member = b"\x08" + _varint(member_id) + b"\x10" + _varint(77)
+def log_of(member_id: int, cluster_id: int = 77) -> bytes:
+    """Return the start of a member's write-ahead log: a checksum, the IDs and a snapshot record."""
+    member = b"\x08" + _varint(member_id) + b"\x10" + _varint(cluster_id)
     records = (
         b"\x08\x04\x10\x00",
         b"\x08\x01\x10" + _varint(3735928559) + b"\x1a" + _varint(len(member)) + member,

@@ -18,6 +18,9 @@ from kubeboot import errors
 from kubeboot.actions.machine import endpoint_check
 from kubeboot.actions.machine.affiliation import KnownCluster
 from kubeboot.actions.machine.run_plan import ClusterAccess
+from kubeboot.actions.state import holding
+from kubeboot.actions.state.holding import Holding, Listed, Past
+from kubeboot.components.etcd.stored_members import StoredMembers
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd, LoadBalancer
 from kubeboot.engine.events import Event, HostFinished, StepFinished, StepStarted
@@ -39,6 +42,7 @@ from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.objects import cluster
 from kubeboot.kube.objects.cluster import ClusterFacts
+from kubeboot.pki import sealed
 from kubeboot.preflight.model import ClusterToJoin
 from tests.fakes.api import FakeApi
 from tests.fakes.etcd import FakeEtcd, member
@@ -223,7 +227,20 @@ class World:
         return execute.Preview(task, (StepFinished(step, task.name, "A", state, 0.0, 0.0),))  # type: ignore[arg-type]
 
     def see(self, reached: ConnectedMachine) -> ControlPlaneState:
-        return ControlPlaneState(reached, {}, reached.name in self.members, False)
+        return ControlPlaneState(reached, {}, reached.name in self.members)
+
+    def hold(self, host: object, facts: Facts, listed: Listed, peer: object = None) -> Holding:
+        """A member is intact, and all others are empty."""
+        if listed.name not in self.members:
+            return Holding(**vars(listed))
+        keys = dict.fromkeys(sealed.shared_files(external_etcd=False), b"key")
+        return Holding(
+            **vars(listed),
+            past=Past.SERVED,
+            data=StoredMembers(listed.name, "1"),
+            keys=keys,
+            settings=ClusterSpec(),
+        )
 
     def answering(self, seen: list[ControlPlaneState], *_: object) -> Any:
         serving = sorted(
@@ -258,6 +275,8 @@ class _Cluster:
     surroundings: ClusterToJoin
     api: FakeApi = dataclasses.field(default_factory=FakeApi)
     moved: dict[str, str] = dataclasses.field(default_factory=dict)
+    shared_files: dict[str, bytes] = dataclasses.field(default_factory=dict)
+    dropped: frozenset[str] = frozenset()
 
     known = KnownCluster("", b"", frozenset())
     node_of = discover.Cluster.node_of
@@ -320,6 +339,7 @@ def noted(monkeypatch: pytest.MonkeyPatch) -> World:
         (execute, "preview", made.look),
         (discover, "read_control_plane", made.see),
         (machine_state, "read_control_plane", made.see),
+        (holding, "read", made.hold),
         (discover, "first_ready_api", made.answering),
         (discover, "GRACE", 0.05),
         (discover, "MAX_WAIT", 0.5),

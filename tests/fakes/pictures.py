@@ -20,6 +20,8 @@ SECRET = re.compile(
     r"/etc/kubernetes/(pki/.*|[a-z-]+\.conf)|/var/lib/kubelet/pki/.*|/var/lib/etcd/.*|.*/cluster-id"
 )
 INPUTS = re.compile(rb"(kubeboot\.io/inputs: )\S+")
+JOINS = b'    - "--initial-cluster-state=existing"\n'
+"""A repair adds this flag to the first member's manifest, so that it never founds a cluster again."""
 STAYS = ("net.bridge.bridge-nf-call-iptables", "net.bridge.bridge-nf-call-ip6tables")
 """Sysctls that remain after a reset, because their kernel module stays loaded."""
 CREATED_ON_DEMAND = (haproxy.STATE, firewall.ADDONS_STATE)
@@ -37,7 +39,7 @@ def essence(world: World) -> dict[str, Any]:
 
 @functools.cache
 def _plain(path: str, file: File) -> File:
-    data = b"***" if SECRET.fullmatch(path) else INPUTS.sub(rb"\1***", file.data)
+    data = b"***" if SECRET.fullmatch(path) else INPUTS.sub(rb"\1***", file.data.replace(JOINS, b""))
     return dataclasses.replace(file, data=data)
 
 

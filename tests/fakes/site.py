@@ -86,9 +86,6 @@ class _Machine(World):
         if self.has("etcd"):
             self._leave(DATA, data=log_of(self._member_id()))
 
-    def _member_id(self) -> int:
-        return int(member(1).id)
-
 
 class JoiningMachine(_Machine):
     """A machine that shares the control plane's API, which signs its certificate once the CA exists."""

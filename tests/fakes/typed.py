@@ -20,13 +20,14 @@ from kubeboot.actions.options import (
     JoinOptions,
     JoinResult,
 )
-from kubeboot.actions.setup import init, join, open_firewalls, preflight
+from kubeboot.actions.setup import init, join, local_revival, open_firewalls, preflight
 from kubeboot.config import layers, loader
 from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.layers import Purpose
 from kubeboot.config.node import Role
 from kubeboot.engine.events import Event
 from kubeboot.engine.values import Secret
+from kubeboot.host.local import LocalHost
 from kubeboot.kube.bootstrap import discovery
 from kubeboot.kube.objects import cluster
 from kubeboot.preflight.model import ClusterToJoin
@@ -104,11 +105,14 @@ def _here(world: World, checked: bool = False) -> Iterator[None]:
 
     with timeouts.scaled_by(SCALE), contextlib.ExitStack() as stack:
         stack.enter_context(mock.patch.object(endpoint_check, "check", return_value=""))
-        for module in (init, join, etcd_member, open_firewalls, preflight):
+        escape = AssertionError("a module that is not patched here would change the real machine")
+        stack.enter_context(mock.patch.object(LocalHost, "__init__", side_effect=escape))
+        for module in (init, join, etcd_member, local_revival, open_firewalls, preflight):
             stack.enter_context(mock.patch.object(module, "LocalView", view))
             stack.enter_context(mock.patch.object(module, "LocalHost", host))
         for where, name, stand_in in (
             (cluster_access, "lazy_api", lambda *given, **more: world.api),
+            (local_revival, "connect", lambda *given: world.api),
             (artifact_source, "select", lambda *given, **more: FakeSource()),
             (preflight, "load_join_context", lambda api, cluster: ClusterToJoin()),
             (preflight, "run_checks", preflight.run_checks if checked else lambda scene, ignored: ()),

@@ -35,12 +35,14 @@ from kubeboot.steps.restarts import INPUTS_ANNOTATION, MANIFEST_DIR
 from tests.fakes.api import FakeApi
 from tests.fakes.dns import answer
 from tests.fakes.entries import Dir, File
+from tests.fakes.etcd import log_of, member
 from tests.fakes.host import FakeHost
 from tests.fakes.signer import sign_cluster_info
 
 ADDRESS = "192.0.2.11"
 DNS = "10.96.0.10"
 CONTAINERD, KUBELET = "/var/lib/containerd", "/var/lib/kubelet"
+LOG = "member/wal/0000000000000000-0000000000000000.wal"
 CGROUPS = "/sys/fs/cgroup/kubepods.slice"
 HAPROXY_PIDS = (3000, 3001)
 """The PIDs of haproxy's master process in its pod and of its worker process."""
@@ -183,9 +185,20 @@ class World:
             self._leave(f"{KUBELET}/cpu_manager_state", f"{KUBELET}/pods/1/token", "/var/log/pods/1/0.log")
         if self.has("etcd"):
             self.host.dialers["127.0.0.1", METRICS_PORT] = said_ready
+            self._start_etcd()
         if self.signer is None:
             both = (self.etcd_machine or self).has("etcd") and self.has("kube-apiserver")
             self.api.unavailable = None if both else "connection refused"
+
+    def _start_etcd(self) -> None:
+        directory = re.search(
+            r"--data-dir=([\w./-]+)", self.host.files[f"{MANIFEST_DIR}/etcd.yaml"].data.decode()
+        )
+        if directory and self.signer is None:
+            self._leave(f"{directory[1]}/{LOG}", data=log_of(self._member_id()))
+
+    def _member_id(self) -> int:
+        return int(member(1).id)
 
     def _controllers(self) -> None:
         if self.signer is None:

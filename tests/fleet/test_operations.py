@@ -150,22 +150,26 @@ def test_no_machine_reboots_if_one_has_moved_to_another_cluster() -> None:
     assert refused.code and "KB_OTHER_CLUSTER" in refused.text and not refused.changes
 
 
+def a_member() -> FakeHost:
+    host = FakeHost("cp-1")
+    host.write("/etc/kubernetes/manifests/etcd.yaml", b"kind: Pod")
+    return host
+
+
 @pytest.mark.parametrize(("size", "quorum"), [(3, 2), (4, 3), (5, 3)])
 def test_a_healthy_member_stops_only_if_the_others_have_a_quorum(size: int, quorum: int) -> None:
     etcd = FakeEtcd(*map(member, range(1, size + 1)), member(9, learner=True))
     for states in itertools.product((True, False), repeat=size):
         etcd.down = {f"cp-{number}" for number, is_up in enumerate(states, 1) if not is_up}
         result = availability.StopMember("cp-1").assess(
-            View(FakeHost("cp-1"), FakeApi(), etcd), RESTART, dry_run=False
+            View(a_member(), FakeApi(), etcd), RESTART, dry_run=False
         )
         assert isinstance(result, Blocked) == (states[0] and sum(states[1:]) < quorum)
 
 
 def test_a_quorum_that_cannot_be_checked_is_a_warning() -> None:
     with mock.patch.object(api_server_pause, "static_pod_pids", lambda *_: (7,)):
-        result = availability.StopMember("cp-1").assess(
-            View(FakeHost("cp-1"), FakeApi()), RESTART, dry_run=False
-        )
+        result = availability.StopMember("cp-1").assess(View(a_member(), FakeApi()), RESTART, dry_run=False)
     assert isinstance(result, Drift) and "could not be checked" in result.warning
 
 

@@ -97,7 +97,7 @@ BUGS = {
         "another cluster was changed|cluster is gone", {"cli.cluster_files.read": _without_id}
     ),
     "up overlooks an unfinished repair": Bug(
-        "`etcd .*` is unfinished|last copy", {"fleet.discovery.silent_cluster.require_no_repair": _nothing}
+        "`etcd .*` is unfinished|last copy", {"actions.machine.unfinished_repair.find": _nothing}
     ),
     "a rotation overlooks load balancers": Bug(
         "lb-1, `the key", {"fleet.runs.run.FleetRun.find_absent": _only_nodes}

@@ -105,6 +105,9 @@ RULES = (
     # States in which the usual fixes would do harm
     Rule("UnfinishedRepair", f"Etcd EtcdData EtcdLeader APIServer ExternalEtcd-* {_MANIFESTS} {_NODE}"),
     Rule("UnfinishedRepair", f"Backend-* {_API}", "outage"),
+    Rule("EtcdDropped", "*"),
+    Rule("EtcdDisputed", "BackendClusters Drift-* Missing-*", "cluster"),
+    Rule("EtcdQuorum EtcdDisputed", f"EtcdLeader APIServer Backend-* {_API}", "outage"),
     Rule("BackendClusters", f"Drift-* Missing-* ServiceAccountKeys-* {_TUNNEL} {_API} {_DNS}", "observer"),
     # The machine
     Rule("NotExamined", f"{_NODE} {_CONNECTIONS} KubeletCertificate-* API APIEndpoint EndpointUnreachable"),

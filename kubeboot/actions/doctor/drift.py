@@ -21,6 +21,7 @@ from kubeboot.kube.clients.api import ApiAccessDenied, ApiUnavailable, ApiView
 from kubeboot.preflight.model import Finding
 
 _IGNORED_STEPS = (
+    data.SEALED,
     "token/",
     "artifacts/verify",
     pod_addresses.STEP_ID,
@@ -28,7 +29,8 @@ _IGNORED_STEPS = (
     *(f"images/{name}" for name in containerd.EXTRA_IMAGES),
 )
 """Steps whose drift is not reported: join tokens expire, a source is verified during installation, and
-the kubelet may remove images that are not pinned. Pod addresses and name servers have separate findings."""
+the kubelet may remove images that are not pinned. Pod addresses, name servers and the marker of etcd's data
+have separate findings."""
 _OPTIONAL_FILE = "/etc/kubernetes/super-admin.conf"
 """An administrator may move this file off the machine."""
 

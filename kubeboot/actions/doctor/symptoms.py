@@ -12,7 +12,7 @@ from kubeboot.errors import Symptom
 from kubeboot.preflight.model import Finding
 
 _SERVICES = "Unit-kubelet Unit-containerd CRI"
-_FULL_ETCD = "EtcdAlarm-* EtcdLeader"
+_FULL_ETCD = "EtcdAlarm-* EtcdLeader EtcdQuorum EtcdDisputed"
 _MACHINE = f"{_SERVICES} Address Clock ClockSkew Image-* *Pressure-{{machine}} {_FULL_ETCD}"
 _ETCD = f"Etcd EtcdData UnfinishedRepair ExternalEtcd-* {_FULL_ETCD}"
 _API = f"API APIEndpoint* APICredentials LoadBalancer VirtualIP {_FULL_ETCD}"

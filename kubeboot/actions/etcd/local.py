@@ -11,7 +11,7 @@ from typing import Any
 from kubeboot import errors, retries, unknown, waiting
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.options import ADMIN_CONF
-from kubeboot.components.etcd import data, etcd_machine, external_etcd, local_member
+from kubeboot.components.etcd import etcd_machine, external_etcd, local_member
 from kubeboot.components.etcd.local_member import LocalMember, Note
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.host.api import HostView
@@ -54,13 +54,6 @@ def find_local_member(host: HostView) -> LocalMember:
             reason="KB_NO_ETCD",
         )
     return member
-
-
-def require_data(host: HostView) -> None:
-    """Raise PreflightFailed if the local member has lost its data, so that no empty database replaces it."""
-    missing = data.find_missing(host)
-    if missing is not None:
-        raise errors.PreflightFailed(missing.message, hint=missing.hint, reason=missing.reason)
 
 
 def connect(host: HostView, api: Api | None = None) -> Client:
@@ -149,7 +142,9 @@ def answering_machines(host: HostView, others: Mapping[str, str]) -> str:
         return ", ".join(names) or waiting.NotYet("none responds")
 
     limit = waiting.Deadline(len(others) * _CONFIRMATION, clock=retries.CLOCK)
-    found = waiting.poll(probe, "the other etcd machines", limit, interval=1.0)
+    found = waiting.poll(
+        probe, "the other etcd machines", limit, interval=1.0, may_print=retries.announces_outage
+    )
     return "" if isinstance(found, waiting.Expired) else found
 
 
@@ -173,7 +168,11 @@ def after_election(read_status: Callable[[], Mapping[str, Any]], seconds: float)
         return status if knows_leader(status := read_status()) else waiting.NotYet("the member has none")
 
     later = waiting.poll(
-        probe, "a leader of etcd", waiting.Deadline(seconds, clock=retries.CLOCK), interval=0.5
+        probe,
+        "a leader of etcd",
+        waiting.Deadline(seconds, clock=retries.CLOCK),
+        interval=0.5,
+        may_print=retries.announces_outage,
     )
     return first if isinstance(later, waiting.Expired) else later
 

@@ -11,7 +11,7 @@ from kubeboot.actions.machine import artifact_source, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import EtcdMachineOptions, EtcdMachineResult, EtcdRemoveOptions
 from kubeboot.actions.removal import own_cluster
-from kubeboot.actions.setup import endpoint_network, packages, preflight
+from kubeboot.actions.setup import endpoint_network, local_revival, packages, preflight
 from kubeboot.actions.setup.open_firewalls import open_firewalls_if_blocked
 from kubeboot.artifacts import sources
 from kubeboot.components.credentials import certificates
@@ -45,6 +45,8 @@ def set_up_member(options: EtcdMachineOptions, emit: Emit) -> EtcdMachineResult:
     facts = host.facts()
     if facts.uid == 0:
         _require_same_etcd(host, invited)
+    if facts.uid == 0 and invited is None:
+        _require_no_loss(host, facts)
     facts = preflight.require_ip(options.spec, "etcd", facts, host, options, emit)
     if invited is not None and not options.dry_run:
         first, *_ = member_hosts(invited)
@@ -128,7 +130,6 @@ def _require_same_etcd(host: HostView, invited: EtcdInvitation | None) -> None:
     """Raise Occupied if this machine has another role or is a member of another etcd cluster."""
     if invited is None:
         unfinished_repair.require_none(host)
-        local.require_data(host)
     else:
         local.unfinished_repair(host)
     existing = membership.find(host)
@@ -142,6 +143,12 @@ def _require_same_etcd(host: HostView, invited: EtcdInvitation | None) -> None:
             hint="check the join file; to move this machine to that etcd cluster, run `kubeboot reset` first",
             reason="KB_OTHER_CLUSTER",
         )
+
+
+def _require_no_loss(host: HostView, facts: Facts) -> None:
+    """Raise if `etcd init` would replace lost data or keys, or start a member that was dropped."""
+    if lost := local_revival.find_lost_data(local_revival.read(host, facts, "etcd")):
+        raise errors.PreflightFailed(lost.message, hint=lost.hint, reason=lost.reason)
 
 
 def member_hosts(invited: EtcdInvitation | None) -> tuple[str, ...]:

@@ -78,8 +78,9 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
     revision = local.last_revision(member, unfinished)
     bump = repair.revision_bump(snapshot.revision, revision, time.time())
     control_plane = _control_plane(host, member, stored, current, (*others, *former), is_new=is_new)
+    token = f"kubeboot-{snapshot.sha256[:16]}-{bump}"  # etcd derives the new IDs from it.
     plan = etcd_plans.plan_restore(
-        host.name, member, record, f"kubeboot-{snapshot.sha256[:16]}", has_leader=has_leader,
+        host.name, member, record, token, has_leader=has_leader,
         revision_bump=bump, nodes=nodes.kept_nodes(current, stored),
         control_plane=control_plane,
     )  # fmt: skip

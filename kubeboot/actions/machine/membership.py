@@ -80,7 +80,7 @@ def _find(host: HostView) -> Member | None:
     entries = journal.read_entries(host)
     had_api_server = any(entry.get("step") == control_plane_pods.API_SERVER for entry in entries)
     runs = {entry["run"] for entry in entries if "run" in entry}
-    founded = "init" in runs and (manifest is not None or had_api_server or _init_wrote_credentials(entries))
+    founded = "init" in runs and (manifest is not None or had_api_server or has_begun_creation(entries))
     if etcd_description is not None:
         return Member("etcd", founded="etcd-init" in runs)
     if load_balancer is not None:
@@ -99,19 +99,12 @@ def _find(host: HostView) -> Member | None:
     return Member(role, founded, node, authority)
 
 
-def has_begun_creation(host: HostView) -> bool:
-    """Return whether the creation of a cluster wrote keys here, and stopped before its API server."""
-    entries = journal.read_entries(host)
-    had_api_server = any(entry.get("step") == control_plane_pods.API_SERVER for entry in entries)
-    return not had_api_server and _init_wrote_credentials(entries)
-
-
-def _init_wrote_credentials(entries: Iterable[Mapping[str, object]]) -> bool:
-    """Return whether an `init` did more than prepare the machine, which could then still join as a worker."""
+def has_begun_creation(entries: Iterable[Mapping[str, object]]) -> bool:
+    """Return whether `init` or `etcd init` did more than prepare the machine, which could then still join."""
     run = None
     for entry in entries:
         run = entry.get("run", run)
-        if run == "init" and str(entry.get("step")).startswith(("pki/", "kubeconfig/")):
+        if run in ("init", "etcd-init") and str(entry.get("step")).startswith(("pki/", "kubeconfig/")):
             return True
     return False
 

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import os
 from collections.abc import Mapping
 
-from kubeboot import unknown
+from kubeboot import errors, retries, unknown
 from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.machine import (
     affiliation,
     artifact_source,
     cluster_access,
-    damage,
     endpoint_check,
     membership,
     stored_version,
@@ -32,11 +32,14 @@ from kubeboot.actions.setup import (
     preflight,
     second_cluster,
 )
+from kubeboot.actions.state import empty_etcd
+from kubeboot.actions.state.holding import Holding, Past
 from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Source
 from kubeboot.components.cluster import identity
 from kubeboot.components.credentials import bootstrap_token
 from kubeboot.components.etcd import local_member
+from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.network import other_pod_network, pod_network
 from kubeboot.config import endpoint
 from kubeboot.config.node import NodeSettings
@@ -72,19 +75,23 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     sources.require_paths(options.spec.artifacts)
     host, saved_id = LocalView(), options.spec.cluster_id
     facts = preflight.require_ip(options.spec, "control_plane", host.facts(), host, options, emit)
-    reading, revived = _find_api(host, facts), 0
+    own, reading = _examine(host, facts) if facts.uid == 0 else (None, None)
+    revived = 0
     spec, node, existing = _resolve_settings(options, host, facts, reading, emit)
-    if reading is None and facts.uid == 0 and damage.has_served(host):
+    if reading is None and own and own.past is Past.SERVED:
         former = existing_settings.former_addresses(host, facts)
         unchanged = dataclasses.replace(options, spec=revival.with_stored_settings(options.spec))
         stored = _resolve_settings(unchanged, host, facts, None, emit)[:2]
         requested = dataclasses.replace(options, spec=spec)
         installation = _run_preflight(requested, node, existing, host, facts, emit)
-        revived = local_revival.revive(requested, stored, node, installation, emit, has_moved=bool(former))
+        revived = local_revival.revive(
+            requested, own, stored, node, installation, emit, has_moved=bool(former)
+        )
         if options.dry_run:
             return InitResult(0, 0, 0.0, endpoint=endpoint.control_plane_endpoint(spec, node.address))
         reading = local_revival.connect(host, spec, node)
-        spec, node, existing = _resolve_settings(options, host, facts, reading, emit, former)
+        with errors.after_changes("this run has started the API server again" if revived else ""):
+            spec, node, existing = _resolve_settings(options, host, facts, reading, emit, former)
     options = dataclasses.replace(options, spec=spec)
     if facts.uid == 0:
         second_cluster.refuse(options, host, node.address)
@@ -92,7 +99,8 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     installation = _run_preflight(options, node, existing, host, facts, emit)
     own_server = addresses.url(node.address, spec.api_server.bind_port)
     api = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, own_server)
-    plan, access = _plan(options, node, source, host, facts, api, is_ready=reading is not None)
+    quorum = reading if own and local_revival.find_lost_data(own) else None
+    plan, access = _plan(options, node, source, host, facts, api, quorum, is_ready=reading is not None)
     if facts.uid == 0:
         plan = new_machine.shorten(plan, host)
         plan = identity.add_to(plan, node.name, _cluster_id(host, own_server, saved_id))
@@ -130,21 +138,27 @@ def _connect_member(host: LocalView, facts: Facts, api: Api) -> ClusterAccess | 
     return None if isinstance(etcd, unknown.Unknown) else ClusterAccess(etcd=etcd)
 
 
-def _find_api(host: LocalView, facts: Facts) -> Api | None:
-    """Return an API server of this control plane's cluster, unless none was ready for the retry period."""
-    if facts.uid != 0:
-        return None
+def _examine(host: LocalView, facts: Facts) -> tuple[Holding, Api | None]:
+    """Return what this machine holds, and a ready API server of its cluster. Raise if `init` must not run."""
     unfinished_repair.require_none(host)
-    etcd_local.require_data(host)
     member = membership.find(host)
     membership.require_init_allowed(member)
+    own = local_revival.read(host, facts)
     own_server = existing_settings.local_api_server(host)
     apis = [cluster_access.lazy_api(host, ADMIN_KUBECONFIGS)] if own_server or member else []
-    if own_server:
+    if lost := local_revival.find_lost_data(own):
+        others = (server for server in haproxy.read_api_servers(host) if server[0] not in own.addresses)
+        urls = (addresses.url(*server) for server in others if lost.is_replaceable)
+        apis = [cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, url) for url in urls]
+    elif own_server:
         signed = LazyApi(lambda: own_cluster.connect_api(host, own_server, http.dial_directly))
         apis = [cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, own_server), signed, *apis]
-    api = readiness.first_ready(apis)
-    return None if isinstance(api, unknown.Unknown) else api
+    is_stopped = not all(map(own.may_run, own.programs))
+    with retries.briefly() if is_stopped else contextlib.nullcontext():  # The files already show a cause.
+        api = readiness.first_ready(apis)
+    if isinstance(api, unknown.Unknown) and lost:
+        raise errors.PreflightFailed(lost.message, hint=lost.hint, reason=lost.reason)
+    return own, None if isinstance(api, unknown.Unknown) else api
 
 
 def _resolve_settings(
@@ -168,6 +182,8 @@ def _resolve_settings(
         return *settings.resolve_machine(spec, machine), ClusterToJoin()
     member = membership.find(host)
     published = existing_settings.read_published_spec(api) if api else None
+    if api and not published:
+        empty_etcd.require_none(host, api)
     existing = published or existing_settings.read_local_spec(host)
     nodes: tuple[NodeInfo, ...] = ()
     if existing:
@@ -222,19 +238,23 @@ def _plan(
     host: LocalView,
     facts: Facts,
     api: Api,
+    quorum: Api | None,
     *,
     is_ready: bool,
 ) -> tuple[Plan, ClusterAccess | None]:
-    """Return the plan for a new cluster, for its first control plane, or for a control plane that joined."""
+    """Return the plan for a new cluster, for its first control plane, or for a control plane that joined.
+
+    A control plane that has lost its etcd data joins the `quorum` again, even if it was the first.
+    """
     spec = options.spec
     token = Secret(tokens.parse(options.token.reveal())) if options.token else None
     token_steps = bootstrap_token.steps(node, token, options.token_ttl)
     member = membership.find(host) if facts.uid == 0 else None
-    if member is not None and not member.founded:
+    if quorum or (member is not None and not member.founded):
         from kubeboot.actions.setup import joined_control_plane  # it loads all plans of `up`, which is slow
 
         balanced = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS)
-        ready = readiness.first_ready((balanced, api))
+        ready = quorum or readiness.first_ready((balanced, api))
         any_server = api if isinstance(ready, unknown.Unknown) else ready
         plan, others = joined_control_plane.plan(spec, node, source, host, any_server, is_ready=is_ready)
         plan = dataclasses.replace(plan, steps=(*plan.steps, *token_steps))

@@ -2,21 +2,77 @@
 
 from __future__ import annotations
 
-from kubeboot.actions.machine import artifact_source, damage
+import contextlib
+import dataclasses
+import functools
+from collections.abc import Iterable
+
+from kubeboot import errors, unknown, waiting
+from kubeboot.actions.machine import artifact_source, cluster_access, membership
 from kubeboot.actions.machine.run_plan import dry_run, run_and_report
 from kubeboot.actions.options import InitOptions
 from kubeboot.actions.removal import own_cluster
 from kubeboot.actions.setup import packages
-from kubeboot.config.node import NodeSettings
+from kubeboot.actions.state import advice, damage, holding, lost_keys
+from kubeboot.actions.state.holding import ETCD, Holding, Listed, Past, Program
+from kubeboot.components.etcd.data import MissingData
+from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
+from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Step
 from kubeboot.host.api import HostView
 from kubeboot.host.local import LocalHost, LocalView
+from kubeboot.host.model import Facts
 from kubeboot.kube.clients import http
 from kubeboot.kube.clients.api import Api, LazyApi
+from kubeboot.kube.etcd import etcd_api, etcd_client
 from kubeboot.pki import addresses
 from kubeboot.plans import init, revival
+
+
+def read(host: HostView, facts: Facts, role: Role = "control_plane") -> Holding:
+    """Read this machine. Raise if starting it would bring back a dropped member, or need a new shared key."""
+    own = holding.read(host, facts, Listed(name=host.name, role=role))
+    if own.past is Past.SERVED and (missing := lost_keys.find([own]).missing):
+        error = advice.missing_keys(missing)
+        error.hint = f"`kubeboot up` copies them from another machine; without one, {error.hint}"
+        raise error
+    if own.data and own.programs[ETCD] is not Program.RUNNING:
+        _require_membership(host, own.data.id, own.data.others)
+    return own
+
+
+def _require_membership(host: HostView, member_id: str, others: Iterable[str]) -> None:
+    """Raise Occupied if one of the other members leads or follows a cluster without this one."""
+    credentials = cluster_access.read_etcd_credentials(host)
+
+    def has_dropped_it(address: str) -> bool:
+        etcd = cluster_access.connect_etcd(credentials, (address,))
+        with contextlib.closing(etcd), waiting.probing():
+            is_current = etcd_api.knows_leader(etcd.status(*etcd_client.client_urls((address,))))
+            return is_current and all(each.id != member_id for each in etcd.stored_members())
+
+    for address in sorted(others):
+        if unknown.attempt(functools.partial(has_dropped_it, address)) is True:
+            raise errors.Occupied(
+                f"the etcd cluster at {address} no longer has this machine's member, so that is not started; "
+                "nothing was changed",
+                hint="`kubeboot up --config FILE` compares all machines' data, and says how to continue",
+                reason="KB_ETCD_REMOVED",
+            )
+
+
+def find_lost_data(own: Holding) -> MissingData | None:
+    """Describe the data that this machine's member has lost. It must never found another cluster."""
+    is_lost = own.past is Past.SERVED and not (own.external or own.data)
+    return own.missing or (MissingData(own.data_dir) if is_lost else None)
+
+
+def _as_its_kind(plan: Plan, host: HostView) -> Plan:
+    """The journal knows the first control plane by its runs of `init`."""
+    member = membership.find(host)
+    return dataclasses.replace(plan, command="join") if member and not member.founded else plan
 
 
 def connect(host: HostView, spec: ClusterSpec, node: NodeSettings) -> Api:
@@ -27,6 +83,7 @@ def connect(host: HostView, spec: ClusterSpec, node: NodeSettings) -> Api:
 
 def revive(
     options: InitOptions,
+    own: Holding,
     stored: tuple[ClusterSpec, NodeSettings],
     node: NodeSettings,
     installation: Step | None,
@@ -38,8 +95,10 @@ def revive(
     host, target = LocalView(), LocalHost(node.name)
     source = artifact_source.select(options.spec, host.facts().arch, emit, dry=options.dry_run)
     whole, api = init.plan(*stored, source, ()).without(options.skip), connect(host, *stored)
-    plan = revival.plan(whole, damage.read(whole, host, has_moved=has_moved), waits_for_api=True)
-    plan = packages.with_installation(plan, installation)
+    found = damage.read(whole, host, own, has_moved=has_moved)
+    plan = packages.with_installation(
+        _as_its_kind(revival.plan(whole, stored[1], found, waits=True), host), installation
+    )
     if options.dry_run:
         emit(Notice("warning", damage.NOT_COMPARED.format("init")))
         dry_run(plan, node.name, host, api, emit)
@@ -49,9 +108,9 @@ def revive(
     changed = outcome.changed
     if outcome.failures and not outcome.interrupted:
         whole = init.plan(options.spec, node, source, ()).without(options.skip)
-        if found := damage.read_settings(whole, host):
+        if wrong := damage.read_settings(whole, host, own):
             emit(Notice("info", damage.TRYING_SETTINGS))
-            plan = revival.plan(whole, found, waits_for_api=True, rolls_back=True)
+            plan = _as_its_kind(revival.plan(whole, node, wrong, waits=True, rolls_back=True), host)
             outcome = run_and_report(plan, target, api, emit)
             changed += outcome.changed
     outcome.raise_for_failure()

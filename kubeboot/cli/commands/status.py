@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
+from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
     from kubeboot.actions.health.status import NodeStatus, Status
     from kubeboot.cli.cluster_selection import Selection
     from kubeboot.components.etcd.data import MissingData
+    from kubeboot.preflight.model import Finding
 
 
 @click.command(
@@ -38,8 +40,16 @@ def status(ctx: click.Context, /, **_: object) -> int:
     runtime = command_output.open_log(ctx)
     selection = Selection(ctx, waits=False)
     cluster, machine = _read(selection)
-    data = {**_data(cluster), "context": selection.context}
-    command_output.print_output(runtime, "Status", data, lambda: _text(cluster, machine))
+    findings = () if cluster.healthy else _compare_machines(selection, cluster, machine, runtime.say)
+    data = {
+        **_data(cluster),
+        "findings": list(map(results.finding_data, findings)),
+        "context": selection.context,
+    }
+    causes = [f"{each.message}\nhint: {each.hint}" for each in findings]
+    command_output.print_output(
+        runtime, "Status", data, lambda: "\n\n".join((*causes, _text(cluster, machine)))
+    )
     return 0 if cluster.healthy else 1
 
 
@@ -64,6 +74,22 @@ def _read(selection: Selection) -> tuple[Status, str]:
     if remote:
         return read_status(remote.host, remote.api, now), remote.host.name if remote.host else ""
     return read_status(selection.host, selection.local_api(), now), "this machine"
+
+
+def _compare_machines(
+    selection: Selection, cluster: Status, machine: str, say: Callable[[str], None]
+) -> tuple[Finding, ...]:
+    """Return what the files of the control planes and etcd machines show about an unhealthy cluster."""
+    if not (machine or (cluster.problem and selection.context is not None)):
+        return ()
+    survey = selection.survey()
+    if survey is None and not machine:
+        say("note: no machine was read; with --config FILE or -i INVENTORY, `status` also looks at etcd")
+    if survey is None:
+        return ()
+    from kubeboot.actions.state import findings
+
+    return tuple(findings.of(survey.report(has_api=cluster.problem is None)))
 
 
 def _data(cluster: Status) -> dict[str, Any]:

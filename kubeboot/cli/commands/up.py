@@ -54,6 +54,12 @@ _shared_options = options.combine(
 @click.option(
     "-y", "--yes", is_flag=True, help="do not ask before removing machines or permanently adding IPv6"
 )
+@click.option(
+    "--start-without",
+    metavar="NAMES",
+    allow_from_autoenv=False,
+    help="start a stopped etcd although these members cannot be read, and may hold a restore",
+)
 @options.drain_timeout_option
 @options.workload_options
 @options.dry_run_option

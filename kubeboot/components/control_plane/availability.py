@@ -10,6 +10,7 @@ from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.etcd import local_member
 from kubeboot.engine.step import Blocked, Drift, View
 from kubeboot.kube.objects import cluster
+from kubeboot.steps import restarts
 
 ONLY_API_SERVER = "the cluster has no other API server"
 _OUTAGE = "the API is unavailable meanwhile, because {}"
@@ -32,6 +33,8 @@ class StopMember:
     can_refuse: ClassVar[bool] = True
 
     def assess(self, view: View, drift: Drift, *, dry_run: bool) -> Drift | Blocked:
+        if view.host.stat(local_member.manifest_path(local_member.ETCD)) is None:
+            return drift  # Nothing is stopped, and a health check would wait for this very member.
         members = unknown.attempt(view.etcd.members)
         if isinstance(members, unknown.Unknown):
             return self._assess_unread(view, drift, members.error)
@@ -82,7 +85,7 @@ class RestartApiServer:
     can_refuse: ClassVar[bool] = False
 
     def assess(self, view: View, drift: Drift, *, dry_run: bool) -> Drift:
-        if view.api.readiness_problem():
+        if restarts.read_api_server(view.host) is None or view.api.readiness_problem():
             return drift  # it serves no requests now either
         has_others = any(address != self.address for address, _ in cluster.control_planes(view.api))
         return drift if has_others else dataclasses.replace(drift, outage=_OUTAGE.format(ONLY_API_SERVER))

@@ -30,21 +30,24 @@ class EnsureSharedPair(Step):
     files: PairFiles
     pair: Secret[build.KeyPair]
     what: str
+    replaces: bool = False
+    """The machine has lost one half, and the other may be from another stage of a rotation."""
 
     def check(self, view: View, values: Values) -> Check:
         shared = self.pair.reveal()
-        present = (view.host.read(self.files.certificate), view.host.read(self.files.key))
+        present = (view.host.read(self.files.certificate) or None, view.host.read(self.files.key) or None)
         expected = (shared.certificate, shared.key)
-        if any(
+        differs = any(
             data is not None and data.strip() != expected_data.strip()
             for data, expected_data in zip(present, expected, strict=True)
-        ):
+        )
+        if differs and not self.replaces:
             return Blocked(
                 f"this machine's {self.what} differs from the cluster's",
                 hint="to move this machine into the cluster, run `kubeboot reset` on it first",
                 reason="KB_OTHER_CLUSTER",
             )
-        if None in present:
+        if differs or None in present:
             return Drift(f"install {self.files.certificate} and its key")
         return self.files.check_modes(view)
 
@@ -60,7 +63,7 @@ class EnsureSharedPair(Step):
             (self.files.key, shared.key, modes[0]),
             (self.files.certificate, shared.certificate, modes[1]),
         ):
-            if target.host.read(path) is None:
+            if (target.host.read(path) or b"").strip() != data.strip():
                 target.host.write(path, data, mode)
         self.files.fix_permissions(target)
 
@@ -69,9 +72,11 @@ class EnsureSharedPair(Step):
         return self.pair if exists else None
 
 
-def steps(node: str, given: Mapping[str, bytes]) -> tuple[Step, ...]:
-    """Return the steps for the CAs and the ServiceAccount key, with the first control plane's step ids."""
+def steps(node: str, given: Mapping[str, bytes]) -> tuple[EnsureSharedPair, ...]:
+    """Return the steps for the given CAs and ServiceAccount key, with the first control plane's step ids."""
     roots = tuple(authority_step(node, row, given) for row in _rows(given))
+    if SA[1] not in given:
+        return roots
     sa = EnsureSharedPair(
         id="pki/sa",
         title="Install the ServiceAccount signing key",
@@ -88,7 +93,7 @@ def _rows(given: Mapping[str, bytes]) -> tuple[profiles.Authority, ...]:
     return tuple(row for row in profiles.AUTHORITIES if f"{row.file}.key" in given)
 
 
-def authority_step(node: str, row: profiles.Authority, given: Mapping[str, bytes]) -> Step:
+def authority_step(node: str, row: profiles.Authority, given: Mapping[str, bytes]) -> EnsureSharedPair:
     """Return the step that installs a shared CA."""
     return EnsureSharedPair(
         id=f"pki/{row.name}",
@@ -105,9 +110,17 @@ def mismatched_pairs(given: Mapping[str, bytes]) -> tuple[str, ...]:
     """Return the certificates that do not match their keys, after an incomplete copy or tampering."""
     pairs = [(f"{row.file}.crt", f"{row.file}.key") for row in _rows(given)]
     mismatches = tuple(crt for crt, key in pairs if not _matches(given[crt], given[key]))
-    public, private = (given[name] for name in SA)
-    matches = _readable(pem.private_key, private) and pem.has_public_key(public, pem.private_key(private))
-    return mismatches if matches else (*mismatches, SA[0])
+    return mismatches if _has_public_key(*(given[name] for name in SA)) else (*mismatches, SA[0])
+
+
+def is_pair(public: bytes, key: bytes) -> bool:
+    """Return whether a certificate or a public key belongs to a private key."""
+    return _matches(public, key) or _has_public_key(public, key)
+
+
+def _has_public_key(public: bytes, key: bytes) -> bool:
+    is_readable = _readable(pem.public_keys, public) and _readable(pem.private_key, key)
+    return is_readable and pem.has_public_key(public, pem.private_key(key))
 
 
 def _matches(certificate: bytes, key: bytes) -> bool:
@@ -152,7 +165,7 @@ class EnsureEncryption(Step):
 
     def check(self, view: View, values: Values) -> Check:
         current = view.host.read(ENCRYPTION_CONFIG)
-        if current is None:
+        if not current:
             return self._check_missing(view)
         if self.given is not None and current != self.given.reveal():
             return Blocked(
@@ -181,7 +194,7 @@ class EnsureEncryption(Step):
         return certificates.undo_mode(view, ENCRYPTION_CONFIG, certificates.KEY_MODE)
 
     def apply(self, target: Target, values: Values) -> None:
-        if target.host.read(ENCRYPTION_CONFIG) is None:
+        if not target.host.read(ENCRYPTION_CONFIG):
             data = new_encryption_config() if self.given is None else self.given.reveal()
             target.host.write(ENCRYPTION_CONFIG, data, certificates.KEY_MODE)
         if certificates.permission_problem(target.view, ENCRYPTION_CONFIG, certificates.KEY_MODE):
@@ -208,10 +221,13 @@ def encryption_steps(
         return ()
     if given is None:
         return (EnsureEncryption(id=ID, title="Create the encryption key for Secrets", on=node.name),)
-    shared = Secret(_encryption_config(given))
-    return (
-        EnsureEncryption(id=ID, title="Install the encryption key for Secrets", on=node.name, given=shared),
-    )
+    return (install_encryption_step(node.name, _encryption_config(given)),)
+
+
+def install_encryption_step(node: str, config: bytes) -> Step:
+    """Return the step that installs the EncryptionConfiguration of the other control planes."""
+    title = "Install the encryption key for Secrets"
+    return EnsureEncryption(id=ID, title=title, on=node, given=Secret(config))
 
 
 def _encryption_config(given: Mapping[str, bytes]) -> bytes:

@@ -2,6 +2,8 @@
 
 A symlink on the machine's own disk points to a marker file in the data directory, and the etcd pod mounts it.
 While the data disk is missing, the kubelet cannot start the pod and retries until the disk is back.
+Once etcd has run, the marker lies in the subdirectory `member`, so that it disappears with the data. Without
+its data, the first member would found an empty cluster that has the IDs of the real one.
 
 Administrators may move the data to another disk without kubeboot. A script detects this and renames the
 marker, so that etcd cannot start with the leftover copy, which is often hidden below the new mount point.
@@ -14,7 +16,7 @@ import posixpath
 from collections.abc import Iterable, Sequence
 
 from kubeboot import render
-from kubeboot.components.etcd import local_member
+from kubeboot.components.etcd import local_member, stored_members
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.step import Check, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.undo import RemovePath, Undo
@@ -33,7 +35,7 @@ MOUNT = f"{DIRECTORY}/mount"
 SCRIPT = "/usr/local/lib/kubeboot/etcd-data"
 SERVICE = "kubeboot-etcd-data.service"
 WATCH = "kubeboot-etcd-data.path"
-MARKED, WATCHED = "etcd/data-marker", "etcd/data-watch"
+MARKED, SEALED, WATCHED = "etcd/data-marker", "etcd/data-sealed", "etcd/data-watch"
 _DATA_CHECK = NodeService(
     purpose="checks the location of etcd's data",
     script=SCRIPT,
@@ -46,8 +48,8 @@ _DATA_CHECK = NodeService(
 )
 _TEXT = b"kubeboot starts etcd only where this file lies beside its data.\n"
 _RESTORE = (
-    "if the data is lost, run `sudo kubeboot etcd snapshot restore latest` or, if other etcd members are "
-    "running, run `sudo kubeboot reset --force` and join again"
+    "if the data is lost, `kubeboot up` copies it from the other etcd members; if there are none, run "
+    "`sudo kubeboot etcd snapshot restore latest`"
 )
 
 
@@ -74,13 +76,15 @@ class MissingData:
     in_fstab: bool = False
     has_other_data: bool = False
     """The directory holds another member's data or an old copy."""
+    lacks_log: bool = False
+    """Only a part of the data is left."""
 
     reason = "KB_ETCD_DATA_MISSING"
 
     @property
     def is_replaceable(self) -> bool:
         """Whether a member that joins again may put new data there."""
-        return self.has_mount and not self.has_other_data
+        return self.has_mount and not (self.has_other_data or self.lacks_log)
 
     @property
     def message(self) -> str:
@@ -89,21 +93,30 @@ class MissingData:
             return f"etcd's data is missing: {self.source} is not mounted at {self.point}"
         if self.has_other_data:
             return f"the data in {self.path} is not the data that etcd used when it last ran"
+        if self.lacks_log:
+            return f"etcd's data is incomplete: {self.path}/member/wal has no write-ahead log"
         return f"etcd's data is missing: {self.path} is empty"
 
     @property
-    def hint(self) -> str:
+    def remedy(self) -> str:
         """How to get the data back."""
+        if self.point and self.in_fstab:
+            return f"run `sudo mount {self.point}`"
         if self.point:
-            mount = (
-                f"run `sudo mount {self.point}`"
-                if self.in_fstab
-                else "mount it there again, and add it to /etc/fstab"
-            )
-            return f"{mount}; etcd then starts automatically within two minutes; {_RESTORE}"
+            return "mount it there again, and add it to /etc/fstab"
         if self.has_other_data:
             return f"put the latest data there; if this data really is the latest: `sudo touch {self.marker}`"
-        return f"put the data back; etcd then starts automatically within two minutes; {_RESTORE}"
+        if self.lacks_log:
+            move = f"sudo mv -T {self.path}/member {self.path}/incomplete"
+            return f"put the log back, or set the rest of the data aside with `{move}`"
+        return "put the data back"
+
+    @property
+    def hint(self) -> str:
+        """The remedy, and what to do if there is none."""
+        if (self.has_other_data and not self.point) or self.lacks_log:
+            return self.remedy
+        return f"{self.remedy}; etcd then starts automatically within two minutes; {_RESTORE}"
 
 
 def find_missing(host: HostView) -> MissingData | None:
@@ -111,9 +124,11 @@ def find_missing(host: HostView) -> MissingData | None:
     link = host.stat(LINK)
     if link is None or not link.target:
         return _missing_without_link(host)
+    path, is_sealed = _marked_directory(link.target)
     if host.stat(link.target) is not None:
-        return None
-    path = posixpath.dirname(link.target)
+        has_log = local_member.list_raft_files(host, path, "wal")
+        lacks_log = not has_log and (is_sealed or stored_members.has_data(host, path))
+        return MissingData(path, link.target, lacks_log=True) if lacks_log else None
     has_other_data = host.stat(f"{path}/member") is not None
     source, point = _recorded_mount(host)
     mounts = {(mount.source, mount.point) for mount in host.mounts()}
@@ -129,6 +144,18 @@ def find_missing(host: HostView) -> MissingData | None:
         in_fstab=any(line.split()[1:2] == [point] for line in fstab),
         has_other_data=has_other_data,
     )
+
+
+def marked_directory(host: HostView) -> str:
+    """Return the data directory that the symlink leads to, or "" without the symlink."""
+    link = host.stat(LINK)
+    return _marked_directory(link.target)[0] if link and link.target else ""
+
+
+def _marked_directory(marker: str) -> tuple[str, bool]:
+    """Return the marker's data directory, and whether the marker lies in its subdirectory `member`."""
+    directory = posixpath.dirname(marker)
+    return directory.removesuffix("/member"), directory.endswith("/member")
 
 
 def _missing_without_link(host: HostView) -> MissingData | None:
@@ -155,7 +182,8 @@ class MarkData(Step):
     def check(self, view: View, values: Values) -> Check:
         link = view.host.stat(LINK)
         marker = link.target if link and link.target else ""
-        if posixpath.dirname(marker) == self._directory and view.host.stat(marker) is not None:
+        is_marked = posixpath.dirname(marker) == self._place(view.host) and view.host.stat(marker) is not None
+        if is_marked and not self._former_markers(view.host):
             return Ok()
         return Drift(f"let etcd start only with the data in {self._directory}")
 
@@ -164,20 +192,27 @@ class MarkData(Step):
             *files.undo_new_parents(view, DIRECTORY),
             *files.undo_tree(view, DIRECTORY),
             *files.undo_path(view, LINK),
-            RemovePath(self._marker),
+            RemovePath(f"{self._place(view.host)}/{MARKER}"),
         )
 
     def apply(self, target: Target, values: Values) -> None:
-        target.host.write(self._marker, _TEXT, 0o600)
-        target.host.symlink(LINK, self._marker)
+        host, place = target.host, self._place(target.host)
+        host.write(f"{place}/{MARKER}", _TEXT, 0o600)
+        host.symlink(LINK, f"{place}/{MARKER}")
+        for path in self._former_markers(host):
+            host.remove(path)
+
+    def _former_markers(self, host: HostView) -> list[str]:
+        names = host.listdir(self._directory) if self._place(host) != self._directory else ()
+        return [f"{self._directory}/{name}" for name in names if name.startswith(MARKER)]
 
     @property
     def _directory(self) -> str:
         return self.data_dir.rstrip("/")
 
-    @property
-    def _marker(self) -> str:
-        return f"{self._directory}/{MARKER}"
+    def _place(self, host: HostView) -> str:
+        has_run = local_member.list_raft_files(host, self._directory, "wal")
+        return f"{self._directory}/member" if has_run else self._directory
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -203,6 +238,12 @@ def mark_step(host: str, data_dir: str, requires: Iterable[StepRef], step_id: st
         requires=frozenset(requires),
         data_dir=data_dir,
     )
+
+
+def seal_step(host: str, data_dir: str, started: StepRef) -> Step:
+    """Return the step that moves the marker into the data, once the step `started` has seen etcd run."""
+    step = mark_step(host, data_dir, {MARKED, started}, SEALED)
+    return dataclasses.replace(step, title="Guard etcd against starting anew", after=frozenset({WATCHED}))
 
 
 def watch_steps(node: NodeSettings) -> tuple[Step, ...]:

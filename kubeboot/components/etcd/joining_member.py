@@ -119,15 +119,23 @@ def steps(
     if spec.etcd.external is not None:
         return ()
     etcd_pod = stacked_etcd.pod(spec, node, catalog.image("etcd").name)
+    return steps_for(etcd_pod, spec.etcd.data_dir, node, before)
+
+
+def steps_for(
+    etcd_pod: StaticPod, data_dir: str, node: NodeSettings, before: Iterable[StepRef] = ()
+) -> tuple[Step, ...]:
+    """Like `steps`, for this pod."""
     return (
-        stacked_etcd.data_dir_step(spec, node, etcd_pod, may_start_anew=True),
+        stacked_etcd.data_dir_step(data_dir, node, etcd_pod, may_start_anew=True),
         _wait_for_turn(node, frozenset({"pki/", "etcd/data-dir", *before})),
-        _add_learner(spec, node),
-        data.mark_step(node.name, spec.etcd.data_dir, {LEARNER, "etcd/data-dir"}),
+        _add_learner(data_dir, node),
+        data.mark_step(node.name, data_dir, {LEARNER, "etcd/data-dir"}),
         *data.watch_steps(node),
-        _manifest(spec, node, etcd_pod),
-        *_copy_data(spec, node, etcd_pod.path),
+        _manifest(data_dir, node, etcd_pod),
+        *_copy_data(data_dir, node, etcd_pod.path),
         *_promote(node),
+        data.seal_step(node.name, data_dir, STARTED),
     )
 
 
@@ -141,7 +149,7 @@ def _wait_for_turn(node: NodeSettings, requires: frozenset[StepRef]) -> Step:
     )
 
 
-def _add_learner(spec: ClusterSpec, node: NodeSettings) -> Step:
+def _add_learner(data_dir: str, node: NodeSettings) -> Step:
     return AddLearner(
         id=LEARNER,
         title="Join etcd as a learner",
@@ -149,11 +157,11 @@ def _add_learner(spec: ClusterSpec, node: NodeSettings) -> Step:
         requires=frozenset({TURN}),
         produces=frozenset({MEMBERS}),
         address=node.address,
-        data_dir=spec.etcd.data_dir,
+        data_dir=data_dir,
     )
 
 
-def _manifest(spec: ClusterSpec, node: NodeSettings, pod: StaticPod) -> Step:
+def _manifest(data_dir: str, node: NodeSettings, pod: StaticPod) -> Step:
     return EnsureJoiningEtcd(
         id="etcd/manifest",
         title="Write the etcd static pod manifest",
@@ -165,13 +173,13 @@ def _manifest(spec: ClusterSpec, node: NodeSettings, pod: StaticPod) -> Step:
         pod=pod,
         timeout_scale=node.timeout_scale,
         keeps_timeouts=node.keeps_timeouts,
-        data_dir=spec.etcd.data_dir,
+        data_dir=data_dir,
         name=node.name,
         peer=addresses.url(node.address, PEER_PORT),
     )
 
 
-def _copy_data(spec: ClusterSpec, node: NodeSettings, manifest: str) -> tuple[Step, ...]:
+def _copy_data(data_dir: str, node: NodeSettings, manifest: str) -> tuple[Step, ...]:
     copy = CopyData(
         id=COPY,
         title="Copy etcd's data from its leader",
@@ -179,7 +187,7 @@ def _copy_data(spec: ClusterSpec, node: NodeSettings, manifest: str) -> tuple[St
         requires=frozenset({stacked_etcd.MANIFEST}),
         settle=DataCopied(node.address),
         manifest=manifest,
-        data_dir=spec.etcd.data_dir,
+        data_dir=data_dir,
         has_containerd=not node.cri_socket,
         cost=1.0,
     )

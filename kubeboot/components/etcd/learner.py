@@ -8,7 +8,7 @@ import functools
 from collections.abc import Iterable
 
 from kubeboot import errors, read_only, unknown, waiting
-from kubeboot.components.etcd import local_member
+from kubeboot.components.etcd import local_member, stored_members
 from kubeboot.engine.step import Blocked, Check, Drift, Later, Ok, Step, Target, View
 from kubeboot.engine.values import Key, Values
 from kubeboot.host import batch_reads
@@ -123,7 +123,7 @@ class AddLearner(Step):
         return _correction(member, self._peer_url) if has_moved else Ok()
 
     def _check_new(self, host: HostView, members: Iterable[Member]) -> Check:
-        if self._has_data(host):
+        if host.stat(f"{self.data_dir}/member") is not None:
             return Blocked(
                 f"{self.data_dir} holds the data of a member that was removed from etcd",
                 hint="run `kubeboot reset` on this machine, then join again",
@@ -144,7 +144,7 @@ class AddLearner(Step):
         return MachineIdentity(self.on, member_id, addresses=(self.address,))
 
     def _has_data(self, host: HostView) -> bool:
-        return host.stat(f"{self.data_dir}/member") is not None
+        return stored_members.has_data(host, self.data_dir)
 
     def _copied(self, original: Member) -> Blocked:
         """Return the result for two machines that have the same member's data."""
@@ -193,7 +193,10 @@ class AddLearner(Step):
                 correct_address(target.etcd, old, self._peer_url)
                 return True
             if old is not None:
+                target.host.remove_tree(f"{self.data_dir}/member")
                 self._remove(target, old)
+            if target.host.stat(manifest := local_member.manifest_path(local_member.ETCD)):
+                target.host.remove(manifest)  # With its flags, a former first member would found a cluster.
             if any(member.learner for member in members if member != old):
                 return False
             try:

@@ -55,7 +55,7 @@ class LocalMember:
     @property
     def database(self) -> str:
         """The file with all keys and values."""
-        return f"{self.data_dir}/member/snap/db"
+        return database_path(self.data_dir)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -80,6 +80,11 @@ class Note:
 def host_of(url: str) -> str:
     """Return the host of a URL with a port."""
     return addresses.host_of(url.partition("://")[2])
+
+
+def database_path(data_dir: str) -> str:
+    """Return the path of the file with all keys and values."""
+    return f"{data_dir}/member/snap/db"
 
 
 def manifest_path(name: str) -> str:
@@ -121,15 +126,25 @@ def find_member(view: HostView) -> LocalMember | None:
 
 def list_raft_files(view: HostView, data_dir: str, kind: Literal["wal", "snap"]) -> list[str]:
     """Return the paths of a member's write-ahead log files or raft snapshots, the oldest first."""
-    directory = f"{data_dir}/member/{kind}"
-    return sorted(f"{directory}/{name}" for name in view.listdir(directory) if name.endswith(f".{kind}"))
+
+    def list_files(directory: str) -> list[str]:
+        return sorted(f"{directory}/{name}" for name in view.listdir(directory) if name.endswith(f".{kind}"))
+
+    found = list_files(f"{data_dir}/member/{kind}")
+    flags = manifest_flags(read_manifest(view, ETCD)) if kind == "wal" and not found else {}
+    return list_files(flags["wal-dir"].rstrip("/")) if flags.get("wal-dir") else found
+
+
+def read_ids(view: HostView, data_dir: str) -> etcd_log.Ids:
+    """Return the IDs in this machine's data. They are empty if there is no data."""
+    logs = list_raft_files(view, data_dir, "wal")
+    head = view.read_part(logs[-1], 0, etcd_log.HEAD) if logs else None
+    return etcd_log.read_ids(head or b"")
 
 
 def read_member_id(view: HostView, data_dir: str) -> str:
     """Return the ID of the member whose data is on this machine, or "" if there is no data."""
-    logs = list_raft_files(view, data_dir, "wal")
-    head = view.read_part(logs[-1], 0, etcd_log.HEAD) if logs else None
-    return etcd_log.read_member_id(head or b"")
+    return read_ids(view, data_dir).member
 
 
 def identify(view: HostView, name: str, addresses: tuple[str, ...] = ()) -> MachineIdentity:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import dataclasses
 from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot.components.etcd import etcd_version, local_member
+from kubeboot.components.etcd import data, etcd_version, local_member
 from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
@@ -35,6 +35,8 @@ class EnsureRaftSnapshot(Step):
         member = local_member.find_member(view.host)
         if member is None or not _needs_snapshot(view.host, member):
             return Ok()
+        if lost := data.find_missing(view.host):
+            return Blocked(lost.message, lost.hint, lost.reason)
         missing = Blocked(
             f"the etcd member {member.name} took no raft snapshot within {MAX_ENTRIES:,} log entries, and "
             "etcd 3.7 cannot replay the entries of etcd 3.5; etcd was not restarted",

@@ -264,7 +264,7 @@ class BackUpData(Step):
         target.host.rename(partial, self.kept)
 
 
-_UNSEEN_REVISIONS = 10**9
+UNSEEN_REVISIONS = 10**9
 """More revisions than a cluster writes after a snapshot."""
 
 
@@ -277,7 +277,7 @@ def revision_bump(saved: int, last: int, now: float) -> int:
     it resumes above the `last` revision on this machine.
     """
     known, by_clock = max(saved, last), int(now * 1_000_000)
-    return (by_clock if by_clock > known else known + _UNSEEN_REVISIONS) - saved
+    return (by_clock if by_clock > known else known + UNSEEN_REVISIONS) - saved
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

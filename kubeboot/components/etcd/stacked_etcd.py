@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import posixpath
 from collections.abc import Sequence
 
 from kubeboot import render
@@ -43,12 +42,14 @@ class EnsureDataDir(files.EnsureDir):
     owns_content: bool = True
     may_start_anew: bool = False
     """The machine is joining other members, which have the data that it has lost."""
+    is_known: bool = False
+    """The data has been compared with that of the other members."""
 
     def check(self, view: View, values: Values) -> Check:
         missing = data.find_missing(view.host)
         if missing is not None and not (self.may_start_anew and missing.is_replaceable):
             return Blocked(missing.message, missing.hint, missing.reason)
-        if view.host.stat(f"{self.path}/member") and not self._is_own(view.host):
+        if view.host.stat(f"{self.path}/member") and not (self.is_known or self._is_own(view.host)):
             return Blocked(
                 f"{self.path} holds the data of another etcd cluster or member",
                 hint=f"run `kubeboot reset` to delete the data, or move {self.path}/member away to keep it",
@@ -60,8 +61,7 @@ class EnsureDataDir(files.EnsureDir):
         """Return whether the data is this member's. The marker proves that, except during a repair."""
         if host.stat(self.manifest) is not None:
             return True
-        link = host.stat(data.LINK)
-        is_marked = link is not None and posixpath.dirname(link.target or "") == self.path.rstrip("/")
+        is_marked = data.marked_directory(host) == self.path.rstrip("/")
         return is_marked and host.stat(local_member.NOTE_FILE) is None
 
 
@@ -153,8 +153,9 @@ def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step
     if spec.etcd.external is not None:
         return ()
     etcd_pod = pod(spec, node, catalog.image("etcd").name)
+    started = "etcd/ready" if node.role == "etcd" else "control-plane/ready"
     return (
-        data_dir_step(spec, node, etcd_pod),
+        data_dir_step(spec.etcd.data_dir, node, etcd_pod),
         data.mark_step(node.name, spec.etcd.data_dir, {"etcd/data-dir"}),
         *data.watch_steps(node),
         EnsureEtcd(
@@ -170,11 +171,12 @@ def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step
             data_dir=spec.etcd.data_dir,
             configures=static_pod.RUNS,
         ),
+        data.seal_step(node.name, spec.etcd.data_dir, started),
     )
 
 
 def data_dir_step(
-    spec: ClusterSpec, node: NodeSettings, made: StaticPod, *, may_start_anew: bool = False
+    data_dir: str, node: NodeSettings, made: StaticPod, *, may_start_anew: bool = False
 ) -> Step:
     """Return the step for the data directory, which precedes the manifest of the pod `made`."""
     return EnsureDataDir(
@@ -182,7 +184,7 @@ def data_dir_step(
         title="Create etcd's data directory",
         on=node.name,
         requires=frozenset({"trees/"}),
-        path=spec.etcd.data_dir,
+        path=data_dir,
         manifest=made.path,
         may_start_anew=may_start_anew,
     )

@@ -1,47 +1,62 @@
-"""The etcd membership in a machine's own database, which can be read while its member is down."""
+"""The etcd membership in a machine's own data, which can be read while its member is down."""
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 
 from kubeboot.components.etcd import local_member
-from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.host.api import HostView
 from kubeboot.host.open_file import open_file
 from kubeboot.kube.etcd import etcd_snapshot
-from kubeboot.kube.etcd.etcd_api import Member
+from kubeboot.kube.etcd.etcd_snapshot import Membership
 
 
 @dataclasses.dataclass(frozen=True)
 class StoredMembers:
-    """The etcd membership as stored on this machine. `entry` is the last log entry in its data."""
+    """A member's ID and its cluster's, and the members that it knows.
 
-    local: LocalMember
+    It knows none if its database is damaged, or was changed while it was read.
+    """
+
     id: str
-    entry: int
-    members: tuple[Member, ...]
-    """All members as of that entry."""
+    cluster_id: str
+    known: Membership = dataclasses.field(default_factory=Membership)
 
     @property
     def others(self) -> frozenset[str]:
         """The addresses of the other voters."""
-        voters = (member for member in self.members if member.id != self.id and not member.learner)
+        voters = (member for member in self.known.voters if member.id != self.id)
         return frozenset(local_member.host_of(member.peer_urls[0]) for member in voters)
 
     @property
     def is_removed(self) -> bool:
         """Whether the member has stored its own removal. It can also be removed without learning of it."""
-        return bool(self.members) and all(member.id != self.id for member in self.members)
+        return bool(self.known.members) and self.id not in self.known.ids
+
+
+def read(host: HostView, data_dir: str) -> StoredMembers | None:
+    """Read a data directory. Return None if it has no write-ahead log, without which etcd has no identity."""
+    ids = local_member.read_ids(host, data_dir)
+    return StoredMembers(*ids, _read_membership(host, data_dir)) if ids.member else None
+
+
+def has_data(host: HostView, data_dir: str) -> bool:
+    """Return whether any data is left. A member that fails to start in an empty directory leaves none."""
+    has_log = bool(local_member.list_raft_files(host, data_dir, "wal"))
+    return has_log or bool(_read_membership(host, data_dir).members)
+
+
+def _read_membership(host: HostView, data_dir: str) -> Membership:
+    path = local_member.database_path(data_dir)
+    if file := open_file(host, path):
+        with contextlib.suppress(etcd_snapshot.InvalidDatabase):
+            return etcd_snapshot.read_membership(file, path)
+    return Membership()
 
 
 def read_stored_members(host: HostView) -> StoredMembers | None:
-    """Read the membership from disk, even if etcd is down. Return None if there is no usable data."""
+    """Read the data directory in etcd's manifest. Return None unless it lists the members."""
     local = local_member.find_member(host)
-    member_id = local_member.read_member_id(host, local.data_dir) if local else ""
-    file = open_file(host, local.database) if local and member_id else None
-    if local is None or file is None:
-        return None
-    try:
-        return StoredMembers(local, member_id, *etcd_snapshot.read_members(file, local.database))
-    except etcd_snapshot.InvalidDatabase:
-        return None
+    stored = read(host, local.data_dir) if local else None
+    return stored if stored and stored.known.members else None

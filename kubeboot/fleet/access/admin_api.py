@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from kubeboot import errors
 from kubeboot.actions.machine import affiliation
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.cluster import drill_machine, identity
-from kubeboot.fleet.access import connect, login
+from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.inventory.model import Inventory
 from kubeboot.kube.clients import client, kubeconfig, readiness
@@ -19,17 +19,23 @@ from kubeboot.unknown import Unknown
 
 
 @contextlib.contextmanager
-def connected(inventory: Inventory, opener: login.OpenHost) -> Iterator[tuple[ConnectedMachine, Client]]:
+def connected(
+    inventory: Inventory, connector: connect.Connector, while_waiting: Callable[[], object] = lambda: None
+) -> Iterator[tuple[ConnectedMachine, Client]]:
     """Yield a control plane of the inventory, and a client for its own API server."""
-    with connect.connect_all(inventory.with_role("control_plane"), lambda event: None, opener) as reached:
-        if reached.failures and not any(each.host.stat(ADMIN_CONF) for each in reached.machines):
-            raise next(iter(reached.failures.values()))
-        machine, api = choose(reached.machines)
-        with machine.keep_connected(), contextlib.closing(api):
-            yield machine, api
+    planes = inventory.with_role("control_plane")
+    connector.connect_early(planes)  # a failed login is then not repeated
+    reached = connector.connect_all(planes)
+    if reached.failures and not any(each.host.stat(ADMIN_CONF) for each in reached.machines):
+        raise next(iter(reached.failures.values()))
+    machine, api = choose(reached.machines, while_waiting)
+    with machine.keep_connected(), contextlib.closing(api):
+        yield machine, api
 
 
-def choose(machines: Sequence[ConnectedMachine]) -> tuple[ConnectedMachine, Client]:
+def choose(
+    machines: Sequence[ConnectedMachine], while_waiting: Callable[[], object] = lambda: None
+) -> tuple[ConnectedMachine, Client]:
     """Return the first control plane whose API server is ready, or else the first one."""
     for machine in machines:
         drill_machine.require_none(machine.host, machine.name)
@@ -48,7 +54,11 @@ def choose(machines: Sequence[ConnectedMachine]) -> tuple[ConnectedMachine, Clie
             apis[api := _own_api(machine)] = machine
             yield api
 
-    ready = readiness.first_ready(connect_in_turn())
+    def is_in_vain() -> bool:
+        while_waiting()
+        return False
+
+    ready = readiness.first_ready(connect_in_turn(), is_in_vain)
     chosen = next(iter(apis)) if isinstance(ready, Unknown) else ready
     for other in apis.keys() - {chosen}:
         other.close()

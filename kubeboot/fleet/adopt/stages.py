@@ -22,11 +22,10 @@ from kubeboot.fleet.adopt.kubelet_restarts import KubeletRestarts
 from kubeboot.fleet.adopt.plans import AdoptedMachine
 from kubeboot.fleet.adopt.steps import adopted_machine
 from kubeboot.fleet.discovery import discover
-from kubeboot.fleet.discovery.machine_state import SUPER_ADMIN
 from kubeboot.fleet.runs import staged_run, stored_inventory
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import Stage, node_of
-from kubeboot.fleet.runs.tasks import Task
+from kubeboot.fleet.runs.tasks import SUPER_ADMIN, Task
 from kubeboot.host import batch_reads
 from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.pki.build import KeyPair

@@ -10,12 +10,14 @@ import itertools
 import posixpath
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
-from types import MappingProxyType
 
 from kubeboot import errors, read_only, retries, waiting
-from kubeboot.actions.machine import affiliation, cluster_access, damage
+from kubeboot.actions.machine import affiliation, cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.setup import preflight
+from kubeboot.actions.state import advice, empty_etcd
+from kubeboot.actions.state.holding import Listed, Past
+from kubeboot.actions.state.verdict import State, Verdict
 from kubeboot.components.cluster import drill_machine, foreign_cluster
 from kubeboot.components.etcd import external_etcd, local_member
 from kubeboot.fleet.access.connect import (
@@ -36,6 +38,7 @@ from kubeboot.fleet.discovery.machine_state import (
     role_in_cluster,
 )
 from kubeboot.fleet.discovery.moved_together import moved_addresses
+from kubeboot.fleet.discovery.survey import Survey
 from kubeboot.host import batch_reads, model
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts
@@ -70,6 +73,8 @@ class Cluster:
     surroundings: ClusterToJoin
     moved: Mapping[str, str] = dataclasses.field(default_factory=dict)
     """The current address of each control plane whose address has changed, by its former address."""
+    dropped: frozenset[str] = frozenset()
+    """The addresses of former etcd members, which may run with outdated data."""
 
     @functools.cached_property
     def known(self) -> affiliation.KnownCluster:
@@ -82,7 +87,7 @@ class Cluster:
         """Return access to the primary's API server and etcd. `holder` holds the etcd membership lease."""
         if self.facts.spec.etcd.external is not None:
             return ClusterAccess(self.api)
-        hosts = [address for address, _ in self.facts.control_planes]
+        hosts = [address for address, _ in self.facts.control_planes if address not in self.dropped]
         if self.moved:  # etcd does not listen at the new address yet
             hosts += dict.fromkeys(map(addresses.loopback, hosts))
         etcd = cluster_access.connect_etcd(
@@ -106,6 +111,13 @@ class Cluster:
         """Return the machine's Node. An equal machine ID is not enough: the machine may be a clone."""
         return own_node.find(self.surroundings.peers, machine)
 
+    def has_trace_of(self, machine: Listed) -> bool:
+        """Return whether the cluster has a Node for the machine, or lists it as an etcd server."""
+        external = self.facts.spec.etcd.external
+        known = {local_member.host_of(url) for url in external.endpoints} if external else set()
+        known = known.union(*((node.name, *node.addresses) for node in self.surroundings.peers))
+        return not known.isdisjoint((machine.node_name, *machine.addresses))
+
     def former_addresses(self, machine: Facts) -> tuple[str, ...]:
         """Return the addresses that the cluster has recorded for the machine, but that it no longer has."""
         own, node = model.machine_addresses(machine), self.node_of(machine)
@@ -119,17 +131,9 @@ class Discovery:
 
     cluster: Cluster | None
     lead: ConnectedMachine
+    verdict: Verdict
     moved: Mapping[str, str] = dataclasses.field(default_factory=dict)
     """The same as `Cluster.moved`, but also known while no API server responds."""
-
-
-def read_cluster(inventory: Inventory, connected: ConnectResult) -> Discovery:
-    """Read all connected control planes. Raise Unreachable if their cluster does not respond."""
-    names = {machine.name for machine in inventory.with_role("control_plane")}
-    planes = {reached.name: reached for reached in connected.machines if reached.name in names}
-    states, failures = map_parallel(planes, read_control_plane)
-    connected = _with_failures(connected, failures)
-    return _evaluate(inventory, connected, list(states.values()), None, corrected=True)
 
 
 def require_same_time(machines: Sequence[ConnectedMachine]) -> None:
@@ -148,41 +152,56 @@ def require_same_time(machines: Sequence[ConnectedMachine]) -> None:
         )
 
 
-def _evaluate(
-    inventory: Inventory,
+def _without_api(
+    survey: Survey,
     connected: ConnectResult,
     states: list[ControlPlaneState],
-    read_foreign: ReadForeign | None,
-    others: Mapping[Machine, str] = MappingProxyType({}),
+    read_others: Callable[[], Mapping[Machine, str]],
     *,
-    corrected: bool = False,
+    corrected: bool,
 ) -> Discovery:
-    existing, (etcd, unread) = first_ready_api(states, read_foreign), read_etcd_machines(connected)
-    if existing is not None:
-        return _existing(existing, states, etcd, corrected=corrected)
+    """Return the state of a cluster whose API is down, unless the machines are busy or wrongly listed."""
+    etcd = read_etcd_machines(connected)[0]
     for machine in connected.machines:
         drill_machine.require_none(machine.view(), machine.name)
-    silent_cluster.require_no_repair((*states, *etcd), is_running=False)
-    silent_cluster.require_no_other_control_plane(others)
-    if read_foreign is not None:
-        _require_readable_foreign(states)
+    verdict = survey.without_api()
+    if error := advice.refusal(verdict) if verdict.state is State.UNFINISHED else survey.find_other_run():
+        raise error
     require_own(states)
-    if not any(state.has_api_server for state in states):
-        _require_shared_files(state for state in states if state.has_offline_key)
-    if not corrected:
-        moved_together.require_etcd_in_place(etcd, states)
+    planes = [each for each in verdict.evidence.read if each.role == "control_plane"]
+    others = {} if any(each.past in (Past.SERVED, Past.CREATING) for each in planes) else read_others()
+    silent_cluster.require_no_other_control_plane(others)
+    states, etcd = (_without_dropped(each, verdict) for each in (states, etcd))
     moved = [state for state in states if state.has_lost_address]
-    if moved and not etcd:
-        moved_together.require_only_one(moved, states)
+    if verdict.state is not State.DISPUTED:
+        if not corrected:
+            moved_together.require_etcd_in_place(etcd, states)
+        if moved and not etcd:
+            moved_together.require_only_one(moved, states)
     nodes = [machine.name for machine, role in others.items() if role]
-    silent_cluster.require_responses(inventory, (*states, *etcd), {**connected.failures, **unread}, nodes)
-    silent_cluster.require_etcd(states, etcd)
-    joined = [state for state in states if state.shared_files and state.machine.facts.joined]
-    has_majority = bool(etcd) or 2 * len(joined) > len(states)
-    revivable = (state for state in joined if has_majority and damage.has_served(state.machine.host))
-    unfinished = [*moved, *(state for state in states if state.is_first), *revivable]
-    lead = unfinished[0].machine if unfinished else _first_control_plane(connected, states, nodes)
-    return Discovery(None, lead, moved_addresses(states))
+    # `up` restores the files that a recovery needs before it refuses, which takes a control plane's settings.
+    is_mended_first = verdict.state is State.NO_QUORUM and any(each in planes for each in verdict.startable)
+    if not is_mended_first and (refusal := advice.refusal(verdict, nodes)):
+        raise refusal
+    return Discovery(None, _choose_lead(verdict, connected, states, nodes), verdict, moved_addresses(states))
+
+
+def _without_dropped(states: Iterable[ControlPlaneState], verdict: Verdict) -> list[ControlPlaneState]:
+    return [state for state in states if state.machine.name not in verdict.dropped]
+
+
+def _choose_lead(
+    verdict: Verdict, connected: ConnectResult, states: Sequence[ControlPlaneState], nodes: Sequence[str]
+) -> ConnectedMachine:
+    """Return the control plane that starts the cluster again, or that creates it."""
+    by_name = {state.machine.name: state for state in states}
+    founders = (each for each in verdict.evidence.read if each.past is Past.CREATING)
+    able = founders if verdict.state is State.NEW else verdict.startable
+    ranked = sorted(
+        (each for each in able if each.name in by_name),
+        key=lambda each: (not by_name[each.name].has_lost_address, not each.settings),
+    )
+    return by_name[ranked[0].name].machine if ranked else _first_control_plane(connected, states, nodes)
 
 
 def _require_readable_foreign(states: Iterable[ControlPlaneState]) -> None:
@@ -195,11 +214,7 @@ def _require_readable_foreign(states: Iterable[ControlPlaneState]) -> None:
 
 def require_signing_keys(states: Iterable[ControlPlaneState]) -> None:
     """Raise ConfigInvalid (KB_CA_KEY_MISSING) if another installer's control plane lacks a shared file."""
-    _require_shared_files(state for state in states if state.foreign is not None)
-
-
-def _require_shared_files(states: Iterable[ControlPlaneState]) -> None:
-    for state in states:
+    for state in (each for each in states if each.foreign is not None):
         view = state.machine.view()
         is_external = (
             batch_reads.fetch_and_read(view, functools.partial(external_etcd.read_manifest, view)) is not None
@@ -223,17 +238,48 @@ def _find_certificates(view: HostView, missing: Sequence[str]) -> str:
     return f"the files are in {directory}; on each machine that has it, run `ln -sT {directory} {usual}`"
 
 
-def _existing(
+def _find_cluster(
+    states: list[ControlPlaneState], survey: Survey, read_foreign: ReadForeign | None
+) -> Cluster | None:
+    """Read the cluster from an API server whose etcd member stays. Evidence ends the wait for one."""
+    found = first_ready_api(states, read_foreign, survey.shows_cause)
+    if found is None or _can_lead(found.lead.name, verdict := survey.with_quorum):
+        return found
+    others = [state for state in states if _can_lead(state.machine.name, verdict)]
+    fallback = None if found.lead.name in verdict.dropped else found
+    return first_ready_api(others, read_foreign, survey.shows_cause) or fallback
+
+
+def _can_lead(name: str, verdict: Verdict) -> bool:
+    """A member that has lost its data may still run, but is about to be replaced."""
+    return name not in verdict.dropped and all(each.name != name for each in verdict.emptied if each.missing)
+
+
+def _with_api(
     existing: Cluster,
+    verdict: Verdict,
     states: Sequence[ControlPlaneState],
-    etcd: Sequence[ControlPlaneState],
+    connected: ConnectResult,
     *,
     corrected: bool,
 ) -> Discovery:
-    silent_cluster.require_no_repair((*states, *etcd), is_running=True)
+    if verdict.state is State.DISPUTED:
+        require_one_cluster((m for m in connected.machines if m is not existing.lead), existing.known)
+    if verdict.state in (State.UNFINISHED, State.DISPUTED, State.LOST) and (
+        refusal := advice.refusal(verdict)
+    ):
+        raise refusal
+    if error := _find_failures(verdict, connected).get(existing.lead.name):
+        raise error
+    states, etcd = (_without_dropped(each, verdict) for each in (states, read_etcd_machines(connected)[0]))
     if not corrected:
         moved_together.require_no_exchange(etcd or states, states if etcd else ())
-    return Discovery(existing, existing.lead, existing.moved)
+    existing = dataclasses.replace(
+        existing,
+        shared_files={**verdict.keys.copies.get(existing.lead.name, {}), **existing.shared_files},
+        dropped=frozenset(address for each in verdict.lineage.dropped for address in each.addresses),
+    )
+    return Discovery(existing, existing.lead, verdict, existing.moved)
 
 
 def require_one_cluster(machines: Iterable[ConnectedMachine], known: affiliation.KnownCluster) -> None:
@@ -280,11 +326,14 @@ def existing_cluster_error(names: Iterable[str]) -> errors.Unreachable:
 
 
 def first_ready_api(
-    states: list[ControlPlaneState], read_foreign: ReadForeign | None = None
+    states: list[ControlPlaneState],
+    read_foreign: ReadForeign | None = None,
+    is_in_vain: Callable[[], bool] = lambda: False,
 ) -> Cluster | None:
     """Read the cluster from its first ready API server. `read_foreign` reads other installers' clusters.
 
-    None means that no server has been ready for the whole retry period, or that no settings are stored yet.
+    None means that no server became ready before the retry period ended or waiting `is_in_vain`, or that no
+    settings are stored yet.
     A caller that would change something because of it must first call `require_no_settings`.
     """
     serving = [state for state in states if state.has_api_server and (read_foreign or state.foreign is None)]
@@ -313,7 +362,7 @@ def first_ready_api(
 
     while serving:
         apis.clear()
-        api = readiness.first_ready(map(connect, serving))
+        api = readiness.first_ready(map(connect, serving), is_in_vain)
         if isinstance(api, Unknown):
             return None
         if (found := read_from(api)) is not None:
@@ -331,6 +380,7 @@ def require_no_settings(lead: ConnectedMachine) -> None:
     ) as api:
         if api.readiness_problem() or _read_facts(api, state.shared_files["ca.crt"]) is not None:
             raise existing_cluster_error((lead.name,))
+        empty_etcd.require_none(lead.view(), api)
 
 
 def refresh(cluster: Cluster) -> Cluster:
@@ -338,7 +388,7 @@ def refresh(cluster: Cluster) -> Cluster:
     found = _read_cluster(
         cluster.lead, cluster.api, cluster.shared_files, cluster.dialler, cluster.moved, _read_facts
     )
-    return found or cluster
+    return dataclasses.replace(found, dropped=cluster.dropped) if found else cluster
 
 
 def _read_cluster(
@@ -401,7 +451,7 @@ def discover(
     *,
     corrected: bool = False,
 ) -> tuple[ConnectResult, Discovery]:
-    """Connect to control planes and etcd machines, and find their cluster. Raises like `read_cluster`.
+    """Connect to control planes and etcd machines, and find their cluster. Raise if it is beyond repair.
 
     `read_foreign`: the cluster may be one of another installer.
     Once the cluster is known, control planes that have not responded are left out of the first result.
@@ -418,17 +468,44 @@ def discover(
         if existing is not None and not _may_lead(missing, planes, existing):
             present = [machine for machine in planes if machine not in missing]
             reached, states = _combined(connector.connect_all(present), etcd), _finished(reading)
-            return reached, _existing(existing, states, read_etcd_machines(etcd)[0], corrected=corrected)
+            verdict = Survey(inventory, reached).with_quorum
+            if verdict.state is State.RUNNING and not (
+                verdict.down or any(advice.unread_outsiders(verdict)) or verdict.dropped
+            ):
+                found = _with_api(existing, verdict, states, reached, corrected=corrected)
+                return _without_former_members(reached, found), found
         wait((reading[machine.name] for machine in missing), return_when=FIRST_COMPLETED)
     connected, states = _combined(connector.connect_all(planes), etcd), _finished(reading)
     require_same_time(connected.machines)
-    has_cluster = any(state.has_api_server or state.is_first for state in states)
-    others = {} if has_cluster else _other_roles(inventory, connector)
     read = _with_failures(connected, map_parallel(reading, lambda future: future.result())[1])
-    return connected, _evaluate(inventory, read, states, read_foreign, others, corrected=corrected)
+    survey = Survey(inventory, read)
+    if (existing := _find_cluster(states, survey, read_foreign)) is not None:
+        found = _with_api(existing, survey.with_quorum, states, read, corrected=corrected)
+    else:
+        if read_foreign is not None:
+            _require_readable_foreign(states)
+        read_others = functools.partial(_other_roles, inventory, connector)
+        found = _without_api(survey, read, states, read_others, corrected=corrected)
+    return _without_former_members(connected, found), found
 
 
-def _with_failures(connected: ConnectResult, failures: silent_cluster.Failures) -> ConnectResult:
+def _without_former_members(connected: ConnectResult, found: Discovery) -> ConnectResult:
+    """Let the machines fail whose members were dropped, so that neither a run nor its advice starts them."""
+    verdict = found.verdict
+    for machine, hint in advice.unread_outsiders(verdict):
+        if found.cluster is None or found.cluster.has_trace_of(machine):
+            machine.error.hint, machine.error.symptoms = hint, ()
+    return _with_failures(connected, _find_failures(verdict, connected))
+
+
+def _find_failures(verdict: Verdict, connected: ConnectResult) -> dict[str, errors.KubebootError]:
+    """Return an error for each connected machine whose member was dropped, or whose files cannot be read."""
+    failures = {each.name: each.error for each in verdict.evidence.unread}
+    failures |= {name: advice.dropped_member(verdict, name) for name in verdict.dropped}
+    return {each.name: failures[each.name] for each in connected.machines if each.name in failures}
+
+
+def _with_failures(connected: ConnectResult, failures: Mapping[str, errors.KubebootError]) -> ConnectResult:
     """A machine that accepts the login, but cannot be read, has not shown that it is empty either."""
     machines = tuple(machine for machine in connected.machines if machine.name not in failures)
     return ConnectResult(machines, {**connected.failures, **failures})

@@ -7,18 +7,17 @@ import functools
 from collections.abc import Mapping
 
 from kubeboot import errors
-from kubeboot.actions.machine import cluster_access, membership, unfinished_repair
+from kubeboot.actions.machine import cluster_access
+from kubeboot.actions.state import holding
 from kubeboot.components.cluster import drill_machine, foreign_cluster
 from kubeboot.components.cluster.foreign_cluster import ForeignCluster
-from kubeboot.components.etcd import external_etcd, local_member, moved_members
+from kubeboot.components.etcd import local_member, moved_members
 from kubeboot.components.load_balancer import haproxy_machine
 from kubeboot.fleet.access.connect import ConnectResult, map_parallel
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.host import batch_reads, model
 from kubeboot.host.api import HostView
 from kubeboot.steps.restarts import API_SERVER, has_api_server
-
-SUPER_ADMIN = "/etc/kubernetes/super-admin.conf"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -30,8 +29,6 @@ class ControlPlaneState:
     """Certificates and keys that control planes share, by name."""
     has_api_server: bool
     """Whether the machine runs an API server and has all shared files."""
-    is_first: bool
-    """Whether the cluster was created on this machine, or its creation was started there."""
     port: int = 6443
     """The port of the machine's API server."""
     foreign: ForeignCluster | None = None
@@ -40,25 +37,12 @@ class ControlPlaneState:
     """The address that the machine's API server, or its dedicated etcd member, advertises."""
     translates_etcd: bool = False
     """Whether an interrupted run has not finished correcting the addresses of the etcd members."""
-    repair: errors.Occupied | None = None
-    """The refusal that an unfinished repair or restore on the machine calls for."""
-
-    @property
-    def is_member(self) -> bool:
-        """Whether the machine belongs to a cluster, or has begun to."""
-        return bool(self.shared_files or self.announced) or self.machine.facts.joined
 
     @property
     def address(self) -> str:
         """The wanted address: the inventory's, or else the advertised one if the machine still has it."""
         own = _addresses(self.machine)
         return self.machine.entry.address or (self.announced if self.announced in own else own[0])
-
-    @property
-    def has_offline_key(self) -> bool:
-        """Whether the machine runs an API server, and has a CA's certificate without its key."""
-        files, names = self.shared_files, ("ca", "front-proxy-ca", "etcd/ca")
-        return bool(self.announced) and any(f"{n}.crt" in files and f"{n}.key" not in files for n in names)
 
     @property
     def has_lost_address(self) -> bool:
@@ -73,30 +57,23 @@ def read_control_plane(reached: ConnectedMachine) -> ControlPlaneState:
 
 
 def _read_control_plane(reached: ConnectedMachine, view: HostView) -> ControlPlaneState:
-    super_admin, manifest, translation = batch_reads.read_together(
-        (
-            lambda: view.read(SUPER_ADMIN),
-            lambda: view.read(API_SERVER),
-            lambda: view.read(moved_members.UNIT_FILE),
-        )
+    manifest, translation = batch_reads.read_together(
+        (lambda: view.read(API_SERVER), lambda: view.read(moved_members.UNIT_FILE))
     )
-    external = external_etcd.read_manifest(view)
+    external = holding.read_external_etcd(view)
     read_shared = functools.partial(cluster_access.read_shared_files, view, external)
-    find_repair = functools.partial(unfinished_repair.find, view)
-    batch_reads.read_together((read_shared, find_repair, functools.partial(foreign_cluster.find, view)))
-    shared, foreign = read_shared(), foreign_cluster.find(view)
+    batch_reads.read_together((read_shared, functools.partial(foreign_cluster.find, view)))
+    shared, foreign = {name: data for name, data in read_shared().items() if data}, foreign_cluster.find(view)
     serves = manifest is not None and cluster_access.has_all_shared_files(shared, external)
     flags = local_member.manifest_flags(manifest) if manifest else {}
     return ControlPlaneState(
         reached,
         shared,
         serves and not drill_machine.is_drill(view),
-        super_admin is not None or (bool(shared) and not manifest and membership.has_begun_creation(view)),
         int(flags.get("secure-port", 6443)),
         foreign,
         flags.get("advertise-address", ""),
         translation is not None,
-        find_repair(),
     )
 
 
@@ -110,17 +87,14 @@ def _read_etcd_machine(reached: ConnectedMachine, view: HostView) -> ControlPlan
     find_member = functools.partial(local_member.find_member, view)
     find_translation = functools.partial(view.stat, moved_members.UNIT_FILE)
     read_shared = functools.partial(cluster_access.read_shared_files, view)
-    find_repair = functools.partial(unfinished_repair.find, view)
-    batch_reads.read_together((find_member, find_repair, find_translation, read_shared))
+    batch_reads.read_together((find_member, find_translation, read_shared))
     member = find_member()
     return ControlPlaneState(
         reached,
         read_shared(),
         has_api_server=False,
-        is_first=False,
         announced=member.address if member else "",
         translates_etcd=find_translation() is not None,
-        repair=find_repair(),
     )
 
 

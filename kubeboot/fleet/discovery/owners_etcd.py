@@ -10,8 +10,8 @@ from concurrent.futures import as_completed
 from urllib.parse import urlsplit
 
 from kubeboot import errors, unknown
+from kubeboot.actions.state import history, holding
 from kubeboot.components.cluster import foreign_cluster
-from kubeboot.components.etcd import external_etcd
 from kubeboot.config import cri
 from kubeboot.config.spec import ExternalEtcd
 from kubeboot.engine import journal
@@ -43,7 +43,7 @@ def _has_foreign_members(inventory: Inventory, connector: Connector, plane: Mach
         host = machine.host
         if host.stat(journal.STATE_DIR):
             return False
-        external = external_etcd.read_manifest(connector.connect(plane).host)
+        external = holding.read_external_etcd(connector.connect(plane).host)
         names = (machine.name, machine.entry.access.host, *machine_addresses(machine.facts))
         urls = map(urlsplit, external.endpoints if external else ())
         ports = {url.port for url in urls if url.hostname in names}
@@ -62,11 +62,12 @@ def _uses_user_managed_etcd(machine: ConnectedMachine) -> bool | None:
     """Return None without an API server. With kubeboot's etcd machines, certificates have default paths."""
     view = machine.view()
     manifest, external, recorded = batch_reads.fetch_and_read(
-        view, lambda: (read_api_server(view), external_etcd.read_manifest(view), view.stat(RECORD))
+        view, lambda: (read_api_server(view), holding.read_external_etcd(view), view.stat(RECORD))
     )
-    if manifest is None:
+    if manifest is None and external is None:
         return None
-    is_from_kubeadm = recorded is not None or _was_adopted(machine) or not foreign_cluster.is_own(manifest)
+    is_foreign = manifest and not foreign_cluster.is_own(manifest)
+    is_from_kubeadm = bool(recorded or _was_adopted(machine) or is_foreign)
     return external is not None and (
         is_from_kubeadm or external != ExternalEtcd(endpoints=external.endpoints)
     )
@@ -76,8 +77,7 @@ def _was_adopted(machine: ConnectedMachine) -> bool:
     if not cri.external_endpoint(machine.facts.cri_socket):
         return bool(machine.facts.kept_containerd)
     view = machine.view()
-    entries = batch_reads.fetch_and_read(view, lambda: journal.read_entries(view))
-    return any("before" in entry for entry in entries)
+    return history.was_adopted(batch_reads.fetch_and_read(view, lambda: journal.read_entries(view)))
 
 
 def without_members(inventory: Inventory) -> Inventory:

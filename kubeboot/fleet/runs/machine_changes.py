@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 
-from kubeboot import errors
+from kubeboot import errors, retries
 from kubeboot.actions.setup import preflight
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.engine.events import CHECKING, HostFinished, HostStage
@@ -58,7 +58,7 @@ def examine(run: FleetRun, task: Task, answers: ClusterReadCache, cluster: Clust
         task = dataclasses.replace(task, plan=plan)
     with task.machine.keep_connected():
         has_packages = run.installs_packages
-        preview = execute.preview(machine_preflight.with_missing_packages(run, task), answers)
+        preview = _preview(machine_preflight.with_missing_packages(run, task), answers)
         if task.former_addresses:
             moves.require_no_conflict(preview.steps)
         elif not preview.clean:
@@ -67,8 +67,16 @@ def examine(run: FleetRun, task: Task, answers: ClusterReadCache, cluster: Clust
             except errors.PreflightFailed as error:
                 return dataclasses.replace(preview, refusal=error)
             if run.installs_packages and not has_packages:
-                preview = execute.preview(machine_preflight.with_missing_packages(run, task), answers)
+                preview = _preview(machine_preflight.with_missing_packages(run, task), answers)
     return preview
+
+
+def _preview(task: Task, answers: ClusterReadCache) -> execute.Preview:
+    """The checks of a server that is down do not wait for it."""
+    if not task.is_down:
+        return execute.preview(task, answers)
+    with retries.only_once(), ClusterReadCache(repeats=False) as own:
+        return execute.preview(task, own)
 
 
 def _check_identity(run: FleetRun, task: Task, cluster: Cluster | None) -> None:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Mapping
 
 from kubeboot import errors
 from kubeboot.actions.machine import endpoint_check
+from kubeboot.actions.state.verdict import Evidence, State, Verdict
 from kubeboot.actions.workloads.guard import WorkloadGuard
 from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec
@@ -40,6 +41,18 @@ from kubeboot.kube.records import kubeboot_version
 Stage = Callable[[Task], str]
 
 
+@dataclasses.dataclass(frozen=True)
+class Revival:
+    """Why a run repairs machines from their own files."""
+
+    spec: ClusterSpec
+    """The settings in the primary control plane's files."""
+    serving: Cluster | None = None
+    """The cluster, if an API server is ready nevertheless."""
+    refusal: errors.KubebootError | None = None
+    """The error with which the run ends afterwards. Its advice needs intact machines."""
+
+
 @dataclasses.dataclass
 class FleetRun:
     """The state that the phases of a run share, and the operations on several machines in parallel."""
@@ -64,8 +77,10 @@ class FleetRun:
     purpose: Purpose = UP
     given_spec: ClusterSpec = dataclasses.field(default_factory=ClusterSpec)
     """Only the settings that the user specified. `options.spec` includes the cluster's settings too."""
-    stored_spec: ClusterSpec | None = None
-    """The settings in the primary control plane's files, if the cluster exists and must be revived."""
+    verdict: Verdict = dataclasses.field(default_factory=lambda: Verdict(State.NEW, Evidence()))
+    """What the control planes and etcd machines held when the run began."""
+    revival: Revival | None = None
+    """Set if machines must be started again before the cluster can be updated. `cluster` is then None."""
 
     def __post_init__(self) -> None:
         self.results = MachineResults(self.runner.emit)
@@ -182,11 +197,12 @@ class FleetRun:
     def join_task(self, machine: ConnectedMachine, cluster: Cluster) -> Task:
         """Return a machine's task in an existing cluster."""
         if machine.role == "etcd" and self.etcd is not None:
-            return self.factory.set_up_etcd(machine, self.etcd)
-        task = self.factory.join(machine, cluster)
-        self.facts[machine.name] = machine.facts
-        self._note_node(task)
-        return task
+            task = self.factory.set_up_etcd(machine, self.etcd)
+        else:
+            task = self.factory.join(machine, cluster)
+            self.facts[machine.name] = machine.facts
+            self._note_node(task)
+        return dataclasses.replace(task, is_down=task.is_member and machine.name in self.verdict.down)
 
     def _note_node(self, task: Task) -> None:
         if task.node is not None and task.node.is_node:

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import dataclasses
+
+from kubeboot import errors
 from kubeboot.actions.setup import existing_settings, kubelet_verification
+from kubeboot.components.cluster import cluster_description
 from kubeboot.config import existing_cluster
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit
@@ -14,7 +18,7 @@ from kubeboot.fleet.discovery.discover import Cluster, Discovery
 from kubeboot.fleet.options import FleetOptions
 from kubeboot.fleet.runs import kubespray_settings, moves
 from kubeboot.host import batch_reads
-from kubeboot.plans import settings, staged_settings
+from kubeboot.plans import revival, settings, staged_settings
 
 
 def resolve(
@@ -51,6 +55,19 @@ def resolve(
         may_recreate=not (cluster and cluster.facts.adoption and not cluster.facts.adoption.finished),
     )
     return settings.resolve_cluster(wanted, existing)
+
+
+def read_stored(options: FleetOptions, found: Discovery) -> ClusterSpec:
+    """Return the settings in the files of `found.lead`. The request only says where artifacts come from."""
+    if existing_settings.read_local_spec(found.lead.host) is None:
+        raise errors.ConfigInvalid(
+            f"the cluster's settings are unknown: no control plane has {cluster_description.PATH}, and no "
+            "API server responds; nothing was changed",
+            hint=f"copy that file back to {found.lead.name} from a backup, then run the same command again",
+            reason="KB_CLUSTER_CONFIG",
+        )
+    unchanged = dataclasses.replace(options, spec=revival.with_stored_settings(options.spec))
+    return resolve(unchanged, ClusterSpec(), found, lambda event: None)
 
 
 def _primary_address(found: Discovery) -> str:

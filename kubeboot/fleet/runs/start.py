@@ -5,7 +5,10 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping
 
-from kubeboot.actions.machine import affiliation, damage, stored_version
+from kubeboot import errors, unknown
+from kubeboot.actions.machine import affiliation, stored_version
+from kubeboot.actions.state import advice
+from kubeboot.actions.state.verdict import State
 from kubeboot.components.cluster import identity
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit
@@ -23,10 +26,10 @@ from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.purpose import UP, Purpose
 from kubeboot.fleet.runs.request import Request, without_user_managed_etcd
-from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.run import FleetRun, Revival
 from kubeboot.fleet.runs.tasks import TaskFactory
 from kubeboot.kube.records import unfinished_changes
-from kubeboot.plans import revival
+from kubeboot.plans import revival as revival_plan
 
 
 def discover_cluster(
@@ -38,12 +41,14 @@ def discover_cluster(
     dry_run: bool = False,
     corrected: bool = False,
     may_revive: bool = False,
+    may_mend: bool = False,
     moved: Mapping[str, str] | None = None,
 ) -> FleetRun:
     """Connect to control planes and etcd machines, and read from them which cluster exists.
 
     With `dry_run`, no artifact server is contacted. `corrected` is passed to `discover.discover`.
     `may_revive`: the caller revives a cluster that is down. `moved`: the addresses that it has changed.
+    `may_mend`: it also repairs the machines on which an update or the advice of a refusal would fail.
     """
     request = _decide_etcd_roles(request, connector, runner.emit)
     options = request.options
@@ -51,29 +56,35 @@ def discover_cluster(
         options.inventory, connector, purpose.read_foreign, corrected=corrected
     )
     if moved and found.cluster:
-        found = Discovery(found.cluster.with_moved(moved), found.lead, moved)
+        found = dataclasses.replace(found, cluster=found.cluster.with_moved(moved), moved=moved)
     known = found.cluster.known if found.cluster else affiliation.read_known(found.lead.view())
     if known.authority:
         discover.require_one_cluster((each for each in reached.machines if each is not found.lead), known)
-    if found.cluster is not None:
-        unfinished_changes.require_allowed(purpose.command, found.cluster.facts.changes)
-        if not (purpose.changes_version or purpose.read_foreign):
-            stored_version.require_current(found.lead.view(), found.cluster.facts.spec)
-    departed.require_node_names(found.cluster, options.inventory, request.machines, connector)
-    given, stored = request.given.spec, None
-    is_down = purpose.changes_settings and found.cluster is None and damage.has_served(found.lead.host)
+    serving, refusal = found.cluster, _find_refusal(found, purpose)
+    if refusal and not may_mend:
+        raise refusal
+    if serving and not (refusal or purpose.changes_version or purpose.read_foreign):
+        stored_version.require_current(found.lead.view(), serving.facts.spec)
+    if not refusal:
+        departed.require_node_names(serving, options.inventory, request.machines, connector)
+    given, revival = request.given.spec, None
+    is_down = serving is None and found.verdict.state is not State.NEW
     if is_down and not may_revive:
         discover.require_no_settings(found.lead)
-    elif is_down:
-        unchanged = dataclasses.replace(options, spec=revival.with_stored_settings(options.spec))
-        stored = run_settings.resolve(unchanged, ClusterSpec(), found, lambda event: None)
-        options = dataclasses.replace(options, spec=revival.without_staged_settings(options.spec))
+    elif is_down or refusal or (may_mend and found.verdict.lacks_identity):
+        found = dataclasses.replace(found, cluster=None)
+        revival = Revival(run_settings.read_stored(options, found), serving, refusal)
+        restrict = (
+            revival_plan.with_stored_settings if serving or refusal else revival_plan.without_staged_settings
+        )
+        options = dataclasses.replace(options, spec=restrict(options.spec))
+        given = ClusterSpec() if serving or refusal else given
     spec = run_settings.resolve(options, given, found, runner.emit, has_stages=purpose.changes_settings)
     options = dataclasses.replace(options, spec=spec)
     if found.cluster is not None and purpose.changes_settings:
         spec = run_settings.decide_verification(spec, found.cluster, runner.emit)
         options = dataclasses.replace(options, spec=spec)
-    elif purpose.changes_settings:
+    elif purpose.changes_settings and serving is None:
         silent_cluster.require_no_paused_upgrade(found.lead, reached.machines, spec.kubernetes_version)
     artifacts = ArtifactSources(
         options.spec, runner.emit, dry_run=dry_run, stored_catalogs=options.catalogs, control_plane=found.lead
@@ -82,7 +93,7 @@ def discover_cluster(
     factory = TaskFactory(options.spec, artifacts, request.hooks, options.ignore_preflight, options.skip)
     factory = dataclasses.replace(
         factory,
-        is_new_cluster=found.cluster is None and stored is None,
+        is_new_cluster=found.cluster is None and revival is None,
         cluster_id=known.id if found.cluster else identity.choose(found.lead.view(), saved=saved_id),
         reconnects=purpose.changes_settings,
         signs_kubelets=run_settings.signs_kubelets(options, found.cluster),
@@ -99,8 +110,26 @@ def discover_cluster(
         moved=found.moved,
         purpose=purpose,
         given_spec=given,
-        stored_spec=stored,
+        verdict=found.verdict,
+        revival=revival,
     )
+
+
+def _find_refusal(found: Discovery, purpose: Purpose) -> errors.KubebootError | None:
+    """Return the refusal that may follow a repair of single machines. Raise one that allows no change."""
+    verdict, cluster = found.verdict, found.cluster
+    if verdict.keys.missing and (cluster is None or purpose.changes_settings):
+        raise advice.missing_keys(verdict.keys.missing, advice.may_have_keys(verdict))
+    if cluster is not None:
+        allowed = unknown.attempt(
+            lambda: unfinished_changes.require_allowed(purpose.command, cluster.facts.changes)
+        )
+        return allowed.error if isinstance(allowed, unknown.Unknown) else None
+    if verdict.state is not State.NEW and not purpose.changes_settings:
+        raise advice.outage(verdict) or discover.existing_cluster_error(
+            each.name for each in verdict.startable
+        )
+    return advice.refusal(verdict)
 
 
 def _decide_etcd_roles(request: Request, connector: Connector, emit: Emit) -> Request:

@@ -19,7 +19,6 @@ from kubeboot.config.spec import ClusterSpec, NodeOptions, Taint
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery.discover import Cluster
-from kubeboot.fleet.discovery.machine_state import SUPER_ADMIN
 from kubeboot.fleet.runs import kubespray_settings
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.etcd import EtcdMachines
@@ -33,6 +32,7 @@ from kubeboot.plans import settings, up
 from kubeboot.preflight.model import ClusterToJoin, Finding, PreflightContext
 from kubeboot.steps import artifacts, restarts
 
+SUPER_ADMIN = "/etc/kubernetes/super-admin.conf"
 NO_FILES: Mapping[str, bytes] = MappingProxyType({})
 BEFORE, AFTER = ("before_host",), ("after_host",)
 """Hooks of every machine."""
@@ -66,6 +66,8 @@ class Task:
     """Whether the member's plan imports an image."""
     repairs_node: bool = False
     """Whether the member's Node is not working, and its plan changes the machine."""
+    is_down: bool = False
+    """Whether the member's kubelet, etcd or API server was not running when the run began."""
     disrupts_pods: bool = False
     """Whether the member's plan restarts its kubelet or containerd."""
 

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import functools
 import time
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from contextlib import AbstractContextManager
 
+from kubeboot import errors
 from kubeboot.actions.machine.run_plan import interruptible
 from kubeboot.engine.events import Emit, HostFinished
 from kubeboot.fleet.access import login
@@ -30,6 +32,7 @@ from kubeboot.fleet.up import address_checks, moved_members, revival, server_lis
 from kubeboot.fleet.up.create import NewCluster
 from kubeboot.fleet.up.packages import RequireIp
 from kubeboot.fleet.up.update import ClusterUpdate
+from kubeboot.kube.objects.names import shortened
 
 
 def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_host) -> FleetResult:
@@ -46,65 +49,82 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
         runner = TaskRunner(emit, stop)
         read = functools.partial(discover_cluster, request, connector, runner)
         try:
-            run = read(may_revive=True)
+            run = read(may_revive=True, may_mend=True)
         except MovedTogether as moved:
             moved_members.correct(moved, runner)
             read = functools.partial(read, corrected=True)
-            run = read(may_revive=True)
-        if run.stored_spec is not None:
-            if (revived := revival.revive(run)) is None:
-                return run.finish(start)
-            run = _continued(read(moved=run.moved), revived)
-        connector.connect_early(workers.first_to_connect(run.cluster, run.pending))
+            run = read(may_revive=True, may_mend=True)
+        repaired: tuple[HostFinished, ...] = ()
+        while (found := run.revival) is not None:
+            with _admitting(repaired):
+                if (results := revival.revive(run, found)) is None:
+                    return _continued(run, repaired).finish(start)
+            with _admitting(repaired := (*repaired, *results)):
+                if found.refusal:
+                    raise found.refusal
+                run = read(moved=run.moved, may_mend=found.serving is None)
+        with _admitting(repaired):
+            return _create_or_update(_continued(run, repaired), read).finish(start)
+
+
+def _create_or_update(run: FleetRun, read: Callable[[], FleetRun]) -> FleetRun:
+    """Return the finished run. A staged change must `read` the cluster again, which starts another."""
+    run.connector.connect_early(workers.first_to_connect(run.cluster, run.pending))
+    run.discover_etcd()
+    address_checks.check(run)
+    run.report_left_out()
+    if ipv6.is_wanted(run):
+        if not add_ipv6.add(run):
+            return run
+        run = _continued(read(), run.final_results())
         run.discover_etcd()
-        address_checks.check(run)
-        run.report_left_out()
-        if ipv6.is_wanted(run):
-            if not add_ipv6.add(run):
-                return run.finish(start)
-            run = _continued(read(), run.final_results())
-            run.discover_etcd()
-        elif network_switch.is_wanted(run):
-            if not network_switch.switch(run):
-                return run.finish(start)
-            run = _continued(read(), run.final_results())
-            run.discover_etcd()
-        with Locks(run.lead, "up") as locks:
-            if run.cluster is None:
-                with NewCluster(run, locks) as new:
-                    new.run_preflight()
-                    options.before_creation(run.lead.host, run.factory.cluster_id)
-                    options.before_changes(run.factory.cluster_id)
-                    new.lock_machines()
-                    new.install_packages()
-                    with new.preparing_workers():
-                        new.create_first_machine()
-                        new.join_etcd_machines()
-                        new.create_control_plane()
-                    new.join_machines()
-                    server_lists.update_all(run, locks)
-                    new.save_inventory()
-            else:
-                update = ClusterUpdate(run, run.cluster, locks)
-                options.before_changes(run.factory.cluster_id)
-                with update.connecting_leaving_machines():
-                    update.remove_first_machines()
-                    update.join_replacing_load_balancers()
-                    update.plan_machines()
-                    with update.joining_new_workers() as (turns, answers):
-                        update.find_changes(turns, answers)
-                    update.lock_machines()
-                    update.install_packages()
-                    update.roll_out_changes()
-                    update.join_machines()
-                    update.remove_machines()
-                    update.update_server_lists()
-                    update.save_inventory()
-                    update.wait_for_workloads()
-            health.report_missing_network(run)
-            run.check_endpoint()
-            pod_traffic.check(run)
-        return run.finish(start)
+    elif network_switch.is_wanted(run):
+        if not network_switch.switch(run):
+            return run
+        run = _continued(read(), run.final_results())
+        run.discover_etcd()
+    with Locks(run.lead, "up") as locks:
+        if run.cluster is None:
+            with NewCluster(run, locks) as new:
+                new.run_preflight()
+                run.options.before_creation(run.lead.host, run.factory.cluster_id)
+                run.options.before_changes(run.factory.cluster_id)
+                new.lock_machines()
+                new.install_packages()
+                with new.preparing_workers():
+                    new.create_first_machine()
+                    new.join_etcd_machines()
+                    new.create_control_plane()
+                new.join_machines()
+                server_lists.update_all(run, locks)
+                new.save_inventory()
+        else:
+            update = ClusterUpdate(run, run.cluster, locks)
+            run.options.before_changes(run.factory.cluster_id)
+            with update.connecting_leaving_machines():
+                update.remove_first_machines()
+                update.remove_empty_members()
+                update.join_replacing_load_balancers()
+                update.plan_machines()
+                with update.joining_new_workers() as (turns, answers):
+                    update.find_changes(turns, answers)
+                update.lock_machines()
+                update.install_packages()
+                update.roll_out_changes()
+                update.join_machines()
+                update.remove_machines()
+                update.update_server_lists()
+                update.save_inventory()
+                update.wait_for_workloads()
+        health.report_missing_network(run)
+        run.check_endpoint()
+        pod_traffic.check(run)
+    return run
+
+
+def _admitting(repaired: Iterable[HostFinished]) -> AbstractContextManager[None]:
+    names = shortened(dict.fromkeys(each.host for each in repaired))
+    return errors.after_changes(f"this run has repaired {names}" if names else "")
 
 
 def _continued(run: FleetRun, earlier: Iterable[HostFinished]) -> FleetRun:

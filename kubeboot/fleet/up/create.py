@@ -11,7 +11,7 @@ from typing import Self
 
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.access.locks import Locks
-from kubeboot.fleet.discovery import discover
+from kubeboot.fleet.discovery import discover, machine_state
 from kubeboot.fleet.runs import etcd as fleet_etcd
 from kubeboot.fleet.runs import hooks, machine_preflight, stored_inventory, workers
 from kubeboot.fleet.runs.run import FleetRun
@@ -125,7 +125,7 @@ class NewCluster:
         """Join all other machines; a playbook that failed on the first control plane does not prevent it."""
         run, first = self._run, self._control_plane.name
         if run.results.failure_reason(first) in (None, hooks.HookFailed.reason):
-            run.cluster = discover.read_cluster(run.options.inventory, run.discovered).cluster
+            run.cluster = discover.first_ready_api([machine_state.read_control_plane(self._control_plane)])
         cluster = run.cluster
         if cluster is None:
             raise FirstMachineFailed(f"{first} did not become a control plane")

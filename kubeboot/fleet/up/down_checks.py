@@ -24,15 +24,19 @@ from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import departed, left_out
 from kubeboot.fleet.discovery import members as cluster_members
 from kubeboot.fleet.options import FleetOptions
+from kubeboot.fleet.up import unlisted_machines
 from kubeboot.host.api import ConnectionLost
 from kubeboot.inventory.model import GROUPS, Inventory
 from kubeboot.kube.clients.api import Api, LazyApi
 from kubeboot.kube.etcd import etcd_api
 from kubeboot.kube.objects import cluster as kube_cluster
+from kubeboot.kube.objects.names import shortened
 from kubeboot.pki import addresses
 from kubeboot.steps.restarts import KUBELET_UNIT
 
 _API_SERVER_LEASES = "/registry/masterleases/"
+_IF_SOME = "to remove only some machines, take those out of the inventory and run `kubeboot up`"
+_IF_LOST = "do so even if they are lost for good, and `down` then resets the others"
 _CHECK_INVENTORY = (
     "check that the inventory is current; to reset a single machine, run `sudo kubeboot reset` on it"
 )
@@ -77,7 +81,12 @@ def _check_cluster(
 ) -> str:
     """Compare all machines with a control plane. Only a cluster that stays unusable is removed unchecked."""
     apis = {api: plane for plane in planes for api in _own_apis(plane, files[plane.name])}
-    usable = cluster_access.first_usable(apis)
+    others = _other_apis(planes, files)
+    apis |= others
+    while not isinstance(usable := cluster_access.first_usable(apis), unknown.Unknown):
+        if usable not in others or not own_cluster.is_other_cluster(apis[usable].view(), usable):
+            break
+        del apis[usable]
     api = None if isinstance(usable, unknown.Unknown) else usable
     complete = max(planes, key=lambda plane: (bool(files[plane.name].id), bool(files[plane.name].authority)))
     lead, reached = (apis[api], affiliation.read_reached(api)) if api else (complete, None)
@@ -85,20 +94,14 @@ def _check_cluster(
     known = affiliation.read_known(lead.view(), reached, affiliation.describe(spec) if spec else "")
     _require_members([machine for machine in machines if machine is not lead], known)
     if api is None:
+        _require_complete(unlisted_machines.find(options.inventory, machines, planes, files), _IF_LOST)
         message = f"the Nodes of {known.name} cannot be read, so the inventory may lack some of its machines"
         emit(Notice("warning", message))
         return known.name
     spec, facts = spec or ClusterSpec(), {machine.name: machine.facts for machine in machines}
     found = cluster_members.read(api, spec, lead.view())
     missing = left_out.find(found, options.inventory.machines, facts, options.spec)
-    if running := [member for member in missing if _is_running(member, lead, api, spec)]:
-        raise errors.ConfigInvalid(
-            f"the inventory lacks machines of this cluster: {cluster_members.describe(running)}; nothing was "
-            "changed",
-            hint="add them to the inventory; to remove only some machines, take those out of the inventory "
-            "and run `kubeboot up`",
-            reason="KB_FLEET_PART",
-        )
+    _require_complete([member.label for member in missing if _is_running(member, lead, api, spec)], _IF_SOME)
     if missing:
         message = (
             f"these members are not in the inventory, and are not reset: {cluster_members.describe(missing)}"
@@ -109,6 +112,29 @@ def _check_cluster(
             )
         )
     return known.name
+
+
+def _require_complete(unlisted: Sequence[str], alternative: str) -> None:
+    if unlisted:
+        raise errors.ConfigInvalid(
+            f"the inventory lacks machines of this cluster: {shortened(unlisted, cluster_members.SHOWN)}; "
+            "nothing was changed",
+            hint=f"add them to the inventory; {alternative}",
+            reason="KB_FLEET_PART",
+        )
+
+
+def _other_apis(
+    planes: Sequence[ConnectedMachine], files: Mapping[str, MachineFiles]
+) -> dict[Api, ConnectedMachine]:
+    """Return the further API servers in haproxy's lists, each with a control plane that can ask it."""
+    own = {files[plane.name].own_server for plane in planes}
+    askers = {server: plane for plane in planes for server in files[plane.name].servers if server not in own}
+    return {_signed_api(plane, addresses.url(*server)): plane for server, plane in askers.items()}
+
+
+def _signed_api(plane: ConnectedMachine, server: str) -> Api:
+    return LazyApi(lambda: own_cluster.connect_api(plane.host, server, plane.host.dial))
 
 
 def _is_running(member: cluster_members.Member, lead: ConnectedMachine, api: Api, spec: ClusterSpec) -> bool:
@@ -126,8 +152,9 @@ def _own_apis(plane: ConnectedMachine, files: MachineFiles) -> tuple[Api, ...]:
     if files.own_server is None:
         return ()
     host, server = plane.host, addresses.url(*files.own_server)
-    signed = LazyApi(lambda: own_cluster.connect_api(host, server, host.dial))
-    return cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, server, dialler=host.dial), signed
+    return cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, server, dialler=host.dial), _signed_api(
+        plane, server
+    )
 
 
 def _read_spec(plane: ConnectedMachine, api: Api | None) -> ClusterSpec | None:

@@ -9,7 +9,7 @@ from kubeboot import errors
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.setup import moved_machine
-from kubeboot.components.etcd import external_etcd, moved_members
+from kubeboot.components.etcd import external_etcd, local_member, moved_members
 from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.components.etcd.stored_members import StoredMembers, read_stored_members
 from kubeboot.components.kubelet import serving
@@ -36,17 +36,14 @@ class MovedMember:
     """The etcd member of a machine, as recorded in the machine's files."""
 
     state: ControlPlaneState
+    local: LocalMember
+    """The member as its static pod manifest describes it."""
     stored: StoredMembers
 
     @property
     def id(self) -> str:
         """The member's id."""
         return self.stored.id
-
-    @property
-    def local(self) -> LocalMember:
-        """The member as its static pod manifest describes it."""
-        return self.stored.local
 
     @property
     def machine(self) -> ConnectedMachine:
@@ -71,7 +68,7 @@ def correct(moved: MovedTogether, runner: TaskRunner) -> None:
     """
     read, _ = connect.map_parallel({state.machine.name: state for state in moved.states}, _read_member)
     found = [member for member in read.values() if member is not None]
-    newest = max((member.stored for member in found), default=None, key=lambda stored: stored.entry)
+    newest = max((member.stored.known for member in found), default=None, key=lambda known: known.entry)
     members = newest.members if newest else ()
     _require_quorum(moved, found, members)
     _require_originals(found)
@@ -95,8 +92,8 @@ def correct(moved: MovedTogether, runner: TaskRunner) -> None:
 
 def _read_member(state: ControlPlaneState) -> MovedMember | None:
     """Return the machine's member, or None if it has none or its data is damaged."""
-    stored = read_stored_members(state.machine.host)
-    return MovedMember(state, stored) if stored else None
+    local, stored = local_member.find_member(state.machine.host), read_stored_members(state.machine.host)
+    return MovedMember(state, local, stored) if local and stored else None
 
 
 def _require_quorum(moved: MovedTogether, found: Sequence[MovedMember], members: Sequence[Member]) -> None:

@@ -8,13 +8,13 @@ import time
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
-from kubeboot.actions.machine import damage
+from kubeboot.actions.state import advice, damage
 from kubeboot.config.node import Role
 from kubeboot.engine.events import Emit, HostFinished, Notice, StepFinished
 from kubeboot.engine.step import CLUSTER
 from kubeboot.fleet.access import connect, login
 from kubeboot.fleet.access.connected import ConnectedMachine
-from kubeboot.fleet.discovery import departed, members
+from kubeboot.fleet.discovery import departed, discover, members
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.ipv6 import apply as add_ipv6
 from kubeboot.fleet.ipv6 import begin as ipv6
@@ -25,7 +25,7 @@ from kubeboot.fleet.runs.execute import Preview, TaskRunner
 from kubeboot.fleet.runs.purpose import PLAN
 from kubeboot.fleet.runs.request import check_request
 from kubeboot.fleet.runs.results import run_finished, run_started
-from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.fleet.runs.run import FleetRun, Revival
 from kubeboot.fleet.runs.start import discover_cluster
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up import address_checks, departures, plan_departures, revival, update
@@ -51,7 +51,7 @@ def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
         runner = TaskRunner(emit, threading.Event())
         run = discover_cluster(request, connector, runner, PLAN, dry_run=True, may_revive=True)
         listed = _ListedSteps()
-        if run.stored_spec is None or not _report_revival(run):
+        if run.revival is None or not _report_revival(run, run.revival):
             run.discover_etcd()
             address_checks.check(run)
             run.report_left_out()
@@ -81,12 +81,17 @@ class _ListedSteps:
         return dataclasses.replace(preview, steps=steps)
 
 
-def _report_revival(run: FleetRun) -> bool:
+def _report_revival(run: FleetRun, found: Revival) -> bool:
     """Show how `up` would bring back the API. Return False if it responds, and only lacks the settings."""
     with ClusterReadCache() as answers:
-        previews = [execute.preview(task, answers) for task in revival.plan_tasks(run).values()]
+        previews = [execute.preview(task, answers) for task in revival.plan_tasks(run, found).values()]
     if run.results.is_good(run.lead.name) and all(preview.clean for preview in previews):
+        discover.require_no_settings(run.lead)
         return False
+    if run.verdict.doubts:
+        run.runner.emit(
+            Notice("warning", f"`kubeboot up` would ask first, because {advice.risk(run.verdict)}")
+        )
     run.runner.emit(Notice("warning", damage.NOT_COMPARED.format("up")))
     for preview in previews:
         _report(run, preview)

@@ -1,71 +1,172 @@
-"""Brings back the API of an existing cluster, before `up` reads that cluster and updates it."""
+"""Starts again what the control planes and etcd machines ran, before `up` updates the cluster."""
 
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Container, Mapping
 
 from kubeboot import errors
-from kubeboot.actions.machine import damage
+from kubeboot.actions.etcd import member
+from kubeboot.actions.machine import cluster_access
+from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.removal import own_cluster
 from kubeboot.actions.setup import moved_machine
+from kubeboot.actions.state import advice, damage, empty_etcd, former_versions
+from kubeboot.actions.state.holding import ETCD, Holding, Past
+from kubeboot.actions.state.verdict import State, Verdict
+from kubeboot.components.control_plane import api_server_pause
+from kubeboot.components.etcd import local_member
+from kubeboot.config.etcd_access import EtcdInvitation
+from kubeboot.config.node import NodeSettings
 from kubeboot.engine.events import HostFinished, Notice
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connect import SshDialler
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.discovery import discover, machine_state
-from kubeboot.fleet.runs import machine_preflight
+from kubeboot.fleet.discovery.discover import Discovery
+from kubeboot.fleet.runs import machine_preflight, run_settings
 from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.results import GOOD, failure
-from kubeboot.fleet.runs.run import FleetRun
-from kubeboot.fleet.runs.tasks import Task, TaskFactory
+from kubeboot.fleet.runs.run import FleetRun, Revival
+from kubeboot.fleet.runs.staged_run import node_of
+from kubeboot.fleet.runs.tasks import NO_FILES, Task, TaskFactory
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import LazyApi
 from kubeboot.kube.objects import cluster, configmaps
-from kubeboot.pki import addresses
-from kubeboot.plans import revival
+from kubeboot.pki import addresses, sealed
+from kubeboot.plans import revival as plans
 
 _STAGE = "starting the cluster"
 _STORED = {configmaps.KUBEBOOT: "cluster/kubeboot-config", configmaps.KUBELET: "cluster/kubelet-config"}
 
 
-def plan_tasks(run: FleetRun) -> dict[str, Task]:
-    """Return the revival of the primary control plane, and of each selected machine with cluster data."""
-    factory = dataclasses.replace(run.factory, spec=run.stored_spec or run.factory.spec, upgrading=True)
+def plan_tasks(run: FleetRun, revival: Revival) -> dict[str, Task]:
+    """Return a task for each machine that the revival repairs. Raise if they cannot restore a quorum."""
+    verdict, machines = run.verdict, {run.lead.name: run.lead, **run.selected}
+    chosen = verdict.startable
+    if verdict.state is State.NO_QUORUM:
+        chosen = (advice.survivor(verdict),)
+    elif revival.serving and revival.refusal:
+        chosen += tuple(each for each in verdict.emptied if each.past is Past.SERVED)
+    elif not revival.serving:
+        _require_quorum(verdict, machines.keys())
+    etcd_files = _issue_etcd_files(run)
 
-    def plan(machine: ConnectedMachine) -> Task | None:
-        is_lead = machine.name == run.lead.name
-        if not (is_lead or damage.has_served(machine.host)):
-            return None
-        task = _whole(factory, machine)
-        found = damage.read(task.plan, machine.view(), has_moved=bool(task.former_addresses))
-        return dataclasses.replace(task, plan=revival.plan(task.plan, found, waits_for_api=is_lead))
+    def plan(own: Holding) -> Task | None:
+        return _plan(run, revival, machines[own.name], own, etcd_files)
 
-    tasks = run.results.on_each({run.lead.name: run.lead, **run.selected}, plan)
+    tasks = run.results.on_each({each.name: each for each in chosen if each.name in machines}, plan)
     return {name: task for name, task in tasks.items() if task}
 
 
-def _whole(factory: TaskFactory, machine: ConnectedMachine) -> Task:
-    """Return the task that sets up the machine. It keeps its address if it still has it."""
+def _require_quorum(verdict: Verdict, selected: Container[str]) -> None:
+    current = verdict.lineage.current
+    if not verdict.is_majority(
+        [each.name for each in current if each.name in selected or each.may_run(ETCD)]
+    ):
+        names = ", ".join(each.name for each in current if each.name not in selected and each.is_down)
+        raise errors.UsageProblem(
+            f"etcd has no quorum without {names}, which --limit excludes; nothing was changed",
+            hint="run the same command without --limit",
+        )
+
+
+def _plan(
+    run: FleetRun, revival: Revival, machine: ConnectedMachine, own: Holding, etcd_files: Mapping[str, bytes]
+) -> Task | None:
+    """Return None for a machine that the run can leave to the update, or to the advice of its refusal."""
+    verdict, rejoins = run.verdict, own in run.verdict.emptied
+    keys = verdict.keys.copies.get(own.name, {})
+    if own.external and not {**own.keys, **keys}.keys() >= {*sealed.EXTERNAL_ETCD_FILES}:
+        keys = {**keys, **etcd_files}
+    task, node = _whole(_own_factory(run, revival, machine, own), machine, keys)
+    data_version = _read_data_version(run) if rejoins else ""
+    found = damage.read(task.plan, machine.view(), own, data_version, has_moved=bool(task.former_addresses))
+    found = dataclasses.replace(found, keys=keys, has_known_data=True, rejoins=rejoins)
+    starts = verdict.state is not State.NO_QUORUM
+    is_paused = found.is_paused or machine.host.stat(api_server_pause.KUBELET_PAUSED)
+    is_damaged = found.steps or keys or rejoins or (starts and own.is_down and not is_paused)
+    if (revival.serving or revival.refusal) and not is_damaged:
+        return None
+    waits = starts and (revival.serving is not None or machine.name == run.lead.name)
+    plan = plans.plan(task.plan, node, found, waits=waits, starts=starts)
+    access = _connect_members(run, revival, node.name) if rejoins else task.access
+    return dataclasses.replace(task, plan=dataclasses.replace(plan, command="up"), access=access)
+
+
+def _own_factory(run: FleetRun, revival: Revival, machine: ConnectedMachine, own: Holding) -> TaskFactory:
+    """Use the machine's own settings, because an unfinished change may have reached only some machines."""
+    spec = revival.spec
+    if own.settings and machine.role == "etcd":
+        spec = spec.model_copy(update={"kubernetes_version": own.settings.kubernetes_version})
+    elif own.settings and machine.name != run.lead.name:
+        spec = run_settings.read_stored(run.options, Discovery(None, machine, run.verdict, run.moved))
+    return dataclasses.replace(run.factory, spec=spec, upgrading=True)
+
+
+def _whole(
+    factory: TaskFactory, machine: ConnectedMachine, keys: Mapping[str, bytes] = NO_FILES
+) -> tuple[Task, NodeSettings]:
+    """Return the task that sets up the machine as the first one. It keeps its address if it still has it."""
     if machine.role == "etcd":
-        return factory.set_up_etcd(machine, EtcdMachines(machine, frozenset(), SshDialler({})))
+        task = factory.set_up_etcd(machine, EtcdMachines(machine, frozenset(), SshDialler({})))
+        return task, node_of(task)
     state = machine_state.read_control_plane(machine)
     former = (state.announced,) if state.has_lost_address else ()
     if state.announced and not former:
         machine = dataclasses.replace(
             machine, entry=dataclasses.replace(machine.entry, address=state.announced)
         )
-    task, host = factory.create_cluster(machine), machine.host
+    task, host = factory.create_cluster(machine, keys), machine.host
     moved_machine.require_original(host, task.on, former, state.shared_files.get("ca.crt", b""))
-    server = addresses.url(task.node.address if task.node else "", factory.spec.api_server.bind_port)
+    server = addresses.url(node_of(task).address, factory.spec.api_server.bind_port)
     # The machine's kubeconfigs may have expired.
     api = LazyApi(lambda: own_cluster.connect_api(host, server, host.dial))
-    return dataclasses.replace(task, api=api, former_addresses=former)
+    return dataclasses.replace(task, api=api, former_addresses=former), node_of(task)
 
 
-def revive(run: FleetRun) -> tuple[HostFinished, ...] | None:
+def _etcd_authority(verdict: Verdict) -> Mapping[str, bytes]:
+    """Return the shared files of a current member, with the copies of those that it has lost."""
+    first = verdict.lineage.current[0]
+    return {**first.keys, **verdict.keys.copies.get(first.name, {})}
+
+
+def _issue_etcd_files(run: FleetRun) -> Mapping[str, bytes]:
+    """Return new client files for dedicated etcd machines, in case that no control plane has them."""
+    members = [each for each in run.verdict.lineage.current if each.role == "etcd"]
+    files = _etcd_authority(run.verdict) if members else {}
+    if not files.keys() >= {"etcd/ca.crt", "etcd/ca.key"}:
+        return {}
+    invitation = EtcdInvitation((), files["etcd/ca.crt"], files["etcd/ca.key"], run.factory.spec)
+    return dict(zip(sealed.EXTERNAL_ETCD_FILES, member.create_client_access(invitation).files, strict=True))
+
+
+def _read_data_version(run: FleetRun) -> str:
+    hosts = {each.name: each.host for each in run.discovered.machines}
+    versions = (
+        former_versions.read_data_version(hosts[m.name], m.data_dir) for m in run.verdict.lineage.current
+    )
+    return next(filter(None, versions), "")
+
+
+def _connect_members(run: FleetRun, revival: Revival, holder: str) -> ClusterAccess:
+    api, dialler = (
+        (revival.serving.api, revival.serving.dialler) if revival.serving else (None, SshDialler({}))
+    )
+    hosts = (local_member.host_of(each.peer_urls[0]) for each in run.verdict.lineage.known.voters)
+    etcd = cluster_access.connect_etcd(_etcd_authority(run.verdict), hosts, api, holder, dialler=dialler.dial)
+    return ClusterAccess(api, etcd)
+
+
+def revive(run: FleetRun, revival: Revival) -> tuple[HostFinished, ...] | None:
     """Return what has changed on each machine, or None with the failure in `run` if the API stays down."""
-    lead, tasks = run.lead, plan_tasks(run)
+    lead, tasks, doubts = run.lead, plan_tasks(run, revival), run.verdict.doubts
+    if doubts and not run.options.confirm_start(doubts, advice.risk(run.verdict)):
+        raise advice.unconfirmed(run.verdict)
+    if revival.serving or revival.refusal:
+        return _mend(run, tasks)
+    run.runner.emit(Notice("info", advice.diagnosis(run.verdict)))
     if lead.name in tasks:
         has_etcd_machines = bool(run.options.inventory.with_role("etcd"))
         machine_preflight.run_preflight(
@@ -77,12 +178,26 @@ def revive(run: FleetRun) -> tuple[HostFinished, ...] | None:
             machine_preflight.install_all_packages(run, tasks)
         results = _run(run, run.results.without_failed(tasks)) if run.results.is_good(lead.name) else {}
         if results and not run.runner.stop.is_set() and _responds(run, results):
-            restored = _restore_settings(run) if results[lead.name].state in GOOD else ()
+            restored = _restore_settings(run, revival) if results[lead.name].state in GOOD else ()
             run.runner.emit(Notice("info", damage.REVIVED))
             return tuple(each for each in (*results.values(), *restored) if each.state == "changed")
     for result in results.values():
         run.results.add(result, last=False)
     run.results.skip((machine.name for machine in run.machines), "the cluster's API does not respond")
+    return None
+
+
+def _mend(run: FleetRun, tasks: Mapping[str, Task]) -> tuple[HostFinished, ...] | None:
+    """Repair single machines. Learners come last, because etcd accepts none while a member is down."""
+    emptied = {each.name for each in run.verdict.emptied}
+    with Locks(run.lead, "up") as locks:
+        if tasks:
+            run.results.fail(locks.lock_all(task.machine for task in tasks.values()))
+        for name in sorted(run.results.without_failed(tasks), key=emptied.__contains__):
+            run.run_task(tasks[name], "repairing", last=False)
+    if all(map(run.results.is_good, tasks)):
+        return tuple(each for each in run.results.in_order(tasks) if each.state == "changed")
+    run.results.skip((machine.name for machine in run.machines), "a machine could not be repaired")
     return None
 
 
@@ -92,10 +207,15 @@ def _run(run: FleetRun, tasks: dict[str, Task]) -> dict[str, HostFinished]:
     results, failed = connect.map_parallel(tasks, lambda task: run.runner.run(task, _STAGE))
     results |= {name: failure(name, error) for name, error in failed.items()}
     if results[lead.name].state == "failed" and not run.runner.stop.is_set():
-        task = _whole(run.factory, lead)
-        if found := damage.read_settings(task.plan, lead.host):
+        task, node = _whole(run.factory, lead)
+        own = next(each for each in run.verdict.startable if each.name == lead.name)
+        if lead.name not in run.verdict.keys.copies and (
+            found := damage.read_settings(task.plan, lead.host, own)
+        ):
             run.runner.emit(Notice("info", damage.TRYING_SETTINGS, lead.name))
-            plan = revival.plan(task.plan, found, waits_for_api=True, rolls_back=True)
+            plan = dataclasses.replace(
+                plans.plan(task.plan, node, found, waits=True, rolls_back=True), command="up"
+            )
             results[lead.name] = run.runner.run(dataclasses.replace(task, plan=plan), _STAGE)
     return results
 
@@ -108,15 +228,18 @@ def _responds(run: FleetRun, results: dict[str, HostFinished]) -> bool:
     return discover.first_ready_api([machine_state.read_control_plane(each) for each in others]) is not None
 
 
-def _restore_settings(run: FleetRun) -> tuple[HostFinished, ...]:
+def _restore_settings(run: FleetRun, revival: Revival) -> tuple[HostFinished, ...]:
     """Recreate deleted ConfigMaps from the primary's files. A cluster with one Node may be unfinished."""
-    task = _whole(dataclasses.replace(run.factory, spec=run.stored_spec or run.factory.spec), run.lead)
+    task, _ = _whole(dataclasses.replace(run.factory, spec=revival.spec), run.lead)
     missing = {
         step for name, step in _STORED.items() if not task.api.get("v1", "ConfigMap", name, KUBE_SYSTEM)
     }
-    if not missing or len(cluster.read_nodes(task.api)) < 2:
+    if not missing:
         return ()
-    plan = task.plan.only(lambda step: step.id in missing)
+    empty_etcd.require_none(run.lead.view(), task.api)
+    if len(cluster.read_nodes(task.api)) < 2:
+        return ()
+    plan = dataclasses.replace(task.plan.only(lambda step: step.id in missing), command="up")
     result = run.runner.run(dataclasses.replace(task, plan=plan), _STAGE)
     if result.state not in GOOD:
         raise errors.KubebootError(result.message or result.state, hint=result.hint, reason=result.reason)

@@ -8,7 +8,9 @@ from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Se
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot import errors
+from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.setup import moved_machine
+from kubeboot.actions.state import advice
 from kubeboot.components.node import volumes
 from kubeboot.components.node.leave import endpoint_outage
 from kubeboot.config.node import NODE_ROLES, Role
@@ -27,6 +29,8 @@ from kubeboot.fleet.up.leaving import Departure
 from kubeboot.fleet.upgrade import workers as worker_versions
 from kubeboot.inventory.model import GROUPS, Machine
 from kubeboot.kube.clients.cached import ClusterReadCache
+from kubeboot.kube.objects.machine_identity import MachineIdentity
+from kubeboot.plans import etcd_plans
 from kubeboot.plans import up as plans
 
 _ESSENTIAL: Mapping[Role, tuple[str, str]] = {
@@ -74,6 +78,29 @@ class ClusterUpdate:
         if early:
             self._run.drop_failed()
             self._cluster = discover.refresh(self._cluster)
+
+    def remove_empty_members(self) -> None:
+        """Remove the members without data, if there are several: etcd would accept none of them again."""
+        run, verdict = self._run, self._run.verdict
+        empty = [
+            each
+            for each in verdict.holders
+            if each.name in run.selected
+            and each.name in verdict.voters
+            and not (each.data or each.is_blocked)
+        ]
+        etcd = health.find_etcd(run, self._cluster)
+        if etcd is None or sum(each.is_down for each in empty) < 2:
+            return
+        self._locks.lock_fleet()
+        for each in (each for each in empty if each.is_down):
+            identity = MachineIdentity(each.node_name, addresses=each.addresses)
+            plan, access = (
+                etcd_plans.plan_removal(run.lead.name, each.name, identity),
+                ClusterAccess(etcd=etcd),
+            )
+            task = Task(run.lead, run.lead.name, plan, self._cluster.api, access)
+            run.run_task(task, f"removing the empty etcd member of {each.name}", last=False)
 
     def join_replacing_load_balancers(self) -> None:
         """Join new load balancers before their clients are checked, if they take over from another one."""
@@ -151,13 +178,15 @@ class ClusterUpdate:
             run.results.without_failed(new_members),
             reinstalled,
             run.disruptions.guard.is_unfinished,
+            {each.name for each in run.verdict.emptied},
         )
         problem = self._refused_member() or self._announce_endpoint() or self._import_images()
-        broken = {task.on for task in self._changes.values() if _is_broken(task)}
+        broken = {task.on for task in self._changes.values() if task.is_down or _is_broken(task)}
+        broken |= {each.node_name for each in run.verdict.lineage.dropped}
         if disruptive := [task for task in self._changes.values() if task.disrupts_pods]:
             run.disruptions.begin(disruptive)
         for wave in waves:
-            if problem is None and _is_vital(wave[0]):
+            if problem is None and _is_vital(wave[0]) and not wave[0].is_down:
                 # A reinstalled etcd machine replaces its own dead member.
                 joining = {task.on for task in wave if not task.is_member}
                 problem = self._wait_until_healthy(broken | joining)
@@ -181,7 +210,7 @@ class ClusterUpdate:
         """Change these machines, in batches if pods are at risk. Return the reason to skip the others."""
         run = self._run
         is_repair = self._cluster.moved or any(map(_is_broken, self._changes.values()))
-        guarded = {task.name: task for task in wave if task.disrupts_pods and not is_repair}
+        guarded = {task.name: task for task in wave if task.disrupts_pods and not (is_repair or task.is_down)}
         at_once = {task.name: task for task in wave if task.name not in guarded}
         run.run_tasks(at_once, _stage, last=at_once.keys() - postponed)
         for batch in run.disruptions.split([*guarded.values()]):
@@ -383,12 +412,17 @@ def _waves(
     new_members: Mapping[str, Task],
     reinstalled: Container[str],
     is_unfinished: Callable[[str], bool],
+    emptied: Container[str],
 ) -> Iterator[list[Task]]:
     """Return groups of tasks that run in parallel. Only workers change together, after a first one.
 
-    Reinstalled etcd machines and broken machines come first, because etcd may lack their members until then.
+    Servers that are down come first, and those without data after them: etcd accepts a new member only while
+    all others run. Reinstalled etcd machines and broken machines follow.
     """
-    tasks = sorted(changes.values(), key=lambda task: not _is_broken(task))
+    down = sorted((task for task in changes.values() if task.is_down), key=lambda task: task.name in emptied)
+    tasks = sorted(
+        (task for task in changes.values() if not task.is_down), key=lambda task: not _is_broken(task)
+    )
     planes = sorted(
         (task for task in tasks if task.is_control_plane),
         key=lambda task: (not _is_broken(task), task.name != cluster.lead.name),
@@ -397,6 +431,7 @@ def _waves(
     workers = [task for task in tasks if task.machine.role == "worker"]
     workers.sort(key=lambda task: not (task.repairs_node or is_unfinished(task.on)))
     waves = (
+        *([task] for task in down),
         [task for task in new_members.values() if task.name in reinstalled],
         *([task] for task in tasks if _is_etcd(task)),
         [task for task in new_members.values() if task.name not in reinstalled],
@@ -432,7 +467,8 @@ def _unreachable_members(run: FleetRun, cluster: Cluster) -> dict[str, str]:
     """Return a remedy for each unreachable control plane and etcd machine, by its name in the cluster."""
     machines = run.options.inventory.machines
     silent = [m for m in machines if m.role in DISCOVERY_ROLES and run.results.is_unreachable(m.name)]
-    return {name: _remedy(machine, name) for machine in silent for name in _names(machine, cluster)}
+    dropped = {machine.name: hint for machine, hint in advice.unread_outsiders(run.verdict)}
+    return {name: dropped.get(m.name) or _remedy(m, name) for m in silent for name in _names(m, cluster)}
 
 
 def _names(machine: Machine, cluster: Cluster) -> Iterator[str]:

@@ -9,6 +9,7 @@ from collections.abc import Callable, Hashable, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from typing import Any, TypeVar
 
+from kubeboot import retries
 from kubeboot.host import batch_reads
 from kubeboot.host.api import NotFetchedYet
 from kubeboot.kube.clients.api import ApiView, LazyApi, Object, whole
@@ -21,9 +22,13 @@ CONCURRENT_READS = 8
 
 
 class ClusterReadCache(contextlib.AbstractContextManager["ClusterReadCache"]):
-    """Results of reads, shared by any number of threads; an error is a result too."""
+    """Results of reads, shared by any number of threads; an error is a result too.
 
-    def __init__(self) -> None:
+    Unless it `repeats` them, failed requests are sent only once.
+    """
+
+    def __init__(self, *, repeats: bool = True) -> None:
+        self._mode = contextlib.nullcontext if repeats else retries.only_once
         self._pool = ThreadPoolExecutor(CONCURRENT_READS, thread_name_prefix="api")
         self._lock = threading.Lock()
         self._futures: dict[tuple[int, Hashable], tuple[object, Future[Any]]] = {}
@@ -36,8 +41,12 @@ class ClusterReadCache(contextlib.AbstractContextManager["ClusterReadCache"]):
         key = (id(server), name)  # the server is referenced below, so that its id stays unique
         with self._lock:
             if key not in self._futures:
-                self._futures[key] = (server, self._pool.submit(read))
+                self._futures[key] = (server, self._pool.submit(self._run, read))
             return self._futures[key][1]
+
+    def _run(self, read: Callable[[], T]) -> T:
+        with self._mode():
+            return read()
 
 
 class BackgroundReads:

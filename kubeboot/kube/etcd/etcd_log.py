@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from typing import NamedTuple
 
 from kubeboot import protobuf
 
@@ -13,12 +14,19 @@ FIRST_REQUESTS = 1 << 16
 _V2_REQUEST = re.compile(rb"/0/members/[0-9a-f]+/attributes")
 _CLUSTER_VERSION = re.compile(rb'"Path":"/0/version",[^{}]*"Value":"([0-9.]+)"')
 _METADATA = 1
-"""The type of the record with the member's ID. In each log file, it follows a checksum record."""
+"""The type of the record with the IDs. In each log file, it follows a checksum record."""
 _LENGTH = 8
 
 
-def read_member_id(head: bytes) -> str:
-    """Return the member ID, formatted as in `etcd_api.Member`, from a log file's head; empty if damaged."""
+class Ids(NamedTuple):
+    """The IDs of a member and of its cluster, formatted as in `etcd_api.Member`."""
+
+    member: str = ""
+    cluster: str = ""
+
+
+def read_ids(head: bytes) -> Ids:
+    """Return the IDs in a log file's head. They are empty if it is damaged."""
     position = 0
     try:
         while position + _LENGTH <= len(head):
@@ -27,11 +35,12 @@ def read_member_id(head: bytes) -> str:
             position += _LENGTH
             record = head[position : position + size]
             if protobuf.Message(record).integer(1) == _METADATA:
-                return str(protobuf.Message(protobuf.field(record, 3)).integer(1) or "")
+                metadata = protobuf.Message(protobuf.field(record, 3))
+                return Ids(str(metadata.integer(1) or ""), str(metadata.integer(2) or ""))
             position += size + padding
     except ValueError:
         pass
-    return ""
+    return Ids()
 
 
 def has_v2_request(log: bytes) -> bool:

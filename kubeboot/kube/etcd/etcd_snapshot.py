@@ -42,6 +42,23 @@ class DatabaseInfo:
     size: int
 
 
+@dataclasses.dataclass(frozen=True)
+class Membership:
+    """The members as of the last log entry in a database, and the IDs of all that were removed before it."""
+
+    entry: int = 0
+    members: tuple[Member, ...] = ()
+    removed: frozenset[str] = frozenset()
+
+    @property
+    def ids(self) -> frozenset[str]:
+        return frozenset(member.id for member in self.members)
+
+    @property
+    def voters(self) -> tuple[Member, ...]:
+        return tuple(member for member in self.members if not member.learner)
+
+
 class InvalidDatabase(ValueError):
     """The file is not an etcd database, or is truncated."""
 
@@ -86,12 +103,13 @@ def read_cluster_version(file: BinaryIO, path: str) -> str:
         return next(versions, b"").decode()
 
 
-def read_members(file: BinaryIO, path: str) -> tuple[int, tuple[Member, ...]]:
-    """Return a database's last log index, and the members that it knew by then. The file may be in use."""
+def read_membership(file: BinaryIO, path: str) -> Membership:
+    """Return the members that a database knows. The file may be in use."""
     with _parsing(path):
         database = _Database(file)
         indexes = (value for key, value in database.bucket(b"meta") if key == b"consistent_index")
-        return int.from_bytes(next(indexes, b""), "big"), tuple(_members(database))
+        removed = frozenset(str(int(key, 16)) for key, _ in database.bucket(b"members_removed"))
+        return Membership(int.from_bytes(next(indexes, b""), "big"), tuple(_members(database)), removed)
 
 
 @contextlib.contextmanager

@@ -41,7 +41,8 @@ pytestmark = pytest.mark.sim
 NOW = datetime.datetime(2026, 11, 20, tzinfo=datetime.UTC)
 ROUNDS = 3
 IRREPLACEABLE = {f"{profiles.PKI_DIRECTORY}/{name}" for name in sealed.shared_files(False)}
-NOT_BY_INIT = {*IRREPLACEABLE, "/var/lib/etcd/kubeboot-marker", "/etc/kubernetes/super-admin.conf", SCHEDULED}
+MARKERS = {"/var/lib/etcd/kubeboot-marker", "/var/lib/etcd/member/kubeboot-marker"}
+NOT_BY_INIT = {*IRREPLACEABLE, *MARKERS, "/etc/kubernetes/super-admin.conf", SCHEDULED}
 """Keys and etcd's data come from a backup, super-admin.conf is optional, and the timer keeps its record."""
 
 

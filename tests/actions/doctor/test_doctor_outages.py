@@ -85,7 +85,10 @@ def errors(centre: DataCentre, on: str = "workstation") -> dict[str, Any]:
 
 @pytest.mark.parametrize(("machines", "faults"), CASES)
 def test_the_errors_are_exactly_the_faults(machines: str, faults: str) -> None:
-    assert sorted(errors(broken(machines, faults))) == sorted(faults.split())
+    has_lost_quorum = "e-1:NotExamined" in faults and "e-2" not in machines
+    assert sorted(errors(broken(machines, faults))) == sorted(
+        faults.split() + [":EtcdQuorum"] * has_lost_quorum
+    )
 
 
 @pytest.mark.parametrize(
@@ -183,7 +186,7 @@ def test_longer_timeouts_are_not_expected_in_the_files_of_any_machine(machines: 
 
 
 def test_a_marker_that_the_script_has_renamed_is_not_damage() -> None:
-    machine, first = broken(SMALL)["cp-1"], f"/var/lib/etcd/{data.MARKER}"
+    machine, first = broken(SMALL)["cp-1"], f"/var/lib/etcd/member/{data.MARKER}"
     earlier = journal.Journal(machine)
     earlier.begin("init")
     earlier.record_written(first, journal.Version("0" * 64, 0o600))

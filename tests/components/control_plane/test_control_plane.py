@@ -66,7 +66,7 @@ def view(host: FakeHost, api: FakeApi | NoApi | None = None) -> View:
 def test_the_step_ids_that_other_steps_depend_on_are_stable() -> None:
     assert set(all_steps()) == {
         "control-plane/default-rbac",
-        "etcd/data-dir", "etcd/manifest", "etcd/data-marker",
+        "etcd/data-dir", "etcd/manifest", "etcd/data-marker", "etcd/data-sealed",
         "etcd/data-script", "etcd/data-service", "etcd/data-path", "etcd/data-watch",
         "control-plane/kube-apiserver", "control-plane/rights", "control-plane/ready",
         "control-plane/kube-controller-manager", "control-plane/kube-scheduler",

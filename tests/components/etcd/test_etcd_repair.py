@@ -96,6 +96,11 @@ class Machine(FakeHost):
             f"{DATA}/member/snap",
         )
         self.dirs |= {path: Dir() for path in folders}
+        self.files[f"/etc/systemd/system/{KUBELET_UNIT}"] = File(
+            b"[Service]\nExecStart=/usr/local/bin/kubelet\n"
+        )
+        self.systemd.reload()
+        self.systemd.start(KUBELET_UNIT)
 
     def containers(self) -> tuple[Container, ...]:
         manifests = {name: self.read(local_member.manifest_path(name)) for name in PODS}

@@ -13,6 +13,8 @@ from kubeboot.pki.build import KeyPair
 from tests.e2e.support import bare
 from tests.e2e.support.harness import Lab, Machine, eventually
 from tests.e2e.support.kube import KUBECTL, get, items, kubectl, ready
+from tests.e2e.support.power import boot
+from tests.e2e.support.restoring import destroy
 
 FOREIGN = "/srv/etcd"
 _RESOLVE = (
@@ -51,6 +53,22 @@ def join_control_planes(lab: Lab, *names: str) -> None:
     key = lab["cp-1"].run("kubeboot", "certs", "upload").out
     argv = ("kubeboot", "token", "create", "--print-join-command", "--certificate-key-file", "-")
     together(lab, names, *lab["cp-1"].run(*argv, stdin=key.encode()).out.split())
+
+
+def delete_manifests(*machines: Machine, names: Sequence[str] = ("etcd", "kube-apiserver")) -> None:
+    """Delete static pods, and wait until their programs have ended."""
+    for machine in machines:
+        machine.run("rm", *(f"/etc/kubernetes/manifests/{name}.yaml" for name in names))
+    eventually(
+        "the pods to end", 180, lambda: not any(m.run("pidof", *names, check=False).out for m in machines)
+    )
+
+
+def make_cold(lab: Lab, *names: str) -> None:
+    """Let these machines boot with their kubelets disabled."""
+    together(lab, names, "systemctl", "disable", "kubelet")
+    destroy(lab, *names)
+    boot(lab, *names)
 
 
 def await_configmap(cp: Machine, name: str) -> None:

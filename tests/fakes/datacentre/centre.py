@@ -38,7 +38,7 @@ from tests.fakes.datacentre.api_server import ApiServer
 from tests.fakes.datacentre.kubelet import Kubelet
 from tests.fakes.datacentre.machine import Machine
 from tests.fakes.datacentre.programs import Connection, Keepalived, Program
-from tests.fakes.datacentre.store import Entry, Store
+from tests.fakes.datacentre.store import Entry, Stopped, Store, derive_id
 from tests.fakes.datacentre.threads import Threads
 from tests.fakes.deaths import Killed
 
@@ -123,7 +123,9 @@ class DataCentre:
     def __init__(self, *, has_ipv6: bool = False) -> None:
         self.machines: dict[str, Machine] = {}
         self.stores: dict[str, Store] = {}
-        """By the ID of each etcd member that has ever existed."""
+        """By a key for each etcd member that has ever existed. Its database file holds that key."""
+        self.stopped: dict[str, Stopped] = {}
+        """By the key that takes the place of the member's in its database file."""
         self.snapshots: dict[bytes, Store] = {}
         self.values: dict[bytes, Entry] = {}
         """The entries whose stored bytes have been read, and may be written back."""
@@ -327,23 +329,24 @@ class DataCentre:
         self._number += 1
         return self._number
 
-    def found_etcd(self, store: Store, name: str, peer_url: str) -> str:
-        """Make the data a new cluster with one member, and return the member's ID."""
-        store.id = self.next_number()
-        id = str(store.id)
-        store.members, store.heard = {id: {"ID": id, "name": name, "peerURLs": [peer_url]}}, {}
-        store.has_v2_requests = False
-        self.stores[id] = store
-        return id
+    def found_etcd(self, store: Store, name: str, peer_url: str, token: str) -> str:
+        """Make the data a new cluster with one member, and return the member's key."""
+        id = derive_id(f"{peer_url}{token}".encode())
+        store.id, store.cluster_id = self.next_number(), derive_id(id.to_bytes(8, "big"))
+        store.members = {str(id): {"ID": str(id), "name": name, "peerURLs": [peer_url]}}
+        store.removed, store.heard, store.has_v2_requests = frozenset(), {}, False
+        self.stores[str(store.id)] = store
+        return str(store.id)
 
     def snapshot(self, store: Store) -> bytes:
         data = store.snapshot()
         self.snapshots[data[-32:]] = copy.deepcopy(store)
         return data
 
-    def database(self, member: str) -> bytes:
-        self.values |= {entry.value: entry for entry in self.stores[member].tables["nodes"].values()}
-        return self.stores[member].database()
+    def database(self, key: str) -> bytes:
+        store = self.stopped[key].state if key in self.stopped else self.stores[key]
+        self.values |= {entry.value: entry for entry in store.tables["nodes"].values()}
+        return store.database()
 
     def remember(self, key: object, compute: Callable[[], Any]) -> Any:
         """Cache a value that depends on which programs run, on their certificates, or on the time."""

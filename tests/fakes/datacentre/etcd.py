@@ -12,7 +12,8 @@ from kubeboot.kube.clients.http import Endpoint, Response
 from kubeboot.kube.etcd import etcd_log
 from tests.fakes.datacentre import trust
 from tests.fakes.datacentre.programs import Crash, Program, Request, answer, split
-from tests.fakes.datacentre.store import Store, locate
+from tests.fakes.datacentre.store import Stopped, Store, derive_id, locate
+from tests.fakes.entries import File
 from tests.fakes.etcd import LATER, TOO_MANY, UNHEALTHY, V2_REQUEST, log_of, raft_snapshot_of
 
 LOG = "member/wal/0000000000000000-0000000000000000.wal"
@@ -33,21 +34,25 @@ class Etcd(Program):
         self.authority, self.minor = self.file("trusted-ca-file"), self.version.rpartition(".")[0]
         self.peer_certificate = self.file("peer-cert-file")
         self.directory = self.on_host(self.flags["data-dir"])
-        known = etcd_log.read_member_id(machine.content(f"{self.directory}/{LOG}"))
-        self.id = known or self._first_start()
+        known = etcd_log.read_ids(machine.content(f"{self.directory}/{LOG}")).member
+        self.id, self.key = (known, self._read_key()) if known else self._first_start()
         if self.id not in self.store.members:
             raise Crash("the member has been permanently removed from the cluster")
+        if self._lacks_entries():
+            raise Crash("panic: tocommit is out of range. Was the raft log corrupted, truncated, or lost?")
         if self.minor < self.store.version:
             raise Crash(f"version {self.minor} cannot read data of version {self.store.version}")
         if self.minor > "3.6" and self.store.has_v2_requests:
             raise Crash("panic: unmarshal should never fail (proto: cannot parse invalid wire-format data)")
         if "force-new-cluster" in self.flags and len(self.store.members) > 1:
-            centre.stores[self.id] = copy.deepcopy(self.store)
-            self.store.members = {self.id: self.store.members[self.id]}
+            centre.stores[self.key] = copy.deepcopy(self.store)
+            self.store.remove_members(*(self.store.members.keys() - {self.id}))
         self.store.has_v2_requests |= self.minor == "3.5"
         first_request = V2_REQUEST if self.store.has_v2_requests else b""
-        machine.leave(f"{self.directory}/{LOG}", log_of(int(self.id)) + first_request)
-        machine.leave(f"{self.directory}/{DATABASE}", self.id.encode())
+        machine.leave(f"{self.directory}/{LOG}", log_of(int(self.id), self.store.cluster_id) + first_request)
+        if not known:
+            machine.files.pop(self._database, None)
+        machine.leave(self._database, self.key.encode())
         self.store.members[self.id] |= {
             "name": self.flags["name"],
             "clientURLs": self.flags["advertise-client-urls"].split(","),
@@ -56,20 +61,53 @@ class Etcd(Program):
         self.listens = {split(url) for each in urls for url in each.split(",") if url}
         self.votes_from = centre.now + (_REJOIN_SECONDS if known and len(voters(self.store)) > 2 else 0)
 
-    def _first_start(self) -> str:
+    @property
+    def _database(self) -> str:
+        return f"{self.directory}/{DATABASE}"
+
+    def _read_key(self) -> str:
+        centre, stored = self.machine.centre, self.machine.content(self._database).decode()
+        if stored not in centre.stopped and stored not in centre.stores:
+            raise Crash(f"database file ({self._database}) of the backend is missing")
+        return centre.stopped[stored].key if stored in centre.stopped else stored
+
+    def _lacks_entries(self) -> bool:
+        """A leader knows how far each member has come. Only its successor lets an older copy catch up."""
+        store, stored = self.store, self.machine.content(self._database).decode()
+        term, key = store.acknowledged.get(self.id, (-1, ""))
+        has_leader = store.leader in self.peers() and 2 * len(self.peers()) > len(voters(store))
+        return has_leader and term == store.term and key != stored and stored in self.machine.centre.stopped
+
+    def stop(self) -> None:
+        centre = self.machine.centre
+        if self.machine.content(self._database) == self.key.encode():
+            centre.stopped[key := str(centre.next_number())] = Stopped.of(self.key, self.store)
+            self.machine.files[self._database] = File(key.encode())
+            self.store.acknowledged[self.id] = (self.store.term, key)
+        self.store.term += self.store.leader == self.id
+
+    def _catch_up(self) -> None:
+        if self.machine.content(self._database).decode() in self.machine.centre.stopped:
+            self.machine.files[self._database] = File(self.key.encode())
+
+    def _first_start(self) -> tuple[str, str]:
+        """Return the ID and the key. Without a write-ahead log, only the flags count."""
         centre, own = self.machine.centre, self.flags["initial-advertise-peer-urls"]
         if self.flags.get("initial-cluster-state") != "existing":
-            return centre.found_etcd(Store(0), self.flags["name"], own)
+            store, token = Store(0), self.flags.get("initial-cluster-token", "etcd-cluster")
+            key = centre.found_etcd(store, self.flags["name"], own, token)
+            return next(iter(store.members)), key
         urls = {each.partition("=")[2] for each in self.flags["initial-cluster"].split(",")}
         for peer in centre.running(Etcd):
             members = {each["peerURLs"][0]: each for each in peer.store.members.values()}
             if members.keys() == urls and self._trusts(peer) and not members[own].get("name"):
-                return members[own]["ID"]
+                return members[own]["ID"], members[own]["ID"]
+        self.machine.leave(self._database, b"")
         raise Crash("error validating peerURLs: member count is unequal")
 
     @property
     def store(self) -> Store:
-        return self.machine.centre.stores[self.id]
+        return self.machine.centre.stores[self.key]
 
     def _trusts(self, peer: Etcd) -> bool:
         return peer is self or all(
@@ -97,6 +135,8 @@ class Etcd(Program):
         present = [id for id in voters(store) if id in peers]
         if self.id not in peers or 2 * len(present) <= len(voters(store)):
             return False
+        for each in peers.values():
+            each._catch_up()
         store.leader = store.leader if store.leader in present else present[0]
         minors = {each.minor for each in peers.values()}
         if len(peers) == len(store.members) and (not store.is_downgrading or minors == {store.version}):
@@ -128,7 +168,7 @@ class Etcd(Program):
         if not (is_local or self.is_ready()):
             return answer({"message": "etcdserver: request timed out"}, 503)
         header = {
-            "cluster_id": str(self.store.id),
+            "cluster_id": str(self.store.cluster_id),
             "member_id": self.id,
             "revision": str(self.store.revision),
         }
@@ -218,7 +258,7 @@ class Etcd(Program):
             raise _Refused("etcdserver: Peer URLs already exists")
         if len(voters(store)) < len(store.members):
             raise _Refused(TOO_MANY)
-        id = str(centre.next_number())
+        id = str(derive_id(f"{data['peerURLs'][0]}{centre.next_number()}".encode()))
         store.members[id], centre.stores[id] = {"ID": id, **data}, store
 
     def _member(self, data: Any) -> dict[str, Any]:
@@ -241,7 +281,7 @@ class Etcd(Program):
             raise _Refused("etcdserver: re-configuration failed due to not enough started members")
         if 2 * len(remaining & peers.keys()) <= len(remaining):
             raise _Refused(UNHEALTHY)
-        del self.store.members[id]
+        self.store.remove_members(id)
         for each in self.machine.centre.running(Etcd):
             if each.id == id and each.store is self.store:
                 each.machine.end(each)

@@ -19,7 +19,7 @@ from kubeboot.steps.objects import comparable
 from kubeboot.steps.restarts import MANIFEST_DIR
 from tests.fakes import kubeadm_site, managed_fields
 from tests.fakes.datacentre.centre import DataCentre
-from tests.fakes.datacentre.etcd import LOG
+from tests.fakes.datacentre.etcd import DATABASE, LOG
 from tests.fakes.datacentre.machine import Machine
 from tests.fakes.datacentre.programs import Balancer
 from tests.fakes.datacentre.store import Store, plural
@@ -119,7 +119,7 @@ def _manifest(name: str, machine: Machine, version: str) -> str:
 
 
 def _create_etcd(centre: DataCentre, machines: list[Machine], version: str) -> Store:
-    store = Store(centre.next_number())
+    store = Store(centre.next_number(), cluster_id=centre.next_number())
     first_request = V2_REQUEST if etcd_flags.etcd_minor(version) == "3.5" else b""
     for machine in machines:
         id = str(centre.next_number())
@@ -128,7 +128,8 @@ def _create_etcd(centre: DataCentre, machines: list[Machine], version: str) -> S
             store,
         )
         machine.mkdir("/var/lib/etcd", 0o700)
-        machine.leave(f"/var/lib/etcd/{LOG}", log_of(int(id)) + first_request)
+        machine.leave(f"/var/lib/etcd/{LOG}", log_of(int(id), store.cluster_id) + first_request)
+        machine.leave(f"/var/lib/etcd/{DATABASE}", id.encode())
         machine.write(f"{MANIFEST_DIR}/etcd.yaml", _manifest("etcd", machine, version).encode(), 0o600)
     return store
 

@@ -354,6 +354,7 @@ class Machine(FakeHost):
     def end(self, program: Program) -> None:
         name = next(name for name, each in self.programs.items() if each is program)
         del self.programs[name]
+        program.stop()
         self.container_table.pop(name, None)
         self.process_table = {
             pid: each
@@ -559,6 +560,6 @@ class Machine(FakeHost):
         with self._change("restore_snapshot", to):
             store = copy.deepcopy(self.centre.snapshots[self.read(snapshot)[-32:]])
             store.revision += tool.revision_bump
-            id = self.centre.found_etcd(store, tool.member, tool.peer_url)
-            self.leave(f"{to}/{LOG}", log_of(int(id)))
-            self.leave(f"{to}/{DATABASE}", id.encode())
+            key = self.centre.found_etcd(store, tool.member, tool.peer_url, tool.token)
+            self.leave(f"{to}/{LOG}", log_of(int(*store.members), store.cluster_id))
+            self.leave(f"{to}/{DATABASE}", key.encode())

@@ -65,6 +65,9 @@ class Program:
     def start(self) -> None:
         """Read the configuration, or raise Crash."""
 
+    def stop(self) -> None:
+        """Leave on the disk what the program has in memory."""
+
     def is_ready(self) -> bool:
         return True
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import dataclasses
 import functools
 import hashlib
@@ -53,11 +54,18 @@ class Store:
     """One etcd cluster. A restored snapshot is another Store."""
 
     id: int
+    """Unique in the data centre, unlike `cluster_id`."""
+    cluster_id: int = 0
+    removed: frozenset[str] = frozenset()
+    """The IDs of former members."""
     members: dict[str, dict[str, Any]] = dataclasses.field(default_factory=dict)
     tables: dict[str, dict[str, Entry]] = dataclasses.field(default_factory=lambda: defaultdict(dict))
     """The entries by resource, such as `secrets`, and by `namespace/name`."""
     revision: int = 1
     leader: str = ""
+    term: int = 0
+    acknowledged: dict[str, tuple[int, str]] = dataclasses.field(default_factory=dict)
+    """The term in which each member last stopped, and the key of the data that it left."""
     version: str = ""
     """The minor version of the data. An older etcd cannot start with it."""
     is_downgrading: bool = False
@@ -126,6 +134,15 @@ class Store:
             for name, entry in table.items()
         }
 
+    @property
+    def entry(self) -> int:
+        """The index of the last log entry. Changes of the membership are entries too."""
+        return self.revision + len(self.members) + 2 * len(self.removed)
+
+    def remove_members(self, *ids: str) -> None:
+        self.members = {id: each for id, each in self.members.items() if id not in ids}
+        self.removed |= {*ids}
+
     def database(self) -> bytes:
         entries = self.entries()
         values = _leaf(
@@ -139,16 +156,39 @@ class Store:
         )
         members = _leaf([(b"%x" % int(id), json.dumps(each).encode()) for id, each in self.members.items()])
         cluster = _leaf([(b"clusterVersion", f"{self.version}.0".encode())])
-        applied = _leaf([(b"consistent_index", self.revision.to_bytes(8, "big"))])
-        pages = {b"cluster": 3, b"key": 6, b"members": 4, b"meta": 5}
+        applied = _leaf([(b"consistent_index", self.entry.to_bytes(8, "big"))])
+        removed = _leaf([(b"%x" % int(id), b"removed") for id in sorted(self.removed)])
+        pages = {b"cluster": 3, b"key": 7, b"members": 4, b"members_removed": 6, b"meta": 5}
         root = _leaf([(name, struct.pack("<QQ", page, 0)) for name, page in pages.items()])
         meta = struct.pack("<IIIIQQQQQ", 0xED0CDAED, 2, _PAGE, 0, 2, 0, 0, 0, 1)
         first = (bytes(16) + meta + struct.pack("<Q", etcd_snapshot._fnv1a(meta))).ljust(_PAGE, b"\0")
-        return 2 * first + root + cluster + members + applied + values
+        return 2 * first + root + cluster + members + applied + removed + values
 
     def snapshot(self) -> bytes:
         data = self.database()
         return data + hashlib.sha256(data).digest()
+
+
+@dataclasses.dataclass(frozen=True)
+class Stopped:
+    """What a member had stored when it stopped. It learns nothing more until it is part of a quorum."""
+
+    key: str
+    """The member's key in `DataCentre.stores`."""
+    state: Store
+
+    def __deepcopy__(self, memo: object) -> Stopped:
+        return self
+
+    @classmethod
+    def of(cls, key: str, store: Store) -> Stopped:
+        tables = defaultdict(dict, {name: dict(table) for name, table in store.tables.items()})
+        return cls(key, dataclasses.replace(store, members=copy.deepcopy(store.members), tables=tables))
+
+
+def derive_id(data: bytes) -> int:
+    """Derive an ID as etcd does in server/etcdserver/api/membership."""
+    return int.from_bytes(hashlib.sha1(data, usedforsecurity=False).digest()[:8], "big")
 
 
 @functools.cache

@@ -6,13 +6,11 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.components.cluster.foreign_cluster import ForeignCluster
-from kubeboot.fleet.access.connect import ConnectResult
 from kubeboot.fleet.access.connected import ConnectedMachine
-from kubeboot.fleet.adopt import settings
 from kubeboot.fleet.discovery import discover
 from kubeboot.fleet.discovery.machine_state import ControlPlaneState
 from kubeboot.host.model import Facts
-from kubeboot.inventory.model import Inventory, Machine
+from kubeboot.inventory.model import Machine
 from kubeboot.pki import sealed
 from tests.fakes.host import FakeHost
 
@@ -30,9 +28,7 @@ def test_the_cause_is_named(missing: str, reason: str, why: str) -> None:
     entry = Machine("cp-1", frozenset({"control_plane"}), address="192.0.2.1")
     reached = ConnectedMachine(entry, FakeHost("cp-1"), Facts("cp-1"))  # type: ignore[arg-type]
     files = {name: data for name, data in FILES.items() if name != missing}
-    state = ControlPlaneState(reached, files, False, True, foreign=ForeignCluster(True))
+    state = ControlPlaneState(reached, files, False, foreign=ForeignCluster(True))
     with pytest.raises(errors.KubebootError, match=why) as told:
-        discover._evaluate(
-            Inventory("hosts.ini", (entry,)), ConnectResult((reached,), {}), [state], settings.read_facts
-        )
+        discover._require_readable_foreign([state])
     assert told.value.reason == reason

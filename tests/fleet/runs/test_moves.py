@@ -13,6 +13,7 @@ from kubeboot.actions.setup import moved_machine
 from kubeboot.components.etcd import local_member, moved_members
 from kubeboot.components.load_balancer.haproxy import CONFIG
 from kubeboot.config.node import NodeSettings
+from kubeboot.engine import journal
 from kubeboot.engine.events import StepFinished
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access.connect import ConnectResult
@@ -21,6 +22,7 @@ from kubeboot.fleet.discovery import discover, machine_state
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.discovery.machine_state import ControlPlaneState
 from kubeboot.fleet.discovery.moved_together import MovedTogether
+from kubeboot.fleet.discovery.survey import Survey
 from kubeboot.fleet.runs import machine_changes, moves
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
@@ -49,12 +51,18 @@ def machine(name: str = "cp-1", address: str = NEW, *servers: str) -> ConnectedM
     return ConnectedMachine(Machine(name, PLANE, address=address), host, facts)
 
 
-def evaluate(reached: ConnectedMachine) -> discover.Discovery:
+def evaluate(*machines: ConnectedMachine) -> discover.Discovery:
+    """No API server responds. A single control plane has etcd data, and an etcd machine has none."""
+    plane, connected = machines[0], ConnectResult(machines, {})
+    if len(machines) == 1:
+        plane.host.write("/var/lib/etcd/member/wal/0-0.wal", log_of(1))
+    plane.host.write(journal.PATH, b'{"run": "init"}\n')
+    survey = Survey(Inventory("hosts.ini", tuple(each.entry for each in machines)), connected)
+    state = machine_state.read_control_plane(plane)
     state = dataclasses.replace(
-        machine_state.read_control_plane(reached), has_api_server=False, is_first=True, foreign=None
+        state, announced=state.announced if len(machines) == 1 else plane.entry.address
     )
-    inventory = Inventory("hosts.ini", (reached.entry,))
-    return discover._evaluate(inventory, ConnectResult((reached,), {}), [state], None)
+    return discover._without_api(survey, connected, [state], dict, corrected=False)
 
 
 def task(name: str, *former: str) -> Task:
@@ -88,7 +96,7 @@ def test_the_etcd_data_determines_whether_there_are_other_members(
     plane.host.write("/var/lib/etcd/member/wal/0-0.wal", log_of(1))
     plane.host.write("/var/lib/etcd/member/snap/db", b"")
     members = tuple(member(number) for number in range(1, count + 1))
-    monkeypatch.setattr(etcd_snapshot, "read_members", lambda file, path: (7, members))
+    monkeypatch.setattr(etcd_snapshot, "read_membership", lambda *_: etcd_snapshot.Membership(7, members))
     if refused:
         with pytest.raises(MovedTogether, match=r"planes \(192\.0\.2\.12, 192\.0\.2\.13"):
             evaluate(plane)
@@ -96,26 +104,21 @@ def test_the_etcd_data_determines_whether_there_are_other_members(
         assert evaluate(plane).moved == {OLD: NEW}
 
 
-@pytest.mark.parametrize(("address", "reason"), [(NEW, "KB_ETCD_QUORUM"), (OLD, "KB_NO_CONTROL_PLANE")])
+@pytest.mark.parametrize(("address", "reason"), [(NEW, "KB_ETCD_QUORUM"), (OLD, "KB_ETCD_DATA_MISSING")])
 def test_without_an_api_server_moved_etcd_machines_are_detected(address: str, reason: str) -> None:
     plane, etcd = machine("cp-1", "10.0.0.12"), machine("e-1", address)
     etcd.host.remove(API_SERVER)
     text = manifest("registry.k8s.io/etcd:3.7.3-0").replace(b"192.0.2.11", OLD.encode())
     etcd.host.write(local_member.manifest_path("etcd"), text)
     etcd = dataclasses.replace(etcd, entry=Machine("e-1", frozenset({"etcd"}), address=address))
-    state = dataclasses.replace(
-        machine_state.read_control_plane(plane), has_api_server=False, foreign=None, announced="10.0.0.12"
-    )
-    state = dataclasses.replace(state, shared_files={"ca.crt": b"", "ca.key": b""})
-    inventory = Inventory("hosts.ini", (plane.entry, etcd.entry))
-    with pytest.raises(errors.Unreachable) as refused:
-        discover._evaluate(inventory, ConnectResult((plane, etcd), {}), [state], None)
+    with pytest.raises(errors.KubebootError) as refused:
+        evaluate(plane, etcd)
     assert refused.value.reason == reason
     if isinstance(refused.value, MovedTogether):  # killed between two corrections; all use the new address
         etcd.host.write(local_member.manifest_path("etcd"), text.replace(OLD.encode(), NEW.encode()))
         etcd.host.write(moved_members.UNIT_FILE, b"")
         with pytest.raises(MovedTogether, match="interrupted"):
-            discover._evaluate(inventory, ConnectResult((plane, etcd), {}), [state], None)
+            evaluate(plane, etcd)
         assert "e-1 (10.0.0.11 → 10.0.0.61)" in refused.value.message
         assert [s.machine.name for s in (*refused.value.states, *refused.value.clients)] == ["e-1", "cp-1"]
 
@@ -137,7 +140,7 @@ def test_machines_that_have_moved_are_changed_first() -> None:
     changes = {name: task(name, *former) for name, former in {"cp-1": (), "cp-2": (), "cp-3": (OLD,)}.items()}
     lead: Any = SimpleNamespace(lead=SimpleNamespace(name="cp-2"))
     assert [
-        [each.name for each in wave] for wave in update._waves(lead, changes, {}, (), lambda node: False)
+        [each.name for each in wave] for wave in update._waves(lead, changes, {}, (), lambda node: False, ())
     ] == [
         ["cp-3"],
         ["cp-2"],

@@ -73,6 +73,6 @@ def test_the_primary_control_plane_stays_the_same() -> None:
 
 def test_a_cluster_that_is_silent_again_after_its_revival_is_not_created() -> None:
     cluster, silence = created(SMALL), Unknown(ApiTimeout("no answer"))
-    with mock.patch.object(readiness, "first_ready", lambda clients: [*clients, silence][-1]):
+    with mock.patch.object(readiness, "first_ready", lambda clients, *_: [*clients, silence][-1]):
         report = cluster.run("up", {"kubelet": {"maxPods": 61}})
     assert report.last["reason"] == "KB_NO_CONTROL_PLANE" and not report.disruptions

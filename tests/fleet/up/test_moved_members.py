@@ -25,7 +25,6 @@ from kubeboot.fleet.up import moved_members
 from kubeboot.host.model import Facts, Nic
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.etcd import etcd_snapshot
-from kubeboot.kube.etcd.etcd_api import Member
 from kubeboot.steps.restarts import API_SERVER
 from tests.fakes.etcd import FakeEtcd, log_of, manifest, member
 from tests.fakes.host import FakeHost
@@ -79,10 +78,10 @@ class Site:
 def site(monkeypatch: pytest.MonkeyPatch) -> Site:
     made = Site()
 
-    def stored(file: io.BufferedReader, path: str) -> tuple[int, tuple[Member, ...]]:
-        return 7, MEMBERS
+    def stored(file: io.BufferedReader, path: str) -> etcd_snapshot.Membership:
+        return etcd_snapshot.Membership(7, MEMBERS)
 
-    monkeypatch.setattr(etcd_snapshot, "read_members", stored)
+    monkeypatch.setattr(etcd_snapshot, "read_membership", stored)
     monkeypatch.setattr(cluster_access, "connect_etcd", lambda *_, **__: made.etcd)
     monkeypatch.setattr(TaskRunner, "run", lambda self, task, stage: made.run(self, task, stage))
     monkeypatch.setattr(health, "wait_for_api", lambda *_: None)

@@ -12,7 +12,7 @@ from kubeboot import errors
 from kubeboot.config.spec import Artifacts, ClusterSpec
 from kubeboot.engine.events import StepFinished
 from kubeboot.fleet.access.connected import ConnectedMachine
-from kubeboot.fleet.discovery import departed, discover
+from kubeboot.fleet.discovery import departed, discover, machine_state
 from kubeboot.fleet.options import FleetResult
 from kubeboot.fleet.runs import moves
 from kubeboot.fleet.runs.tasks import Task, TaskFactory
@@ -65,7 +65,9 @@ def test_the_api_server_is_not_queried_if_init_has_not_finished(
     world.failing.add("cp-1")
     world.reasons["cp-1"] = "KB_TIMEOUT"
     monkeypatch.setattr(
-        discover, "read_cluster", lambda *_: pytest.fail("it may say that an administrator has no rights")
+        machine_state,
+        "read_control_plane",
+        lambda *_: pytest.fail("it may say that an administrator has no rights"),
     )
     result = world.up("cp-1", "w-1")
     assert world.states(result) == {"cp-1": "failed", "w-1": "skipped"}

@@ -20,17 +20,17 @@ SNAPSHOT = (
 
 
 def test_the_member_id_is_read_from_a_real_log() -> None:
-    assert etcd_log.read_member_id(REAL) == "7383792418829112008"
+    assert etcd_log.read_ids(REAL).member == "7383792418829112008"
 
 
 @pytest.mark.parametrize("member_id", [1, 300, (1 << 64) - 1])
 def test_member_ids_of_any_size_are_read(member_id: int) -> None:
-    assert etcd_log.read_member_id(log_of(member_id)) == str(member_id)
+    assert etcd_log.read_ids(log_of(member_id)).member == str(member_id)
 
 
 @pytest.mark.parametrize("head", [b"", bytes(512), b"x" * 512, REAL[:30]])
 def test_a_damaged_log_has_no_member_id(head: bytes) -> None:
-    assert etcd_log.read_member_id(head) == ""
+    assert etcd_log.read_ids(head).member == ""
 
 
 def test_only_the_log_of_etcd_3_5_has_a_v2_request() -> None:

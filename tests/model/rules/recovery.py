@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 
 from tests.fakes.datacentre.centre import PASSPHRASE
+from tests.fakes.datacentre.etcd import Etcd
 from tests.model import facts, hints, obstacles, output
 from tests.model.commands import CONTROL_PLANE, ETCD, LB, Command, Force, Obstacle, Source, Way
 from tests.model.operator import Operator
@@ -12,6 +13,7 @@ from tests.model.rules import maintenance, members, rule, settings
 from tests.model.session import require_none
 from tests.model.truth import Backup, Cluster
 
+_ETCD_MANIFEST = "/etc/kubernetes/manifests/etcd.yaml"
 _CHANGES = (
     settings.deploy,
     settings.change_protection,
@@ -102,6 +104,22 @@ def recover_quorum(op: Operator, cluster: Cluster) -> None:
     survivor, lost = _lose_other_voters(op, cluster)
     op.local("etcd recover", cluster, [survivor], members=cluster.without(*lost))
     _clean_up(op, cluster)
+
+
+@rule("up", when=lambda cluster: _runs_etcd(cluster) and cluster.is_converged, weight=3)
+def repair_a_member(op: Operator, cluster: Cluster) -> None:
+    """A member loses its manifest, or its data if the others keep a quorum."""
+    if op.estate.switched_off(cluster.members) or cluster.in_transit:
+        return
+    machine = op.centre[op.pick(cluster.etcd_members)]
+    path = "/var/lib/etcd/member" if len(cluster.etcd_members) > 2 and op.chance(0.5) else _ETCD_MANIFEST
+    op.log.append(f"{machine.name} loses {path}")
+    machine.remove(path) if path == _ETCD_MANIFEST else machine.remove_tree(path)
+    for program in machine.running(Etcd):
+        machine.end(program)
+    op.centre.wait()
+    op.execute(Command.up(cluster))
+    op.finish(cluster)
 
 
 @rule("etcd snapshot restore", when=_runs_etcd, weight=4)

@@ -84,11 +84,12 @@ def plan(
         else containerd.import_steps((image,), node.name, source)
     )
     data_watch = step_order.ids(data.watch_steps(node))
+    member = (step for step in stacked_etcd.steps(spec, node, catalog) if step.id not in data_watch)
     steps = (
         *every_machine.steps(spec, node, source),
         *(step for step in imports if step.id != containerd.LOOK),
         *_credentials(spec, node),
-        *(step for step in stacked_etcd.steps(spec, node, catalog) if step.id not in data_watch),
+        *(dataclasses.replace(step, after=step.after.difference(data_watch)) for step in member),
         *standalone.steps(node, catalog, source, requires=stacked_etcd.manifest_refs(spec)),
         artifacts.binary_step("kubelet/kubectl", node, catalog, source, "kubectl"),
         etcd_machine.ready_step(node),

@@ -5,12 +5,12 @@ from __future__ import annotations
 import dataclasses
 import functools
 
-from kubeboot.actions.machine import cluster_access, membership
-from kubeboot.actions.setup import existing_settings
+from kubeboot.actions.state import former_versions
+from kubeboot.actions.state.holding import Holding
 from kubeboot.components.control_plane import api_server_pause, static_pod
 from kubeboot.components.control_plane.control_plane_pods import API_SERVER
 from kubeboot.components.credentials import certificates
-from kubeboot.components.etcd import etcd_machine, stacked_etcd
+from kubeboot.components.etcd import stacked_etcd
 from kubeboot.engine import journal
 from kubeboot.engine.edits import fingerprints
 from kubeboot.engine.plan import Plan
@@ -32,31 +32,23 @@ NOT_COMPARED = (
 )
 
 
-def has_served(host: HostView) -> bool:
-    """Return whether this control plane or etcd machine holds a cluster that it could start again.
+def read(
+    whole: Plan, host: HostView, own: Holding, data_version: str = "", *, has_moved: bool = False
+) -> Damage:
+    """Return what the machine's plan, made from the stored settings, must restore.
 
-    The plan of a first machine would give a half-joined one a new etcd or new keys.
+    `data_version` is that of the other members' data, if this one has none.
     """
-    if (spec := etcd_machine.read_description(host)) is not None:
-        return host.stat(f"{spec.etcd.data_dir}/member") is not None
-    if (spec := existing_settings.read_local_spec(host)) is None:
-        return False
-    external = spec.etcd.external
-    if not (_has_run_kubelet(host) if external else host.stat(f"{spec.etcd.data_dir}/member")):
-        return False
-    if cluster_access.has_all_shared_files(cluster_access.read_shared_files(host, external), external):
-        return True
-    return (member := membership.find(host)) is not None and member.founded
-
-
-def _has_run_kubelet(host: HostView) -> bool:
-    started = {entry.get("step") for entry in journal.read_entries(host)}
-    return started >= {API_SERVER, "kubelet/enabled"} or bool(host.listdir("/var/lib/kubelet/pods"))
-
-
-def read(whole: Plan, host: HostView, *, has_moved: bool = False) -> Damage:
-    """Return what the machine's plan, made from the stored settings, must restore."""
-    return batch_reads.fetch_and_read(host, lambda: _read(whole, host, has_moved=has_moved))
+    found = batch_reads.fetch_and_read(host, lambda: _read(whole, host, has_moved=has_moved))
+    if not (found.steps or found.is_stopped or data_version):
+        return found
+    data_version = data_version or former_versions.read_data_version(host, own.data_dir)
+    version = own.settings.kubernetes_version if own.settings else ""
+    return dataclasses.replace(
+        found,
+        images=dict(former_versions.find_images(whole, host, version, data_version)),
+        binaries=dict(former_versions.find_binaries(whole, host)),
+    )
 
 
 def _read(whole: Plan, host: HostView, *, has_moved: bool) -> Damage:
@@ -109,7 +101,7 @@ def _stopped(whole: Plan, host: HostView) -> list[static_pod.EnsureStaticPod]:
     ]
 
 
-def read_settings(requested: Plan, host: HostView) -> Damage | None:
+def read_settings(requested: Plan, host: HostView, own: Holding) -> Damage | None:
     """Return the files to which the request gives other settings, of a component that has failed to start.
 
     The settings on the machine may be the cause. A pod of another version is left to its unfinished upgrade.
@@ -127,5 +119,5 @@ def read_settings(requested: Plan, host: HostView) -> Damage | None:
                 wanted |= revival.API_SERVER_FILES if pod.id == API_SERVER else {pod.id}
     if not any(differs(step) for step in requested.steps if step.id in wanted):
         return None
-    found = read(requested, host)
+    found = read(requested, host, own)
     return dataclasses.replace(found, steps=found.steps | wanted)

@@ -1,0 +1,132 @@
+"""The verdict, for generated histories of an etcd cluster whose true state the generator knows."""
+
+from __future__ import annotations
+
+import dataclasses
+import itertools
+import random
+
+import pytest
+
+from kubeboot import errors
+from kubeboot.actions.state import lineage, verdict
+from kubeboot.actions.state.history import Repair
+from kubeboot.actions.state.holding import Holding, Past
+from kubeboot.actions.state.verdict import Evidence, State, Unread
+from kubeboot.components.etcd.stored_members import StoredMembers
+from kubeboot.kube.etcd.etcd_api import Member
+from kubeboot.kube.etcd.etcd_snapshot import Membership
+from kubeboot.pki import sealed
+
+KEYS = dict.fromkeys(sealed.shared_files(external_etcd=False), b"key")
+
+
+def member(name: str, id: str) -> Member:
+    return Member(id, name, (f"https://{name}:2380",))
+
+
+def holding(name: str, data: StoredMembers | None, **fields) -> Holding:
+    return Holding(name=name, addresses=(name,), past=Past.SERVED, data=data, keys=KEYS, **fields)
+
+
+class Life:
+    """A cluster whose members are added, removed, recovered and restored. A minority misses each change."""
+
+    def __init__(self, seed: int) -> None:
+        self.choose, self.clock = random.Random(seed), itertools.count(100)  # noqa: S311
+        self.cluster_id, self.known = "1", Membership(1, (member("m-0", "1"),))
+        self.machines = {"m-0": holding("m-0", StoredMembers("1", "1", self.known), configured_at="099")}
+        for _ in range(self.choose.randint(2, 8)):
+            self.choose.choice((self.add, self.add, self.add, self.remove, self.repair))()
+
+    def add(self) -> None:
+        name, now = f"m-{len(self.machines)}", str(next(self.clock))
+        self._commit((*self.known.members, member(name, now)), self.known.removed)
+        self.machines[name] = holding(
+            name, StoredMembers(now, self.cluster_id, self.known), configured_at=now
+        )
+
+    def remove(self) -> None:
+        if len(self.known.members) > 1:
+            gone = self.choose.choice(self.known.members)
+            self._commit(tuple(m for m in self.known.members if m != gone), self.known.removed | {gone.id})
+
+    def repair(self) -> None:
+        """The operator resets what an earlier repair has left, and chooses a member that is up to date."""
+        self.machines = {m.name: self.machines[m.name] for m in self.known.members} | {
+            name: holding(name, None) for name in self.machines.keys() - self.names
+        }
+        own = next(m for m in self.known.members if self.machines[m.name].data.known == self.known)
+        now, is_restore = str(next(self.clock)), self.choose.random() < 0.5
+        if is_restore:
+            own, self.cluster_id = member(own.name, now), now
+            self.known = Membership(1, (own,))
+        else:
+            self.known = Membership(
+                self.known.entry + 1, (own,), (self.known.removed | self.known.ids) - {own.id}
+            )
+        data, repair = StoredMembers(own.id, self.cluster_id, self.known), Repair("repair", now, is_restore)
+        self.machines[own.name] = holding(own.name, data, repair=repair, configured_at=now)
+
+    def _commit(self, members: tuple[Member, ...], removed: frozenset[str]) -> None:
+        before, self.known = self.known.members, Membership(self.known.entry + 10, members, removed)
+        staying = [each for each in before if each in members]
+        quorum = {self.choose.choice(staying), *self.choose.sample(before, len(before) // 2 + 1)}
+        for each in quorum:
+            data = StoredMembers(each.id, self.cluster_id, self.known)
+            self.machines[each.name] = dataclasses.replace(self.machines[each.name], data=data)
+
+    @property
+    def names(self) -> set[str]:
+        return {each.name for each in self.known.members}
+
+
+def test_the_current_members_are_found_whatever_the_others_have_missed() -> None:
+    disputes = 0
+    for life in map(Life, range(500)):
+        machines = life.choose.sample([*life.machines.values()], len(life.machines))
+        found = lineage.trace(machines)
+        disputes += found is None
+        assert found is None or {each.name for each in found.current} == life.names
+    assert disputes < 25, "only a history whose repaired machine has left since may be undecided"
+
+
+def test_a_member_that_has_started_empty_never_drops_another() -> None:
+    for life, entry in itertools.product(map(Life, range(200)), (5, 10**6)):
+        for name in life.names if len(life.names) > 1 else ():
+            own = life.machines[name]
+            empty = StoredMembers("1", "1", Membership(entry, (member(name, "1"),)))
+            repair = own.repair and dataclasses.replace(own.repair, has_restored_data=False)
+            machines = life.machines | {name: dataclasses.replace(own, data=empty, repair=repair)}
+            found = lineage.trace([*machines.values()])
+            assert found is None or name not in {each.name for each in found.current}
+
+
+@pytest.mark.parametrize(
+    ("states", "state", "doubts"),
+    [
+        ("data data data", State.STOPPED, ()),
+        ("lost data data", State.STOPPED, ()),
+        ("unread data data", State.STOPPED, ("m-0",)),
+        ("unlisted data data", State.STOPPED, ("m-0",)),
+        ("empty data data", State.STOPPED, ()),
+        ("data unread lost", State.NO_QUORUM, ()),
+        ("lost lost lost", State.LOST, ()),
+        ("empty unread lost", State.LOST, ()),
+        ("empty empty unread", State.UNREAD, ()),
+        ("empty empty empty", State.NEW, ()),
+    ],
+)
+def test_the_way_forward_without_a_quorum(states: str, state: State, doubts: tuple[str, ...]) -> None:
+    named = {f"m-{number}": each for number, each in enumerate(states.split())}
+    known = Membership(1, tuple(member(name, name) for name in named))
+    read = (
+        Holding(name=name, addresses=(name,))
+        if each == "empty"
+        else holding(name, StoredMembers(name, "1", known) if each == "data" else None)
+        for name, each in named.items()
+        if not each.startswith("un")
+    )
+    unread = (Unread(name=name, error=errors.Unreachable("off")) for name in named if named[name] == "unread")
+    found = verdict.decide(Evidence(tuple(read), tuple(unread)))
+    assert (found.state, found.doubts) == (state, doubts)
