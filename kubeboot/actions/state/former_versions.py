@@ -29,7 +29,10 @@ def find_images(whole: Plan, host: HostView, version: str, data_version: str) ->
     """
     for step in (each for each in whole.steps if isinstance(each, EnsureStaticPod)):
         if isinstance(step, EnsureEtcd):
-            image = _image_of(host, step.pod.name) or _find_etcd(host, step, data_version)
+            image = _image_of(host, step.pod.name)
+            # A recovery on an upgraded member raises the version of the data that the others must read.
+            if not image or (0,) < _version_of(image)[:2] < _numbers(data_version)[:2]:
+                image = _find_etcd(host, step, data_version)
         elif step.id.startswith("control-plane/kube-"):
             image = _image_of(host, step.pod.name) or _find_api_server(host, step, version)
         else:
