@@ -51,7 +51,8 @@ def test_init_is_refused_and_changes_nothing() -> None:
 def test_etcd_init_does_not_create_a_new_etcd() -> None:
     world = World("etcd-1")
     type_etcd(world)
-    world.host.remove(world.host.symlinks[data.LINK])
+    world.host.stop("kubelet.service")
+    world.host.remove_tree("/var/lib/etcd/member")
     with pytest.raises(errors.PreflightFailed, match="/var/lib/etcd is empty"):
         type_etcd(world)
 

@@ -89,6 +89,7 @@ def test_a_member_whose_quorum_is_unknown_restarts_only_in_an_unusable_cluster(
 ) -> None:
     etcd = mock.Mock(members=mock.Mock(side_effect=EtcdUnavailable("timed out")))
     view, restart = View(FakeHost("cp-1"), api, etcd), Drift("restart", "change")
+    view.host.write("/etc/kubernetes/manifests/etcd.yaml", b"kind: Pod")
     with mock.patch.object(api_server_pause, "static_pod_pids", lambda *_: (7,)):
         assert isinstance(availability.StopMember("cp-1").assess(view, restart, dry_run=False), expected)
 

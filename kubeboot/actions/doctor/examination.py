@@ -127,9 +127,10 @@ class _Machine:
     @functools.cached_property
     def surroundings(self) -> ClusterToJoin | None:
         """The cluster's Nodes and clock, read once; None if the API does not respond."""
-        with contextlib.suppress(ApiUnavailable):  # It may fail after it has served the settings.
-            return preflight.load_join_context(self.path.api, self.cluster) if self.cluster else None
-        return None
+        if (cluster := self.cluster) is None:
+            return None
+        found = unknown.attempt(lambda: preflight.load_join_context(self.path.api, cluster), ApiUnavailable)
+        return None if isinstance(found, Unknown) else found
 
 
 def examine(spec: ClusterSpec, kubeconfig: str, access: MachineAccess | None = None) -> Diagnosis:

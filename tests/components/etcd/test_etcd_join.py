@@ -284,7 +284,7 @@ def test_leaving_is_blocked_when_etcd_does_not_respond() -> None:
 
 
 def test_a_machine_that_moved_with_its_data_stays_the_same_member() -> None:
-    etcd, host = FakeEtcd(member(1), moved(2, "192.0.2.99"), member(3)), data(FakeHost("cp-2"))
+    etcd, host = FakeEtcd(member(1), moved(2, "192.0.2.99"), member(3)), of_member(2)
     etcd.down = {"cp-2"}
     adds = step("etcd/learner")
     found = adds.check(on(etcd, host).view, Values())
