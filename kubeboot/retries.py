@@ -59,9 +59,10 @@ class _Command:
     """The results of its health checks of the cluster's servers."""
 
     @property
-    def awaits_health(self) -> bool:
-        """Whether only a health check ends the outage. Without etcd, an API server serves its caches."""
-        return self.is_brief and self.checks == {False}
+    def keeps_outage(self) -> bool:
+        """Whether a response starts no new period. It may come from the server's cache, or the command's."""
+        has_expired = any(isinstance(server, Route) for server in tuple(self.given_up))
+        return self.is_brief and (has_expired or self.checks == {False})
 
     def announces(self, server: Hashable) -> bool:
         return self.outages.announce(server, is_only_one=self.is_brief)
@@ -174,7 +175,7 @@ def call(
     current.outages.record_response(server)
     if is_check and isinstance(server, Route):
         current.checks.add(True)
-    if ends_outage(result) and not (isinstance(server, Route) and current.awaits_health):
+    if ends_outage(result) and not (isinstance(server, Route) and current.keeps_outage):
         current.outages.record_success(server)
     return result
 

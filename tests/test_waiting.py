@@ -196,8 +196,9 @@ def test_a_server_that_a_brief_command_has_given_up_must_answer_quickly(clock: _
         retries.record_response(API)
         give_up(API)
         assert retries.attempt_timeout(API, 10) < retries.attempt_timeout(OTHER_API, 10) == 10
-        retries.call(lambda: "answer", API)
-        assert retries.attempt_timeout(API, 10) == 10
+        retries.call(lambda: "ready, as the command has read before", API, is_check=True)
+        give_up(API)
+        assert retries.attempt_timeout(API, 10) < 10 and clock.time < 16
 
 
 def test_an_answer_from_the_cache_of_an_unready_server_gives_no_second_deadline(clock: _Clock) -> None:
