@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import gc
+import itertools
 import os
 import threading
 import time
@@ -33,6 +34,7 @@ os.environ["KUBERC"] = "off"
 system.PLATFORM = "linux"
 
 _monotonic = time.monotonic
+_numbers = itertools.count()
 
 pytest_plugins = ["pytester", "tests.selection", "tests.needs", "tests.fakes.caches", "tests.fakes.fixtures"]
 
@@ -130,12 +132,26 @@ class _SkippingClock(waiting.Clock):
         return stop.is_set()
 
 
+def _has_machines(request: pytest.FixtureRequest) -> bool:
+    return any(mark.name in ("cluster", "vm", "upstream") for mark in request.node.iter_markers())
+
+
+@pytest.fixture(autouse=True)
+def _own_state_directory(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Generator[None, None, None]:
+    """Hide the developer's host keys and records of `down`, and those of other tests, from a test."""
+    with pytest.MonkeyPatch.context() as patch:
+        if not _has_machines(request):
+            patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.getbasetemp() / f"state-{next(_numbers)}"))
+        yield
+
+
 @pytest.fixture(autouse=True)
 def retry_clock(request: pytest.FixtureRequest) -> Generator[waiting.Clock, None, None]:
     """Give each test its own memory of outages. Only tests on machines spend real time between retries."""
-    has_machines = any(mark.name in ("cluster", "vm", "upstream") for mark in request.node.iter_markers())
     real = retries.CLOCK
-    retries.CLOCK = real if has_machines else _SkippingClock()
+    retries.CLOCK = real if _has_machines(request) else _SkippingClock()
     with retries.command():
         yield retries.CLOCK
     retries.CLOCK = real
