@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from kubeboot import errors, render
+from kubeboot.components.optional_addons import controllers
 from kubeboot.config import cron, endpoint, kubernetes_yaml, syntax, url_credentials
 from kubeboot.config.addons import MAX_TEMPLATE_BYTES, OBJECTS, Addon, image_component
 from kubeboot.config.spec import ClusterSpec
@@ -39,6 +40,7 @@ def template_values(addon: Addon, spec: ClusterSpec, images: Mapping[str, str]) 
         },
         "bytes": _bytes,
         **({} if addon.own else {"credentials_digest": url_credentials.fingerprint}),
+        **({} if addon.own else {"control_planes": json.dumps(controllers.NODE_SELECTOR)}),
         **({} if addon.own else {"script": lambda name: render.read(f"addons/{addon.name}/{name}")}),
     }
 
@@ -70,6 +72,11 @@ def load(
             "docs/writing-addons.md describes templates",
             reason="KB_ADDON",
         ) from None
+    if not addon.own:
+        taints = tuple(controllers.configured_taints(spec))
+        objects = tuple(
+            controllers.tolerating(obj, taints) if controllers.is_controller(obj) else obj for obj in objects
+        )
     return tuple(_with_labels(obj, addon.name) for obj in objects)
 
 
