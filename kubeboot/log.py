@@ -13,6 +13,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from urllib.parse import quote
 
+from kubeboot import printable
+
 SYSTEM_DIRECTORY = Path("/var/log/kubeboot")
 MAX_LOGS = 50
 """The number of logs that are kept."""
@@ -26,7 +28,6 @@ _NAME_LIKE = re.compile(r"[\w.-]+")
 _WORD_START = r"(?:(?<!\w)(?<!\w[.-])|(?<=\\[abefnrtv0])|(?<=%[0-9A-Fa-f]{2}))"
 _WORD_END = r"(?![.-]?\w)"
 """`prod` is not a whole word in `prod-1`, but it is one after an escaped line break."""
-_CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069]")
 _LOG_NAME = re.compile(r"^\d{4}-\d\d-\d\dT\d\d-\d\d-\d\d-[\w-]+\.log$")
 _FORMAT = "%(asctime)s %(levelname)-7s %(threadName)s %(name)s: %(message)s"
 
@@ -87,20 +88,19 @@ def _whole_word(secret: str) -> re.Pattern[str] | None:
     return re.compile(f"{_WORD_START}{re.escape(secret)}{_WORD_END}") if is_ambiguous else None
 
 
-def escape_control_characters(text: str) -> str:
-    """Escape control characters, so that the text cannot control a terminal."""
-    return _CONTROL.sub(lambda match: match[0].encode("unicode_escape").decode(), text.replace("\r\n", "\n"))
-
-
 class _RedactingFormatter(logging.Formatter):
-    """Redacts the formatted record, so that arguments and tracebacks are covered too."""
+    """Redacts the formatted record, so that arguments and tracebacks are covered too.
+
+    Further lines are indented, so that no quoted text can pass for a record.
+    """
 
     def __init__(self, redactor: Redactor) -> None:
         super().__init__(_FORMAT)
         self._redactor = redactor
 
     def format(self, record: logging.LogRecord) -> str:
-        return escape_control_characters(self._redactor.redact(super().format(record)))
+        text = self._redactor.redact(super().format(record))
+        return "\n  ".join(map(printable.escape, re.split(r"\r?\n", text)))
 
 
 class _FileHandler(logging.FileHandler):

@@ -147,11 +147,11 @@ def test_a_multi_line_secret_is_redacted_line_by_line() -> None:
     assert redactor.redact("  first line\n  second line\n") == "  ***\n  ***\n"
 
 
-def test_terminal_control_characters_are_escaped() -> None:
-    assert (
-        log.escape_control_characters("a\x1b[2J\tb\r\nc\x07\x9b1m\u202eüß🔑")
-        == r"a\x1b[2J" + "\tb\n" + r"c\x07\x9b1m\u202eüß🔑"
-    )
+def test_quoted_text_controls_no_terminal_and_forges_no_record(capsys: pytest.CaptureFixture[str]) -> None:
+    opened = log.start("up", None, log.Redactor(), echo=True)
+    logging.getLogger("kubeboot.test").debug("%s", "a\x1b[2Jb\r\nc\x07\x9b1m\u202eüß🔑")
+    opened.close()
+    assert capsys.readouterr().err.endswith(r"a\x1b[2Jb" + "\n  " + r"c\x07\x9b1m\u202eüß🔑" + "\n")
 
 
 def test_runs_in_the_same_second_have_separate_logs(tmp_path: pathlib.Path) -> None:

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 
 import click
 
-from kubeboot import errors, unknown, user_files
+from kubeboot import errors, printable, unknown, user_files
 from kubeboot.cli import fleet_options, fleet_selection
 from kubeboot.cli.cluster_files import SavedFiles
 from kubeboot.cli.cluster_resolver import Resolver
@@ -137,11 +137,14 @@ def finish(ctx: click.Context, fleet: Fleet, result: FleetResult) -> int:
         fleet.files.warn(failed.why)
     saved = saved_files.save_kubeconfig(path, access, fleet.files.warn)
     if not runtime.settings.json:
-        runtime.say(
-            f"\nThe machines and settings are in {path}; in other directories, pass it with --config.\n"
-            "The kubeconfig was tested from this computer. To use the cluster, run:\n\n"
-            f"  export KUBECONFIG={shlex.quote(str(saved))}\n"
-            "  kubectl get nodes\n  kubeboot status\n  kubeboot doctor"
+        lines = (
+            "",
+            f"The machines and settings are in {path}; in other directories, pass it with --config.",
+            "The kubeconfig was tested from this computer. To use the cluster, run:",
+            "",
+            f"  export KUBECONFIG={shlex.quote(str(saved))}",
+            *("  kubectl get nodes", "  kubeboot status", "  kubeboot doctor"),
         )
+        runtime.say(printable.lines(*lines))
     files = {"clusterFile": str(path.absolute()), "kubeconfig": str(saved)}
     return fleet_options.print_result(runtime, "UpResult", result, **files)

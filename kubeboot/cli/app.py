@@ -12,7 +12,7 @@ import click
 from click.core import ParameterSource
 
 import kubeboot
-from kubeboot import errors
+from kubeboot import errors, printable
 from kubeboot.cli.command import ENVIRONMENT_PREFIX, Group, guess
 from kubeboot.cli.console import Terminal
 from kubeboot.cli.habits import translate
@@ -123,7 +123,7 @@ def _invoke(arguments: Sequence[str], runtime: Runtime) -> int:
     try:
         exit_code = cli.main(_translate(arguments, runtime), "kubeboot", standalone_mode=False, obj=runtime)
     except click.exceptions.NoArgsIsHelpError as error:
-        runtime.console.say(error.message)
+        runtime.console.say(printable.Lines(error.message))
         return error.exit_code
     except click.ClickException as error:
         raise convert_click_error(error) from None
@@ -158,7 +158,8 @@ def _log_traceback(error: BaseException, runtime: Runtime) -> None:
     if runtime.settings.debug:
         import traceback
 
-        runtime.console.say(runtime.redactor.redact("".join(traceback.format_exception(error)).rstrip()))
+        text = runtime.redactor.redact("".join(traceback.format_exception(error)).rstrip())
+        runtime.console.say(printable.Lines(text))
 
 
 def _require_output(runtime: Runtime) -> None:
@@ -200,23 +201,19 @@ def format_error(
     error: errors.KubebootError, log: str | None, terminal: Terminal, clean: Callable[[str], str] = str
 ) -> str:
     """Format an error. `clean` removes secrets from its text, but not from machine and step names."""
-    from kubeboot.log import escape_control_characters
-
-    lines = [f"{terminal.paint('bad', 'error:')} {escape_control_characters(clean(error.message))}"]
+    lines = [f"{terminal.paint('bad', 'error:')} " + printable.continued(clean(error.message))]
     place = [f"{name}   {value}" for name, value in (("host", error.host), ("step", error.step)) if value]
     lines += [f"  {'   '.join(place)}"] if place else []
-    lines += [
-        f"  {escape_control_characters(line)}" for line in _last_lines(error, clean(error.output or ""))
-    ]
+    lines += [f"  {line}" for line in _last_lines(error, clean(error.output or ""))]
     if error.hint:
-        lines += ["", f"{terminal.paint('note', 'hint:')} {escape_control_characters(clean(error.hint))}"]
+        lines += ["", f"{terminal.paint('note', 'hint:')} {clean(error.hint)}"]
     tail = f"exit {error.exit_code}, reason {error.reason}"
     lines.append(terminal.paint("dim", f"log: {log}   {tail}" if log else tail))
-    return "\n".join(lines)
+    return printable.lines(*lines)
 
 
 def _last_lines(error: errors.KubebootError, output: str) -> list[str]:
-    lines = output.rstrip().splitlines()
+    lines = re.split(r"\r?\n", output.rstrip()) if output.strip() else []
     if isinstance(error, errors.ConfigInvalid | errors.UsageProblem | errors.PreflightFailed):
         return lines
     omitted = len(lines) - _LAST_LINES

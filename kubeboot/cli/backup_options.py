@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import getpass
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
@@ -66,8 +65,7 @@ def _ask(runtime: Runtime, question: str, alternative: str = "") -> str:
     hint = f"pass --passphrase-file FILE, or set {_VARIABLE}{alternative}"
     if not prompt.is_interactive(runtime):
         raise errors.UsageProblem(f"{question} is required, but there is no terminal to prompt on", hint=hint)
-    with runtime.pause_output():
-        answer = getpass.getpass(f"{question}: ")
+    answer = prompt.ask_hidden(runtime, question)
     if not answer:
         raise errors.UsageProblem("the passphrase is empty", hint=f"enter a passphrase, or {hint}")
     runtime.redactor.add_secret(answer)

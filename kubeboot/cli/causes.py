@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Collection, Sequence
 
-from kubeboot import errors, read_only, retries, unknown
+from kubeboot import errors, printable, read_only, retries, unknown
 from kubeboot.actions.doctor import examination, symptoms
 from kubeboot.actions.doctor.context import MachineAccess
 from kubeboot.actions.doctor.examination import Diagnosis
@@ -33,7 +33,9 @@ class Explanation:
     @property
     def lines(self) -> list[str]:
         return [
-            f"likely cause: [{each.name}] {each.host}: {each.message}\n    fix: {each.hint}"
+            printable.lines(
+                f"likely cause: [{each.name}] {each.host}: " + each.message, f"    fix: {each.hint}"
+            )
             for each in self.causes
         ]
 

@@ -31,7 +31,6 @@ from kubeboot.inventory.model import Inventory
 from kubeboot.kube.clients import http
 from kubeboot.kube.clients.api import Api, ApiAccessDenied, ApiError, ApiUnavailable
 from kubeboot.kube.clients.client import Client
-from kubeboot.log import escape_control_characters
 from kubeboot.pki import profiles
 
 if TYPE_CHECKING:
@@ -273,7 +272,7 @@ class Selection:
         self._ctx.call_on_close(api.close)
         if self.context is None:
             text = f"using the context {found.context or '(unnamed)'} of {found.source}: {api.server}"
-            self._runtime.say(escape_control_characters(text))
+            self._runtime.say(text)
             self.context = found.context
             self._verify(found, api)
             self._resolver.compare_directory(api, f"the server {api.server}")

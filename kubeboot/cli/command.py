@@ -11,7 +11,7 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from kubeboot import errors
+from kubeboot import errors, printable
 from kubeboot.cli import node_commands
 from kubeboot.cli.advice import Advice
 from kubeboot.cli.effects import BRIEF, EFFECTS, THOROUGH, Effect
@@ -42,7 +42,7 @@ def _store_setting(ctx: click.Context, param: click.Parameter, value: object) ->
 
 def _print_help(ctx: click.Context, _param: click.Parameter, value: bool) -> None:
     if value and not ctx.resilient_parsing:
-        current_runtime(ctx).console.print_data(ctx.get_help())
+        current_runtime(ctx).console.print_data(printable.Lines(ctx.get_help()))
         ctx.exit()
 
 

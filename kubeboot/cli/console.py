@@ -1,4 +1,7 @@
-"""Writes results to stdout and messages to stderr, without a traceback if either is closed or full."""
+"""Writes results to stdout and messages to stderr, without a traceback if either is closed or full.
+
+All text passes through `printable.render`, unless it is printed verbatim.
+"""
 
 from __future__ import annotations
 
@@ -10,6 +13,7 @@ import threading
 from collections.abc import Mapping
 from typing import Literal, TextIO
 
+from kubeboot import printable
 from kubeboot.cli.sudo_paths import SudoPaths
 
 
@@ -63,15 +67,22 @@ class Console:
 
     def print_data(self, text: str) -> None:
         """Write results to stdout, as whole lines."""
-        self.print_verbatim(self.sudo_paths.complete(text))
+        self.print_verbatim(self._render(text))
 
     def print_verbatim(self, text: str) -> None:
-        """Write text to stdout unchanged, such as a configuration or the output of another command."""
+        """Write text to stdout unchanged, because a program reads it, such as a kubeconfig."""
         self.out.write(text if text.endswith("\n") else f"{text}\n")
 
     def say(self, text: str) -> None:
         """Write a message to stderr."""
-        self.err.write(f"{self.sudo_paths.complete(text)}\n")
+        self.err.write(f"{self._render(text)}\n")
+
+    def ask(self, question: str) -> None:
+        """Write a question to stderr, and stay on its line."""
+        self.err.write(self._render(question))
+
+    def _render(self, text: str) -> str:
+        return self.sudo_paths.complete(printable.render(text))
 
     def stderr(self, color: ColorChoice) -> Terminal:
         """Return the capabilities of stderr."""
@@ -128,7 +139,7 @@ class Terminal:
 
     def paint(self, how: Style, text: str) -> str:
         """Return the text in a colour, or unchanged if the stream does not use colour."""
-        return f"\x1b[{_CODES[how]}m{text}\x1b[0m" if self.color and text else text
+        return printable.paint(_CODES[how], text) if self.color and text else text
 
 
 def detect_terminal(

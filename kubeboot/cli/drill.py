@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from kubeboot import printable
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
 
@@ -34,7 +35,7 @@ def run(ctx: click.Context, fleet: FleetOptions, opener: OpenHost, credentials: 
     ):
         result = drill.drill(drill.DrillOptions(fleet, backup, dry_run), emit, opener)
     command_output.print_output(
-        runtime, "DrillResult", _data(result), lambda: "\n".join(_lines(result, machine.name))
+        runtime, "DrillResult", _data(result), lambda: printable.lines(*_lines(result, machine.name))
     )
     return 1 if result.fleet.failed else 0
 
@@ -63,7 +64,8 @@ def _lines(result: DrillResult, machine: str) -> Iterator[str]:
         return
     if counts:
         rows = [(kind, str(count)) for kind, count in (*counts.items(), ("total", sum(counts.values())))]
-        yield results.format_table(("KIND", "OBJECTS"), rows) + "\n"
+        yield results.format_table(("KIND", "OBJECTS"), rows)
+        yield ""
     unreadable = len(secrets.unreadable)
     plain = secrets.total - secrets.decrypted - unreadable
     yield f"Secrets: {secrets.decrypted} decrypted, {plain} not encrypted, {unreadable} unreadable"

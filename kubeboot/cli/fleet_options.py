@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from kubeboot import printable
 from kubeboot.cli import options as cli_options
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import Runtime
@@ -67,7 +68,7 @@ def print_result(runtime: Runtime, kind: str, result: FleetResult, **fields: str
         )
         return 1 if result.failed else 0
     for name, kept in sorted(result.kept.items()):
-        runtime.say("\n  ".join((f"left on {name} for other software:", *kept)))
+        runtime.say(printable.lines(f"left on {name} for other software:", *(f"  {each}" for each in kept)))
     if result.failed:
         names = ", ".join(host.host for host in result.failed)
         runtime.say(f"not finished: {names}; fix the cause, then run the same command again")
@@ -88,11 +89,10 @@ def _explain(runtime: Runtime, result: FleetResult) -> dict[str, object]:
         return {}
     from kubeboot.cli import causes
     from kubeboot.cli.output import results
-    from kubeboot.log import escape_control_characters
 
     found = causes.explain(runtime, symptoms)
     guess, text = runtime.advice.adapt(found.guess), runtime.advice.adapt_fixes("\n".join(found.lines))
-    for line in (text or guess).splitlines():
-        runtime.console.say(escape_control_characters(runtime.redactor.redact(line)))  # also with -q
+    for line in text.split("\n") if text else filter(None, [guess]):
+        runtime.console.say(runtime.redactor.redact(line))  # also with -q
     adapted = (dataclasses.replace(each, hint=runtime.advice.adapt(each.hint)) for each in found.causes)
     return {"causes": list(map(results.finding_data, adapted)), **({"hint": guess} if guess else {})}

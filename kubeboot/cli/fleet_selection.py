@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors
+from kubeboot import errors, printable
 from kubeboot.cli import cluster_files, config_flags, package_offer, prompt
 from kubeboot.cli.cluster_files import SavedFiles
 from kubeboot.cli.cluster_resolver import Resolver
@@ -174,7 +174,7 @@ def _start_prompt(runtime: Runtime, accepted: str) -> Callable[[tuple[str, ...],
     def ask(names: tuple[str, ...], risk: str) -> bool:
         if {*names} <= {name.strip() for name in accepted.split(",")}:
             return True
-        question = f"{risk}\nstart etcd without {', '.join(names)}?"
+        question = printable.lines(risk, f"start etcd without {', '.join(names)}?")
         return prompt.is_interactive(runtime) and prompt.agrees(runtime, question)
 
     return ask

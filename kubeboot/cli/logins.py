@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import getpass
 import io
 import sys
 from collections.abc import Iterable
@@ -12,7 +11,7 @@ from typing import TYPE_CHECKING, cast
 
 import click
 
-from kubeboot import errors
+from kubeboot import errors, printable
 from kubeboot.cli import prompt
 from kubeboot.cli.runtime import Runtime, current_runtime
 
@@ -87,8 +86,8 @@ class _HostKeyPrompt:
             return True
         if not prompt.is_interactive(self.runtime):
             return False
-        question = f"{shown}\ntrust it, and store it in {file}? type `yes`, or `all` for all machines: "
-        answer = prompt.ask(self.runtime, question)
+        question = f"trust it, and store it in {file}? type `yes`, or `all` for all machines: "
+        answer = prompt.ask(self.runtime, printable.lines(shown, question))
         self.trust_all = answer == "all"
         return answer in ("all", "yes", "y")
 
@@ -96,10 +95,10 @@ class _HostKeyPrompt:
 def _ask_secret(runtime: Runtime, question: str) -> str:
     """Read a secret from the terminal without echo, or from a line of standard input."""
     is_interactive = prompt.is_interactive(runtime)
-    with runtime.pause_output():
-        if is_interactive:
-            secret = getpass.getpass(f"{question}: ")
-        else:
+    if is_interactive:
+        secret = prompt.ask_hidden(runtime, question)
+    else:
+        with runtime.pause_output():
             secret = _read_line() if sys.stdin is not None else ""
     if not secret and not is_interactive:
         raise errors.UsageProblem(f"standard input has no line left for {question}")

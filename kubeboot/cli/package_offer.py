@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import click
 from click.core import ParameterSource
 
+from kubeboot import printable
 from kubeboot.cli import prompt
 from kubeboot.cli.runtime import current_runtime
 
@@ -28,9 +29,9 @@ def create(ctx: click.Context, *, dry_run: bool, machines: int = 1) -> PackageOf
     others = ", and any that the other machines need" if machines > 1 else ""
 
     def offer(machine: str, packages: tuple[str, ...]) -> bool:
-        question = (
-            f"{machine} needs these packages, which `kubeboot reset` will not remove: {', '.join(packages)}\n"
-            f"install them{others}?"
+        question = printable.lines(
+            f"{machine} needs these packages, which `kubeboot reset` will not remove: {', '.join(packages)}",
+            f"install them{others}?",
         )
         with lock:
             if not answers:

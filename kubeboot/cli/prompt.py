@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import getpass
 import sys
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from kubeboot import errors
+from kubeboot import errors, printable
 from kubeboot.cli.runtime import Runtime
 
 if TYPE_CHECKING:
@@ -23,16 +24,22 @@ def is_interactive(runtime: Runtime) -> bool:
 def ask(runtime: Runtime, question: str) -> str:
     """Ask a question, and return the answer in lower case."""
     with runtime.pause_output():
-        runtime.console.err.write(question)
+        runtime.console.ask(question)
         line = sys.stdin.readline()
         if not line.endswith("\n"):
-            runtime.console.err.write("\n")
+            runtime.console.say("")
         return line.strip().lower()
+
+
+def ask_hidden(runtime: Runtime, question: str) -> str:
+    """Ask for a secret, which the terminal does not show."""
+    with runtime.pause_output():
+        return getpass.getpass(printable.render(f"{question}: "))
 
 
 def agrees(runtime: Runtime, question: str) -> bool:
     """Ask about an optional part of a command, which goes on without it. Return whether the answer is yes."""
-    return ask(runtime, f"{question} type `yes`: ") in ("yes", "y")
+    return ask(runtime, question + " type `yes`: ") in ("yes", "y")
 
 
 def require_yes(runtime: Runtime, question: str) -> None:

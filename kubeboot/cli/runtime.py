@@ -95,10 +95,8 @@ class Runtime:
             self.console.say(text)
 
     def say_safely(self, text: str) -> None:
-        """Like `say`, for text that quotes a server."""
-        from kubeboot.log import escape_control_characters
-
-        self.say(escape_control_characters(self.redactor.redact(text)))
+        """Like `say`, for text that quotes a server and may contain a secret."""
+        self.say(self.redactor.redact(text))
 
     def open_log(self, *, to_disk: bool = True) -> None:
         """Start the DEBUG log. Dry runs pass `to_disk=False`, so that they leave no file behind."""

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import cast
 
-from kubeboot import errors
+from kubeboot import errors, printable
 from kubeboot.host import batch_reads
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.local import LocalView
@@ -186,7 +186,7 @@ def raise_for_errors(findings: Iterable[Finding], *, installed: bool = False) ->
     changes = "packages were installed, and nothing else was changed" if installed else "nothing was changed"
     raise errors.PreflightFailed(
         f"{len(failed)} preflight {'check' if len(failed) == 1 else 'checks'} failed; {changes}",
-        output="\n".join(f"{finding}\n    fix: {finding.hint}" for finding in failed),
+        output="\n".join(printable.lines(str(finding), f"    fix: {finding.hint}") for finding in failed),
         hint=_final_hint(failed),
         symptoms=tuple(symptom for finding in failed for symptom in finding.symptoms),
     )

@@ -12,7 +12,7 @@ import tempfile
 from collections.abc import Iterator, Mapping
 from unittest import mock
 
-from kubeboot import log
+from kubeboot import log, printable
 from kubeboot.cli import app, sudo_paths
 from kubeboot.cli.runtime import Runtime
 from kubeboot.config import loader
@@ -112,7 +112,7 @@ class Paper:
         self.lines: list[str] = []
 
     def say(self, text: str) -> None:
-        self.lines.append(text)
+        self.lines.append(printable.render(text))
 
     print_data = say
 

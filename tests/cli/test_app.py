@@ -9,7 +9,7 @@ from unittest import mock
 import click
 import pytest
 
-from kubeboot import errors
+from kubeboot import errors, printable
 from kubeboot.actions.options import InitResult
 from kubeboot.cli import app
 from kubeboot.cli.console import Terminal
@@ -75,7 +75,7 @@ BLOCKS = {
 def test_the_error_block() -> None:
     path = "/var/log/kubeboot/2026-11-20T23-41-07-init.log"
     said = [f"[{name}]\n{app.format_error(error, path, Terminal())}" for name, error in BLOCKS.items()]
-    said.append(f"[painted]\n{app.format_error(ETCD, None, Terminal(color=True))}")
+    said.append(f"[painted]\n{printable.render(app.format_error(ETCD, None, Terminal(color=True)))}")
     golden("cli-errors.txt", "\n\n".join(said) + "\n")
 
 
@@ -85,7 +85,7 @@ REMOTE = errors.KubebootError(
 
 
 def test_control_characters_from_a_remote_machine_are_escaped() -> None:
-    said = app.format_error(REMOTE, None, Terminal())
+    said = printable.render(app.format_error(REMOTE, None, Terminal()))
     assert "\x1b" not in said and "\x07" not in said
     assert r"said \x1b[2Jnothing" in said and r"  \x1b[31mred\x1b[0m" + "\n  second\n" in said
 

@@ -10,6 +10,7 @@ from typing import Any, TextIO
 
 import pytest
 
+from kubeboot import printable
 from kubeboot.cli import console
 from kubeboot.cli.console import Terminal
 
@@ -97,7 +98,7 @@ def test_ascii_symbols_contain_only_ascii() -> None:
 
 def test_paint_adds_escape_codes_only_if_colour_is_enabled() -> None:
     assert Terminal().paint("bad", "x") == "x"
-    assert Terminal(color=True).paint("bad", "x") == "\x1b[31;1mx\x1b[0m"
+    assert printable.render(Terminal(color=True).paint("bad", "x")) == "\x1b[31;1mx\x1b[0m"
     assert Terminal(color=True).paint("bad", "") == ""
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Iterator
 
-from kubeboot import errors
+from kubeboot import errors, printable
 from kubeboot.actions.state import advice
 from kubeboot.actions.state.verdict import State, Verdict
 from kubeboot.preflight.model import Finding
@@ -21,7 +21,7 @@ def of(verdict: Verdict | errors.Occupied) -> Iterator[Finding]:
         return
     is_alone = verdict.state is State.STOPPED and len(verdict.voters) < 2
     if verdict.state in _REPORTED and not is_alone and (error := advice.outage(verdict)):
-        message, hint = error.message.replace(advice.UNCHANGED, ""), error.hint or ""
+        message, hint = printable.continued(error.message.replace(advice.UNCHANGED, "")), error.hint or ""
         yield (
             Finding("EtcdDisputed", message, hint)
             if verdict.state is State.DISPUTED

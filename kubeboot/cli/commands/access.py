@@ -8,13 +8,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors
+from kubeboot import errors, printable
 from kubeboot.cli import options
 from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Group
 from kubeboot.cli.commands.kubeconfig import server_url
 from kubeboot.cli.output import command_output, results
-from kubeboot.log import escape_control_characters
 
 if TYPE_CHECKING:
     from kubeboot.kube.clients.client import Client
@@ -79,7 +78,7 @@ def issue(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 
     def warn(text: str) -> None:
         warnings.append(text)
-        runtime.say(f"warning: {escape_control_characters(text)}")
+        runtime.say("warning: " + text)
 
     api, server, tls_server_name = _connect(ctx, server, warn)
     draft = issuing.prepare(api, request, server, tls_server_name, warn)
@@ -90,7 +89,10 @@ def issue(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
     grant, config = issuing.issue(api, draft, warn)
     runtime.say(f"{grant.holder.id} has {grant.rights} until {_expiry(grant)}")
     data = {**_data(grant), "server": server, "warnings": warnings, "kubeconfig": config.reveal()}
-    command_output.print_output(runtime, "Access", data, config.reveal)
+    if runtime.settings.json:
+        command_output.print_output(runtime, "Access", data, str)
+    else:
+        runtime.console.print_verbatim(config.reveal())
     return 0
 
 
@@ -132,14 +134,7 @@ def list_(ctx: click.Context, /, **_: object) -> int:
     authorities = personal_access.client_authorities(api)
     listed = [(grant, grant.state(authorities, now)) for grant in grants]
     rows = [
-        (
-            each.holder.id,
-            escape_control_characters(each.role),
-            each.namespace or "(all)",
-            _expiry(each),
-            state,
-        )
-        for each, state in listed
+        (each.holder.id, each.role, each.namespace or "(all)", _expiry(each), state) for each, state in listed
     ]
     table = results.format_table(("ID", "ROLE", "NAMESPACE", "EXPIRES", "STATE"), rows) if rows else ""
     if not rows:
@@ -169,7 +164,7 @@ def revoke(ctx: click.Context, /, names: tuple[str, ...], dry_run: bool, **_: ob
     runtime, api = command_output.open_log(ctx, dry_run=dry_run), Selection(ctx).connect()
     grants = [each for each in personal_access.list_all(api) if any(map(each.holder.matches, names))]
     missing = [name for name in names if not any(each.holder.matches(name) for each in grants)]
-    changes = [escape_control_characters(f"{each.holder.id} with {each.rights}") for each in grants]
+    changes = [f"{each.holder.id} with {each.rights}" for each in grants]
     if dry_run:
         command_output.print_preview(runtime, (f"revoke {change}" for change in changes))
     else:
@@ -177,7 +172,7 @@ def revoke(ctx: click.Context, /, names: tuple[str, ...], dry_run: bool, **_: ob
         for grant in sorted(grants, key=lambda each: not each.is_own):
             personal_access.revoke(api, grant)
         data = {"revoked": [_data(grant) for grant in grants], "missing": missing}
-        text = "\n".join(f"revoked {change}" for change in changes)
+        text = printable.lines(*(f"revoked {change}" for change in changes))
         command_output.print_output(runtime, "AccessRevocation", data, lambda: text)
     if missing:
         raise errors.KubebootError(

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from kubeboot import errors
+from kubeboot import errors, printable
 from kubeboot.cli import options, prompt
 from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Group
@@ -141,8 +141,8 @@ def _describe(state: AddonState) -> str:
         (name, option.type, "" if values[name] is None else str(values[name]), option.title)
         for name, option in addon.description.options.items()
     ]
-    return "\n".join(
-        [*lines, *(["", results.format_table(("OPTION", "TYPE", "VALUE", ""), rows)] if rows else [])]
+    return printable.lines(
+        *lines, *(["", results.format_table(("OPTION", "TYPE", "VALUE", ""), rows)] if rows else [])
     )
 
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from kubeboot import printable
 from kubeboot.cli import fleet_options, options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
@@ -109,8 +110,8 @@ def _plan_text(found: AdoptionPlan) -> str:
     if any(finding.level == "error" for finding in found.findings):
         lines += ["", "`kubeboot adopt` would refuse to run: fix the errors above first"]
     lines += ["", "the cluster's settings that differ from kubeboot's defaults:"]
-    comments = "".join(f"# {line}".rstrip() + "\n" for line in lines)
-    return comments + render.dump(found.configuration).rstrip()
+    comments = (f"# {line}".rstrip() for line in lines)
+    return printable.lines(*comments, printable.Lines(render.dump(found.configuration).rstrip()))
 
 
 def _change_lines(changes: Iterable[Change]) -> Iterator[str]:

@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from kubeboot import printable
 from kubeboot.cli import config_flags, options
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output
@@ -54,7 +55,7 @@ def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
     if params["images"]:
         names = [image.name for image in listing.catalog.images]
         command_output.print_output(
-            current_runtime(ctx), "ImageList", {"images": names}, lambda: "\n".join(names)
+            current_runtime(ctx), "ImageList", {"images": names}, lambda: printable.lines(*names)
         )
         return 0
     data = options.catalog_data(listing.catalog, listing.origins)

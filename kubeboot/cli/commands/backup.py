@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import user_files
+from kubeboot import printable, user_files
 from kubeboot.cli import backup_options, fleet_options, options
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output
@@ -123,7 +123,10 @@ def verify(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
     with _open(ctx, params) as opened:
         data = _data(params["file"], opened)
     command_output.print_output(
-        current_runtime(ctx), "Backup", data, lambda: "\n  ".join((_summary(data), *data["missing"]))
+        current_runtime(ctx),
+        "Backup",
+        data,
+        lambda: printable.lines(_summary(data), *(f"  {gap}" for gap in data["missing"])),
     )
     return 0
 
@@ -230,6 +233,6 @@ def _details(data: dict[str, Any]) -> str:
     machines = {each["name"]: each for each in (*data["inventory"], *data["nodes"])}
     rows = [(name, each["role"].replace("_", " "), each["address"] or "") for name, each in machines.items()]
     table = results.format_table(("MACHINE", "ROLE", "ADDRESS"), rows)
-    return "\n".join(
-        (*(f"{name:<12}{value}" for name, value in fields), "", table, "", "FILES", *data["files"])
+    return printable.lines(
+        *(f"{name:<12}{value}" for name, value in fields), "", table, "", "FILES", *data["files"]
     )

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors
+from kubeboot import errors, printable
 from kubeboot.cli import config_flags, options
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output
@@ -145,7 +145,7 @@ def show(ctx: click.Context, file: str) -> int:
         runtime,
         "BundleContents",
         options.catalog_data(catalogs[0], {}),
-        lambda: "\n\n".join(options.catalog_table(catalog, {}) for catalog in catalogs),
+        lambda: printable.blocks(*(options.catalog_table(catalog, {}) for catalog in catalogs)),
     )
     return 0
 
@@ -179,5 +179,5 @@ def push(ctx: click.Context, /, file: str, prefix: str, **params: Any) -> int:  
         blobs = [f"upload {pushed.uploaded} blobs that the registry lacks"] if pushed.uploaded else []
         return command_output.print_preview(runtime, (*blobs, *(f"push {name}" for name in pushed.names)))
     data = {"names": list(pushed.names), "uploaded": pushed.uploaded}
-    command_output.print_output(runtime, "Push", data, lambda: "\n".join(pushed.names))
+    command_output.print_output(runtime, "Push", data, lambda: printable.lines(*pushed.names))
     return 0

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from kubeboot import printable
 from kubeboot.cli import options, secret_options
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output, results
@@ -117,7 +118,7 @@ def status(ctx: click.Context) -> int:
         "certificates": [results.certificate_data(each) for each in found],
         "requests": [results.request_data(request) for request in requests],
     }
-    text = "\n\n".join(filter(None, (_table(found), results.format_requests(requests))))
+    text = printable.blocks(_table(found), results.format_requests(requests))
     command_output.print_output(runtime, "CertificateStatus", data, lambda: text)
     return 0 if is_healthy else 1
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors, timeouts
+from kubeboot import errors, printable, timeouts
 from kubeboot.cli import config_flags, options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
@@ -103,7 +103,7 @@ def cloud_init(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - c
         "in any order; then run:",
         f"  kubectl --kubeconfig {shlex.quote(str(directory / create.KUBECONFIG))} get nodes",
     )
-    command_output.print_result(runtime, "UserData", data, "\n".join(lines))
+    command_output.print_result(runtime, "UserData", data, printable.lines(*lines))
     return 0
 
 

@@ -27,5 +27,5 @@ def completion(ctx: click.Context, shell: str) -> int:
     if completer_class is None:
         raise click.UsageError(f"completion is not available for {shell}", ctx)
     completer = completer_class(ctx.find_root().command, {}, "kubeboot", "_KUBEBOOT_COMPLETE")
-    current_runtime(ctx).console.print_data(completer.source_template % completer.source_vars())
+    current_runtime(ctx).console.print_verbatim(completer.source_template % completer.source_vars())
     return 0

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from kubeboot import printable
 from kubeboot.cli import options, prompt
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output, results
@@ -291,7 +292,7 @@ def _status_text(status: EtcdStatus) -> str:
     ]
     if status.usage:
         problems += [f"etcd is filling up: {space.describe(status.usage)}", f"hint: {status.room_hint}"]
-    return "\n".join([table, "", *problems, _fault_tolerance(status)])
+    return printable.lines(table, "", *problems, _fault_tolerance(status))
 
 
 def _member_row(member: MemberStatus) -> tuple[str, ...]:
@@ -341,7 +342,7 @@ def _snapshot_text(snapshot: EtcdSnapshot) -> str:
         ("members", ", ".join(snapshot.members)),
         ("from", snapshot.server),
     )
-    return "\n".join(f"{name:<9} {text}" for name, text in lines if text)
+    return printable.lines(*(f"{name:<9} {text}" for name, text in lines if text))
 
 
 def _list_data(found: SnapshotList) -> dict[str, Any]:
@@ -366,7 +367,9 @@ def _list_text(found: SnapshotList) -> str:
         )
         for saved in found.snapshots
     ]
-    return "\n".join([results.format_table(("NAME", "AGE", "SIZE", "REVISION"), rows), "", found.directory])
+    return printable.lines(
+        results.format_table(("NAME", "AGE", "SIZE", "REVISION"), rows), "", found.directory
+    )
 
 
 def _repair_data(result: EtcdRepairResult) -> dict[str, Any]:
@@ -386,15 +389,13 @@ def _restored_text(result: EtcdRepairResult) -> str:
     """Format the result of a restore, and what to do on the other machines."""
     headline = "the cluster has been restored from the snapshot; etcd now runs only on this machine"
     has_others = result.removed_members or result.lost
-    return "\n".join(
-        [
-            "",
-            headline,
-            *_previous_data(result),
-            *_remove_lost(result.lost),
-            *_join_workers(result.workers),
-            *(_join_again(result) if has_others else ()),
-        ]
+    return printable.lines(
+        "",
+        headline,
+        *_previous_data(result),
+        *_remove_lost(result.lost),
+        *_join_workers(result.workers),
+        *(_join_again(result) if has_others else ()),
     )
 
 
@@ -421,7 +422,7 @@ def _recovered_text(result: EtcdRepairResult) -> str:
     """Format the result of a recovery, and how to remove and replace the lost machines."""
     lines = ["", "etcd now runs only on this machine and cannot tolerate a failure: add more members soon"]
     lines += _previous_data(result)
-    return "\n".join([*lines, *_remove_lost(result.removed_members), *_join_again(result)])
+    return printable.lines(*lines, *_remove_lost(result.removed_members), *_join_again(result))
 
 
 def _join_again(result: EtcdRepairResult) -> tuple[str, ...]:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors
+from kubeboot import errors, printable
 from kubeboot.cli import config_flags, options, prompt, secret_options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
@@ -123,7 +123,7 @@ def _next_steps(runtime: Runtime, result: EtcdMachineResult) -> str:
         f"  {'sudo kubeboot etcd export etcd.access':<64}# on this machine",
         f"  {'sudo kubeboot init --external-etcd etcd.access':<64}# on the first control plane",
     )
-    return "\n".join(lines)
+    return printable.lines(*lines)
 
 
 @click.command(
@@ -165,7 +165,7 @@ def export(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
         change = "print the file" if file == "-" else user_files.describe_write(file)
         return command_output.print_preview(runtime, [f"{change} {purpose}"])
     if file == "-":
-        runtime.console.print_data(data.decode().rstrip("\n"))
+        runtime.console.print_verbatim(data.decode())
     else:
         runtime.say(f"wrote {file} {purpose}")
     return 0

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from kubeboot import errors
+from kubeboot import errors, printable
 from kubeboot.cli import fleet_options, options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
@@ -55,7 +55,7 @@ def exec_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
     results = fleet_exec.execute(exec_options, print_line, fleet.prompter)
     for result in results:
         if result.message:
-            runtime.console.say(f"{result.host:<{width}}  {result.message}")
+            runtime.console.say(f"{result.host:<{width}}  " + printable.continued(result.message))
         if result.hint:
             runtime.console.say(f"  hint: {result.hint}")
     return 1 if any(result.state != "ok" for result in results) else 0

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors, timeouts
+from kubeboot import errors, printable, timeouts
 from kubeboot.cli import config_flags, options, secret_options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
@@ -222,5 +222,5 @@ def _print_result(runtime: Runtime, result: InitResult) -> None:
     if not runtime.settings.json:
         runtime.say(results.format_init_result(result, runtime.stderr, datetime.datetime.now(datetime.UTC)))
     commands = (result.join_command, result.control_plane_join_command, result.load_balancer_join_command)
-    text = "\n".join(command.reveal() for command in commands if command)
+    text = printable.lines(*(command.reveal() for command in commands if command))
     command_output.print_output(runtime, "InitResult", results.init_data(result), lambda: text)

@@ -49,7 +49,7 @@ def kubeconfig(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - c
     )
 
     def warn(text: str) -> None:
-        runtime.say(f"warning: {text}")
+        runtime.say("warning: " + text)
 
     if params["merge"]:
         context = fleet_kubeconfig.merge(wanted, fleet.prompter, dry_run=params["dry_run"], warn=warn)
@@ -58,9 +58,9 @@ def kubeconfig(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - c
             return command_output.print_preview(runtime, [change])
         runtime.say(f"{file}: the current context is {context}")
     elif fleet.is_local:
-        runtime.console.print_data(fleet_kubeconfig.read_local(wanted, warn))
+        runtime.console.print_verbatim(fleet_kubeconfig.read_local(wanted, warn))
     else:
-        runtime.console.print_data(
+        runtime.console.print_verbatim(
             encode(fleet_kubeconfig.read_access(wanted, fleet.prompter, warn).config).decode()
         )
     return 0

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from kubeboot import printable
 from kubeboot.cli import fleet_options, options, prompt
 from kubeboot.cli.command import Group
 from kubeboot.cli.commands.upgrade import max_unavailable_option
@@ -154,13 +155,17 @@ def _print_plan(runtime: Runtime, plan: MaintenancePlan, *, with_findings: bool)
     blocks = [results.format_table(("MACHINE", "UPDATES", "NEEDS A REBOOT"), rows)] if rows else []
     if stages:
         lines = (f"  {n}. {stage.title}: {', '.join(stage.machines)}" for n, stage in enumerate(stages, 1))
-        blocks.append("\n".join(("stages:", *lines)))
+        blocks.append(printable.lines("stages:", *lines))
     elif not plan.failures:
         blocks.append("nothing to do")
     if plan.drained:
         blocks.append(f"Nodes to drain: {', '.join(plan.drained)}")
-    blocks += [f"{finding}\n    fix: {finding.hint}" for finding in plan.findings if with_findings]
-    command_output.print_output(runtime, "OsPlan", data, lambda: "\n\n".join(blocks))
+    blocks += [
+        printable.lines(str(finding), f"    fix: {finding.hint}")
+        for finding in plan.findings
+        if with_findings
+    ]
+    command_output.print_output(runtime, "OsPlan", data, lambda: printable.blocks(*blocks))
 
 
 def _describe(needs: Needs) -> tuple[str, str]:

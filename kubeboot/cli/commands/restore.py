@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors
+from kubeboot import errors, printable
 from kubeboot.cli import backup_options, drill, fleet_options, options
 from kubeboot.cli.command import Command
 from kubeboot.cli.commands.upgrade import max_unavailable_option, no_drain_option
@@ -118,11 +118,12 @@ def _print_result(runtime: Runtime, result: RestoreResult) -> int:
             f"the cluster's endpoint is {result.endpoint}; `kubeboot kubeconfig` prints its kubeconfig"
         )
     if result.absent_workers:
-        runtime.say(
-            f"these workers were not reconnected: {', '.join(result.absent_workers)}\n"
-            "  if one was removed, lost or stolen, block it with `sudo kubeboot node remove NAME --force`\n"
-            "  on a control plane. For the others, run `kubeboot up` with an inventory that lists them, or\n"
-            "  run on each of them the command that `sudo kubeboot token create --print-join-command`\n"
-            "  prints; Kubernetes may evict their pods after five minutes"
+        lines = (
+            f"these workers were not reconnected: {', '.join(result.absent_workers)}",
+            "  if one was removed, lost or stolen, block it with `sudo kubeboot node remove NAME --force`",
+            "  on a control plane. For the others, run `kubeboot up` with an inventory that lists them, or",
+            "  run on each of them the command that `sudo kubeboot token create --print-join-command`",
+            "  prints; Kubernetes may evict their pods after five minutes",
         )
+        runtime.say(printable.lines(*lines))
     return fleet_options.print_result(runtime, "RestoreResult", result.fleet)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from kubeboot import printable
 from kubeboot.cli import fleet_options, options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output
@@ -90,4 +91,4 @@ def _plan_text(found: RotationPlan) -> str:
         f"the rotation runs on {', '.join(found.machines)}; workload pods keep running",
         *(f"note: {note}" for note in found.notes),
     ]
-    return "\n\n".join(blocks)
+    return printable.blocks(*blocks)

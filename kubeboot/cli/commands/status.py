@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from kubeboot import printable
 from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Command
 from kubeboot.cli.output import command_output, results
@@ -46,9 +47,9 @@ def status(ctx: click.Context, /, **_: object) -> int:
         "findings": list(map(results.finding_data, findings)),
         "context": selection.context,
     }
-    causes = [f"{each.message}\nhint: {each.hint}" for each in findings]
+    causes = [printable.lines(each.message, f"hint: {each.hint}") for each in findings]
     command_output.print_output(
-        runtime, "Status", data, lambda: "\n\n".join((*causes, _text(cluster, machine)))
+        runtime, "Status", data, lambda: printable.blocks(*causes, _text(cluster, machine))
     )
     return 0 if cluster.healthy else 1
 
@@ -143,7 +144,11 @@ def _text(cluster: Status, machine: str = "this machine") -> str:
         (("CERTIFICATE", "DAYS LEFT", ""), certificates),
         (("NEWEST SNAPSHOT", "AGE", ""), snapshots),
     )
-    blocks = [f"{missing.message}\nhint: {missing.hint}"] if (missing := cluster.missing_data) else []
+    blocks = (
+        [printable.lines(missing.message, f"hint: {missing.hint}")]
+        if (missing := cluster.missing_data)
+        else []
+    )
     blocks += [f"cannot reach the API: {cluster.problem}"] if cluster.problem else []
     blocks += [_BY_KUBEADM] if cluster.is_by_kubeadm else []
     blocks += [f"{cluster.change.sentence}: {cluster.change.hint}"] if cluster.change else []
@@ -157,7 +162,7 @@ def _text(cluster: Status, machine: str = "this machine") -> str:
     blocks += filter(None, [results.format_requests(cluster.requests), _missing_parts(cluster)])
     blocks += filter(None, [_not_ready(cluster)])
     blocks += filter(None, [_reboots(cluster, machine)] if blocks else [])
-    return "\n\n".join(blocks) or "there is no cluster on this machine"
+    return printable.blocks(*blocks) or "there is no cluster on this machine"
 
 
 def _not_ready(cluster: Status) -> str:
@@ -165,18 +170,21 @@ def _not_ready(cluster: Status) -> str:
 
     nodes = (node.name for node in cluster.nodes if not node.ready)
     names = shortened((*nodes, *(f"{pod.namespace}/{pod.name}" for pod in cluster.unready_pods)))
-    return f"not ready: {names}\nhint: `kubeboot doctor` looks for the cause" if names else ""
+    hint = "hint: `kubeboot doctor` looks for the cause"
+    return printable.lines(f"not ready: {names}", hint) if names else ""
 
 
 def _reboots(cluster: Status, machine: str) -> str:
     machines = ((machine, cluster.reboot), *((node.name, node.reboot) for node in cluster.nodes))
     lines = [f"{name} needs a reboot: {'; '.join(reasons)}" for name, reasons in machines if reasons]
-    return "\n".join((*lines, "hint: run `kubeboot os reboot --if-needed --config FILE`")) if lines else ""
+    return (
+        printable.lines(*lines, "hint: run `kubeboot os reboot --if-needed --config FILE`") if lines else ""
+    )
 
 
 def _missing_parts(cluster: Status) -> str:
     hints = dict.fromkeys(f"hint: {part.hint}" for part in cluster.missing)
-    return "\n".join((*(part.problem for part in cluster.missing), *hints))
+    return printable.lines(*(part.problem for part in cluster.missing), *hints)
 
 
 _BY_KUBEADM = "this cluster was created by kubeadm; kubeboot shows its status, but does not change it"

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors, timeouts
+from kubeboot import errors, printable, timeouts
 from kubeboot.cli import options, secret_options
 from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Group
@@ -221,7 +221,7 @@ def delete(ctx: click.Context, /, ids: tuple[str, ...], dry_run: bool, **_: obje
     if dry_run:
         command_output.print_preview(runtime, (f"delete the token {token_id}" for token_id in deleted))
     else:
-        text = "\n".join(f"token {token_id} deleted" for token_id in deleted)
+        text = printable.lines(*(f"token {token_id} deleted" for token_id in deleted))
         command_output.print_output(
             runtime, "TokenDeletion", {"deleted": deleted, "missing": missing}, lambda: text
         )

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors
+from kubeboot import errors, printable
 from kubeboot.cli import fleet_options, options
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output
@@ -270,7 +270,7 @@ def _describe_stages(found: UpgradePlan) -> Iterator[str]:
 
     for lines, versions in itertools.groupby((*found.between, found.target), numbered):
         title = f"stages, for {' and then for '.join(versions)}:" if found.between else "stages:"
-        yield "\n".join((title, *lines))
+        yield printable.lines(title, *lines)
     if found.drained:
         yield f"Nodes to drain: {', '.join(found.drained)}"
     if found.skipped_by_kubelets:
@@ -296,7 +296,7 @@ def _plan_text(found: UpgradePlan) -> str:
         blocks.append(f"read before you upgrade: {notes}")
     for finding in found.findings:
         machine = f"{finding.host}: " if finding.host else ""
-        blocks.append(f"{machine}{finding}\n    fix: {finding.hint}")
+        blocks.append(printable.lines(f"{machine}{finding}", f"    fix: {finding.hint}"))
     if not found.has_changes:
         blocks.append(f"nothing to do: all components already run the versions for {found.target}")
     elif not found.has_begun and any(finding.level == "error" for finding in found.findings):
@@ -306,4 +306,4 @@ def _plan_text(found: UpgradePlan) -> str:
         blocks.append(f"to roll back to {found.target}, run `kubeboot upgrade abort`")
     else:
         blocks.append(f"to upgrade, run `kubeboot upgrade apply {found.target}`")
-    return "\n\n".join(blocks)
+    return printable.blocks(*blocks)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from kubeboot import printable
 from kubeboot.cli.runtime import Runtime, current_runtime
 
 if TYPE_CHECKING:
@@ -45,7 +46,9 @@ def print_output(runtime: Runtime, kind: str, data: Mapping[str, Any], text: Cal
 
         runtime.console.print_data(json_lines.to_json_line(kind, data))
     elif printed := text():
-        runtime.console.print_data(runtime.advice.adapt_fixes(printed) if findings else printed)
+        runtime.console.print_data(
+            printable.edited(printed, runtime.advice.adapt_fixes) if findings else printed
+        )
 
 
 def print_preview(runtime: Runtime, changes: Iterable[str]) -> int:
@@ -53,11 +56,9 @@ def print_preview(runtime: Runtime, changes: Iterable[str]) -> int:
 
     Each change completes the word "would", such as `write etcd.db`.
     """
-    from kubeboot.log import escape_control_characters
-
     listed = [runtime.redactor.redact(change) for change in changes]
-    lines = [f"dry run: would {escape_control_characters(change)}" for change in listed]
-    print_output(runtime, "DryRun", {"changes": listed}, lambda: "\n".join(lines) or "nothing would change")
+    text = printable.lines(*(f"dry run: would {change}" for change in listed)) or "nothing would change"
+    print_output(runtime, "DryRun", {"changes": listed}, lambda: text)
     return 0
 
 

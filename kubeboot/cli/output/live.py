@@ -12,6 +12,7 @@ from rich.console import ConsoleOptions, RenderResult
 from rich.live import Live as RichLive
 from rich.text import Text
 
+from kubeboot import printable
 from kubeboot.cli.console import Terminal
 from kubeboot.cli.output import text
 from kubeboot.cli.output.plain import LineFormatter
@@ -96,7 +97,8 @@ class StepBoard:
             yield Text(row, no_wrap=True, overflow="crop")
 
 
-def _cut(row: str, width: int, mark: str) -> str:
+def _cut(text: str, width: int, mark: str) -> str:
+    row = printable.render(text)
     return row if len(row) <= width else f"{row[: max(0, width - len(mark))]}{mark}"
 
 
@@ -135,7 +137,7 @@ class LiveReporter:
         self._board.update(event)
         for line in self._lines.format_event(event):
             if self._has_line(event):
-                self._screen.print(Text.from_ansi(line), soft_wrap=True)
+                self._screen.print(Text.from_ansi(printable.render(line)), soft_wrap=True)
         if isinstance(event, RunStarted | RunFinished):
             self._is_running = isinstance(event, RunStarted)
         if self._is_running and not self._live.is_started:

@@ -6,6 +6,7 @@ import threading
 import time
 from collections.abc import Callable
 
+from kubeboot import printable
 from kubeboot.cli.console import Console, Terminal
 from kubeboot.cli.output import brief, text
 from kubeboot.cli.output.transfers import TransferTracker
@@ -193,7 +194,7 @@ class PlanReporter:
         match event:
             case RunStarted():
                 self._hosts, self._unknown, self._is_fleet = event.hosts, 0, event.fleet
-                self._write(f"{text.format_run_start(event, self._terminal)}\n{_LEGEND}")
+                self._write(printable.lines(text.format_run_start(event, self._terminal), _LEGEND))
             case StepFinished():
                 self._step(event)
             case HostFinished():
@@ -222,7 +223,7 @@ class PlanReporter:
             self._write(self._terminal.paint("bold", text.host_label(event.host)))
         self._write(f"  {text.format_planned_step(event, self._terminal)}")
         if self._diffs and event.diff:
-            self._write("\n".join(self._diff_line(line) for line in event.diff.splitlines()))
+            self._write(printable.lines(*map(self._diff_line, event.diff.removesuffix("\n").split("\n"))))
 
     def _finished(self, event: HostFinished) -> None:
         """Print a line for a machine that has no steps to show or could not be examined."""

@@ -8,13 +8,12 @@ import logging
 import threading
 from collections.abc import Callable, Iterator
 
-from kubeboot import waiting
+from kubeboot import printable, waiting
 from kubeboot.cli.output import text
 from kubeboot.cli.output.api import Reporter
 from kubeboot.cli.output.shared_warnings import WarningGrouper
 from kubeboot.cli.runtime import Runtime
 from kubeboot.engine.events import Event, HostFinished, Notice, StepFinished
-from kubeboot.log import escape_control_characters
 
 _log = logging.getLogger("kubeboot.events")
 
@@ -50,7 +49,7 @@ class EventFeed:
 
     def _with_adapted_advice(self, event: Event) -> Event:
         if isinstance(event, Notice):
-            return dataclasses.replace(event, message=self._adapt(event.message))
+            return dataclasses.replace(event, message=printable.edited(event.message, self._adapt))
         if isinstance(event, StepFinished | HostFinished) and event.hint:
             return dataclasses.replace(event, hint=self._adapt(event.hint))
         return event
@@ -81,15 +80,11 @@ def open_feed(runtime: Runtime, *, dry_run: bool = False) -> Iterator[EventFeed]
 
 
 def _cleaner(runtime: Runtime) -> Callable[[str], str]:
-    """Return a function that removes secrets from text and, except for JSON, escapes control characters.
+    """Return a function that removes secrets from text.
 
     It also adds full paths to commands, because the live display does not write through the console.
     """
-
-    def clean(text: str) -> str:
-        return runtime.console.sudo_paths.complete(runtime.redactor.redact(text))
-
-    return clean if runtime.settings.json else lambda text: escape_control_characters(clean(text))
+    return lambda text: runtime.console.sudo_paths.complete(runtime.redactor.redact(text))
 
 
 def choose_reporter(runtime: Runtime, *, dry_run: bool = False) -> Reporter:

@@ -8,6 +8,7 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
+from kubeboot import printable
 from kubeboot.cli.console import Terminal
 
 if TYPE_CHECKING:
@@ -40,7 +41,9 @@ def format_init_result(result: InitResult, terminal: Terminal, now: datetime.dat
         "",
     ]
     if result.join_command is None:
-        return "\n".join([*lines, "to add a machine, print a join command with", f"  {_PRINT_JOIN_COMMAND}"])
+        return printable.lines(
+            *lines, "to add a machine, print a join command with", f"  {_PRINT_JOIN_COMMAND}"
+        )
     if result.control_plane_join_command is not None:
         lines += ["the second command below joins a machine as an additional control plane;",
                   "its certificate key is secret too, and valid for two hours", ""]  # fmt: skip
@@ -52,7 +55,7 @@ def format_init_result(result: InitResult, terminal: Terminal, now: datetime.dat
         f"to add a machine{when}, run this on it as root",
         f"(the token is secret; {_expiry(result, now)}):",
     ]
-    return "\n".join(lines)
+    return printable.lines(*lines)
 
 
 def _expiry(result: InitResult, now: datetime.datetime) -> str:
@@ -110,18 +113,20 @@ def format_join_result(result: JoinResult, terminal: Terminal) -> str:
     """Format the new role of this machine, and the next step."""
     name, cluster = result.node or "this machine", result.cluster or "the cluster"
     if result.endpoint_problem:
-        return "\n" + terminal.paint("bold", f"{name} has joined {cluster}, but {DEAD_ENDPOINT}")
+        return printable.lines(
+            "", terminal.paint("bold", f"{name} has joined {cluster}, but {DEAD_ENDPOINT}")
+        )
     if result.role == "load_balancer":
-        return "\n".join(
-            ["", terminal.paint("bold", f"{name} now balances requests to {cluster}'s API servers")]
+        return printable.lines(
+            "", terminal.paint("bold", f"{name} now balances requests to {cluster}'s API servers")
         )
     state = " without a pod network" if result.lacks_pod_network else ", and it is Ready"
     if result.unchecked and not result.lacks_pod_network:
         state = f", but {_UNCONFIRMED}"
     headline = terminal.paint("bold", f"{name} is a node of {cluster}{state}")
     missing = [_INSTALL_NETWORK, ""] if result.lacks_pod_network else []
-    return "\n".join(
-        ["", headline, "", *missing, "to see it, run this on a control plane:", "  sudo kubeboot status"]
+    return printable.lines(
+        "", headline, "", *missing, "to see it, run this on a control plane:", "  sudo kubeboot status"
     )
 
 
@@ -144,15 +149,15 @@ def join_data(result: JoinResult) -> dict[str, Any]:
 def format_reset_result(result: ResetResult, terminal: Terminal) -> str:
     """Report that the machine is clean, or list what could not be removed."""
     if result.failures:
-        return "\n".join(["", "could not be removed:", *(f"  {problem}" for problem in result.failures)])
+        return printable.lines("", "could not be removed:", *(f"  {problem}" for problem in result.failures))
     if not result.changed:
         return "nothing to reset: kubeboot has not set up anything on this machine"
     if result.kept:
         headline = terminal.paint(
             "bold", "this machine has been reset, except for what other software needs:"
         )
-        return "\n".join(["", headline, *(f"  {kept}" for kept in result.kept)])
-    return "\n".join(["", terminal.paint("bold", "this machine has been reset")])
+        return printable.lines("", headline, *(f"  {kept}" for kept in result.kept))
+    return printable.lines("", terminal.paint("bold", "this machine has been reset"))
 
 
 def reset_data(result: ResetResult) -> dict[str, Any]:
@@ -213,12 +218,10 @@ def format_attention(certificate: CertificateStatus) -> str:
 
 def format_table(head: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
     """Format a table with aligned columns."""
-    widths = [max(len(row[n]) for row in (head, *rows)) for n in range(len(head))]
-    lines = (
-        "  ".join(f"{cell:<{width}}" for cell, width in zip(row, widths, strict=True))
-        for row in (head, *rows)
-    )
-    return "\n".join(line.rstrip() for line in lines)
+    cells = [list(map(printable.escape, row)) for row in (head, *rows)]
+    widths = [max(len(row[n]) for row in cells) for n in range(len(head))]
+    lines = ("  ".join(f"{cell:<{width}}" for cell, width in zip(row, widths, strict=True)) for row in cells)
+    return printable.lines(*(line.rstrip() for line in lines))
 
 
 def finding_data(finding: Finding) -> dict[str, str]:
@@ -241,14 +244,14 @@ def format_findings(findings: Sequence[Finding], checks: int) -> str:
         hosts = [report.host for report in reports]
         place = f"{text.format_hosts(filter(None, hosts))}: " if any(hosts) else ""
         lines += [
-            f"[{finding.level.upper()} {finding.name}] {place}{finding.message}",
+            f"[{finding.level.upper()} {finding.name}] {place}" + finding.message,
             f"    fix: {finding.hint}",
         ]
         if effects := dict.fromkeys(each.name for report in reports for each in report.consequences):
             lines.append(f"    consequences: {', '.join(effects)}")
     errors = sum(finding.level == "error" for finding in machines)
     counts = f"{_count(errors, 'error')}, {_count(len(machines) - errors, 'warning')}"
-    return "\n".join([*lines, f"{checks} checks: {counts}"])
+    return printable.lines(*lines, f"{checks} checks: {counts}")
 
 
 def _count(number: int, noun: str) -> str:

@@ -6,6 +6,7 @@ import dataclasses
 import re
 from collections.abc import Callable, Iterable, Sequence
 
+from kubeboot import printable
 from kubeboot.cli.console import Style, Terminal
 from kubeboot.engine.events import (
     Event,
@@ -28,7 +29,7 @@ _SENTENCES = ("title", "summary", "diff", "sentence", "last", "message", "hint",
 def map_sentences(event: Event, change: Callable[[str], str]) -> Event:
     """Return the event with `change` applied to its text, but not to the names of machines and steps."""
     texts = {name: text for name in _SENTENCES if isinstance(text := getattr(event, name, None), str)}
-    changed = {name: new for name, text in texts.items() if (new := change(text)) != text}
+    changed = {name: new for name, text in texts.items() if (new := printable.edited(text, change)) != text}
     replace: Callable[..., Event] = dataclasses.replace
     return replace(event, **changed) if changed else event
 
@@ -109,10 +110,10 @@ def format_notice(event: Notice, terminal: Terminal) -> str:
     """Format a notice, a warning or an error."""
     place = f"{host_label(event.host)}: " if event.host else ""
     if event.level == "error":
-        return f"{terminal.paint('bad', 'error:')} {place}{event.message}"
+        return f"{terminal.paint('bad', 'error:')} {place}" + printable.continued(event.message)
     if event.level == "warning":
-        return f"{terminal.paint('warn', 'warning:')} {place}{event.message}"
-    return f"{place}{event.message}"
+        return f"{terminal.paint('warn', 'warning:')} {place}" + event.message
+    return place + event.message
 
 
 def format_summary(event: RunFinished) -> str:
@@ -154,9 +155,9 @@ def format_host_result(event: HostFinished, terminal: Terminal) -> list[str]:
     state, color = HOST_STATES[event.state]
     if event.changed:
         state += f", {event.changed} changed"
-    reason = f": {event.message}" if event.message else ""
+    reason = ": " + printable.continued(event.message) if event.message else ""
     duration = f"  {terminal.paint('dim', format_seconds(event.seconds))}" if event.seconds else ""
-    line = f"{event.host}  {terminal.paint(color, state)}{reason}{duration}"
+    line = f"{event.host}  {terminal.paint(color, state)}" + reason + duration
     return [line, f"  {terminal.paint('note', 'hint:')} {event.hint}"] if event.hint else [line]
 
 

@@ -8,12 +8,12 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any
 
 import kubeboot
+from kubeboot import printable
 from kubeboot.actions.doctor import symptoms
 from kubeboot.actions.verify.guesses import GUESSES
 from kubeboot.actions.verify.model import Check, Outcome, Report, Result
 from kubeboot.cli.output import results, text
 from kubeboot.errors import Symptom
-from kubeboot.log import escape_control_characters
 from kubeboot.preflight.model import Finding
 
 if TYPE_CHECKING:
@@ -51,16 +51,15 @@ class Presentation:
         summary = ", ".join(f"{counts[each]} {each}" for each in reversed(Result) if counts[each])
         unproved = "" if report.has_passed or report.failures else "; nothing was verified"
         rows = [(check, report.result(check), self._details(check)) for check in Check]
-        lines = (
+        return printable.lines(
             f"Kubernetes {report.version}, {report.network}; tested by kubeboot {kubeboot.__version__}",
             *_by_text(report.platforms),
             "",
-            *results.format_table(("CHECK", "RESULT", "NODES"), rows).splitlines(),
+            results.format_table(("CHECK", "RESULT", "NODES"), rows),
             "",
             *(line for check in Check for line in self._failure_lines(report.of(check, Result.FAILED))),
             f"{len(Check)} checks in {text.format_seconds(self.seconds)}: {summary}{unproved}",
         )
-        return "\n".join(map(escape_control_characters, lines))
 
     def _check_data(self, check: Check) -> dict[str, Any]:
         outcomes = [

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from kubeboot import errors, render, retries, unknown, user_files
+from kubeboot import errors, printable, render, retries, unknown, user_files
 from kubeboot.actions.machine import cluster_access, endpoint_check
 from kubeboot.actions.machine.user_kubeconfig import Link, read_link, with_link
 from kubeboot.actions.options import ADMIN_CONF
@@ -194,15 +194,16 @@ def read_access(options: MergeOptions, opener: login.OpenHost, warn: Callable[[s
     with retries.as_brief_command():  # An outage causes only a warning.
         access = fetch(options.inventory, opener, server=options.server, warn=warn)
     if access.outage:
-        warn(
+        headline = (
             "the kubeconfig cannot be tested, because no API server is ready; `kubeboot doctor` looks for "
-            f"the cause\n  {access.outage}"
+            "the cause"
         )
+        warn(printable.lines(headline, "  " + printable.continued(access.outage)))
     elif access.problems:
         headline = (
             "this computer cannot reach the cluster; open the port in the firewall, or pass --server URL"
         )
-        warn("\n  ".join((headline, *access.problems)))
+        warn(printable.lines(headline, *(f"  {problem}" for problem in access.problems)))
     return access
 
 

@@ -114,7 +114,7 @@ def _login_error(failures: Mapping[str, errors.KubebootError]) -> errors.Kubeboo
     """Return the first error, extended by the messages of the others."""
     first = next(iter(failures.values()))
     lines = [e.message if name in e.message else f"{name}: {e.message}" for name, e in failures.items()]
-    first.message = "\n".join((f"{lines[0]}; nothing was changed", *lines[1:]))
+    first.message = "\n  ".join((f"{lines[0]}; nothing was changed", *lines[1:]))
     return first
 
 

@@ -50,10 +50,9 @@ def _time(text: str) -> datetime.datetime | None:
 
 
 def _refusal(request: Object) -> str:
-    """Whoever made the request could write this too, so it is shown as plain text."""
+    """Whoever made the request could write this too, so it is shortened."""
     conditions = request.get("status", {}).get("conditions") or ()
     denials = (c for c in conditions if c.get("type") in ("Denied", "Failed"))
     denied = (str(c.get("message") or c.get("reason") or "denied") for c in denials)
     annotation = (request["metadata"].get("annotations") or {}).get(REFUSED, "")
-    text = next(denied, str(annotation))[:_LONGEST]
-    return "".join(character if character.isprintable() else "?" for character in text)
+    return next(denied, str(annotation))[:_LONGEST]
