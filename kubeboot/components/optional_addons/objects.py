@@ -9,7 +9,7 @@ from typing import Any
 
 from kubeboot import errors, render
 from kubeboot.components.optional_addons import controllers
-from kubeboot.config import cron, endpoint, kubernetes_yaml, syntax, url_credentials
+from kubeboot.config import addon_stores, cron, endpoint, kubernetes_yaml, syntax, url_credentials
 from kubeboot.config.addons import MAX_TEMPLATE_BYTES, OBJECTS, Addon, image_component
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.clients.api import Object
@@ -39,9 +39,16 @@ def template_values(addon: Addon, spec: ClusterSpec, images: Mapping[str, str]) 
             "snapshotSeconds": _longest_pause(spec.etcd.snapshots.schedule),
         },
         "bytes": _bytes,
-        **({} if addon.own else {"credentials_digest": url_credentials.fingerprint}),
-        **({} if addon.own else {"control_planes": json.dumps(controllers.NODE_SELECTOR)}),
-        **({} if addon.own else {"script": lambda name: render.read(f"addons/{addon.name}/{name}")}),
+        **({} if addon.own else _built_in_values(addon, spec)),
+    }
+
+
+def _built_in_values(addon: Addon, spec: ClusterSpec) -> dict[str, Any]:
+    return {
+        "admitted_peers": functools.partial(addon_stores.admitted_peers, spec),
+        "control_planes": json.dumps(controllers.NODE_SELECTOR),
+        "credentials_digest": url_credentials.fingerprint,
+        "script": lambda name: render.read(f"addons/{addon.name}/{name}"),
     }
 
 
