@@ -104,6 +104,8 @@ def execute_step(step: Step, target: Target, journal: StepJournal, run: RunConte
     guard = edit_guard(step, target, journal, run)
     if guard and isinstance(result, Ok) and (path := step.exact_file()):
         guard.record_unchanged(view.host, path)
+    if isinstance(result, Ok) and result.warning:
+        _warn(step, run, result.warning)
     if isinstance(result, Drift):
         if guard:
             guard.keep_object(result)

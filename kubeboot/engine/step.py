@@ -59,6 +59,9 @@ class Semaphore:
 class Ok:
     """The machine is in the desired state."""
 
+    warning: str = dataclasses.field(default="", repr=False)
+    """What the step must leave for a later run. The run prints it as a warning."""
+
 
 @dataclasses.dataclass(frozen=True)
 class Drift:

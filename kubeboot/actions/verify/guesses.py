@@ -25,5 +25,5 @@ GUESSES: Mapping[Check, str] = {
     Check.API: "a firewall may keep pods from reaching the API servers' port",
     Check.POLICY: "the log of the policy agent on the Node may show it; kubeboot's is kube-network-policies",
     Check.VOLUME: "the log of the provisioner that `kubectl get storageclasses` names may show it",
-    Check.GATEWAY: "`kubectl -n projectcontour logs -l app=contour -c contour` may show it",
+    Check.GATEWAY: "`kubectl -n projectcontour logs -l app=contour-controller` may show it",
 }

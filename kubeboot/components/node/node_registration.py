@@ -17,6 +17,7 @@ from kubeboot.components.network import (
     pod_mtu,
     pod_network,
 )
+from kubeboot.components.optional_addons import controllers
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Later, Ok, Step, StepRef, Target, View
@@ -211,11 +212,13 @@ def steps(
     requires: Iterable[StepRef] = ("kubelet/service", "control-plane/ready"),
 ) -> tuple[Step, ...]:
     """Return a control plane's steps: wait for the Node, set labels and taints, wait until it is Ready."""
+    tolerations = controllers.toleration_steps(node)
     mark = MarkNode(
         id="node/mark",
         title=f"Mark {node.name} as a control plane",
         on=node.name,
         requires=frozenset({"node/registered"}),
+        after=frozenset(step.id for step in tolerations),
         node=node.name,
         labels=(*_role_labels(node), *config.load_balancer_labels(node), *node.requested_labels),
         initial_labels=((NO_EXTERNAL_BALANCER, ""),),
@@ -226,6 +229,7 @@ def steps(
     )
     return (
         _wait_for_registration(spec, node, requires),
+        *tolerations,
         mark,
         _wait_until_ready(spec, node),
         *_pod_network_steps(spec, node),

@@ -7,11 +7,12 @@ import re
 from collections.abc import Iterable, Iterator
 
 from kubeboot import errors
-from kubeboot.components.optional_addons import gateway_kinds, manual_rollouts
+from kubeboot.components.optional_addons import controllers, gateway_kinds, manual_rollouts
 from kubeboot.components.optional_addons.dependencies import Kind
+from kubeboot.components.optional_addons.handover import Handover
 from kubeboot.components.optional_addons.objects import WORKLOADS
 from kubeboot.components.optional_addons.ownership import has_label
-from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.step import Blocked, Check, Drift, Ok, Semaphore, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients import built_in_kinds, kinds
@@ -243,16 +244,50 @@ class EnsureWorkload(EnsureObject):
 
     earlier: Object | None = dataclasses.field(default=None, repr=False)
     """The same workload from an earlier version. It stays, so that its pods do not restart."""
+    handover: Handover | None = None
+    """Set in a built-in addon that has controllers."""
+
+    @property
+    def _is_controller(self) -> bool:
+        return self.handover is not None and controllers.is_controller(self.obj)
+
+    def needed_semaphores(self) -> frozenset[Semaphore]:
+        return self.semaphores | controllers.ONE_AT_A_TIME if self._is_controller else self.semaphores
+
+    def _effective(self, api: ApiView) -> Object:
+        return (
+            controllers.tolerating(self.obj, controllers.read_taints(api))
+            if self._is_controller
+            else self.obj
+        )
 
     def _compare(self, view: View, obj: Object) -> Check:
+        obj = self._effective(view.api)
         check = super()._compare(view, obj)
-        if isinstance(check, Drift) and self.earlier and isinstance(super()._compare(view, self.earlier), Ok):
-            return Ok()
-        if isinstance(check, Drift) and check.objects:
-            live, applied = check.objects[0], view.api.dry_run(obj)
-            if live.get("spec", {}).get("template") != applied["spec"]["template"]:
-                return dataclasses.replace(check, warning=manual_rollouts.advice(view.api, applied))
+        if not isinstance(check, Drift):
+            return check
+        if self.handover and self.handover.must_stay(view.api, obj):
+            return Ok()  # the step that deletes obsolete objects warns
+        if not check.objects:
+            return check
+        live = check.objects[0]
+        for equivalent in self._equivalents(obj, live):
+            if isinstance(super()._compare(view, equivalent), Ok):
+                return Ok()
+        applied = view.api.dry_run(obj)
+        if live.get("spec", {}).get("template") != applied["spec"]["template"]:
+            return dataclasses.replace(check, warning=manual_rollouts.advice(view.api, applied))
         return check
+
+    def _equivalents(self, obj: Object, live: Object) -> Iterator[Object]:
+        """Yield the other forms of the workload that are no reason to restart its pods."""
+        if self.earlier:
+            yield self.earlier
+        if self._is_controller and controllers.tolerated(live) - controllers.tolerated(obj):
+            yield controllers.tolerating(obj, controllers.tolerated(live))
+
+    def apply(self, target: Target, values: Values) -> None:
+        target.api.apply(self._effective(target.api))
 
 
 STEPS: dict[str, type[EnsureObject]] = {

@@ -5,11 +5,21 @@ A kubelet can request the token of every pod on its Node, but it cannot give its
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Iterable, Iterator
 
+from kubeboot.config import addons
+from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.kube.clients.api import Object
+from kubeboot.engine.step import Check, Drift, Ok, Semaphore, Step, Target, View
+from kubeboot.engine.values import Values
+from kubeboot.kube.clients.api import ApiError, ApiView, Object
+from kubeboot.kube.objects import resources
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
+from kubeboot.kube.objects.names import full_name, shortened
+from kubeboot.kube.records.addon_records import LABEL, ObjectKey
+from kubeboot.steps import waits
+from kubeboot.steps.objects import ApiStep
 
 Taint = tuple[str, str]
 """(key, effect)."""
@@ -18,6 +28,9 @@ NODE_SELECTOR = {"kubernetes.io/os": "linux", CONTROL_PLANE_LABEL: ""}
 STANDARD_TAINT = (CONTROL_PLANE_LABEL, "NoSchedule")
 _OF_CONTROLLERS = ("node.kubernetes.io/", "node.cloudprovider.kubernetes.io/")
 """The prefixes of the taints that stand for a Node's state, such as a cordon."""
+ONE_AT_A_TIME = frozenset({Semaphore("cluster", "addon-controllers")})
+"""Held by the steps that change controllers."""
+_CONFLICT, _TRIES = 409, 5
 
 
 def is_controller(obj: Object) -> bool:
@@ -35,6 +48,27 @@ def configured_taints(spec: ClusterSpec) -> Iterator[Taint]:
     yield STANDARD_TAINT
     for machine in (spec.node, *(host.node for host in spec.hosts if host.role == "control-plane")):
         yield from ((taint.key, taint.effect) for taint in machine.taints or ())
+
+
+def read_taints(api: ApiView) -> Iterator[Taint]:
+    """Yield the taints of the control planes, including those that this run's configuration does not list."""
+    for spec in api.list("v1", "Node", labels=CONTROL_PLANE_LABEL, keep=lambda node: node.get("spec") or {}):
+        yield from ((taint["key"], taint["effect"]) for taint in spec.get("taints") or ())
+
+
+def has_room(api: ApiView, controller: Object) -> bool:
+    """Return False if every control plane is cordoned or too full for one more pod of the controller."""
+    needed = resources.requests(controller["spec"]["template"]["spec"])
+    nodes = api.list("v1", "Node", labels=CONTROL_PLANE_LABEL)
+    usable = (node for node in nodes if not (node.get("spec") or {}).get("unschedulable"))
+    return not nodes or any(
+        not resources.lacking(node, [needed, *_requests_on(api, node)]) for node in usable
+    )
+
+
+def _requests_on(api: ApiView, node: Object) -> Iterator[resources.Amounts]:
+    pods = api.list("v1", "Pod", fields=f"spec.nodeName={node['metadata']['name']}")
+    return (resources.requests(pod["spec"]) for pod in pods if not waits.has_ended(pod))
 
 
 def tolerated(controller: Object) -> set[Taint]:
@@ -59,3 +93,48 @@ def _tolerations(controller: Object) -> list[Object]:
 def _is_added(toleration: Object) -> bool:
     has_form = toleration.keys() == {"key", "operator", "effect"} and toleration["operator"] == "Exists"
     return has_form and not toleration["key"].startswith(_OF_CONTROLLERS)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class TolerateTaints(ApiStep):
+    """The existing controllers tolerate a control plane's taints, which the addons' steps may not know."""
+
+    taints: frozenset[Taint]
+
+    def _check(self, view: View) -> Check:
+        names = [full_name(each) for each in self._intolerant(view.api)]
+        return Drift(f"add tolerations to {shortened(names)}", "change") if names else Ok()
+
+    def _intolerant(self, api: ApiView) -> Iterator[Object]:
+        for live in api.list("apps/v1", "Deployment", labels=LABEL):
+            is_ours = live["metadata"]["labels"][LABEL] in addons.shipped() and is_controller(live)
+            if is_ours and tolerated(live) != tolerated(tolerating(live, self.taints)):
+                yield live
+
+    def apply(self, target: Target, values: Values) -> None:
+        """Retry on conflicts, because the tolerations are a single list, and machines join concurrently."""
+        for attempts_left in reversed(range(_TRIES)):
+            try:
+                for live in self._intolerant(target.api):
+                    key, version = ObjectKey.of(live), live["metadata"]["resourceVersion"]
+                    pod = {"tolerations": _tolerations(tolerating(live, self.taints))}
+                    patch = {"metadata": {"resourceVersion": version}, "spec": {"template": {"spec": pod}}}
+                    target.api.patch_merge(key.api_version, key.kind, key.name, patch, key.namespace)
+                return
+            except ApiError as error:
+                if error.status != _CONFLICT or not attempts_left:
+                    raise
+
+
+def toleration_steps(node: NodeSettings) -> tuple[Step, ...]:
+    """Return the step for a control plane that has other taints than the standard one."""
+    taints = frozenset((key, effect) for key, _, effect in node.taints) - {STANDARD_TAINT}
+    step = TolerateTaints(
+        id="node/tolerations",
+        title=f"Let the addons' controllers run on {node.name}",
+        on=node.name,
+        requires=frozenset({"node/registered"}),
+        semaphores=ONE_AT_A_TIME,
+        taints=taints,
+    )
+    return (step,) if taints else ()

@@ -11,12 +11,21 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from kubeboot import errors
 from kubeboot.artifacts.api import Catalog
-from kubeboot.components.optional_addons import apply, dependencies, newer_images, removal
-from kubeboot.components.optional_addons.apply import RequireApplicable
+from kubeboot.components.optional_addons import (
+    apply,
+    controllers,
+    dependencies,
+    mutual_tls,
+    newer_images,
+    removal,
+)
+from kubeboot.components.optional_addons.apply import EnsureWorkload, RequireApplicable
 from kubeboot.components.optional_addons.dependencies import Kind, Predecessor
+from kubeboot.components.optional_addons.handover import RIGHTS, AwaitControllers, EndOldPods, Handover
 from kubeboot.components.optional_addons.health_check import AddonWorks
 from kubeboot.components.optional_addons.objects import WORKLOADS, earlier_workloads, load
-from kubeboot.components.optional_addons.removal import CUSTOM, ENTRANCES, DeleteObjects, Gone, stage
+from kubeboot.components.optional_addons.ownership import Leftovers
+from kubeboot.components.optional_addons.removal import CUSTOM, ENTRANCES, DeleteObsolete, Gone, stage
 from kubeboot.components.upgrade.held_pods import ReplaceHeldPods
 from kubeboot.config import addons, url_credentials
 from kubeboot.config.addons import ENABLED, Addon
@@ -120,14 +129,19 @@ def _steps(
     has_secrets = addon.shown_options(options) != addon.options(options)
     applied = _object_steps(group, objects, begin.id, secret=has_secrets)
     applied = _accepting(applied, earlier_workloads(addon, spec, names))
-    applied = applied if addon.own else tuple(map(newer_images.keep, applied))
-    pruned = DeleteObjects(
+    handover = Handover.of(addon, objects)
+    if not addon.own:
+        applied = _with_certificates(group, tuple(map(newer_images.keep, applied)), objects)
+    if handover:
+        applied = _with_handover(group, applied, handover)
+    pruned = DeleteObsolete(
         id=f"{group}/delete",
         title=f"Delete obsolete objects of {addon.name}",
         on=CLUSTER,
         requires=frozenset(step.id for step in applied),
         addon=addon.name,
         keep=frozenset(record.objects),
+        handover=handover,
     )
     end = EnsureRecord(
         id=f"{group}/recorded",
@@ -137,6 +151,7 @@ def _steps(
         record=record,
         exact=True,
         exposing=_exposing(options, objects),
+        keeps_rights=handover is not None,
     )
     found = (applicable, begin, *applied, dataclasses.replace(pruned, settle=Gone(pruned)), end)
     daemon_sets = [(key.namespace or "", key.name) for key in record.objects if key.kind == "DaemonSet"]
@@ -198,10 +213,55 @@ def _accepting(applied: Iterable[Step], earlier: Iterable[Object]) -> tuple[Step
     by_key = {ObjectKey.of(obj): obj for obj in earlier}
     return tuple(
         dataclasses.replace(step, earlier=by_key.get(ObjectKey.of(step.obj)))
-        if isinstance(step, apply.EnsureWorkload)
+        if isinstance(step, EnsureWorkload)
         else step
         for step in applied
     )
+
+
+def _with_certificates(
+    group: str, applied: tuple[Step, ...], objects: tuple[Object, ...]
+) -> tuple[Step, ...]:
+    """Fill the Secrets that ask for certificates, before the workloads are applied."""
+    secrets, ids = tuple(mutual_tls.requests(objects)), _step_ids(group, map(ObjectKey.of, objects))
+    if not secrets:
+        return applied
+    issued = mutual_tls.EnsureCertificates(
+        id=f"{group}/certificates",
+        title="Issue the certificates for mutual TLS",
+        on=CLUSTER,
+        requires=frozenset(ids[key] for key, _ in secrets),
+        secrets=secrets,
+    )
+    return (*(_after(step, issued) if isinstance(step, EnsureWorkload) else step for step in applied), issued)
+
+
+def _with_handover(group: str, applied: tuple[Step, ...], handover: Handover) -> tuple[Step, ...]:
+    """Apply the controllers before the other workloads, and then wait for the old pods to end."""
+    workloads = [step for step in applied if isinstance(step, EnsureWorkload)]
+    started = AwaitControllers(
+        id=f"{group}/controllers",
+        title=f"Wait for the controllers of {handover.addon}",
+        on=CLUSTER,
+        requires=frozenset(step.id for step in workloads if controllers.is_controller(step.obj)),
+        handover=handover,
+    )
+    ended = EndOldPods(
+        id=f"{group}/old-pods",
+        title=f"Wait for the old pods of {handover.addon} to end",
+        on=CLUSTER,
+        requires=frozenset({started.id, *(step.id for step in workloads)}),
+        handover=handover,
+    )
+    changed: dict[str, Step] = {}
+    for workload in workloads:
+        step = dataclasses.replace(workload, handover=handover)
+        changed[step.id] = step if step.id in started.requires else _after(step, started)
+    return (*(changed.get(step.id, step) for step in applied), started, ended)
+
+
+def _after(step: Step, earlier: Step) -> Step:
+    return dataclasses.replace(step, requires=step.requires | {earlier.id})
 
 
 def _exposing(options: Mapping[str, object], objects: Iterable[Object]) -> tuple[str, ...]:
@@ -268,12 +328,14 @@ class EnsureRecord(ApiStep):
     exact: bool = False
     exposing: tuple[str, ...] = ()
     """The objects that show the credentials of an option."""
+    keeps_rights: bool = False
+    """With `exact`, the rights that old pods still need stay recorded, so that a later run deletes them."""
 
     def _check(self, view: View) -> Check:
         live = addon_records.read(view.api, self.record.name)
         if live is None:
             return Ok() if self.exact else Drift(f"record {len(self.record.objects)} objects")
-        if live == self._wanted(live):
+        if live == self._wanted(view.api, live):
             return Ok()
         is_new = self.exact and live.options != self.record.options
         summary = "change the recorded options" if is_new else "change the recorded objects"
@@ -291,16 +353,25 @@ class EnsureRecord(ApiStep):
                 )
         return ""
 
-    def _wanted(self, live: Record | None) -> Record:
-        if self.exact:
-            return self.record
+    def _wanted(self, api: ApiView, live: Record | None) -> Record:
         known = live or Record(self.record.name, {ENABLED: False}, ())
-        objects = {*known.objects, *self.record.objects}
-        return dataclasses.replace(known, objects=tuple(sorted(objects, key=str)))
+        if not self.exact:
+            return _with_objects(known, self.record.objects)
+        rights = {key for key in known.objects if key.kind in RIGHTS}.difference(self.record.objects)
+        leftovers = Leftovers(api, known)
+        found = ((key, api.get(*key)) for key in rights if self.keeps_rights)
+        kept = [key for key, obj in found if obj is not None and leftovers.reason(obj) is None]
+        return _with_objects(self.record, kept) if kept else self.record
 
     def apply(self, target: Target, values: Values) -> None:
         live = addon_records.read(target.api, self.record.name)
-        addon_records.write(target.api, self._wanted(live), had_secrets=bool(live and live.has_secrets))
+        addon_records.write(
+            target.api, self._wanted(target.api, live), had_secrets=bool(live and live.has_secrets)
+        )
+
+
+def _with_objects(record: Record, more: Iterable[ObjectKey]) -> Record:
+    return dataclasses.replace(record, objects=tuple(sorted({*record.objects, *more}, key=str)))
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from kubeboot.components.optional_addons import manual_rollouts
+from kubeboot.components.optional_addons.handover import Handover
 from kubeboot.components.optional_addons.objects import WORKLOADS
 from kubeboot.config.addons import Addon, Question
 from kubeboot.engine.step import View
@@ -23,12 +24,13 @@ class AddonWorks:
     name: str
     question: Question
     workloads: tuple[ObjectKey, ...] = ()
+    addon: Addon | None = dataclasses.field(default=None, repr=False, compare=False)
 
     @classmethod
     def of(cls, addon: Addon, objects: Iterable[ObjectKey]) -> AddonWorks:
         """Return the condition for an addon with these objects."""
         workloads = tuple(key for key in objects if key.kind in WORKLOADS)
-        return cls(addon.name, addon.description.question, workloads)
+        return cls(addon.name, addon.description.question, workloads, addon)
 
     @property
     def sentence(self) -> str:
@@ -44,7 +46,7 @@ class AddonWorks:
     def problem(self, api: ApiView) -> str | None:
         """Return why the addon is unhealthy; None if it is healthy."""
         for key in self.workloads:
-            if problem := _rollout_problem(api, key):
+            if (problem := _rollout_problem(api, key)) and not self._has_substitute(api, key):
                 return _pod_problem(api, self.name) or problem
         try:
             answer = api.ask(self.question.path)
@@ -53,6 +55,13 @@ class AddonWorks:
         if _has_value(answer, self.question.expect):
             return None
         return f'the health check "{self.question.ask}" has no {self.question.expect} in its response yet'
+
+    def _has_substitute(self, api: ApiView, key: ObjectKey) -> bool:
+        """Return whether this is a controller without room, whose work the addon's old pods still do."""
+        handover = Handover.read(api, self.addon) if self.addon and key.kind == "Deployment" else None
+        if handover is None or key not in map(ObjectKey.of, handover.controllers):
+            return False
+        return bool(handover.running(api)) and (api.get(*key) is None or handover.is_unschedulable(api))
 
     def explain(self, view: View) -> str:
         return (

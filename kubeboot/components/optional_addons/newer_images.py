@@ -8,8 +8,7 @@ from typing import Any
 
 from kubeboot.artifacts.lowered_pins import ADDON_IMAGES
 from kubeboot.components.optional_addons.apply import EnsureWorkload
-from kubeboot.engine.step import Check, Step, Target, View
-from kubeboot.engine.values import Values
+from kubeboot.engine.step import Step
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.records.addon_records import ObjectKey
 
@@ -27,14 +26,8 @@ def keep(step: Step) -> Step:
 class EnsureWithoutDowngrade(EnsureWorkload):
     """Applies a workload with the higher version of an image, if it already has that version."""
 
-    def _compare(self, view: View, obj: Object) -> Check:
-        return super()._compare(view, self._effective(view.api))
-
-    def apply(self, target: Target, values: Values) -> None:
-        target.api.apply(self._effective(target.api))
-
     def _effective(self, api: ApiView) -> Object:
-        live, obj = api.get(*ObjectKey.of(self.obj)), copy.deepcopy(self.obj)
+        live, obj = api.get(*ObjectKey.of(self.obj)), copy.deepcopy(super()._effective(api))
         running = {container["image"] for container in _containers(live)} if live else set()
         for container in _containers(obj):
             if (newer := ADDON_IMAGES.get(container["image"])) in running:

@@ -9,6 +9,7 @@ import dataclasses
 from collections.abc import Collection, Iterable, Iterator
 
 from kubeboot.components.optional_addons import ownership
+from kubeboot.components.optional_addons.handover import RIGHTS, Handover
 from kubeboot.components.optional_addons.objects import WORKLOADS
 from kubeboot.components.optional_addons.ownership import CLAIM, CRD, Leftovers
 from kubeboot.config.addons import ENABLED
@@ -99,6 +100,30 @@ class DeleteObjects(ApiStep):
         patch = {"metadata": {"labels": {LABEL: self.addon}}}
         for claim in ownership.claims_of(api, stateful_set):
             api.patch_merge(*CLAIM, claim["metadata"]["name"], patch, claim["metadata"]["namespace"])
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class DeleteObsolete(DeleteObjects):
+    """Deletes the objects that an addon no longer has. Old pods that still run keep their rights."""
+
+    handover: Handover | None = None
+
+    def _check(self, view: View) -> Check:
+        check = super()._check(view)
+        if not self.handover or not isinstance(check, Ok | Drift):
+            return check
+        old = list(map(str, self.handover.running(view.api) or self.handover.outdated(view.api)))
+        warning = (
+            f"{self.addon} keeps its old pods, whose tokens give a worker power over the cluster, because"
+            f" their replacements have no room or are not Ready: {shortened(old)}; {self.handover.advice()}"
+        )
+        return dataclasses.replace(check, warning=warning) if old else check
+
+    def _objects_to_delete(self, api: ApiView) -> tuple[Object, ...]:
+        found = super()._objects_to_delete(api)
+        if found and self.handover and self.handover.is_unfinished(api):
+            return tuple(live for live in found if live["kind"] not in RIGHTS)
+        return found
 
 
 def _keys(api: ApiView, record: Record) -> tuple[ObjectKey, ...]:

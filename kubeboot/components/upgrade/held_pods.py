@@ -95,11 +95,12 @@ def _name_and_readiness(node: Object) -> tuple[str, bool]:
 
 
 def _is_held_up(daemon_set: Object, silent: int) -> bool:
-    """Return whether this many unreachable Nodes use up the rolling update's maxUnavailable."""
+    """Return whether this many unreachable Nodes use up the rolling update's maxSurge or maxUnavailable."""
     strategy = daemon_set["spec"].get("updateStrategy") or {}
     if strategy.get("type") == "OnDelete":
         return False
-    limit = str((strategy.get("rollingUpdate") or {}).get("maxUnavailable", 1))
+    rolling = strategy.get("rollingUpdate") or {}
+    limit = str(rolling.get("maxSurge") or rolling.get("maxUnavailable", 1))
     wanted = daemon_set.get("status", {}).get("desiredNumberScheduled", 0)
     share = int(limit.rstrip("%"))
     return silent >= max(1, math.ceil(wanted * share / 100) if limit.endswith("%") else share)

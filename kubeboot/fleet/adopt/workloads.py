@@ -5,20 +5,17 @@ from __future__ import annotations
 import dataclasses
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
-from decimal import Decimal
 from typing import Any
 
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
-from kubeboot.config import syntax, versions
+from kubeboot.config import versions
 from kubeboot.fleet.adopt.steps import held_endpoints
 from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.objects import resources
 from kubeboot.kube.objects.names import full_name, shortened
 from kubeboot.kube.objects.selectors import selects_labels, selects_node
 from kubeboot.preflight.model import Finding
 
-Amounts = Mapping[str, Decimal]
-"""By the name of the resource; `pods` counts them."""
-_RESOURCES = ("cpu", "memory")
 _ENDED = ("Succeeded", "Failed")
 
 
@@ -27,7 +24,7 @@ class _Pod:
     name: str
     node: str
     """Empty for a pod that has terminated or is not scheduled yet."""
-    requests: Amounts
+    requests: resources.Amounts
     labels: Mapping[str, str]
     """The labels that the pod's Node must have."""
     terms: Sequence[Mapping[str, Any]]
@@ -71,8 +68,8 @@ def find_problems(
                 f"{shortened(pod.name for pod in users)} on Node {name}", users[0].ports & ports
             )
         needed = [pod.requests for pod in pods[name]]
-        needed += [_amounts(dict(added[name]), pods=1)] if name in added else []
-        if lacking := _lacking(node, needed):
+        needed += [resources.amounts(dict(added[name]), pods=1)] if name in added else []
+        if lacking := resources.lacking(node, needed):
             beside = ", together with haproxy," if name in added else ""
             yield Finding(
                 "NodeFull",
@@ -107,15 +104,6 @@ def _host_ports(pod: Object) -> frozenset[int]:
     return frozenset(each.get("hostPort", 0) for each in ports if each.get("protocol", "TCP") == "TCP")
 
 
-def _lacking(node: Object, needed: Sequence[Amounts]) -> list[str]:
-    has = node.get("status", {}).get("allocatable") or {}
-    return [
-        name
-        for name in (*_RESOURCES, "pods")
-        if name in has and sum(each[name] for each in needed) > _number(has[name])
-    ]
-
-
 def _read_pod(pod: Object) -> _Pod:
     spec = pod["spec"]
     affinity = (spec.get("affinity") or {}).get("nodeAffinity") or {}
@@ -123,37 +111,11 @@ def _read_pod(pod: Object) -> _Pod:
     return _Pod(
         full_name(pod),
         "" if pod.get("status", {}).get("phase") in _ENDED else spec.get("nodeName", ""),
-        _requests(spec),
+        resources.requests(spec),
         spec.get("nodeSelector") or {},
         required.get("nodeSelectorTerms") or (),
         _host_ports(pod),
     )
-
-
-def _requests(spec: Mapping[str, Any]) -> Amounts:
-    """Add up requests like the kubelet: containers and sidecars run together, init containers in turn."""
-    initial = spec.get("initContainers") or ()
-    sidecars = [each for each in initial if each.get("restartPolicy") == "Always"]
-    together = [_requested(each) for each in (*spec["containers"], *sidecars)]
-    alone = [_requested(each) for each in (*initial, spec)]
-    overhead = _amounts(spec.get("overhead") or {})
-    most = {
-        name: max(sum((each[name] for each in together), Decimal()), *(each[name] for each in alone))
-        for name in _RESOURCES
-    }
-    return {**{name: most[name] + overhead[name] for name in _RESOURCES}, "pods": Decimal(1)}
-
-
-def _requested(owner: Mapping[str, Any]) -> Amounts:
-    return _amounts((owner.get("resources") or {}).get("requests") or {})
-
-
-def _amounts(requests: Mapping[str, str], pods: int = 0) -> Amounts:
-    return {**{name: _number(requests.get(name, "0")) for name in _RESOURCES}, "pods": Decimal(pods)}
-
-
-def _number(quantity: str) -> Decimal:
-    return syntax.parse_quantity(str(quantity)) or Decimal()
 
 
 def find_lone_services(api: ApiView, nodes: Iterable[str], version: str) -> Iterator[Finding]:

@@ -1,16 +1,41 @@
 #!/bin/sh
 # Keeps this Node's addresses in the status of the Service envoy-nodes.
 # The Service's annotation has one NODE=ADDRESS entry per address, and its status follows from these entries.
-# Each Node replaces its own entries, and drops those of Nodes that have left.
+# Each Node replaces its own entries, and drops those of Nodes that have left. Admission policies refuse anything else.
 set -eu
 
 api() { timeout 20 /host/bin/kubectl --cache-dir /tmp/cache --namespace projectcontour "$@"; }
 
 own_entries() {
-  ip -o address show | awk -v node="$NODE" -v families="^($FAMILIES)$" '
+  ip -o address show | awk -v node="$NODE" -v families="^($FAMILIES)$" -v reserved="$RESERVED" -v max="$MAX_ADDRESSES" '
+    function binary(number, width,   text) {
+      for (; width > 0; width--) { text = (number % 2) text; number = int(number / 2) }
+      return text
+    }
+    function bits(address,   parts, count, i, j, text, tail) {
+      if (address !~ /:/) {
+        split(address, parts, ".")
+        for (i = 1; i <= 4; i++) text = text binary(parts[i], 8)
+        return "4" text
+      }
+      count = split(address, parts, ":")
+      for (i = 1; i <= count; i++) {
+        if (parts[i] == "") { text = text tail; tail = ""; continue }
+        parts[i] = substr("0000", length(parts[i]) + 1) tolower(parts[i])
+        for (j = 1; j <= 4; j++) tail = tail binary(index("123456789abcdef", substr(parts[i], j, 1)), 4)
+      }
+      return "6" text binary(0, 128 - length(text tail)) tail
+    }
+    function is_reserved(address,   ranges, range, i) {
+      for (i = split(reserved, ranges, " "); i > 0; i--) {
+        split(ranges[i], range, "/")
+        if (index(bits(address), substr(bits(range[1]), 1, range[2] + 1)) == 1) return 1
+      }
+      return 0
+    }
     $2 ~ /^(br-[0-9a-f]+$|cali|cilium|cni|docker|flannel|kube-|lx[cd]|nodelocaldns|podman|tunl|veth|virbr|vxlan)/ { next }
     $3 == "inet6" && / (secondary|temporary) / { next }
-    $3 ~ families && / scope global / { sub("/.*", "", $4); print node "=" $4 }'
+    $3 ~ families && / scope global / { sub("/.*", "", $4); if (!is_reserved($4) && ++found <= max) print node "=" $4 }'
 }
 
 other_entries() { # ENTRIES NODES

@@ -97,12 +97,20 @@ def gateway(kind: str, **options: Any) -> Object:
     return next(obj for obj in load("gateway", **options) if obj["kind"] == kind)
 
 
-def test_private_keys_stay_on_the_loopback_address() -> None:
-    """Contour sends certificates to Envoy without TLS."""
-    contour, envoy = gateway("DaemonSet")["spec"]["template"]["spec"]["containers"]
-    assert {"--insecure", "--xds-address=127.0.0.1"} <= {*contour["command"]}
-    assert "hostNetwork" not in gateway("DaemonSet")["spec"]["template"]["spec"]
-    assert "account" not in {mount["name"] for mount in envoy["volumeMounts"]}
+def test_envoy_has_neither_a_token_nor_contours_key() -> None:
+    pod = gateway("DaemonSet")["spec"]["template"]["spec"]
+    assert pod["automountServiceAccountToken"] is False
+    assert [each for each in pod["volumes"] if "emptyDir" not in each] == [
+        {"name": "certificates", "secret": {"secretName": "envoy-xds"}}
+    ]
+    bound = {subject["name"] for obj in load("gateway") for subject in obj.get("subjects", ())}
+    assert pod["serviceAccountName"] not in bound
+
+
+def test_contour_sends_private_keys_only_through_tls() -> None:
+    [contour] = gateway("Deployment")["spec"]["template"]["spec"]["containers"]
+    assert "--contour-cafile=/certs/ca.crt" in contour["args"]
+    assert "--insecure" not in (*contour["command"], *contour["args"])
 
 
 def test_a_certificate_gets_a_listener_and_a_reference_grant() -> None:
