@@ -12,6 +12,7 @@ import click
 
 from kubeboot.cli import config_flags, logins, preloading
 from kubeboot.cli.cluster_sources import Kind, Trait
+from kubeboot.cli.runtime import current_runtime
 from kubeboot.config import layers
 from kubeboot.config.problems import Origin
 from kubeboot.inventory import model
@@ -75,6 +76,12 @@ class MachineLists:
         with self.prompter.finding_cluster():
             stored = from_cluster.fetch(self._ctx.params["from"], self.prompter)
         self.prompter.trust_host_keys(stored.host_keys)
+        self.use_logins(stored.inventory, stored.inventory.cluster["clusterName"])
+        # A command for single machines checks a worker only when it logs in to it.
+        is_partial = self._ctx.params.get("limit") or self._ctx.command.name in ("ssh", "cp")
+        stored = from_cluster.confirm(stored, self.prompter, with_workers=not is_partial)
+        for text in stored.left_out.values():
+            current_runtime(self._ctx).say(f"warning: {text}")
         from_cluster.require_listed(stored, self.prompter)
         return stored
 

@@ -72,6 +72,8 @@ class Machine:
     """In the stored inventory: the /etc/machine-id with which the machine has joined."""
     member_name: str = dataclasses.field(default="", compare=False)
     """In the stored inventory: the name with which the machine has joined."""
+    node_uid: str = dataclasses.field(default="", compare=False)
+    """In the stored inventory: the UID of the Node that `up` has seen."""
     is_discovered: bool = dataclasses.field(default=False, compare=False)
     """Whether --from has added this member to the machines that `up` has stored."""
 
@@ -104,6 +106,8 @@ class Inventory:
     """The members of `groups` that kubespray adds at run time, and that are not in the inventory's files."""
     is_from_cluster: bool = False
     """Whether the cluster has listed the machines, so that omitting one does not request its removal."""
+    strangers: frozenset[str] = frozenset()
+    """The members that the cluster has listed, but whose addresses are invalid or lead to other machines."""
 
     def with_role(self, role: Role) -> tuple[Machine, ...]:
         """Return the machines with this main role."""

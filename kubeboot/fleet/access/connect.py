@@ -15,6 +15,7 @@ from typing import TypeVar
 from kubeboot import clocks, errors, retries
 from kubeboot.config.node import Role
 from kubeboot.engine.events import CONNECTING, Emit, HostStage
+from kubeboot.fleet.access import discovered
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.access.login import LoginPrompter, OpenHost, open_host
 from kubeboot.host.api import HostTarget, HostView
@@ -167,9 +168,12 @@ def _with_current_roles(machine: Machine, connected: ConnectedMachine) -> Connec
 
 
 def _read_facts(machine: Machine, host: HostTarget) -> ConnectedMachine:
+    discovered.require_plausible(machine, host)
     start, facts, end = time.time(), host.facts(), time.time()
     ahead = clocks.least_offset(facts.clock, start, end) if facts.clock else 0.0
-    return ConnectedMachine(machine, host, facts, ahead)
+    connected = ConnectedMachine(machine, host, facts, ahead)
+    discovered.require_proof(connected)
+    return connected
 
 
 def disconnect(host: HostTarget) -> None:

@@ -7,7 +7,9 @@ from collections.abc import Iterator
 from typing import BinaryIO
 
 from kubeboot import errors
+from kubeboot.fleet.access import discovered
 from kubeboot.fleet.access.connect import MAX_PROMPTS
+from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.access.login import LoginPrompter
 from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.host import SshHost
@@ -47,7 +49,10 @@ def connect(machine: Machine, prompter: LoginPrompter, *, root: bool) -> Iterato
         with contextlib.closing(host.connection) as connection:
             try:
                 connection.host_keys()
-                if root:
+                discovered.require_plausible(machine, host)
+                if root and isinstance(machine, discovered.OnProbation):
+                    discovered.require_proof(ConnectedMachine(machine, host, host.facts()))
+                elif root:
                     host.stat("/")
             except errors.KubebootError as error:
                 if attempts_left and prompter.ask_about(error):

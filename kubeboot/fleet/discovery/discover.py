@@ -75,6 +75,8 @@ class Cluster:
     """The current address of each control plane whose address has changed, by its former address."""
     dropped: frozenset[str] = frozenset()
     """The addresses of former etcd members, which may run with outdated data."""
+    mislabelled: frozenset[str] = frozenset()
+    """The workers whose Nodes have the control plane's label."""
 
     @functools.cached_property
     def known(self) -> affiliation.KnownCluster:
@@ -106,6 +108,16 @@ class Cluster:
         facts = dataclasses.replace(self.facts, control_planes=tuple(servers))
         surroundings = dataclasses.replace(self.surroundings, control_planes=tuple(servers))
         return dataclasses.replace(self, facts=facts, surroundings=surroundings, moved=moved)
+
+    def with_mislabelled(self, names: frozenset[str]) -> Cluster:
+        """Return the cluster in which these Nodes count as workers."""
+        peers = tuple(
+            dataclasses.replace(peer, control_plane=False) if peer.name in names else peer
+            for peer in self.surroundings.peers
+        )
+        surroundings = dataclasses.replace(self.surroundings, peers=peers)
+        facts = cluster.with_unavailable(self.facts, peers)
+        return dataclasses.replace(self, facts=facts, surroundings=surroundings, mislabelled=names)
 
     def node_of(self, machine: Facts) -> cluster.NodeInfo | None:
         """Return the machine's Node. An equal machine ID is not enough: the machine may be a clone."""
@@ -388,7 +400,9 @@ def refresh(cluster: Cluster) -> Cluster:
     found = _read_cluster(
         cluster.lead, cluster.api, cluster.shared_files, cluster.dialler, cluster.moved, _read_facts
     )
-    return dataclasses.replace(found, dropped=cluster.dropped) if found else cluster
+    if found is None:
+        return cluster
+    return dataclasses.replace(found.with_mislabelled(cluster.mislabelled), dropped=cluster.dropped)
 
 
 def _read_cluster(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 import re
 import time
 from collections.abc import Mapping
@@ -16,7 +17,7 @@ from kubeboot.artifacts.api import Catalog
 from kubeboot.components.cluster import drill_machine, identity
 from kubeboot.config import included_files
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.fleet.access import connect, login
+from kubeboot.fleet.access import connect, discovered, login
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import departed, members, reachable, read_ahead, record
 from kubeboot.host.api import HostView
@@ -42,6 +43,8 @@ class StoredFleet:
     origin: Facts
     """The facts of the control plane from which all this was read."""
     is_restored: bool = False
+    left_out: Mapping[str, str] = dataclasses.field(default_factory=dict)
+    """A sentence about each member that the inventory lacks, by its name."""
 
 
 def fetch(where: str, opener: login.OpenHost = login.open_host) -> StoredFleet:
@@ -62,13 +65,22 @@ def fetch(where: str, opener: login.OpenHost = login.open_host) -> StoredFleet:
         api = _connect(host)
         read_ahead.start(api)
         spec, stored = _without_local_files(cluster.cluster_spec(api)), record.read_record(api)
-        machines = _read_machines(api, spec, origin, opener)
+        listed = _read_machines(api, spec, origin, opener)
         is_restored = host.stat(identity.RESTORED) is not None
-    has_etcd_machines = any(machine.role == "etcd" for machine in machines)
+    has_etcd_machines = any(machine.role == "etcd" for machine in listed.machines)
     settings = {**_settings(spec, has_etcd_machines=has_etcd_machines), "node": stored.node}
-    inventory = Inventory(where, machines, _groups(machines), settings, is_from_cluster=True)
-    keys = host_keys.keys_by_host(stored.host_keys)
-    return StoredFleet(inventory, stored.catalogs, keys, origin.facts, is_restored)
+    inventory, keys = _inventory(where, listed, settings), host_keys.keys_by_host(stored.host_keys)
+    return StoredFleet(inventory, stored.catalogs, keys, origin.facts, is_restored, listed.left_out)
+
+
+def confirm(stored: StoredFleet, opener: login.OpenHost, *, with_workers: bool) -> StoredFleet:
+    """Return the fleet with the roles that its discovered machines prove, and without strangers."""
+    old = stored.inventory
+    listed = reachable.confirm(
+        reachable.Listed(old.machines, stored.left_out), opener, with_workers=with_workers
+    )
+    inventory = _inventory(old.source, listed, old.cluster)
+    return dataclasses.replace(stored, inventory=inventory, left_out=listed.left_out)
 
 
 def read_inventory(api: ApiView) -> tuple[Inventory, Mapping[str, tuple[str, ...]], str]:
@@ -78,10 +90,10 @@ def read_inventory(api: ApiView) -> tuple[Inventory, Mapping[str, tuple[str, ...
     """
     read_ahead.start(api)
     spec, stored = cluster.cluster_spec(api), record.read_record(api)
-    origin = reachable.Origin(spec, Access(), lambda node: departed.is_reporting(api, node, None))
-    name, machines = spec.cluster_name, reachable.machines(members.read(api, spec, None), origin)
-    inventory = Inventory(f"the cluster {name}", machines, _groups(machines), is_from_cluster=True)
-    return inventory, host_keys.keys_by_host(stored.host_keys), name
+    trust = functools.cache(lambda: discovered.read_published_trust(api))
+    origin = reachable.Origin(spec, Access(), lambda node: departed.is_reporting(api, node, None), trust)
+    name, listed = spec.cluster_name, reachable.machines(members.read(api, spec, None), origin)
+    return _inventory(f"the cluster {name}", listed, {}), host_keys.keys_by_host(stored.host_keys), name
 
 
 def _connect(host: HostView) -> ApiView:
@@ -161,18 +173,26 @@ def machine_at(where: str) -> Machine:
 
 def _read_machines(
     api: ApiView, spec: ClusterSpec, plane: ConnectedMachine, opener: login.OpenHost
-) -> tuple[Machine, ...]:
+) -> reachable.Listed:
     """Return the cluster's machines. Those that `up` has not stored get the control plane's login."""
     view, now = plane.view(), time.time() + plane.clock_offset
     known = affiliation.read_known(view, affiliation.ask(api))
     origin = reachable.Origin(
-        spec, plane.entry.access, lambda node: departed.is_reporting(api, node, now), known, opener
+        spec,
+        plane.entry.access,
+        lambda node: departed.is_reporting(api, node, now),
+        functools.cache(lambda: discovered.read_trust(view, known)),
+        plane.host,
+        known.is_restored,
+        opener,
     )
     return reachable.machines(members.read(api, spec, view), origin)
 
 
-def _groups(machines: tuple[Machine, ...]) -> dict[str, tuple[str, ...]]:
-    return {
-        name: tuple(machine.name for machine in machines if role in machine.roles)
+def _inventory(source: str, listed: reachable.Listed, settings: Mapping[str, Any]) -> Inventory:
+    groups = {
+        name: tuple(machine.name for machine in listed.machines if role in machine.roles)
         for role, name in ansible.GROUP_OF_ROLE
     }
+    strangers = frozenset(listed.left_out)
+    return Inventory(source, listed.machines, groups, settings, is_from_cluster=True, strangers=strangers)

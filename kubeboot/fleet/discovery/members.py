@@ -40,7 +40,7 @@ SHOWN = 30
 
 @dataclasses.dataclass(frozen=True)
 class Member:
-    """A Node, a dedicated etcd machine or a dedicated load balancer."""
+    """A Node, a dedicated etcd machine or a dedicated load balancer, as the cluster's lists claim it."""
 
     name: str
     role: Role
@@ -119,7 +119,7 @@ def read(
     api: ApiView, spec: ClusterSpec, plane: HostView | None, nodes: Iterable[NodeInfo] | None = None
 ) -> Members:
     """Return all members. `plane` is a control plane; without one, the settings stand in for etcd's list."""
-    stored = _read_stored(api)
+    stored = read_stored(api)
     entries = load_balancers.read(api) if endpoint.runs_haproxy(spec, "load_balancer") else ()
     listed = (
         *map(_of_node, cluster.read_nodes(api) if nodes is None else nodes),
@@ -134,7 +134,7 @@ def read(
 
 def read_load_balancers(api: ApiView) -> Members:
     """Return only the recorded load balancers, for which the objects in a backup are enough."""
-    stored = tuple(machine for machine in _read_stored(api) if machine.role == "load_balancer")
+    stored = tuple(machine for machine in read_stored(api) if machine.role == "load_balancer")
     return _combine(api, (), load_balancers.read(api), stored)
 
 
@@ -190,8 +190,8 @@ def listed_addresses(machine: Machine) -> tuple[str, ...]:
     return tuple(dict.fromkeys(str(each) for each in parsed if not each.is_loopback))
 
 
-def _read_stored(api: ApiView) -> tuple[Machine, ...]:
-    """A damaged record must not prevent `down` or `doctor`. The commands that depend on it report it."""
+def read_stored(api: ApiView) -> tuple[Machine, ...]:
+    """Return the stored machines, or none: a damaged record must not prevent `down` or `doctor`."""
     try:
         return record.read_machines(api)
     except (errors.ConfigInvalid, ApiError):

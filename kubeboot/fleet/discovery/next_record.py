@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Mapping, Sequence
 
+from kubeboot.fleet.access.discovered import OnProbation
 from kubeboot.fleet.discovery import members
 from kubeboot.fleet.discovery.members import Member, Members
 from kubeboot.host.model import Facts
@@ -19,8 +20,9 @@ def machines(
     `facts` has the connected machines, and `removals` says whether each removal of this run has succeeded.
     A machine that --from has discovered is not stored, or else the next `up` with a file would remove it.
     """
-    listed = [machine for machine in listed if not machine.is_discovered]
-    stored, matched = {machine.name: machine for machine in found.stored}, found.match(listed, facts)
+    stored = {machine.name: machine for machine in found.stored}
+    listed = [m for m in listed if not m.is_discovered and (m.name in stored or _is_trusted(m))]
+    matched = found.match(listed, facts)
     entries = [
         _identified(found, m, stored.get(m.name), matched.get(m.name), facts[m.name])
         if m.name in facts
@@ -40,6 +42,11 @@ def machines(
     return (*entries, *(m for m in found.stored if m.name not in names and stays(m)))
 
 
+def _is_trusted(machine: Machine) -> bool:
+    """Later runs trust a stored machine, so a discovered one is stored only once it has proven its role."""
+    return not isinstance(machine, OnProbation) or machine.role in machine.proven.values()
+
+
 def _identified(
     found: Members, machine: Machine, before: Machine | None, member: Member | None, facts: Facts
 ) -> Machine:
@@ -52,7 +59,8 @@ def _identified(
         if is_unchanged and member.name not in (before.member_name, members.node_name(machine)):
             return _with_identity_of(before, machine)
     name = members.node_name(machine) if member.name in member.addresses and not member.node else member.name
-    return dataclasses.replace(machine, machine_id=facts.machine_id, member_name=name)
+    uid = member.node.uid if member.node else ""
+    return dataclasses.replace(machine, machine_id=facts.machine_id, member_name=name, node_uid=uid)
 
 
 def _unchecked(machine: Machine, before: Machine | None, member: Member | None) -> Machine:
@@ -66,4 +74,6 @@ def _unchecked(machine: Machine, before: Machine | None, member: Member | None) 
 def _with_identity_of(before: Machine | None, machine: Machine) -> Machine:
     if before is None:
         return machine
-    return dataclasses.replace(machine, machine_id=before.machine_id, member_name=before.member_name)
+    return dataclasses.replace(
+        machine, machine_id=before.machine_id, member_name=before.member_name, node_uid=before.node_uid
+    )

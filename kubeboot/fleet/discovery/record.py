@@ -191,6 +191,7 @@ def with_common_ssh_options(machine: Machine, inventory: Inventory) -> Machine:
 def _data(machine: Machine) -> dict[str, Any]:
     access, node = machine.access, machine.node
     joined = {"machine_id": machine.machine_id, "member_name": machine.member_name}
+    joined |= {"node_uid": machine.node_uid} if machine.node_uid else {}
     return {
         "name": machine.name,
         "roles": sorted(GROUPS[role] for role in machine.roles),
@@ -256,4 +257,5 @@ def _machine(data: Mapping[str, Any]) -> Machine:
         node_name=_node_name(data.get("node_name")),
         machine_id=str(data.get("machine_id", "")),
         member_name=str(data.get("member_name", "")),
+        node_uid=str(data.get("node_uid", "")),
     )

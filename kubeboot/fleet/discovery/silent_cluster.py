@@ -41,8 +41,8 @@ def require_no_other_control_plane(others: Mapping[Machine, str]) -> None:
         raise errors.Occupied(
             f"an existing cluster has its control plane on {planes}, but not on any machine that is "
             "listed as one; no second cluster is created, and nothing was changed",
-            hint=f"list {planes} among the control planes again, next to the new machines, and run "
-            "the same command; you can take it out again once the new control planes have joined",
+            hint=f"only if you have made it one, list {planes} among the control planes again, next to the "
+            "new machines, and run the same command; you can take it out again once those have joined",
             reason="KB_MEMBER",
         )
 

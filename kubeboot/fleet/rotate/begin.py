@@ -137,7 +137,8 @@ def _require_all_control_planes(run: FleetRun, cluster: Cluster) -> None:
         raise errors.Unreachable(
             f"the control planes at {', '.join(sorted(missing - reached))} are not part of this run, or "
             "are unreachable; nothing was changed",
-            hint="specify all machines with --config, -i or --from, and start or remove the unreachable ones",
+            hint="specify all machines with --config, -i or --from, and start or remove the unreachable "
+            "ones; a Node's label proves nothing, so list each machine with the role that you gave it",
             reason="KB_ROTATION",
         )
 

@@ -20,6 +20,7 @@ from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import (
     departed,
     left_out,
+    registered,
 )
 from kubeboot.fleet.discovery import members as cluster_members
 from kubeboot.fleet.discovery.discover import Cluster
@@ -147,7 +148,10 @@ class FleetRun:
     def find_absent(self, tasks: Mapping[str, Task], found: Members) -> tuple[Member, ...]:
         """Return the members without a task: those that are unlisted, excluded, unreachable or refused."""
         machines = [task.machine for task in self.results.without_failed(tasks).values()]
-        return found.without([m.entry for m in machines], {m.name: m.facts for m in machines})
+        absent = found.without([m.entry for m in machines], {m.name: m.facts for m in machines})
+        spec = self.cluster.facts.spec if self.cluster else self.factory.spec
+        hearsay = registered.find_hearsay(absent, found, spec, self.lead.host)
+        return tuple(member for member in absent if member not in hearsay)
 
     def discover_etcd(self) -> None:
         """Read which dedicated etcd machines are members. An existing cluster tolerates no response."""

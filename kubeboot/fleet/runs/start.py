@@ -17,6 +17,7 @@ from kubeboot.fleet.discovery import (
     departed,
     discover,
     owners_etcd,
+    role_labels,
     silent_cluster,
     topology,
 )
@@ -60,6 +61,9 @@ def discover_cluster(
     known = found.cluster.known if found.cluster else affiliation.read_known(found.lead.view())
     if known.authority:
         discover.require_one_cluster((each for each in reached.machines if each is not found.lead), known)
+    if found.cluster:
+        verified = role_labels.verify(found.cluster, options.inventory, connector, runner.emit)
+        found = dataclasses.replace(found, cluster=verified)
     serving, refusal = found.cluster, _find_refusal(found, purpose)
     if refusal and not may_mend:
         raise refusal

@@ -19,7 +19,7 @@ from kubeboot.config.spec import ClusterSpec, NodeOptions, Taint
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery.discover import Cluster
-from kubeboot.fleet.runs import kubespray_settings
+from kubeboot.fleet.runs import kubespray_settings, own_nodes
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.etcd import EtcdMachines
 from kubeboot.fleet.runs.hooks import Hooks
@@ -155,6 +155,7 @@ class TaskFactory:
         """Join an existing cluster, or bring a member to its described state."""
         require = affiliation.require_connectable if self.reconnects else affiliation.require_member
         require(machine.view(), machine.name, cluster.known)
+        own_nodes.require_own(machine, cluster)
         is_member = _is_member(machine, cluster, machine.role)
         spec, node = self._settings(machine, cluster, is_running=is_member)
         source = self.sources.source_for(machine)
@@ -162,6 +163,9 @@ class TaskFactory:
         others = cluster.access(node.name)
         former = cluster.former_addresses(machine.facts) if is_member else ()
         if node.role != "control_plane":
+            if node.name in cluster.mislabelled:
+                labels = (*node.former_labels, kube_cluster.CONTROL_PLANE_LABEL)
+                node = dataclasses.replace(node, former_labels=labels)
             plan = _PLANS[node.role](wanted.spec, node, source, wanted)
             plan = self._complete(machine, node, plan)
             return Task(machine, node.name, plan, cluster.api, others, node, is_member, former)

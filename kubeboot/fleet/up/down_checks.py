@@ -21,7 +21,7 @@ from kubeboot.engine import journal
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.fleet.access.connect import DISCOVERY_ROLES, map_all, map_parallel
 from kubeboot.fleet.access.connected import ConnectedMachine
-from kubeboot.fleet.discovery import departed, left_out
+from kubeboot.fleet.discovery import departed, left_out, registered
 from kubeboot.fleet.discovery import members as cluster_members
 from kubeboot.fleet.options import FleetOptions
 from kubeboot.fleet.up import unlisted_machines
@@ -101,7 +101,9 @@ def _check_cluster(
     spec, facts = spec or ClusterSpec(), {machine.name: machine.facts for machine in machines}
     found = cluster_members.read(api, spec, lead.view())
     missing = left_out.find(found, options.inventory.machines, facts, options.spec)
-    _require_complete([member.label for member in missing if _is_running(member, lead, api, spec)], _IF_SOME)
+    hearsay, strangers = registered.find_hearsay(missing, found, spec, lead.host), options.inventory.strangers
+    real = (member for member in missing if member not in hearsay and member.name not in strangers)
+    _require_complete([member.label for member in real if _is_running(member, lead, api, spec)], _IF_SOME)
     if missing:
         message = (
             f"these members are not in the inventory, and are not reset: {cluster_members.describe(missing)}"

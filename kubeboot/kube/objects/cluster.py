@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import json
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Protocol, TypeVar
 
 import pydantic
@@ -25,7 +25,11 @@ from kubeboot.kube.records.upgrade_record import Upgrade
 NOT_KUBEBOOT = "KB_NOT_KUBEBOOT"
 """The reason id when a command finds a cluster that kubeboot did not create."""
 IDENTITY_ANNOTATION = "kubeboot.io/cluster-id"
-_TYPE_FIELDS = ("apiVersion", "kind")
+_NEVER_READ = ("apiVersion", "kind", "clusterID", "clusterState", "node", "hosts", "hooks", "addons")
+_PARTLY_READ: Mapping[str, Callable[[str, object], bool]] = {
+    "artifacts": lambda key, value: key == "imageRepository" or (key, value) == ("delivery", "auto"),
+    "addonTemplates": lambda key, value: key == "directory",  # --from refuses it; nothing else reads it.
+}
 R = TypeVar("R", bound=ChangeRecord)
 
 
@@ -185,7 +189,7 @@ def _value(config_map: Object | None, name: str, key: str) -> str:
 def parse_spec(text: str, source: str) -> ClusterSpec:
     """Parse a stored spec. It was validated when it was written, so the rules for input do not run again."""
     try:
-        stored = {name: value for name, value in dict(render.load(text)).items() if name not in _TYPE_FIELDS}
+        stored = _without_local_fields(dict(render.load(text)))
         default = ClusterSpec.model_fields["profile"].default
         fields = {"profile": default, **stored}  # older clusters have none, and keep that
         return ClusterSpec.model_validate_json(json.dumps(fields), by_alias=True, by_name=False)
@@ -195,6 +199,17 @@ def parse_spec(text: str, source: str) -> ClusterSpec:
             hint="use the version of kubeboot that is on the control planes",
             reason="KB_CLUSTER_CONFIG",
         ) from None
+
+
+def _without_local_fields(document: Mapping[str, Any]) -> dict[str, Any]:
+    """Drop what kubeboot never stores: mirrors, hooks and local paths would control the reader's machine."""
+    stored = {name: value for name, value in document.items() if name not in _NEVER_READ}
+    for section, is_kept in _PARTLY_READ.items():
+        if section in stored:
+            stored[section] = {
+                key: value for key, value in dict(stored[section]).items() if is_kept(key, value)
+            }
+    return stored
 
 
 def _first_problem(error: Exception) -> str:
@@ -237,18 +252,21 @@ class ApiWithClock(ApiView, Protocol):
 
 @dataclasses.dataclass(frozen=True)
 class NodeInfo:
-    """The facts that a Node reports about its machine."""
+    """What a Node claims about its machine. A worker or a join token may have written any of it."""
 
     name: str
     machine_id: str = ""
     product_uuid: str = ""
     addresses: tuple[str, ...] = ()
     control_plane: bool = False
+    """Whether it has the label, which must never decide who gets a key; see `fleet/access/discovered.py`."""
     taints: tuple[tuple[str, str, str], ...] = ()
     """Key, value and effect of the taints that users have set, without those of controllers."""
     labels: Mapping[str, str] = dataclasses.field(default_factory=dict, compare=False)
     pod_ranges: tuple[str, ...] = dataclasses.field(default=(), compare=False)
     is_ready: bool = dataclasses.field(default=False, compare=False)
+    uid: str = dataclasses.field(default="", compare=False)
+    """The API server sets it, so it shows that a Node was deleted and registered again."""
 
 
 def read_nodes(api: ApiView) -> tuple[NodeInfo, ...]:
@@ -308,6 +326,7 @@ def _node_info(node: Object) -> NodeInfo:
     info = status.get("nodeInfo") or {}
     return NodeInfo(
         name=node["metadata"]["name"],
+        uid=node["metadata"].get("uid", ""),
         machine_id=machine_id(node),
         product_uuid=info.get("systemUUID", ""),
         addresses=node_addresses(node),
