@@ -3,17 +3,28 @@
 age's own passphrase mode is not used: the library raises scrypt's cost until it needs 256 MiB to 1 GiB of
 memory, and it cannot stream in that mode. Instead, the stream is encrypted to a new Ed25519 key, which is
 written before it as an OpenSSH private key that the passphrase protects. The `age` program reads such keys.
+
+Anyone can encrypt to that key, because its public half is readable. So the plaintext ends with a seal: an
+HMAC that needs the private key, and that `tar` ignores. The private key itself says that a seal must follow,
+so that nobody without the passphrase can make the file look like an unsealed one of an earlier version.
 """
 
 from __future__ import annotations
 
+import base64
+import binascii
+import collections
 import contextlib
 import dataclasses
 import hashlib
+import hmac
+import itertools
+import os
 import re
+import secrets
 import unicodedata
 from collections.abc import Callable, Iterable, Iterator
-from typing import IO, Any
+from typing import IO, Any, cast
 
 import pyrage
 from cryptography.exceptions import UnsupportedAlgorithm
@@ -27,11 +38,32 @@ _AGE_LINE = b"age-encryption.org/v1\n"
 _KEY_LINE = b"kubeboot-backup/v1 sha256:"
 """The checksum of the key follows, so that a damaged key is not reported as a wrong passphrase."""
 _KEY_END = b"-----END OPENSSH PRIVATE KEY-----\n"
+_KEY_TEXT = re.compile(rb"-----BEGIN OPENSSH PRIVATE KEY-----\n([A-Za-z0-9+/=\n]+)" + _KEY_END)
+_PROTECTED_ED25519 = re.compile(
+    rb"openssh-key-v1\0\0{3}\x0aaes256-ctr\0{3}\x06bcrypt\0{3}\x18.{24}\0{3}\x01"
+    rb"\0{3}\x33\0{3}\x0bssh-ed25519\0{3}\x20",
+    re.DOTALL,
+)
+"""The only layout of a key that kubeboot writes. A forger could supply a key without a passphrase, or use
+other field lengths to move the private key onto bytes whose plaintext is known."""
+_RANDOM_BYTES = 24
+"""The random part of a private key. The other 8 bytes are its digest, which announces the seal."""
+_SEAL_BYTES = 512
+"""One block of a tar archive."""
+_CHUNK = 1 << 20
 _MAX_HEADER = 4096
 _NO_MATCH = "No matching keys"
 _OPENSSH = (serialization.Encoding.PEM, serialization.PrivateFormat.OpenSSH)
 _UNSUPPORTED = re.compile(r"age1[a-z0-9+._-]+1|AGE-SECRET-KEY-PQ-|AGE-PLUGIN-")
 """Bech32 data has no "1", so a second one ends the name of a key type, as in `age1pq1` or `age1yubikey1`."""
+_UNSEALED = (
+    "is from an earlier kubeboot, so its passphrase does not prove who wrote it; use it only if nobody else"
+    " could change the file, and choose a new passphrase for new backups"
+)
+_UNCHECKED = (
+    "was opened with a private key, which does not prove who wrote it; to check a backup that has a"
+    " passphrase, omit --identity"
+)
 _UNSUPPORTED_KEY = "a post-quantum or plugin key of age, but only its X25519 keys are supported"
 
 
@@ -41,6 +73,10 @@ class Damaged(ValueError):
 
 class WrongKey(ValueError):
     """The passphrase or the identities do not decrypt the stream."""
+
+
+class Forged(ValueError):
+    """The stream has the header of a passphrase, but was written without that passphrase."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -95,6 +131,10 @@ def _ssh_identity(data: bytes, ask_passphrase: Callable[[], str]) -> Identity:
         key = _load_key(data, None)
     except TypeError:
         key = _unlock(data, ask_passphrase())
+    return _identity(key)
+
+
+def _identity(key: PrivateKeyTypes) -> Identity:
     plain = key.private_bytes(*_OPENSSH, serialization.NoEncryption())
     return Identity(pyrage.ssh.Identity.from_buffer(plain))
 
@@ -131,14 +171,42 @@ def encrypt(
     chunks: Iterable[bytes], output: IO[bytes], recipients: Iterable[str], passphrase: str = ""
 ) -> None:
     """Write the chunks so that each recipient, and the passphrase if there is one, can decrypt them."""
-    keys = [*recipients, *((_write_key(output, passphrase),) if passphrase else ())]
+    keys = list(recipients)
+    if passphrase:
+        own = _announcing_seal(secrets.token_bytes(_RANDOM_BYTES))
+        keys.append(_write_key(output, Ed25519PrivateKey.from_private_bytes(own), passphrase))
+        chunks = _sealed(chunks, own)
     with _Transfer(chunks, output) as transfer:
         pyrage.encrypt_io(transfer, transfer, [_recipient(key) for key in keys])
 
 
-def _write_key(output: IO[bytes], passphrase: str) -> str:
-    """Write a new private key that the passphrase protects, and return its public key."""
-    key = Ed25519PrivateKey.generate()
+def _announcing_seal(random: bytes) -> bytes:
+    return (random + hmac.digest(random, b"kubeboot-backup sealed key", "sha256"))[:32]
+
+
+def _sealed(chunks: Iterable[bytes], private_key: bytes) -> Iterator[bytes]:
+    """Yield the chunks, and then their seal."""
+    seal = hmac.new(hmac.digest(private_key, b"kubeboot-backup seal", "sha256"), digestmod="sha256")
+    for chunk in chunks:
+        seal.update(chunk)
+        yield chunk
+    yield seal.digest().ljust(_SEAL_BYTES, b"\0")
+
+
+def _remove_seal(plain: IO[bytes], private_key: bytes) -> None:
+    """Remove the seal from the end of the file. If it is wrong, empty the file and raise Forged."""
+    plain.seek(max(plain.seek(0, os.SEEK_END) - _SEAL_BYTES, 0))
+    size, found = plain.tell(), plain.read()
+    plain.truncate(size)
+    plain.seek(0)
+    (expected,) = collections.deque(_sealed(iter(lambda: plain.read(_CHUNK), b""), private_key), maxlen=1)
+    if not hmac.compare_digest(found, expected):
+        plain.truncate(0)
+        raise Forged("its content was written without its passphrase")
+
+
+def _write_key(output: IO[bytes], key: Ed25519PrivateKey, passphrase: str) -> str:
+    """Write the private key under the protection of the passphrase, and return its public key."""
     builder = serialization.PrivateFormat.OpenSSH.encryption_builder().kdf_rounds(KDF_ROUNDS)
     protected = key.private_bytes(*_OPENSSH, builder.build(_encode(passphrase)))
     output.write(_checksum_line(protected) + b"\n" + protected)
@@ -151,26 +219,52 @@ def _checksum_line(key: bytes) -> bytes:
 
 
 def decrypt(
-    source: IO[bytes], output: IO[bytes], identities: Iterable[Identity], ask_passphrase: Callable[[], str]
-) -> None:
-    """Write the plaintext. The passphrase is requested only if no identity is given."""
-    own_key, head = _split_header(source.read(_MAX_HEADER))
-    given = tuple(identities)
-    if not (given or own_key):
-        raise WrongKey("it is encrypted to public keys, and no private key was given")
-    keys = [identity.key for identity in given or (_ssh_identity(own_key, ask_passphrase),)]
+    source: IO[bytes],
+    output: IO[bytes],
+    identities: Iterable[Identity],
+    ask_passphrase: Callable[[], str],
+    passphrase: str = "",
+) -> str | None:
+    """Write the plaintext to an empty file. Return a warning if a passphrase has not proved who wrote it.
 
-    def chunks() -> Iterator[bytes]:
-        yield head
-        yield from iter(lambda: source.read(1 << 20), b"")
+    The passphrase is requested only if no identity is given. With identities, `passphrase` checks the seal.
+    """
+    header, head = _split_header(source.read(_MAX_HEADER))
+    given, own = tuple(identities), None
+    if not given:
+        if not header:
+            raise WrongKey("it is encrypted to public keys, and no private key was given")
+        own = _own_key(header, ask_passphrase)
+    elif header and passphrase:
+        with contextlib.suppress(WrongKey):
+            own = _own_key(header, lambda: passphrase)
+    keys = [each.key for each in given or map(_identity, filter(None, [own]))]
+    _decrypt(itertools.chain([head], iter(lambda: source.read(_CHUNK), b"")), output, keys, bool(given))
+    if own is None:
+        return _UNCHECKED if header or passphrase else None
+    private_key = own.private_bytes_raw()
+    if private_key != _announcing_seal(private_key[:_RANDOM_BYTES]):
+        return _UNSEALED
+    _remove_seal(output, private_key)
+    return None
 
-    with _Transfer(chunks(), output) as transfer:
+
+def _own_key(header: bytes, ask_passphrase: Callable[[], str]) -> Ed25519PrivateKey:
+    text = _KEY_TEXT.fullmatch(header)
+    with contextlib.suppress(binascii.Error):
+        if text and _PROTECTED_ED25519.match(base64.b64decode(text[1])):
+            return cast(Ed25519PrivateKey, _unlock(header, ask_passphrase()))
+    raise Forged("the key in its header was not written by kubeboot with a passphrase")
+
+
+def _decrypt(chunks: Iterable[bytes], output: IO[bytes], keys: list[object], are_given: bool) -> None:
+    with _Transfer(chunks, output) as transfer:
         try:
             pyrage.decrypt_io(transfer, transfer, keys)
         except (pyrage.DecryptError, OSError) as error:
             if "KeyboardInterrupt" in str(error):
                 raise KeyboardInterrupt from None
-            if given and _NO_MATCH in str(error):
+            if are_given and _NO_MATCH in str(error):
                 raise WrongKey("it was not encrypted for any of the given private keys") from None
             raise Damaged("it is damaged or truncated") from None
 

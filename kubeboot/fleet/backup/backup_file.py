@@ -6,6 +6,7 @@ import contextlib
 import dataclasses
 import errno
 import io
+import logging
 import os
 import tempfile
 from collections.abc import Callable, Iterator
@@ -20,6 +21,7 @@ from kubeboot.fleet.backup.contents import Backup
 from kubeboot.pki import age
 from kubeboot.pki.profiles import PKI_DIRECTORY
 
+_LOG = logging.getLogger(__name__)
 _ON_DISK = "/var/tmp"  # noqa: S108 - /tmp is in memory on many systems
 
 
@@ -29,21 +31,34 @@ class Credentials:
 
     identities: tuple[age.Identity, ...]
     ask_passphrase: Callable[[], str]
+    passphrase: str = dataclasses.field(default="", repr=False)
+    """A passphrase that was given in addition to the private keys, and that none of them needs."""
+    warn: Callable[[str], None] = _LOG.warning
 
 
 @contextlib.contextmanager
 def open_backup(path: str, credentials: Credentials) -> Iterator[Backup]:
     """Decrypt and verify the whole file. Raise KB_BACKUP_KEY or KB_BACKUP if that fails."""
 
-    def decrypt(source: IO[bytes], plain: IO[bytes]) -> archive.Archive:
-        age.decrypt(source, plain, credentials.identities, credentials.ask_passphrase)
-        return archive.read(plain)
+    keys = (credentials.identities, credentials.ask_passphrase)
+
+    def open_key_copy(copy: bytes) -> archive.Archive:
+        age.decrypt(io.BytesIO(copy), keys_archive := io.BytesIO(), *keys)
+        return archive.read(keys_archive)
 
     with _open_source(path) as source, scratch_file() as plain:
         try:
             with scratch_errors():
-                content = decrypt(source, plain)
-            backup = contents.examine(content, lambda copy: decrypt(io.BytesIO(copy), io.BytesIO()))
+                if warning := age.decrypt(source, plain, *keys, credentials.passphrase):
+                    credentials.warn(f"{path} {warning}")
+                content = archive.read(plain)
+            backup = contents.examine(content, open_key_copy)
+        except age.Forged as error:
+            raise errors.KubebootError(
+                f"{path} is not a usable backup: {error}",
+                hint="use another backup, and find out who can write to the place where this one was stored",
+                reason="KB_BACKUP",
+            ) from None
         except age.WrongKey as error:
             raise errors.KubebootError(
                 f"{path} cannot be decrypted: {error}",
