@@ -1,7 +1,7 @@
 """`kubeboot open`: shows an addon's web page in the browser, proxied through the API server.
 
-A server on the loopback address forwards requests to the Service, but only for a browser that has the key of
-this run. For a page with its own login, it forwards whole connections. Nothing is exposed to the network.
+A server on the loopback address forwards requests to the Service, but only for the first browser that opens
+its address. For a page with its own login, it forwards whole connections. Nothing is exposed to the network.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import logging
 import secrets
 import socket
 import socketserver
+import threading
 from collections.abc import Callable, Collection, Mapping
 from contextlib import AbstractContextManager
 from http import HTTPStatus
@@ -49,6 +50,10 @@ _RETURNED = (
 _WITHOUT_BODY = (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
 _LOG = logging.getLogger(__name__)
 _MAX_BODY = 16 << 20
+_USED = (
+    b"this address works once, and another browser or user has used it; stop `kubeboot open` with Ctrl-C,"
+    b" and run it again, with --no-browser to choose the browser yourself\n"
+)
 
 
 class Forwarder(Protocol):
@@ -95,18 +100,28 @@ class Page:
 
 
 class PageServer(http.server.ThreadingHTTPServer):
-    """Serves only the browser that has opened `url`."""
+    """Serves only the first browser that opens `url`.
+
+    Other local users can read `url` in the browser's arguments, so it is exchanged once for another key.
+    """
 
     daemon_threads = True
 
     def __init__(self, page: Page, api: Forwarder, port: int = 0) -> None:
         super().__init__(("127.0.0.1", port), _Handler)
         self.page, self.api, self.key = page, api, secrets.token_urlsafe(24)
+        self.entrance = f"{ENTRANCE}{secrets.token_urlsafe(24)}"
+        self.cookie = f"{COOKIE}-{self.server_port}"  # browsers share their cookies between ports
+        self._entered = threading.Lock()
 
     @property
     def url(self) -> str:
-        """The address to open. It grants access until the server stops."""
-        return f"http://127.0.0.1:{self.server_port}{ENTRANCE}{self.key}"
+        """The address to open."""
+        return f"http://127.0.0.1:{self.server_port}{self.entrance}"
+
+    def admit(self) -> bool:
+        """Return True for the first call only."""
+        return self._entered.acquire(blocking=False)
 
 
 class _Handler(http.server.BaseHTTPRequestHandler):
@@ -133,24 +148,28 @@ class _Handler(http.server.BaseHTTPRequestHandler):
     def _answer(self) -> None:
         if self.headers.get("Host") != f"127.0.0.1:{self.server.server_port}":
             self._send(HTTPStatus.FORBIDDEN, b"open the address that kubeboot has printed\n")
-        elif self.path.startswith(ENTRANCE) and self._is_key(self.path.removeprefix(ENTRANCE)):
-            cookie = f"{COOKIE}={self.server.key}; HttpOnly; SameSite=Strict; Path=/"
-            headers = {"Set-Cookie": cookie, "Location": self.server.page.start}
-            self._send(HTTPStatus.SEE_OTHER, b"", headers)
-        elif not self._is_key(self._cookie()):
+        elif self.command == "GET" and secrets.compare_digest(
+            self.path.encode(), self.server.entrance.encode()
+        ):
+            self._enter()
+        elif not self._has_key():
             self._send(HTTPStatus.FORBIDDEN, b"open the address that kubeboot has printed\n")
         else:
             self._forward()
 
-    def _is_key(self, text: str) -> bool:
-        return secrets.compare_digest(text.encode(), self.server.key.encode())
+    def _enter(self) -> None:
+        if self._has_key() or self.server.admit():
+            cookie = f"{self.server.cookie}={self.server.key}; HttpOnly; SameSite=Strict; Path=/"
+            self._send(HTTPStatus.SEE_OTHER, b"", {"Set-Cookie": cookie, "Location": self.server.page.start})
+        else:
+            self._send(HTTPStatus.FORBIDDEN, _USED)
 
-    def _cookie(self) -> str:
+    def _has_key(self) -> bool:
         try:
-            found = SimpleCookie(self.headers.get("Cookie", "")).get(COOKIE)
+            found = SimpleCookie(self.headers.get("Cookie", "")).get(self.server.cookie)
         except CookieError:
-            return ""
-        return found.value if found else ""
+            return False
+        return found is not None and secrets.compare_digest(found.value.encode(), self.server.key.encode())
 
     def _forward(self) -> None:
         length = self.headers.get("Content-Length", "0")

@@ -7,6 +7,8 @@ import http.client
 import socket
 import threading
 from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -89,6 +91,24 @@ def test_the_printed_url_opens_the_page(server: PageServer, upstream: Upstream) 
         ("GET", f"{ROOT}/vmui/x.js", None, {}),
         ("POST", f"{ROOT}/api/v1/query", b"query=up", {}),
     ]
+
+
+def test_the_printed_url_admits_only_the_first_browser(server: PageServer) -> None:
+    entrance = urlsplit(server.url).path
+    assert ask(server, entrance, "HEAD").status == 403, "a link preview does not use it up"
+    with ThreadPoolExecutor(4) as pool:
+        answers = list(pool.map(lambda _: ask(server, entrance), range(4)))
+    (cookie,) = [each.headers["Set-Cookie"].partition(";")[0] for each in answers if each.status != 403]
+    name, key = cookie.partition("=")[0], entrance.rpartition("/")[2]
+    assert ask(server, "/vmui/", Cookie=f"{name}={key}").status == 403
+    assert ask(server, entrance, Cookie=cookie).status == 303
+    assert ask(server, "/vmui/", Cookie=cookie).status == 200
+
+
+def test_two_pages_in_one_browser_have_different_cookies(server: PageServer, upstream: Upstream) -> None:
+    """A browser sends a cookie to every port, and cannot enter again to get back a replaced one."""
+    with PageServer(PAGE, upstream) as other:
+        assert log_in(server).partition("=")[0] != other.cookie
 
 
 def test_a_streaming_response_reaches_the_browser_line_by_line(

@@ -10,7 +10,7 @@ import subprocess
 import sys
 import tempfile
 import urllib.request
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import IO, Any
 from urllib.parse import quote, urljoin
@@ -81,10 +81,14 @@ def await_scrapes(cp: Machine, machines: int) -> None:
 
 @dataclasses.dataclass(frozen=True)
 class Page:
-    """An addon's web page, opened on the test host. `start`: the URL that kubeboot prints."""
+    """An addon's web page, opened on the test host. `start`: the URL that kubeboot prints.
+
+    That URL admits one browser, so each new browser runs the command `again`.
+    """
 
     start: str
     opener: urllib.request.OpenerDirector
+    again: Callable[[], contextlib.AbstractContextManager[IO[str]]] | None = None
 
     def get(self, path: str) -> str:
         """Fetch another path in the session of the opened page."""
@@ -96,8 +100,9 @@ class Page:
         seen: list[Visit] = []
 
         def is_complete() -> bool:
-            with tempfile.TemporaryDirectory() as directory:
-                seen.append(visit(f"{self.start}{part}", Path(directory) / "page.png"))
+            assert self.again is not None
+            with tempfile.TemporaryDirectory() as directory, self.again() as output:
+                seen.append(visit(f"{output.readline().strip()}{part}", Path(directory) / "page.png"))
             return all(word in seen[-1].html for word in words)
 
         eventually(f"{part} with {words}", 120, is_complete)
@@ -137,6 +142,8 @@ def opened(name: str, cp: Machine) -> Iterator[Page]:
     """Yield an addon's page in a session with cookies."""
     handlers = (urllib.request.ProxyHandler({}), urllib.request.HTTPCookieProcessor())
     with opening(name, cp) as output:
-        page = Page(output.readline().strip(), urllib.request.build_opener(*handlers))
+        page = Page(
+            output.readline().strip(), urllib.request.build_opener(*handlers), lambda: opening(name, cp)
+        )
         page.get("")
         yield page
