@@ -140,14 +140,14 @@ def verify_bundle(path: Path) -> tuple[api.Catalog, ...]:
 
 def bundle_contents(path: Path) -> tuple[api.Catalog, ...]:
     """Return a catalog for each Kubernetes version in a bundle, according to its index."""
-    return tuple(Bundle(path, version).catalog() for version in Bundle(path).versions())
+    return sources.catalogs(path)
 
 
 def push_bundle(
     spec: ClusterSpec, path: Path, prefix: str, progress: ProgressCallbacks, *, dry_run: bool = False
 ) -> push.Pushed:
     """Verify a bundle and push it to a registry."""
-    bundle = sources.open_signed(path, sources.bundle_key(spec.artifacts))
+    bundle = sources.open_trusted(path, spec.artifacts)
     bundle.verify()
     settings = sources.upstream_settings(spec.artifacts, progress)
     registries = Registries(settings.web, Mirrors(), settings.credentials)

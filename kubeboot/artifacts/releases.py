@@ -135,6 +135,11 @@ def pinned_versions(version: str) -> Mapping[str, str]:
     return {**release_versions, "kubernetes": str(kubernetes)}
 
 
+def project_of(binary: str) -> str:
+    """Return the project that publishes a binary, or "" if kubeboot does not install it."""
+    return str(_lock_file()["binaries"].get(binary, {}).get("project", ""))
+
+
 def find_executable(name: str, version: str, arch: str) -> Executable:
     """Where upstream publishes this version of a binary."""
     entry = _lock_file()["binaries"][name]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import os
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from kubeboot import errors
@@ -13,11 +13,10 @@ from kubeboot.artifacts.api import LATER_IMAGES, Catalog
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.download import ProgressCallbacks
 from kubeboot.artifacts.http import HttpClient, invalid_artifact
-from kubeboot.artifacts.lock import LockData, UserLock
+from kubeboot.artifacts.lock import Entry, LockData, UserLock
 from kubeboot.artifacts.mirrors import Mirrors
 from kubeboot.artifacts.provenance import Publishers
 from kubeboot.artifacts.registry import Credentials
-from kubeboot.artifacts.releases import Executable
 from kubeboot.artifacts.source import Inspect, ReleaseSource, locked_executable
 from kubeboot.artifacts.upstream import Upstream, UpstreamSettings
 from kubeboot.config import addons, endpoint, existing_cluster, versions
@@ -43,8 +42,7 @@ def select_source(
     settings = spec.artifacts
     require_paths(settings)
     if (bundle := _bundle_file(settings)) is not None:
-        lock_data = releases.shipped_lock().merge(user_lock(settings).read()) if settings.locked else None
-        return open_bundle(bundle, spec.kubernetes_version, arch, lock_data, bundle_key(settings))
+        return open_bundle(bundle, spec.kubernetes_version, arch, settings)
     return release_source(spec, arch, progress=progress, offline=offline, stored=stored, inspect=inspect)
 
 
@@ -88,7 +86,11 @@ def _kubernetes_versions(settings: Artifacts) -> frozenset[str]:
 
 
 def _open_directory(root: str, settings: Artifacts) -> directory.Directory:
-    return directory.Directory(Path(root), releases.shipped_lock().merge(user_lock(settings).read()))
+    return directory.Directory(Path(root), _known_checksums(settings))
+
+
+def _known_checksums(settings: Artifacts) -> LockData:
+    return releases.shipped_lock().merge(user_lock(settings).read())
 
 
 def require_paths(settings: Artifacts) -> None:
@@ -122,23 +124,24 @@ def bundle_key(settings: Artifacts) -> Path | None:
     return None if settings.bundle_key_file is None else Path(settings.bundle_key_file)
 
 
-def open_signed(path: Path, key_file: Path | None, version: str = "") -> Bundle:
-    """Open a bundle. If `key_file` is given, one of its keys must have signed the bundle."""
+def catalogs(path: Path) -> tuple[Catalog, ...]:
+    """Return a catalog for each Kubernetes version in a bundle, according to its index."""
+    return tuple(Bundle(path, version).catalog() for version in Bundle(path).versions())
+
+
+def open_trusted(path: Path, settings: Artifacts, version: str = "") -> Bundle:
+    """Open a bundle that contradicts no known checksum. If a key is configured, it must be signed."""
     bundle = Bundle(path, version)
-    if key_file is not None:
+    if (key_file := bundle_key(settings)) is not None:
         bundle.require_head(signatures.verify(path, key_file).head)
+    require_known_checksums(path, (bundle.catalog(), *(() if version else catalogs(path)[1:])), settings)
     return bundle
 
 
-def open_bundle(
-    path: Path, version: str, arch: str, lock_data: LockData | None = None, key_file: Path | None = None
-) -> Bundle:
-    """Open a bundle and check its version, architecture and installation paths.
-
-    Its checksums are compared with `lock_data`, and its signature is verified with `key_file`, if given.
-    """
+def open_bundle(path: Path, version: str, arch: str, settings: Artifacts) -> Bundle:
+    """Open a trusted bundle and check its version, architecture and installation paths."""
     held = Bundle(path).versions()
-    bundle = open_signed(path, key_file, version if version in held else "")
+    bundle = open_trusted(path, settings, version if version in held else "")
     catalog = bundle.catalog()
     if (catalog.kubernetes_version, catalog.arch) != (version, arch):
         raise invalid_artifact(
@@ -155,41 +158,50 @@ def open_bundle(
                 f" {executables[binary.name].path}",
                 "do not use this bundle; create a new one with `kubeboot bundle create`",
             )
-    if lock_data is not None:
-        _require_locked(path, catalog, executables, lock_data)
+    if settings.locked:
+        _require_locked(path, catalog, _known_checksums(settings))
     return bundle
 
 
-def _require_locked(
-    path: Path, catalog: Catalog, executables: Mapping[str, Executable], lock_data: LockData
-) -> None:
-    """Raise ConfigInvalid (KB_ARTIFACT) unless the lock data has the checksums of the bundle's contents."""
-    pairs = [
-        (
-            f"{binary.name} {binary.version}",
-            binary.sha256,
-            locked_executable(executables[binary.name], catalog.arch, lock_data),
-        )
-        for binary in catalog.binaries
-        if binary.name in executables
-    ]
-    pairs += [
-        (image.name, image.digest.removeprefix("sha256:"), lock_data.image(image.name, catalog.arch))
-        for image in catalog.images
-    ]
-    if unlocked := [name for name, _, entry in pairs if entry is None]:
+def require_known_checksums(path: Path, held: Iterable[Catalog], settings: Artifacts) -> None:
+    """Raise ConfigInvalid (KB_ARTIFACT) if a bundle contradicts the package's or the user's lock file."""
+    known = _known_checksums(settings)
+    for name, sha256, entry in (each for catalog in held for each in _with_entries(catalog, known)):
+        if entry is not None and sha256 != entry.sha256:
+            raise invalid_artifact(
+                f"{name} in bundle {path} does not match the lock file:"
+                f" its sha256 is {sha256} instead of {entry.sha256}",
+                "compare both checksums with the one that the upstream project publishes; if the bundle is"
+                f" right, remove the entry from {user_lock(settings).path}, or set artifacts.lockFile to"
+                " another file",
+            )
+
+
+def _require_locked(path: Path, catalog: Catalog, known: LockData) -> None:
+    if unlocked := [name for name, _, entry in _with_entries(catalog, known) if entry is None]:
         raise invalid_artifact(
             f"{len(unlocked)} artifacts of bundle {path} are not in a lock file, and artifacts.locked is set:"
             f" {unlocked[0]} …",
             "add them from upstream with `kubeboot artifacts lock`, or set artifacts.locked to false",
         )
-    for name, sha256, entry in pairs:
-        if entry is not None and sha256 != entry.sha256:
-            raise invalid_artifact(
-                f"{name} in bundle {path} does not match the lock file:"
-                f" its sha256 is {sha256} instead of {entry.sha256}",
-                "compare both checksums with the one that the upstream project publishes",
+
+
+def _with_entries(catalog: Catalog, known: LockData) -> Iterator[tuple[str, str, Entry | None]]:
+    """Yield the name, checksum and lock entry of each artifact.
+
+    Kubernetes' own binaries have the bundle's version, so that another label does not avoid the comparison.
+    """
+    for binary in catalog.binaries:
+        if project := releases.project_of(binary.name):
+            version = catalog.kubernetes_version if project == "kubernetes" else binary.version
+            executable = releases.find_executable(binary.name, version, catalog.arch)
+            yield (
+                f"{binary.name} {version}",
+                binary.sha256,
+                locked_executable(executable, catalog.arch, known),
             )
+    for image in catalog.images:
+        yield image.name, image.digest.removeprefix("sha256:"), known.image(image.name, catalog.arch)
 
 
 def release_source(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import hashlib
 import subprocess
 import sys
 from pathlib import Path
@@ -11,7 +12,7 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.actions.machine import artifact_source
-from kubeboot.artifacts import bundle_writer, cache, releases, sources
+from kubeboot.artifacts import bundle_writer, cache, push, releases, sources
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.lock import Entry, LockData, UserLock
 from kubeboot.components.runtime import containerd
@@ -19,7 +20,8 @@ from kubeboot.config.node import Role
 from kubeboot.config.spec import Artifacts, ClusterSpec
 from kubeboot.host.model import Facts
 from kubeboot.plans import init, node_settings
-from tests.artifacts.bundle_contents import CONTENTS
+from tests.artifacts.bundle_contents import CONTENTS, KUBELET
+from tests.cli.support import run
 
 
 def test_a_bundle_of_another_version_or_architecture_is_refused(tmp_path: Path) -> None:
@@ -67,6 +69,50 @@ def test_with_locked_a_bundle_must_match_the_lock_file(tmp_path: Path) -> None:
         errors.ConfigInvalid, match=rf"kubelet v1\.37\.3 .* does not match the lock.*instead of {'0' * 64}"
     ):
         sources.select_source(spec, "amd64")
+
+
+KUBELET_URL = "https://dl.k8s.io/release/v1.37.3/bin/linux/amd64/kubelet"
+PLUGINS_URL = "https://github.com/containernetworking/plugins/releases/download/v1.10.0/cni-plugins-linux-amd64-v1.10.0.tgz"
+OTHER = Entry("0" * 64)
+CONTRADICTIONS = {
+    "kubelet": LockData({KUBELET_URL: OTHER}),
+    "cni-bridge": LockData({PLUGINS_URL: Entry("1" * 64, members={"bridge": OTHER})}),
+    "registry.k8s.io/pause:3": LockData(images={"registry.k8s.io/pause:3": {"amd64": OTHER}}),
+}
+
+
+@pytest.mark.parametrize("name", CONTRADICTIONS)
+@pytest.mark.parametrize("owner", ["package", "user"])
+@pytest.mark.parametrize(
+    "line", ["artifacts list --arch amd64", "bundle verify b", "bundle push b registry.invalid/k8s"]
+)
+def test_a_bundle_that_contradicts_a_known_checksum_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, owner: str, line: str
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(push, "Pusher", None)
+    relabelled = dataclasses.replace(CONTENTS.binaries[0], version="v1.37.2")
+    bundle_writer.write(
+        Path("b"), dataclasses.replace(CONTENTS, binaries=(relabelled, *CONTENTS.binaries[1:]))
+    )
+    if owner == "package":
+        monkeypatch.setattr(releases, "shipped_lock", lambda: CONTRADICTIONS[name])
+    else:
+        UserLock(tmp_path / "lock").add(CONTRADICTIONS[name])
+    Path("c.yaml").write_text(
+        "apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\n"
+        f"artifacts: {{bundle: {tmp_path}/b, lockFile: {tmp_path}/lock}}\n"
+    )
+    ran = run(*line.split(), "--config=c.yaml")
+    assert ran.code == 4 and name in ran.err and "does not match the lock file" in ran.err, ran.err
+
+
+def test_a_bundle_may_have_artifacts_that_no_lock_file_lists(tmp_path: Path) -> None:
+    bundle_writer.write(tmp_path / "b", CONTENTS)
+    files = {KUBELET_URL: Entry(hashlib.sha256(KUBELET).hexdigest()), PLUGINS_URL: OTHER}
+    UserLock(tmp_path / "lock").add(LockData(files, {"registry.k8s.io/pause:3": {"arm64": OTHER}}))
+    artifacts = Artifacts(bundle=str(tmp_path / "b"), lock_file=str(tmp_path / "lock"))
+    assert sources.select_source(ClusterSpec(artifacts=artifacts), "amd64").catalog().has_image("pause")
 
 
 @pytest.mark.parametrize("field", ["bundle", "directory"])

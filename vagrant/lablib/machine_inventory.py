@@ -39,7 +39,8 @@ def _settings(lab: Lab) -> dict[str, Any]:
     cluster: dict[str, Any] = dict(emulation.KUBEBOOT_SETTINGS) if lab.emulated else {}
     variables: dict[str, Any] = {"kubeboot_cluster": cluster}
     if (bundle := lab.directory / "share" / machine_state.BUNDLE).exists():
-        cluster["artifacts"] = {"bundle": str(bundle)}
+        # The lab builds its own binaries, which differ from upstream's checksums in the user's lock file.
+        cluster["artifacts"] = {"bundle": str(bundle), "lockFile": str(lab.directory / "lock.yaml")}
         variables["kubeboot_bundle"] = f"{machine_state.SHARE}/{machine_state.BUNDLE}"
     return {"all": {"vars": variables}} if cluster else {}
 
