@@ -15,6 +15,7 @@ from kubeboot.config import (
     included_files,
     layers,
     removals,
+    secret_settings,
     syntax,
     versions,
     yaml_document,
@@ -110,6 +111,7 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
         spec = spec.naming_minor_only()
     candidate = versions.candidate_warning(spec.kubernetes_version)
     warnings = (*base.warnings, *named.warnings, *notes, *filter(None, [candidate]))
+    warnings += tuple(secret_settings.warnings(spec))
     names = (*base.sources, *named.sources)
     return LoadedConfig(
         spec.removing(removed),

@@ -136,7 +136,8 @@ DESCRIPTIONS: Mapping[str, str] = {
     "ClusterSpec.audit": "the API server's audit log",
     "ClusterSpec.admission": "configuration of admission plugins",
     "ClusterSpec.containerd": "the proxies through which containerd reaches registries",
-    "ClusterSpec.patches": "patches for manifests and component configs, as in kubeadm",
+    "ClusterSpec.patches": "patches for manifests and component configs, as in kubeadm; viewers, workers and "
+    "join tokens can read them, so keep passwords in files",
     "ClusterSpec.addons": "the enabled addons by name, each with its options; see [addons.md](addons.md)",
     "ClusterSpec.addonTemplates": "user-defined addons",
     "ClusterSpec.node": "settings of the machine that the command runs on",
@@ -184,8 +185,8 @@ DESCRIPTIONS: Mapping[str, str] = {
     "SshOptions.options": "options of ssh_config",
     "SshOptions.local": "whether this is the machine that kubeboot runs on",
     "Component.extraArgs": "additional flags, which override kubeboot's; a name may be repeated",
-    "Component.extraEnvs": "environment variables of the container; their values are stored in Secret "
-    "kube-system/kubeboot-environment",
+    "Component.extraEnvs": "environment variables of the container; viewers and workers can read them in the "
+    "mirror pod, so keep passwords in files",
     "Component.extraVolumes": "files and directories of the machine to mount into the container",
     "Component.featureGates": "feature gates of this component, which override the shared ones (etcd has "
     "separate gates)",

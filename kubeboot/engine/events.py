@@ -83,7 +83,7 @@ class UndoneProtection(Notice):
     protection: str
     certain: bool
     commands: tuple[str, ...]
-    settings: Mapping[str, object] = dataclasses.field(hash=False)
+    settings: Mapping[str, object] = dataclasses.field(hash=False, repr=False)
 
 
 CHECKING_STAGES = CONNECTING, CHECKING, INSTALLING_PACKAGES, PREFLIGHT = (

@@ -27,7 +27,7 @@ from kubeboot.engine.undo import (
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.host.model import DIRECTORY_MODE, Stat
-from kubeboot.steps import former_wording
+from kubeboot.steps import former_wording, hidden_values
 from kubeboot.steps.units import FileReader
 
 
@@ -53,6 +53,8 @@ class EnsureFile(Step):
     """Never show the content, not even as a diff."""
     reader: FileReader | None = None
     """The unit that reads the file when it starts."""
+    unpatched: str | None = dataclasses.field(default=None, repr=False)
+    """The YAML without the user's patches, if the file can have any. A diff hides their values."""
 
     def needed_semaphores(self) -> frozenset[Semaphore]:
         """The files of one reader are written in turn, because each write may also change the reader."""
@@ -76,7 +78,14 @@ class EnsureFile(Step):
         return Drift(f"{self.path}: {modes}", "change", no_impact=True) if modes else Ok()
 
     def _diff(self, old: bytes) -> str | None:
-        return None if self.secret else unified_diff(self.path, old, self.data)
+        if self.secret:
+            return None
+        if self.unpatched is None:
+            return unified_diff(self.path, old, self.data)
+        new = self.data.decode()
+        is_secret = hidden_values.from_patches(self.unpatched, new, new)
+        before, after = hidden_values.hide(old.decode(errors="replace"), new, is_secret)
+        return unified_diff(self.path, before.encode(), after.encode())
 
     def undo(self, view: View) -> Sequence[Undo]:
         restart: Sequence[Undo] = ()

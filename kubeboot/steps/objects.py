@@ -9,11 +9,13 @@ from types import MappingProxyType
 from typing import Any, TypeVar
 
 from kubeboot import render, unknown
+from kubeboot.config import secret_settings
 from kubeboot.engine.step import CLUSTER, Check, Drift, Later, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiError, ApiUnavailable, ApiView, Object, describe_object
+from kubeboot.kube.objects import configmaps
 from kubeboot.steps import files as file_steps
-from kubeboot.steps import former_wording
+from kubeboot.steps import former_wording, hidden_values
 
 T = TypeVar("T")
 
@@ -30,6 +32,8 @@ class EnsureObject(Step):
     obj: Object = dataclasses.field(repr=False)
     secret: bool = False
     """Never show the content, not even as a diff."""
+    unpatched: Object | None = dataclasses.field(default=None, repr=False)
+    """The object without the user's patches, if it can have any. A diff hides their values."""
 
     def desired(self, values: Values) -> Object | None:
         """Return the object to apply; None if it needs a value that does not exist yet."""
@@ -62,7 +66,14 @@ class EnsureObject(Step):
         return Drift(summary, "change", self._diff(old, new), objects=(live or {}, obj))
 
     def _diff(self, old: Object, new: Object) -> str | None:
-        return None if self.secret or new.get("kind") == "Secret" else unified(old, new)
+        if self.secret or new.get("kind") == "Secret":
+            return None
+        before, after = (render.dump(obj) if obj else "" for obj in _without_secret_settings(old, new))
+        if self.unpatched is not None:
+            is_secret = hidden_values.from_patches(render.dump(self.unpatched), render.dump(self.obj), after)
+            before, after = hidden_values.hide(before, after, is_secret)
+        old_lines, new_lines = (text.splitlines(keepends=True) for text in (before, after))
+        return "".join(difflib.unified_diff(old_lines, new_lines, "live" if old else "/dev/null", "wanted"))
 
     def apply(self, target: Target, values: Values) -> None:
         obj = self.desired(values)
@@ -178,10 +189,17 @@ def _differences(old: Mapping[str, Any], new: Mapping[str, Any], path: str, dept
             yield path + name
 
 
-def unified(old: Object, new: Object) -> str:
-    """Return a unified diff of two objects as YAML."""
-    old_lines, new_lines = (render.dump(obj).splitlines(keepends=True) if obj else [] for obj in (old, new))
-    return "".join(difflib.unified_diff(old_lines, new_lines, "live" if old else "/dev/null", "wanted"))
+def _without_secret_settings(old: Object, new: Object) -> tuple[Object, Object]:
+    """Return two versions of an object. If it stores the cluster's settings, the secret ones are hidden."""
+    key = configmaps.SETTINGS_KEYS.get(new["metadata"]["name"]) if new["kind"] == "ConfigMap" else None
+    if key is None or key not in (new.get("data") or {}):
+        return old, new
+    stored = old.get("data") or {}
+    before, after = hidden_values.hide(
+        stored.get(key, ""), new["data"][key], lambda path, _: secret_settings.is_secret(path)
+    )
+    shown = {**old, "data": {**stored, key: before}} if before else old
+    return shown, {**new, "data": {**new["data"], key: after}}
 
 
 # Services with a fixed cluster IP.

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 
 from kubeboot.actions.protections import table
 from kubeboot.actions.protections.state import Comparison, Loss, Update
-from kubeboot.config import layers
+from kubeboot.config import layers, secret_settings
 from kubeboot.engine.events import Notice, UndoneProtection
 
 _FLEET_COMMANDS = ("kubeboot up", "kubeboot certs rotate-ca")
@@ -42,8 +42,10 @@ def _warning(name: str, loss: Loss, certain: Iterable[Update], cluster_flags: st
     if commands:
         action = f"run {', '.join(f'`{each}`' for each in commands)}"
         if settings:
-            lines = (f"`{key}: {json.dumps(value)}`" for key, value in settings.items())
-            action = f"set {' and '.join(lines)} in the Cluster file, and {action}"
+            shown = secret_settings.hide(settings)
+            lines = (f"`{key}: {json.dumps(value)}`" for key, value in shown.items())
+            hidden = "" if shown == settings else f" with your own text for {secret_settings.HIDDEN},"
+            action = f"set {' and '.join(lines)} in the Cluster file,{hidden} and {action}"
         if commands[0].startswith("sudo "):
             action += " on a control plane"
         elif commands[0].startswith(_FLEET_COMMANDS) and not cluster_flags:

@@ -52,7 +52,7 @@ def collect_parts(
     host: HostView, api: ApiView, at: datetime.datetime, log_directory: Path | None = None
 ) -> tuple[dict[str, str], list[str]]:
     """Return the redacted text of each part by name, and the sources that failed."""
-    cleaner, context = redact.Cleaner(host), SupportContext(host, api, at, log_directory)
+    cleaner, context = redact.Cleaner(host, api), SupportContext(host, api, at, log_directory)
     parts: dict[str, str] = {}
     problems: list[str] = []
     for source in SOURCES:

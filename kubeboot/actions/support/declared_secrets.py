@@ -7,8 +7,8 @@ import posixpath
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from kubeboot.actions.support.secret_values import HIDDEN
 from kubeboot.config import addons
+from kubeboot.config.secret_settings import HIDDEN
 
 ReadYaml = Callable[[str], object]
 """Returns the document in a file whose path is written in the configuration, or None."""

@@ -16,17 +16,24 @@ from typing import Any
 
 import yaml
 
-from kubeboot import render
+from kubeboot import render, unknown
 from kubeboot.actions.support import declared_secrets
-from kubeboot.actions.support.secret_values import HIDDEN, NAMES, hide_values
+from kubeboot.actions.support.secret_values import hide_values
+from kubeboot.components.cluster import cluster_description
 from kubeboot.components.runtime import containerd
-from kubeboot.config import derived
+from kubeboot.config import derived, secret_settings
+from kubeboot.config.secret_settings import HIDDEN, NAMES
 from kubeboot.host.api import CommandFailed, HostView
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.clients.api import ApiView
+from kubeboot.kube.objects import configmaps
 from kubeboot.log import Redactor
 
 _SECRET_NAME = re.compile(rf"(?i)(?:{NAMES})$")
 _ENVIRONMENT = frozenset({"env", "extraEnvs", "environment"})
 _PEM = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----(.*?)-----END", re.DOTALL)
+_ADDRESS = re.compile(r"\d+(\.\d+){3}")
+"""An address is no secret, and logs without it would be useless."""
 _LONG = 20
 
 KEY_DIRECTORIES = ("/etc/kubernetes/pki", "/etc/kubernetes/pki/etcd", "/var/lib/kubelet/pki")
@@ -46,7 +53,7 @@ def without_secrets(data: Any) -> Any:  # noqa: ANN401 - YAML, JSON and TOML are
 
 def clean_document(host: HostView, document: object) -> object:
     """Return a YAML document without the secrets that it declares, or that their names reveal."""
-    return without_secrets(declared_secrets.hide(document, _yaml_reader(host)))
+    return without_secrets(secret_settings.hide(declared_secrets.hide(document, _yaml_reader(host))))
 
 
 def _yaml_reader(host: HostView) -> declared_secrets.ReadYaml:
@@ -86,9 +93,9 @@ def _could_be_secret(value: object) -> bool:
 class Cleaner:
     """Removes secrets from text: values whose names suggest a secret, and all secrets on this machine."""
 
-    def __init__(self, host: HostView) -> None:
+    def __init__(self, host: HostView, api: ApiView | None = None) -> None:
         self._redactor = Redactor()
-        for secret in set(_secrets(host)):
+        for secret in {*_secrets(host), *_secret_settings(host, api)}:
             is_path = secret.startswith("/") and host.stat(secret)
             if not is_path:
                 self._redactor.add_secret(secret)
@@ -113,6 +120,27 @@ def _secrets(host: HostView) -> Iterator[str]:
             yield from declared_secrets.find(document, _yaml_reader(host))
         for path in _credential_files(config):
             yield from _logins(_read(host, path))
+
+
+def _secret_settings(host: HostView, api: ApiView | None) -> Iterator[str]:
+    """Yield the values of `extraEnvs` and `patches`. A worker knows the patches only from the cluster."""
+    described = _read(host, cluster_description.PATH)
+    if not described and api is not None:
+        stored = unknown.attempt(lambda: api.get("v1", "ConfigMap", configmaps.KUBEBOOT, KUBE_SYSTEM))
+        if not isinstance(stored, unknown.Unknown):
+            described = ((stored or {}).get("data") or {}).get(configmaps.KUBEBOOT_KEY, "")
+    own = _read(host, f"{CONFIG_DIRECTORY}/cluster.yaml")
+    for document in (*(_parsed(described) or ()), *(_parsed(own) or ())):
+        texts = list(secret_settings.find(document))
+        patches = document.get("patches") if isinstance(document, Mapping) else None
+        if isinstance(patches, Mapping) and isinstance(directory := patches.get("directory"), str):
+            directory = posixpath.join(CONFIG_DIRECTORY, directory)
+            texts += [("patch", _read(host, f"{directory}/{name}")) for name in host.listdir(directory)]
+        for field, text in texts:
+            values = (
+                (value for _, value in secret_settings.patch_values(text)) if field == "patch" else (text,)
+            )
+            yield from (value for value in values if not _ADDRESS.fullmatch(value))
 
 
 def _key_files(host: HostView) -> Iterator[str]:

@@ -8,13 +8,7 @@ from __future__ import annotations
 
 import re
 
-HIDDEN = "***"
-_TYPED = r"pass(?:word|wd|phrase)?"
-"""A value that people type may have spaces."""
-NAMES = (
-    rf"{_TYPED}|secret|token|credentials?|authorization|auth|"
-    r"(?:private|api|access|secret|certificate|encryption)[_-]?key|key[_-]?data|bearer"
-)
+from kubeboot.config.secret_settings import HIDDEN, NAMES, TYPED_NAMES
 
 _QUOTE = r"""\\{0,63}["']"""
 _NAME = rf"[\w.-]*(?:{NAMES})"
@@ -34,7 +28,8 @@ _ENTRY = re.compile(r"(?:(?!, |[]}]).)*")
 _LINE = re.compile(r"(?:(?!, [\w.-]+: ).)*")
 _WORDS = re.compile(rf"(?:(?![,;]?[ \t]{{1,9}}[\w.-]{{1,64}}[=:]|{_QUOTE}(?:[\s,;}}\])]|$)).)*", re.MULTILINE)
 _WORD = re.compile(rf"(?:\\.|(?!(?:{_QUOTE})?(?:[,;}}\])]+(?:\s|$)|\s|$)|{_QUOTE}[,;}}\])]).)*", re.MULTILINE)
-_TYPED_HEAD = re.compile(rf"{_TYPED}[ \t]*[=:][ \t]*$", re.IGNORECASE)
+_TYPED_HEAD = re.compile(rf"{TYPED_NAMES}[ \t]*[=:][ \t]*$", re.IGNORECASE)
+"""A value that people type may have spaces."""
 
 _IN_URL = re.compile(r"""(://)(?:[^\s/@:"']*:(?:\\.|[^\s"\\]){0,512}|[^\s/@"']{1,512})@""")
 

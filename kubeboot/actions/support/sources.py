@@ -48,8 +48,11 @@ _MAX_BYTES = 1 << 20
 """How much of a file is packed, from its end."""
 _MAX_LOGS = 10
 """How many of kubeboot's own logs are packed."""
-_ADDON_DIFF = re.compile(r"(StepFinished\(step='addons/.*?, diff=).*(?=, reason=)")
-"""In the logs of earlier versions, the diff of an addon's object may contain a secret option."""
+_DIFF = re.compile(
+    r"(StepFinished\(step='(?:addons/|kubelet/config'|cluster/kube\w+-config'|(?=.*/manifests/))"
+    r".*?, diff=).*(?=, reason=)"
+)
+"""In the logs of earlier versions, a diff may contain an addon's secret option or the values of a patch."""
 _MANIFESTS = "/etc/kubernetes/manifests"
 _YAML_FILES = (
     f"{redact.CONFIG_DIRECTORY}/cluster.yaml",
@@ -111,7 +114,7 @@ def own_logs(context: SupportContext) -> Iterator[Part]:
     directory = str(context.log_directory or log.default_directory(os.environ, os.geteuid()))
     newest = sorted(name for name in context.host.listdir(directory) if name.endswith(".log"))[-_MAX_LOGS:]
     for part, text in _read_ends(context.host, (f"{directory}/{name}" for name in newest), "files"):
-        yield part, _ADDON_DIFF.sub(r"\1None", text)
+        yield part, _DIFF.sub(r"\1None", text)
 
 
 def pod_logs(context: SupportContext) -> Iterator[Part]:

@@ -20,7 +20,7 @@ from kubeboot.components.upgrade.held_pods import ReplaceHeldPods
 from kubeboot.config import memory
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.patches import user_patches
-from kubeboot.config.spec import ClusterSpec
+from kubeboot.config.spec import ClusterSpec, Patches
 from kubeboot.engine.step import CLUSTER, Step, StepRef
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects.selectors import label_selector
@@ -174,8 +174,11 @@ def addon_steps(addon: Addon, spec: ClusterSpec, node: NodeSettings, catalog: Ca
     before_pods = (*mounted, *addon.requires, *images)
     has_namespace = any(obj["kind"] == "Namespace" for obj in applied)
     requires = (READY,) if has_namespace else IN_KUBE_SYSTEM
+    plain = applied
+    if user_patches.for_target(spec, f"{addon.image}deployment"):
+        plain = addon.objects(spec.model_copy(update={"patches": Patches()}), catalog.image(addon.image).name)
     return (
-        *_object_steps(addon, applied, requires, before_pods),
+        *_object_steps(addon, applied, plain, requires, before_pods),
         *addon.steps(spec, node),
         *(
             _replace_held_pods(addon, ref, obj)
@@ -191,11 +194,18 @@ def addon_steps(addon: Addon, spec: ClusterSpec, node: NodeSettings, catalog: Ca
 
 
 def _object_steps(
-    addon: Addon, applied: Sequence[Object], requires: Iterable[StepRef], before_pods: Iterable[StepRef]
+    addon: Addon,
+    applied: Sequence[Object],
+    plain: Sequence[Object],
+    requires: Iterable[StepRef],
+    before_pods: Iterable[StepRef],
 ) -> Iterator[Step]:
     workload, classes = dict.fromkeys(WORKLOADS, before_pods), dict.fromkeys(WORKLOADS, addon.workload)
     steps = object_steps(applied, addon.phase, requires, workload, classes)
-    for obj, step in zip(applied, steps, strict=True):
+    for obj, step in zip(plain, steps, strict=True):
+        can_be_patched = f"{addon.image}{obj['kind'].lower()}" == user_patches.COREDNS
+        if can_be_patched and isinstance(step, EnsureObject):
+            step = dataclasses.replace(step, unpatched=obj)
         yield dataclasses.replace(step, after=frozenset(addon.after if obj["kind"] in WORKLOADS else ()))
 
 

@@ -9,8 +9,6 @@ import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Literal
 
-import yaml
-
 from kubeboot import render
 from kubeboot.config import own_address
 from kubeboot.config.patches import user_patches
@@ -20,12 +18,14 @@ from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
-from kubeboot.steps import files
+from kubeboot.steps import files, hidden_values
 from kubeboot.steps.restarts import INPUTS_ANNOTATION, MANIFEST_DIR
 
 PKI = "/etc/kubernetes/pki"
 RUNS = ConfiguredUnit("kubelet.service")
 """The kubelet notices changed manifests without a restart."""
+_UNPATCHED = '\n    image: "'
+"""The template quotes the image. Applying a patch writes the manifest again, without those quotes."""
 STARTUP = 240
 """Seconds that a process may need to start, before --timeout-scale."""
 IDLE_READINESS = 5
@@ -256,11 +256,18 @@ class EnsureStaticPod(Step):
 
     def check(self, view: View, values: Values) -> Check:
         path, current = self.pod.path, view.host.read(self.pod.path)
-        wanted = self._manifest(view.host, current)
-        if current is None:
-            return Drift(f"create {path}", "create", _diff(path, b"", wanted))
+        pod, inputs, present = self._parts(view.host, current)
+        wanted = pod.render(inputs, present).encode()
         if current != wanted:
-            return Drift(f"change {path}", "change", _diff(path, current, wanted))
+            unpatched = (
+                dataclasses.replace(pod, patches=()).render(inputs, present).encode()
+                if pod.patches
+                else wanted
+            )
+            diff = files.unified_diff(path, *hide_values(current or b"", wanted, unpatched))
+            if current is None:
+                return Drift(f"create {path}", "create", diff)
+            return Drift(f"change {path}", "change", diff)
         stat = view.host.stat(path)
         mode_drift = files.describe_mode_drift(stat, _MODE, "root:root") if stat else None
         return Drift(f"{path}: {mode_drift}", "change", no_impact=True) if mode_drift else Ok()
@@ -281,6 +288,11 @@ class EnsureStaticPod(Step):
         return self.pod
 
     def _manifest(self, host: HostView, current: bytes | None) -> bytes:
+        pod, inputs, present = self._parts(host, current)
+        return pod.render(inputs, present).encode()
+
+    def _parts(self, host: HostView, current: bytes | None) -> tuple[StaticPod, str, tuple[str, ...]]:
+        """Return the pod, and the arguments of its `render`."""
         written = _startup_seconds(current or b"")
         scale = 1.0 if written and self.keeps_timeouts else self.timeout_scale
         pod = self.pod_on(host).enduring(max(math.ceil(STARTUP * scale), written))
@@ -293,7 +305,7 @@ class EnsureStaticPod(Step):
         digests = tuple(host.sha256(path) for path in pod.inputs)
         repairs = _repair_count((current or b"").decode(errors="replace"))
         inputs = _inputs(pod, digests, present) + (f"+{repairs}" if repairs else "")
-        return pod.render(inputs, present).encode()
+        return pod, inputs, present
 
 
 @dataclasses.dataclass(frozen=True)
@@ -318,11 +330,6 @@ class PodReader:
     def undo_prepare_restart(self, view: View) -> Sequence[Undo]:
         """Return the records that restore the current manifest."""
         return files.undo_path(view, self.manifest) if view.host.stat(self.manifest) else ()
-
-
-def _diff(path: str, current: bytes, wanted: bytes) -> str | None:
-    """Return the diff without the values of environment variables, which may be secret."""
-    return files.unified_diff(path, *hide_values(current, wanted))
 
 
 def _inputs(pod: StaticPod, digests: Sequence[str | None], present: Sequence[str]) -> str:
@@ -373,48 +380,19 @@ def _startup_seconds(manifest: bytes) -> int:
     return int(probe[1]) if probe else 0
 
 
-# Manifests for a diff: the values of environment variables are hidden.
+def hide_values(before: bytes, after: bytes, unpatched: bytes) -> tuple[bytes, bytes]:
+    """Return both manifests of a diff without the values of environment variables and patches."""
+    old, new = (each.decode(errors="replace") for each in (before, after))
+    was_patched = bool(old) and _UNPATCHED not in old
+    is_patched = None
+    if was_patched or after != unpatched:
+        is_patched = hidden_values.from_patches(unpatched.decode(), new, new)
 
-HIDDEN = "***"
-CHANGED = "*** (changed)"
+    def is_secret(path: hidden_values.Path, value: str) -> bool:
+        return ("env" in path and path[-1] == "value") or bool(is_patched and is_patched(path, value))
 
-
-def hide_values(before: bytes, after: bytes) -> tuple[bytes, bytes]:
-    """Return both manifests with their values hidden. The first one marks the values that differ."""
-    new_values = {name: node.value for name, node in _variables(after)}
-    return _shown(before, new_values), _shown(after, {})
-
-
-def _shown(manifest: bytes, new_values: Mapping[str, str]) -> bytes:
-    text = manifest.decode(errors="replace")
-    try:
-        nodes = list(_variables(manifest))
-    except yaml.YAMLError:
-        return b"(not YAML)\n"
-    for name, node in reversed(nodes):
-        start, end = node.start_mark.index, node.end_mark.index
-        instead = CHANGED if new_values.get(name, node.value) != node.value else HIDDEN
-        text = f"{text[:start]}{instead}{chr(10) * text[start:end].endswith(chr(10))}{text[end:]}"
-    return text.encode()
-
-
-def _variables(manifest: bytes) -> Iterator[tuple[str, yaml.ScalarNode]]:
-    """Yield each variable's name and the YAML node of its value, in the order of the text."""
-    root = yaml.compose(manifest.decode(errors="replace"), Loader=yaml.CSafeLoader)
-    for container in _items(_at(_at(root, "spec"), "containers")):
-        for variable in _items(_at(container, "env")):
-            name, value = _at(variable, "name"), _at(variable, "value")
-            if isinstance(name, yaml.ScalarNode) and isinstance(value, yaml.ScalarNode):
-                yield name.value, value
-
-
-def _at(node: yaml.Node | None, field: str) -> yaml.Node | None:
-    pairs = node.value if isinstance(node, yaml.MappingNode) else ()
-    return next((value for key, value in pairs if key.value == field), None)
-
-
-def _items(node: yaml.Node | None) -> list[yaml.Node]:
-    return node.value if isinstance(node, yaml.SequenceNode) else []
+    old, new = hidden_values.hide(old, new, is_secret)
+    return old.encode(), new.encode()
 
 
 # Escaping for container commands and variables, in which Kubernetes expands `$(NAME)` and replaces `$$` by

@@ -192,7 +192,7 @@ def steps(
         or not can_ask_for_certificate(spec, gates),
     )
     reader = units.UnitReader(UNIT, input_digest(text, node, catalog))
-    files = (*_unit_steps(node, catalog, reader), *_file_steps(text, node, catalog, reader))
+    files = (*_unit_steps(node, catalog, reader), *_file_steps(shared, text, node, catalog, reader))
     enabled = _enable_step(node, files)
     shutdown = graceful_shutdown.steps(node, config)
     needed = {enabled.id, "kubelet/binary", "kubelet/client-certificate", "kubeconfig/kubelet"}
@@ -291,12 +291,11 @@ def _unit_steps(node: NodeSettings, catalog: Catalog, reader: units.UnitReader) 
 
 
 def _file_steps(
-    text: str, node: NodeSettings, catalog: Catalog, reader: units.UnitReader
+    shared: str, text: str, node: NodeSettings, catalog: Catalog, reader: units.UnitReader
 ) -> tuple[Step, ...]:
     # instance-config.yaml is not read by the kubelet: `kubeadm upgrade node` merges it into config.yaml
     instance = render.dump({"containerRuntimeEndpoint": node.runtime_endpoint})
     table = (
-        ("kubelet/config", "Write the kubelet's shared configuration", CONFIG, text),
         (
             "kubelet/node-config",
             "Write the kubelet's node-specific configuration",
@@ -306,7 +305,13 @@ def _file_steps(
         ("kubelet/instance-config", "Write kubeadm's instance configuration", INSTANCE_CONFIG, instance),
         ("kubelet/flags", "Write the kubelet's flags", FLAGS, flags_env(node)),
     )
-    steps = tuple(file_step(node, *row, reader if row[0] in READ else None) for row in table)
+    config = file_step(
+        node, "kubelet/config", "Write the kubelet's shared configuration", CONFIG, text, reader
+    )
+    steps = (
+        dataclasses.replace(config, unpatched=shared),
+        *(file_step(node, *row, reader if row[0] in READ else None) for row in table),
+    )
     if not node.nameservers:
         return steps
     resolver = files.EnsureFile(
@@ -322,7 +327,7 @@ def _file_steps(
 
 def file_step(
     node: NodeSettings, step_id: str, title: str, path: str, text: str, reader: units.UnitReader | None
-) -> Step:
+) -> files.EnsureFile:
     """Return the step for a kubelet file. `reader` is set if the kubelet reads the file only at startup."""
     return files.EnsureFile(
         id=step_id,

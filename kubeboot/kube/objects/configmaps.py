@@ -24,6 +24,8 @@ KUBEADM_KEY = "ClusterConfiguration"
 KUBELET_KEY = "kubelet"
 KUBEBOOT_KEY = "cluster.yaml"
 CLUSTER_INFO_KEY = "kubeconfig"
+SETTINGS_KEYS = {KUBEADM: KUBEADM_KEY, KUBEBOOT: KUBEBOOT_KEY}
+"""Where the ConfigMaps store the cluster's settings."""
 
 _HASH_ANNOTATION = "kubeadm.kubernetes.io/component-config.hash"
 _STORED_ELSEWHERE: Mapping[str, Any] = {
@@ -102,7 +104,10 @@ def cluster_info(authority: bytes, control_plane: str) -> Object:
 
 
 def kubeboot_config(spec: ClusterSpec, control_plane: str) -> Object:
-    """Return ConfigMap kubeboot-config: the spec for joining machines, without local settings or secrets."""
+    """Return ConfigMap kubeboot-config: the spec for joining machines, without local settings.
+
+    Join tokens can read it. It lacks the values of variables, but a joining machine needs the patches.
+    """
     return _config_map(
         KUBEBOOT,
         KUBE_SYSTEM,

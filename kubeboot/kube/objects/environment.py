@@ -1,6 +1,6 @@
 """Environment variables of the control plane's components.
 
-Nodes can read their names in ConfigMaps. Their values may be secret: they are in a Secret for administrators.
+Their names are in ConfigMaps, and their values in a Secret. Whoever can read the mirror pods also sees them.
 """
 
 from __future__ import annotations

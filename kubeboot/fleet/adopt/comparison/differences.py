@@ -35,6 +35,12 @@ class Difference:
     path: Path
     before: object
     after: object
+    is_patched: bool = False
+
+    @property
+    def is_secret(self) -> bool:
+        """Whether the values are hidden: those of patches, environment variables and kubeconfig users."""
+        return self.is_patched or "env" in self.path or "users" in self.path
 
     @property
     def field(self) -> str:
@@ -54,13 +60,12 @@ class Difference:
         )
         if self.after is None:
             return f"no {field}"
-        if len(old + new) > _LONGEST_SUMMARY or self.after in ("created", "set"):
+        if self.is_secret or len(old + new) > _LONGEST_SUMMARY or self.after in ("created", "set"):
             return field
         return f"{field}={new}" if self.before is None else f"{field} {old} -> {new}"
 
     def __str__(self) -> str:
-        """Describe the difference, hiding environment variables and kubeconfig users, which may be secret."""
-        if "env" in self.path or "users" in self.path:
+        if self.is_secret:
             verb = "added" if self.before is None else "removed" if self.after is None else "changed"
             return f"{self.field} is {verb}"
         return f"{self.field}: {_format(self.before)} -> {_format(self.after)}"
@@ -112,6 +117,7 @@ class Rule:
     reason: str
     subjects: str
     fields: Mapping[str, Condition]
+    is_patch: bool = False
 
     def allows(self, difference: Difference) -> bool:
         return matches(difference.subject.name, self.subjects) and any(

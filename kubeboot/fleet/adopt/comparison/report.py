@@ -110,7 +110,8 @@ def _judge(
 ) -> Comparison:
     changes: list[Change] = []
     unwanted: dict[Subject, list[str]] = {}
-    for each in differences:
+    for found in differences:
+        each = dataclasses.replace(found, is_patched=any(r.is_patch and r.allows(found) for r in rules))
         if rule := find_rule(each, (*rules, *intended.CHANGES)):
             changes.append(
                 Change(

@@ -66,7 +66,12 @@ def rules(spec: ClusterSpec) -> tuple[Rule, ...]:
         ),
         *(Rule(REASON, subject, dict.fromkeys(names, always)) for subject, names in fields.items()),
         *(
-            Rule(REASON, _PATCHED.get(patch.target, f"static pod {patch.target}"), dict(_patch_fields(patch)))
+            Rule(
+                REASON,
+                _PATCHED.get(patch.target, f"static pod {patch.target}"),
+                dict(_patch_fields(patch)),
+                is_patch=True,
+            )
             for patch in spec.patches.inline
         ),
     )

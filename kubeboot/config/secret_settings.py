@@ -1,0 +1,112 @@
+"""The settings whose values kubeboot does not print: `extraEnvs` and `patches`.
+
+They are still readable in the cluster, in mirror pods and in ConfigMap kubeboot-config.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import yaml
+
+from kubeboot import render
+from kubeboot.config import url_credentials
+from kubeboot.config.spec import ClusterSpec
+
+HIDDEN = "***"
+TYPED_NAMES = r"pass(?:word|wd|phrase)?"
+NAMES = (
+    rf"{TYPED_NAMES}|secret|token|credentials?|authorization|auth|"
+    r"(?:private|api|access|secret|certificate|encryption)[_-]?key|key[_-]?data|bearer"
+)
+"""The endings of names that suggest a secret."""
+_SECRET_NAME = re.compile(rf"(?i)(?:{NAMES})$")
+_ASSIGNMENT = re.compile(r"""([\w.-]+)=["']?([^\s"']+)""")
+_NO_PASSWORD = re.compile(r"(?i)|true|false|[/$].*")
+"""An empty value, a switch, a path or a reference to a variable."""
+_STRUCTURE = frozenset({"apiVersion", "kind", "name", "namespace", "op", "path", "from", "$patch"})
+"""The fields of a patch that say what it changes."""
+_SECTIONS = {
+    "apiServer": "api_server",
+    "controllerManager": "controller_manager",
+    "scheduler": "scheduler",
+    "etcd": "etcd",
+}
+
+
+def is_secret(path: tuple[str, ...]) -> bool:
+    """Return whether this field of a Cluster document, or of kubeadm's configuration, is not printed."""
+    return ("extraEnvs" in path and path[-1] == "value") or ("patches" in path and path[-1] == "patch")
+
+
+def hide(document: Any, path: tuple[str, ...] = ()) -> Any:  # noqa: ANN401 - YAML is untyped
+    """Return a Cluster document, or a part of it, with asterisks for the values that are not printed."""
+    if document and path and is_secret(path):
+        return HIDDEN
+    if isinstance(document, Mapping):
+        return {key: hide(value, (*path, str(key))) for key, value in document.items()}
+    return [hide(item, path) for item in document] if isinstance(document, list | tuple) else document
+
+
+def find(document: object, path: tuple[str, ...] = ()) -> Iterator[tuple[str, str]]:
+    """Yield the field's name and the text of each value that `hide` replaces."""
+    if isinstance(document, Mapping):
+        for key, value in document.items():
+            yield from find(value, (*path, str(key)))
+    elif isinstance(document, list):
+        for item in document:
+            yield from find(item, path)
+    elif path and is_secret(path):
+        yield path[-1], str(document)
+
+
+def patch_values(patch: str) -> Iterator[tuple[str, str]]:
+    """Yield each string that a patch sets, with the name of its field, variable or flag."""
+    try:
+        render.check_size(patch)
+        documents = render.load_all(patch)
+    except (ValueError, yaml.YAMLError):
+        return iter([("", patch)])
+    return _named_strings(documents, "")
+
+
+def _named_strings(data: object, name: str) -> Iterator[tuple[str, str]]:
+    if isinstance(data, Mapping):
+        own = str(data.get("name") or data.get("path") or name)
+        for key, value in data.items():
+            if key not in _STRUCTURE:
+                yield from _named_strings(value, own if key == "value" else str(key))
+    elif isinstance(data, list):
+        for item in data:
+            yield from _named_strings(item, name)
+    elif isinstance(data, str):
+        yield name, data
+        yield from _ASSIGNMENT.findall(data)
+
+
+def warnings(spec: ClusterSpec) -> Iterator[str]:
+    """Yield one warning that names the variables and patches that seem to contain a password."""
+    places = [
+        f"{variable.name} in {section}.extraEnvs"
+        for section, attribute in _SECTIONS.items()
+        for variable in getattr(spec, attribute).extra_envs
+        if _seems_password(variable.name, variable.value)
+    ]
+    places += [
+        f"{patch.target} in patches"
+        for patch in spec.patches.inline
+        if any(_seems_password(*each) for each in patch_values(patch.patch))
+    ]
+    if places:
+        yield (
+            f"there seems to be a password for {', '.join(dict.fromkeys(places))}; extraEnvs and patches are"
+            " readable in the cluster by viewers and workers, so keep passwords in files that extraVolumes"
+            " mounts"
+        )
+
+
+def _seems_password(name: str, value: str) -> bool:
+    is_named = _SECRET_NAME.search(name) is not None and not _NO_PASSWORD.fullmatch(value)
+    return is_named or url_credentials.are_in(value)

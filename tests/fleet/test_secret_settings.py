@@ -1,0 +1,105 @@
+"""No command prints the values of `extraEnvs` and `patches`, neither the new nor the former ones."""
+
+from __future__ import annotations
+
+import json
+import tarfile
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from kubeboot.config import secret_settings
+from kubeboot.config.spec import ClusterSpec
+from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
+
+MARK = "hunter"
+
+
+def settings(version: int) -> dict[str, Any]:
+    """Return settings with a different value in each place that a patch or a variable can reach."""
+
+    def value(place: str) -> str:
+        return f"{MARK}-{version}-{place}"
+
+    def container(name: str) -> dict[str, object]:
+        return {"name": name, "env": [{"name": "A", "value": f"{value(name)}\n{value('second-line')}"}]}
+
+    sidecar = {"name": "side", "image": "registry.k8s.io/pause:3", "command": ["sh", value("word")]}
+    flag = {"op": "add", "path": "/spec/containers/0/command/-", "value": f"--cluster-name={value('flag')}"}
+    patches = {
+        "kube-apiserver": {"metadata": {"annotations": {"a": value("annotation")}}},
+        "kube-scheduler": {
+            "spec": {"containers": [container("kube-scheduler")], "initContainers": [sidecar]}
+        },
+        "kube-controller-manager": [flag],
+        "kubeletconfiguration": {"staticPodURLHeader": {"A": [value("header")]}, "providerID": value("id")},
+        "corednsdeployment": {"spec": {"template": {"spec": {"containers": [container("coredns")]}}}},
+    }
+    inline = [
+        {
+            "target": target,
+            "type": "json" if isinstance(patch, list) else "strategic",
+            "patch": json.dumps(patch),
+        }
+        for target, patch in patches.items()
+    ]
+    return {"etcd": {"extraEnvs": [{"name": "B", "value": value("variable")}]}, "patches": {"inline": inline}}
+
+
+@pytest.mark.sim
+@pytest.mark.slow
+def test_no_output_has_a_value_while_it_is_added_changed_and_removed() -> None:
+    centre = DataCentre()
+
+    def run(line: str) -> str:
+        text = centre.run(line).text
+        assert not [each for each in text.splitlines() if MARK in each], line
+        return text
+
+    first, second = (centre.config("cp-1 w-1", **settings(version)) for version in (1, 2))
+    removed = centre.config("cp-1 w-1", etcd={"extraEnvs": None}, patches=None)
+    assert "a: ***" in run(f"plan -v --config {first}")
+    run(f"up -vv --config {first}")
+    assert (
+        f"{MARK}-1-annotation"
+        in centre["cp-1"].content("/etc/kubernetes/manifests/kube-apiserver.yaml").decode()
+    )
+    assert "--cluster-name=*** (changed)" in run(f"plan -v --config {second}")
+    for config in (second, removed):
+        assert "providerID: ***" in run(f"plan -o json --config {config}")
+    run(f"backup create b {PASSPHRASE} --config {first}")
+    shown = json.loads(run(f"backup show b -o json {PASSPHRASE}"))["configuration"]
+    assert shown["patches"]["inline"][0] == {"target": "kube-apiserver", "type": "strategic", "patch": "***"}
+    run(f"up -vv --config {second}")
+    run(f"doctor -v --config {first}")
+    run(f"support -o s.tar.gz --config {second}")
+    with tarfile.open(Path(centre.directory, "s.tar.gz")) as archive:
+        parts = {each.name: file.read() for each in archive if (file := archive.extractfile(each))}
+    assert sum(name.endswith("kubelet/config.yaml") for name in parts) == 2
+    assert not [name for name, data in parts.items() if MARK.encode() in data]
+    assert f"{MARK}-2-flag" in centre.run(f"config print {second}").out
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "warns"),
+    [
+        ("DB_PASSWORD", "horse", True),
+        ("AWS_SECRET_ACCESS_KEY", "horse", True),
+        ("HTTPS_PROXY", "http://me:horse@proxy:3128", True),
+        ("HTTPS_PROXY", "http://proxy:3128", False),
+        ("GOOGLE_APPLICATION_CREDENTIALS", "/etc/key.json", False),
+        ("ANONYMOUS_AUTH", "false", False),
+        ("GOGC", "50", False),
+    ],
+)
+def test_only_a_value_that_seems_to_be_a_password_gets_a_warning(name: str, value: str, warns: bool) -> None:
+    variable = {"name": name, "value": value}
+    patches = ({"env": [variable]}, {"command": [f"--{name}={value}"]}, {"annotations": {name: value}})
+    documents = (
+        {"scheduler": {"extraEnvs": [variable]}},
+        *({"patches": {"inline": [{"target": "etcd", "patch": json.dumps(each)}]}} for each in patches),
+    )
+    for document in documents:
+        said = "".join(secret_settings.warnings(ClusterSpec.model_validate_json(json.dumps(document))))
+        assert ("keep passwords in files" in said) == warns and "horse" not in said
