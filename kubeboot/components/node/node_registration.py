@@ -212,13 +212,11 @@ def steps(
     requires: Iterable[StepRef] = ("kubelet/service", "control-plane/ready"),
 ) -> tuple[Step, ...]:
     """Return a control plane's steps: wait for the Node, set labels and taints, wait until it is Ready."""
-    tolerations = controllers.toleration_steps(node)
     mark = MarkNode(
         id="node/mark",
         title=f"Mark {node.name} as a control plane",
         on=node.name,
         requires=frozenset({"node/registered"}),
-        after=frozenset(step.id for step in tolerations),
         node=node.name,
         labels=(*_role_labels(node), *config.load_balancer_labels(node), *node.requested_labels),
         initial_labels=((NO_EXTERNAL_BALANCER, ""),),
@@ -229,8 +227,8 @@ def steps(
     )
     return (
         _wait_for_registration(spec, node, requires),
-        *tolerations,
         mark,
+        *controllers.toleration_steps(node),
         _wait_until_ready(spec, node),
         *_pod_network_steps(spec, node),
         *coredns_resolver.steps(spec, node),

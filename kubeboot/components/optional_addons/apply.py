@@ -12,7 +12,7 @@ from kubeboot.components.optional_addons.dependencies import Kind
 from kubeboot.components.optional_addons.handover import Handover
 from kubeboot.components.optional_addons.objects import WORKLOADS
 from kubeboot.components.optional_addons.ownership import has_label
-from kubeboot.engine.step import Blocked, Check, Drift, Ok, Semaphore, Step, Target, View
+from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients import built_in_kinds, kinds
@@ -250,9 +250,6 @@ class EnsureWorkload(EnsureObject):
     @property
     def _is_controller(self) -> bool:
         return self.handover is not None and controllers.is_controller(self.obj)
-
-    def needed_semaphores(self) -> frozenset[Semaphore]:
-        return self.semaphores | controllers.ONE_AT_A_TIME if self._is_controller else self.semaphores
 
     def _effective(self, api: ApiView) -> Object:
         return (

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from kubeboot.config import addons
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.step import Check, Drift, Ok, Semaphore, Step, Target, View
+from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiError, ApiView, Object
 from kubeboot.kube.objects import resources
@@ -28,8 +28,6 @@ NODE_SELECTOR = {"kubernetes.io/os": "linux", CONTROL_PLANE_LABEL: ""}
 STANDARD_TAINT = (CONTROL_PLANE_LABEL, "NoSchedule")
 _OF_CONTROLLERS = ("node.kubernetes.io/", "node.cloudprovider.kubernetes.io/")
 """The prefixes of the taints that stand for a Node's state, such as a cordon."""
-ONE_AT_A_TIME = frozenset({Semaphore("cluster", "addon-controllers")})
-"""Held by the steps that change controllers."""
 _CONFLICT, _TRIES = 409, 5
 
 
@@ -134,7 +132,7 @@ def toleration_steps(node: NodeSettings) -> tuple[Step, ...]:
         title=f"Let the addons' controllers run on {node.name}",
         on=node.name,
         requires=frozenset({"node/registered"}),
-        semaphores=ONE_AT_A_TIME,
+        after=frozenset({f"{CLUSTER}:addons/"}),
         taints=taints,
     )
     return (step,) if taints else ()
