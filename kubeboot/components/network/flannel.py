@@ -26,6 +26,12 @@ from kubeboot.pki import addresses
 from kubeboot.steps import files, objects, restarts, waits
 
 NAMESPACE = "kube-flannel"
+POLICY = "kubeboot-flannel"
+"""The admission policy that limits flannel to its own Node, and the binding that enforces it."""
+POLICY_KEYS = tuple(
+    ("admissionregistration.k8s.io/v1", kind, POLICY, None)
+    for kind in ("ValidatingAdmissionPolicy", "ValidatingAdmissionPolicyBinding")
+)
 SCRIPTS = ("cni-conf.json", "publish.sh")
 REQUIRES = ("network/pod-cidr", "network/root-ca", "network/rolebinding-kubeboot:node-pods")
 """The DaemonSet's prerequisites: an assigned pod CIDR, the root CA, and kubelet access to its ConfigMap."""
@@ -48,6 +54,7 @@ def values(spec: ClusterSpec) -> Mapping[str, object]:
         ("net-conf.json", config),
     )
     return {
+        "policy": POLICY,
         "files": files,
         "inputs": objects.config_map_digest(files),
         "api_port": spec.load_balancer.port,
@@ -60,6 +67,11 @@ def values(spec: ClusterSpec) -> Mapping[str, object]:
         "key_directory": wireguard.KEY_DIR,
         "key_file": wireguard.KEY_FILE,
     }
+
+
+def lacks_policy(api: ApiView, spec: ClusterSpec) -> bool:
+    """Return whether kubeboot's flannel runs without the policy, so that its token can change every Node."""
+    return spec.networking.has_flannel and any(api.get(*key) is None for key in POLICY_KEYS)
 
 
 def uses_iptables(spec: ClusterSpec) -> bool:

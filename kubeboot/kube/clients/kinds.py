@@ -35,6 +35,7 @@ def api_path(api_version: str) -> str:
 
 
 _RBAC = "rbac.authorization.k8s.io/v1"
+_ADMISSION = "admissionregistration.k8s.io/v1"
 _BUILT_IN = (
     ("v1", "ConfigMap", "configmaps", True),
     ("v1", "Endpoints", "endpoints", True),
@@ -47,7 +48,8 @@ _BUILT_IN = (
     ("v1", "Secret", "secrets", True),
     ("v1", "Service", "services", True),
     ("v1", "ServiceAccount", "serviceaccounts", True),
-    ("admissionregistration.k8s.io/v1", "ValidatingAdmissionPolicy", "validatingadmissionpolicies", False),
+    (_ADMISSION, "ValidatingAdmissionPolicy", "validatingadmissionpolicies", False),
+    (_ADMISSION, "ValidatingAdmissionPolicyBinding", "validatingadmissionpolicybindings", False),
     ("apps/v1", "DaemonSet", "daemonsets", True),
     ("apps/v1", "Deployment", "deployments", True),
     ("apps/v1", "ReplicaSet", "replicasets", True),

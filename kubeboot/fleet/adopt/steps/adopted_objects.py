@@ -11,6 +11,7 @@ from typing import Any
 
 from kubeboot.components.cluster.addons import WORKLOADS
 from kubeboot.components.kubelet.config import ADDRESS, IPV6_ADDRESS, LOCAL_LB
+from kubeboot.components.network import flannel
 from kubeboot.config.derived import deep_merge
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
@@ -44,7 +45,11 @@ def read_former(api: ApiView) -> FormerObjects | None:
     if secret is None:
         return None
     data = json.loads(gzip.decompress(base64.b64decode(secret["data"][_KEY])))
-    return FormerObjects(tuple(data["existing"]), tuple(tuple(key) for key in data["missing"]))
+    existing, missing = tuple(data["existing"]), tuple(tuple(key) for key in data["missing"])
+    # If an earlier version has adopted the cluster, a later `up` has added flannel's policy.
+    saved = {*map(object_key, existing), *missing}
+    added = (key for key in flannel.POLICY_KEYS if key not in saved and api.get(*key) is not None)
+    return FormerObjects(existing, (*missing, *added))
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
