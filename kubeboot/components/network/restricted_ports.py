@@ -49,6 +49,9 @@ CHECKS_AFTER_MOUNT = 15
 GATEWAY_LABELS = f"{LABEL}=gateway"
 """Selects the Services whose `healthCheckNodePort` is restricted together with kube-proxy's own."""
 
+POD_DSCP = 23
+"""Marks packets that a pod sends to VXLAN's port. RFC 2474 reserves the value for local use."""
+
 _POD_LINKS = ("cni0", *flannel_backends.LINKS)
 """Pods are recognised by their interface, because anyone can forge a pod's source address.
 
@@ -127,6 +130,9 @@ def script(spec: ClusterSpec, node: NodeSettings) -> str:
         pod_links=_POD_LINKS if has_flannel else (*_POD_LINKS, *_OTHER_POD_LINKS),
         pod_ranges=() if has_flannel else spec.networking.pod_ranges,
         vxlan_links=VXLAN.links if has_flannel else (),
+        vxlan_port=VXLAN.ipv4.port if has_flannel else None,
+        from_pods=(*(f'iifname "{link}"' for link in _POD_LINKS), "ct status dnat"),
+        pod_dscp=POD_DSCP,
         watches_nodes=_watches_nodes(spec),
         exporter_port=EXPORTER_PORT,
         exporter_labels=EXPORTER_LABELS,

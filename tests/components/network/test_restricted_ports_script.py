@@ -310,3 +310,73 @@ def test_with_wireguard_no_packet_leaves_for_a_service_address(site: Site) -> No
         site.load(encryption=encryption)
         assert arrives(site.pod, ("10.244.0.2", 0), site.outside, (PEER, 53))
         assert arrives(site.pod, ("10.244.0.2", 0), site.outside, ("10.96.0.10", 53)) == leaves
+
+
+FAMILIES = {
+    "ip": ("192.0.2.", "10.244.0.", "10.244.1.", "10.96.0.9", "24"),
+    "ip6": ("2001:db8::", "fd00:244::", "fd00:244:1::", "fd00:96::9", "64 nodad"),
+}
+"""The starts of the Nodes' addresses and of two pod ranges, a Service's address, and the prefix length."""
+
+
+def is_delivered(origin: Namespace, source: str, target: tuple[str, int], goal: Namespace, at: str) -> bool:
+    """Return whether a datagram for `target` arrives at port 8472 of the address `at`."""
+    with (
+        goal.bind(at, 8472, socket.SOCK_DGRAM) as server,
+        origin.bind(source, 0, socket.SOCK_DGRAM) as client,
+    ):
+        client.sendto(b"packet", target)
+        with contextlib.suppress(TimeoutError):
+            return bool(server.recv(10))
+    return False
+
+
+@pytest.mark.parametrize("family", FAMILIES)
+def test_no_pod_and_no_service_reaches_the_vxlan_port_of_a_node(site: Site, family: str) -> None:
+    """`site.outside` is a second Node. Its address 3 is unknown to the first, as a virtual IP would be."""
+    nodes, pods, other_pods, service, length = FAMILIES[family]
+    own, peer, second, pod, bridge = f"{nodes}1", f"{nodes}2", f"{nodes}3", f"{pods}2", f"{pods}1"
+    other = Namespace(site.stack)
+    site.node.run(f"""
+        echo 1 >/proc/sys/net/ipv6/conf/all/forwarding
+        ip address replace {bridge}/{length} dev cni0
+        ip link add flannel-wg up type veth peer name eth0 netns {other.id}
+        ip address add {other_pods}1/{length} dev flannel-wg
+        nft 'table {family} proxy {{
+          chain services {{ type nat hook prerouting priority -100; }}
+          chain out {{ type nat hook postrouting priority 100; oifname eth0 masquerade; }}
+        }}'""")
+    for namespace, start in ((site.pod, pods), (other, other_pods)):
+        namespace.run(f"""
+            ip link set eth0 up
+            ip address replace {start}2/{length} dev eth0
+            ip route replace default via {start}1""")
+    site.outside.run(f"ip address replace {second}/{length} dev eth0")
+    for port, address in enumerate((own, peer, second, f"{other_pods}2"), start=1):
+        target = f"[{address}]" if ":" in address else address
+        site.node.run(f"nft 'add rule {family} proxy services udp dport {port} dnat to {target}:8472'")
+    forbidden = [
+        *((site.pod, pod, (address, 8472), site.node, address) for address in (own, bridge)),
+        *((site.pod, pod, (address, 8472), site.outside, address) for address in (peer, second)),
+        (other, f"{other_pods}2", (own, 8472), site.node, own),
+        (site.pod, pod, (service, 1), site.node, own),
+        (site.pod, pod, (service, 2), site.outside, peer),
+        (site.pod, pod, (service, 3), site.outside, second),
+        (site.outside, peer, (own, 1), site.node, own),
+    ]
+    allowed = [
+        (site.node, own, (peer, 8472), site.outside, peer),
+        (site.outside, peer, (own, 8472), site.node, own),
+        (site.pod, pod, (f"{other_pods}2", 8472), other, f"{other_pods}2"),
+        (site.pod, pod, (service, 4), other, f"{other_pods}2"),
+    ]
+    eventually(lambda: all(is_delivered(*each) for each in (*forbidden, *allowed)))
+
+    site.load(trustedRanges=("10.244.0.0/16", "fd00:244::/32"))
+    members = f"nft add element inet kubeboot-ports nodes{6 if family == 'ip6' else 4}"
+    site.node.run(f"{members} {{ {peer} }}")
+    assert is_delivered(site.pod, pod, (second, 8472), site.outside, second)  # It is no Node yet.
+    assert not is_delivered(site.pod, pod, (peer, 8472), site.outside, peer)
+    site.outside.run(f"ip link set lo up; sh {site.directory}/script load; {members} {{ {own} }}")
+    assert [each[2] for each in forbidden if is_delivered(*each)] == []
+    assert all(is_delivered(*each) for each in allowed)
