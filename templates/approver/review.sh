@@ -36,14 +36,19 @@ read_request() {
   } <"$work/request"
 }
 
-# Saves the lines "NODE", 'NODE "ADDRESS"' for each address in its status, and "NODE record ADDRESS" for each label.
+# Saves the lines "NODE", 'NODE "ADDRESS"' for each address in its status, "NODE record ADDRESS" for each label, and
+# "NODE role control-plane". The lines "API server ADDRESS" come from the API servers themselves, and need no Node.
 read_nodes() {
   # shellcheck disable=SC2016 # This is a Go template.
   admin get nodes -o 'go-template={{range .items}}{{$node := .metadata.name}}{{$node}}
 {{range .status.addresses}}{{$node}} {{printf "%q" .address}}
 {{end}}{{with .metadata.labels}}{{with index . "'"$prefix"'/address"}}{{$node}} record {{.}}
 {{end}}{{with index . "'"$prefix"'/ipv6-address"}}{{$node}} record {{.}}
-{{end}}{{end}}{{end}}' >"$work/nodes"
+{{end}}{{range $key, $value := .}}{{if eq $key "node-role.kubernetes.io/control-plane"}}{{$node}} role control-plane
+{{end}}{{end}}{{end}}{{end}}' >"$work/nodes" &&
+    admin get endpointslices.discovery.k8s.io kubernetes --namespace default --ignore-not-found \
+      -o 'go-template={{range .endpoints}}{{range .addresses}}API server {{.}}
+{{end}}{{end}}' >>"$work/nodes"
 }
 
 # The request must be exactly one PEM block, which openssl reproduces byte for byte.

@@ -79,7 +79,8 @@ function check_usages(    count, usages, found, i) {
 
 # Whom the names and addresses belong to
 
-# Fills in_status and recorded for this Node, and owner for all other Nodes.
+# Fills in_status and recorded for this Node, and owner for all other Nodes. The settings name only this machine's API
+# server, so the other control planes are reserved here.
 function read_nodes(    line, count, fields, value, exists) {
   while ((getline line < ENVIRON["NODES"]) > 0) {
     count = split(line, fields, " ")
@@ -89,6 +90,8 @@ function read_nodes(    line, count, fields, value, exists) {
       if (fields[1] "" == node) in_status[value] = 1
       else owner[value] = fields[1]
     }
+    if (count == 3 && fields[2] == "role") is_control_plane[fields[1]] = reserved[fields[1]] = 1
+    if (count == 3 && fields[2] == "server") reserved[key_of(fields[3])] = 1
     if (count == 3 && fields[2] == "record") {
       gsub(/-/, ":", fields[3])
       if (fields[1] "" == node) recorded[length(to_hex(fields[3]))] = fields[3]
@@ -117,7 +120,7 @@ function check_address(address,    hex, key, known, is_recorded, i) {
   key = key_of(address)
   known = recorded[length(hex)]
   is_recorded = known != "" && to_hex(known) == hex
-  if (key in reserved) refuse(address " is the address of an API server")
+  if (key in reserved || (node in is_control_plane && key in in_status)) refuse(address " is the address of an API server")
   for (i = 1; i <= range_count; i++)
     if (is_within(hex, ranges[i])) refuse(address " is not the address of a machine")
   if (!is_recorded && key in owner) refuse(address " belongs to " owner[key])

@@ -36,6 +36,7 @@ case "$*" in
   *" get pods "*) [ ! -e pods ] || cat pods ;;
   *" get nodes -l "*) cat readiness ;;
   *" get nodes "*) cat nodes ;;
+  *" get endpointslices."*) [ ! -e servers ] || cat servers ;;
   *" get validatingadmissionpolicies/"*) cat policy ;;
   *" replace "*) echo "$*" >>calls; cat >>approval ;;
   *) echo "$*" >>calls ;;
@@ -118,6 +119,7 @@ class Cluster:
         self.script = scripts.install(steps, place / "scripts") / "approve-certificates"
         self.nodes = dict(NODES)
         self.records = {"worker-2": "10.0.0.22"}
+        self.control_planes = {"cp-1"}
         self.path = "/usr/bin:/bin"
         self.settings: dict[str, str] = {}
         (place / "kubectl").write_text(KUBECTL.format(place=place))
@@ -129,6 +131,7 @@ class Cluster:
         for node, addresses in self.nodes.items():
             lines += [node, *(f"{node} {json.dumps(address)}" for address in addresses)]
             lines += [f"{node} record {self.records[node]}"] if node in self.records else []
+            lines += [f"{node} role control-plane"] if node in self.control_planes else []
         (self.place / "nodes").write_text("".join(f"{line}\n" for line in lines))
         (self.place / "request").write_text(request.answer())
         (self.place / "pending").write_text(f"{name}\n")
@@ -593,3 +596,19 @@ def test_an_address_that_is_not_on_record_is_refused(dual_stack: Cluster) -> Non
     dual_stack.records["worker-1"] = "fd00-0000-0000-0000-0000-0000-0000-0031"
     reason = "FD00:0:0:0:0:0:0:21 differs from the recorded address of worker-1, fd00:" + "0000:" * 6 + "0031"
     assert dual_stack.review(Request(names=names("10.0.0.21", "fd00::21"))) == reason
+
+
+@pytest.mark.parametrize("name", ["cp-2", "10.0.0.12", "fd00::12"])
+def test_another_control_plane_is_refused_like_the_approvers_own(dual_stack: Cluster, name: str) -> None:
+    dual_stack.nodes["cp-2"] = ("10.0.0.12", "fd00::12", "cp-2")
+    request = Request("system:node:cp-2", names=names(name), user="system:node:cp-2")
+    assert dual_stack.review(request) == "approved"
+    dual_stack.control_planes.add("cp-2")
+    assert dual_stack.review(request).endswith(" of an API server")
+
+
+@pytest.mark.parametrize("address", ["10.0.0.21", "fd00::21"])
+def test_the_address_of_an_api_server_without_a_node_is_refused(dual_stack: Cluster, address: str) -> None:
+    (dual_stack.place / "servers").write_text(f"API server 10.0.0.11\nAPI server {address}\n")
+    assert dual_stack.review(Request(names=names(address))).endswith(" is the address of an API server")
+    assert dual_stack.review(Request(names=names("worker-1"))) == "approved"
