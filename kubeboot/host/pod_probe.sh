@@ -8,7 +8,7 @@
 plugin=$1 config=$2 query=$3 seconds=$4
 shift 4
 export LC_ALL=C
-pod=/proc/$$/fd/7 neighbour=/proc/$$/fd/8
+pod=/proc/$$/fd/7 neighbour=/proc/$$/fd/8 lock=/run/flannel/kubeboot-probe.lock
 
 unable() {
     echo "unable ${1//$'\n'/ }"
@@ -77,7 +77,9 @@ greet_neighbour() {
 for tool in unshare nsenter timeout sed; do command -v "$tool" >/dev/null || unable "$tool is not installed"; done
 if [ -n "$plugin" ]; then
     [ -s /run/flannel/subnet.env ] || unable "flannel has not started"
-    { exec 9</run/flannel && flock -w 20 9; } || unable "another check is running"
+    # Whoever can open a file can lock it, so only root may open this one.
+    (umask 077 && : >>"$lock") || unable "$lock cannot be created"
+    { exec 9<"$lock" && flock -w 20 9; } || unable "another check is running"
     free_addresses
     trap free_addresses EXIT
     attach probe "$pod"

@@ -43,3 +43,12 @@ def test_the_query_is_one_datagram(domain: str, tmp_path: Path) -> None:
             received, client = server.recvfrom(512)
             server.sendto(b"\0\n\xff", client)
             assert (received, probe.communicate()[0]) == (query, b"dns 127.0.0.1 AAr/\n")
+
+
+def test_only_the_owner_can_open_the_lock(tmp_path: Path) -> None:
+    (tmp_path / "subnet.env").write_text("FLANNEL_MTU=1450\n")
+    script = resources.files("kubeboot.host").joinpath("pod_probe.sh").read_text()
+    script = script.replace("/run/flannel", str(tmp_path)).replace("/var/lib/cni", str(tmp_path))
+    script = script.replace('attach probe "$pod"', "exec stat -L -c %a /proc/$$/fd/9")
+    command = ("bash", "-c", script, "probe", "plugin", "{}", "", "1")
+    assert subprocess.check_output(command, umask=0) == b"600\n"
