@@ -6,11 +6,12 @@ from collections.abc import Iterable, Iterator
 
 from kubeboot.actions.protections.state import Comparison, Loss, State
 from kubeboot.kube.bootstrap import removed_nodes, uploaded_certs
-from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM, LOAD_BALANCER, REVOKE_LOAD_BALANCERS
 from kubeboot.kube.etcd import stored_objects
 from kubeboot.kube.objects import personal_access
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records.rotation_record import Rotation
+from kubeboot.protobuf import field
 
 
 def bootstrap_tokens(data: Comparison) -> Iterator[Loss]:
@@ -67,6 +68,22 @@ def personal_kubeconfigs(data: Comparison) -> Iterator[Loss]:
             "that they had when the data was saved",
             (f"kubeboot access revoke {' '.join(each.id for each in sorted(holders))}",),
             "" if is_certain else "for those that you have revoked since then",
+        )
+
+
+def load_balancer_tokens(data: Comparison) -> Iterator[Loss]:
+    """A token is valid while its ServiceAccount has the UID that the token names."""
+
+    def uid(state: State) -> Iterable[bytes]:
+        account = state.objects(f"serviceaccounts/{KUBE_SYSTEM}/").get(LOAD_BALANCER)
+        return (field(account, 1, 5),) if account else ()
+
+    for _, is_certain in data.returning(uid):
+        yield Loss(
+            "after the restore, the load balancers' tokens from when the data was saved are valid; once "
+            "they are revoked, wait 15 seconds, and run `kubeboot up` to give the load balancers new ones",
+            (REVOKE_LOAD_BALANCERS,),
+            "" if is_certain else "if you have revoked them since then",
         )
 
 

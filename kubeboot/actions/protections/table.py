@@ -87,6 +87,7 @@ PROTECTIONS: tuple[tuple[str, Callable[[Comparison], Iterable[Loss]]], ...] = (
     ("tokens", credentials.bootstrap_tokens),
     ("uploaded-certificates", credentials.uploaded_certificates),
     ("personal-access", credentials.personal_kubeconfigs),
+    ("load-balancer-tokens", credentials.load_balancer_tokens),
     ("removed-nodes", credentials.removed_machines),
     ("published-authorities", credentials.published_authorities),
     *((each.resource, each) for each in OBJECTS),

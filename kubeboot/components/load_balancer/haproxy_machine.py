@@ -15,8 +15,9 @@ from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap import rbac
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiView
 from kubeboot.pki import addresses, build, kubeconfig, profiles, tokens
-from kubeboot.steps import files
+from kubeboot.steps import files, objects
 
 KUBECONFIG = f"{profiles.KUBECONFIG_DIRECTORY}/load-balancer.conf"
 TOKEN = f"{profiles.KUBECONFIG_DIRECTORY}/load-balancer.token"
@@ -39,8 +40,9 @@ class EnsureBalancerToken(Step):
             return Drift(f"{TOKEN} does not contain a token for {rbac.LOAD_BALANCER}", "change")
         if expires <= self.clock().timestamp():
             return Drift(f"{TOKEN} has expired", "change")
-        problem = certificates.permission_problem(view, TOKEN, MODE)
-        return Drift(problem, "change") if problem else Ok()
+        if problem := certificates.permission_problem(view, TOKEN, MODE):
+            return Drift(problem, "change")
+        return objects.check_api(view, lambda: _check_revocation(view.api, data))
 
     def undo(self, view: View) -> Sequence[Undo]:
         return files.undo_path(view, TOKEN)
@@ -50,6 +52,18 @@ class EnsureBalancerToken(Step):
             rbac.token_request(rbac.LOAD_BALANCER, rbac.KUBE_SYSTEM, seconds=self.days * 86400)
         )
         target.host.write(TOKEN, str(response["status"]["token"]).encode(), MODE)
+
+
+def _check_revocation(api: ApiView, token: bytes) -> Check:
+    """A token ends with its ServiceAccount, even if a new one has the same name."""
+    try:
+        uid = tokens.read_jwt_part(token, 1)["kubernetes.io"]["serviceaccount"]["uid"]
+        account = api.get("v1", "ServiceAccount", rbac.LOAD_BALANCER, rbac.KUBE_SYSTEM)
+    except (KeyError, TypeError):
+        return Ok()
+    except ApiAccessDenied:  # The cluster of an earlier version does not let a join token read it.
+        return Ok()
+    return Ok() if account and account["metadata"]["uid"] == uid else Drift(f"{TOKEN} was revoked", "change")
 
 
 def token_expiry(token: bytes) -> float | None:

@@ -8,6 +8,7 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
+from kubeboot.kube.bootstrap.rbac import REVOKE_LOAD_BALANCERS
 from kubeboot.kube.records import load_balancers
 from kubeboot.kube.records.load_balancers import Entry
 from kubeboot.steps import objects
@@ -15,6 +16,10 @@ from kubeboot.steps import objects
 NOT_PERMITTED = (
     "the cluster does not let load balancers register yet, so fleet commands may overlook this one; repeat "
     "`kubeboot up` or `kubeboot init` with this version of kubeboot, and then this command"
+)
+_VALID_COPIES = (
+    "copies of a removed load balancer's token stay valid; if someone else may have one, run "
+    f"`{REVOKE_LOAD_BALANCERS}`, wait 15 seconds, and run `kubeboot up`"
 )
 
 
@@ -50,7 +55,8 @@ class Deregister(Step):
     def check(self, view: View, values: Values) -> Check:
         if any(each.is_removed and each.key == self.entry.key for each in load_balancers.read(view.api)):
             return Ok()
-        return Drift(f"record that {self.entry.name} is not a load balancer of the cluster", "remove")
+        summary = f"record that {self.entry.name} is not a load balancer of the cluster"
+        return Drift(summary, "remove", warning=_VALID_COPIES)
 
     def apply(self, target: Target, values: Values) -> None:
         load_balancers.write(target.api, dataclasses.replace(self.entry, is_removed=True))

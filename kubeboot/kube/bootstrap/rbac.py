@@ -22,6 +22,8 @@ NODES = ("Group", "system:nodes")
 LOAD_BALANCER = "kubeboot-load-balancer"
 LOAD_BALANCER_USER = f"system:serviceaccount:{KUBE_SYSTEM}:{LOAD_BALANCER}"
 """The user of dedicated load balancer machines."""
+REVOKE_LOAD_BALANCERS = f"kubectl -n {KUBE_SYSTEM} delete serviceaccount {LOAD_BALANCER}"
+"""The command that revokes all their tokens, each of which names the UID of the ServiceAccount."""
 LOAD_BALANCERS = "kubeboot-load-balancers"
 """The ConfigMap in which they register."""
 
@@ -126,12 +128,14 @@ def objects() -> tuple[Object, ...]:
 def load_balancer_objects() -> tuple[Object, ...]:
     """Return the ServiceAccount of dedicated load balancers, which may read endpoints and renew its token.
 
-    Joining machines may request the first token. Both may change the list of load balancers.
+    Joining machines may request the first token. Both may change the list of load balancers, and read the
+    ServiceAccount, whose UID shows whether a token is revoked.
     """
     user = ("User", LOAD_BALANCER_USER)
     endpoints, tokens = "kubeboot:balancer-endpoints", "kubeboot:balancer-tokens"
     token_request: Rule = {**_get_rule("serviceaccounts/token", LOAD_BALANCER), "verbs": ["create"]}
     registration: Rule = {**_get_rule("configmaps", LOAD_BALANCERS), "verbs": ["get", "patch"]}
+    rules = [token_request, registration, _get_rule("serviceaccounts", LOAD_BALANCER)]
     account = {"apiVersion": "v1", "kind": "ServiceAccount"}
     return (
         {
@@ -141,7 +145,7 @@ def load_balancer_objects() -> tuple[Object, ...]:
         },
         _role("Role", endpoints, _get_rule("endpointslices", "kubernetes", "discovery.k8s.io"), "default"),
         binding("RoleBinding", endpoints, "Role", endpoints, (user,), "default"),
-        {**_metadata("Role", tokens, KUBE_SYSTEM), "rules": [token_request, registration]},
+        {**_metadata("Role", tokens, KUBE_SYSTEM), "rules": rules},
         binding("RoleBinding", tokens, "Role", tokens, (BOOTSTRAPPERS, user), KUBE_SYSTEM),
     )
 

@@ -100,6 +100,7 @@ def test_the_load_balancer_may_only_read_endpoints_renew_its_token_and_register(
         (["endpointslices"], ["kubernetes"], ["get"]),
         (["serviceaccounts/token"], [rbac.LOAD_BALANCER], ["create"]),
         (["configmaps"], ["kubeboot-load-balancers"], ["get", "patch"]),
+        (["serviceaccounts"], [rbac.LOAD_BALANCER], ["get"]),
     ]
     account = rbac.load_balancer_objects()[0]
     assert account["automountServiceAccountToken"] is False

@@ -69,7 +69,12 @@ class ApiServer(Program):
         id, _, secret = client.token.partition(".")
         if known := self.store.get("secrets", f"kube-system/bootstrap-token-{id}"):
             return base64.b64decode(known["data"]["token-secret"]).decode() == secret
-        return bool(client.token) and service_account_tokens.key_of(client.token.encode()) in self.key_ids
+        if not client.token or service_account_tokens.key_of(client.token.encode()) not in self.key_ids:
+            return False
+        claims = tokens.read_jwt_part(client.token.encode(), 1)
+        named = claims.get("kubernetes.io", {}).get("serviceaccount")
+        account = self.store.get("serviceaccounts", "/".join(claims["sub"].split(":")[2:]))
+        return not named or bool(account and account["metadata"]["uid"] == named["uid"])
 
     def respond(self, request: Request) -> Response:
         path, _, query = request.path.partition("?")
@@ -232,6 +237,9 @@ class ApiServer(Program):
         claims = {
             "sub": f"system:serviceaccount:{account.replace('/', ':')}",
             "exp": time.time() + 86400 * 365,
+            "kubernetes.io": {
+                "serviceaccount": {"uid": self.store.get("serviceaccounts", account)["metadata"]["uid"]}
+            },
         }
         parts = (tokens.encode(json.dumps(each).encode()) for each in ({"kid": self.key_ids[0]}, claims, ""))
         return answer({"status": {"token": ".".join(parts)}})
