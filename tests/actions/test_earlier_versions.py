@@ -83,6 +83,10 @@ CHANGED = {
     "network/configmap-kube-flannel-cfg": "change ConfigMap kube-flannel/kube-flannel-cfg: data.publish.sh",
     "network/daemonset-kube-flannel-ds": "change DaemonSet kube-flannel/kube-flannel-ds: spec.template, "
     "spec.updateStrategy",
+    **{
+        f"network/{kind.lower()}-kubeboot-flannel": f"create {kind} kubeboot-flannel"
+        for kind in ("ValidatingAdmissionPolicy", "ValidatingAdmissionPolicyBinding")
+    },
     f"network-policies/clusterrole-{POLICIES}": f"create ClusterRole {POLICIES}",
     f"network-policies/clusterrolebinding-{POLICIES}": f"create ClusterRoleBinding {POLICIES}",
     f"network-policies/daemonset-{POLICIES}": f"create DaemonSet kube-system/{POLICIES}",
