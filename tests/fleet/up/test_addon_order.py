@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 from typing import Any
 from unittest import mock
 
@@ -20,10 +21,14 @@ def created() -> DataCentre:
     centre = DataCentre()
     config = centre.config("cp-1 w-1")
     centre.run(f"up --config {config}").require_success()
+    centre.run(f"addon enable cert-manager --config {config}").require_success()
     (store,) = set(centre.stores.values())
     node = store.get("nodes", "cp-1")
     store.put("nodes", {**node, "spec": {**node["spec"], "unschedulable": True}})
-    centre.run(f"addon enable cert-manager --config {config}").require_success()
+    webhook = copy.deepcopy(store.get("deployments", "cert-manager/webhook"))
+    del webhook["spec"]["template"]["spec"]["nodeSelector"]  # An earlier version's pod stays on the worker.
+    store.put("deployments", webhook)
+    centre.wait()
     return centre
 
 
