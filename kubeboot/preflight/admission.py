@@ -21,7 +21,9 @@ def new_pods(context: UpgradeContext) -> Iterator[Finding]:
     own = recovery.own_workloads() if context.source != context.target else ()
     addons = (pod.replica for pod in context.pods if pod.replica.workload in own)
     yield from replacements.find_obstacles(context.api, (*evicted, *addons))
-    yield from replacements.find_homeless(context.places, evicted)
+    # An addon's controller must not forbid the work on a control plane that the user has cordoned.
+    others = (pod.replica for pod in context.moving if not pod.paused_work)
+    yield from replacements.find_homeless(context.places, others)
 
 
 def webhooks(context: UpgradeContext) -> Iterator[Finding]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 from kubeboot.components.node import volumes
 from kubeboot.components.workloads import replicas
@@ -25,12 +25,7 @@ def evicted_workloads(context: UpgradeContext) -> Iterator[Finding]:
             "plan for the outage; the volumes keep their data", "warning",
         )  # fmt: skip
     if others := [pod for pod in stranded if not context.places.volume_terms(pod)]:
-        yield Finding(
-            "PodOutage",
-            "no other Node can take the pods of these workloads, so they are down during the work on"
-            f" {shortened(sorted({pod.node for pod in others}))}: {_describe(context, others)}",
-            "add a Node that can run these pods, or plan for the outage", "warning",
-        )  # fmt: skip
+        yield _without_place(context, others)
     lasting = {pod.workload for pod in pods if pod.is_lasting and pod.workload.kind != "Pod"}
     movable = lasting - {pod.workload for pod in stranded}
     if single := sorted(each for each in movable if _count_ready(context.workloads[each]) == 1):
@@ -40,6 +35,23 @@ def evicted_workloads(context: UpgradeContext) -> Iterator[Finding]:
             f"{', '.join(map(str, single))}",
             "keep two replicas ready, with a preStop delay", "warning",
         )  # fmt: skip
+
+
+def _without_place(context: UpgradeContext, pods: Sequence[Replica]) -> Finding:
+    message = (
+        "no other Node can take the pods of these workloads, so they are down during the work on"
+        f" {shortened(sorted({pod.node for pod in pods}))}: {_describe(context, pods)}"
+    )
+    work = {pod.replica.workload: pod.paused_work for pod in context.moving if pod.paused_work}
+    controllers = [pod for pod in pods if pod.workload in work]
+    hint = f"add a {'control plane' if len(controllers) == len(pods) else 'Node'} that can run these pods"
+    hint += ", or plan for the outage"
+    if controllers:
+        message += f"; this pauses: {', '.join(sorted({work[pod.workload] for pod in controllers}))}"
+    if obstacle := next(filter(None, map(context.places.why_homeless, controllers)), ""):
+        message += f"; the pause lasts as long as {obstacle}"
+        hint = "afterwards, end a cordon with `kubectl uncordon`, or tolerate a new taint with `kubeboot up`"
+    return Finding("PodOutage", message, hint, "warning")
 
 
 def undrained_reboots(context: UpgradeContext) -> Iterator[Finding]:

@@ -15,7 +15,7 @@ from typing import Any
 from kubeboot import timeouts
 from kubeboot.components.node import drain, placement
 from kubeboot.components.node.placement import NodeState
-from kubeboot.components.workloads import replicas
+from kubeboot.components.workloads import pauses, replicas
 from kubeboot.components.workloads.places import Places
 from kubeboot.components.workloads.replicas import Replica, Workload
 from kubeboot.config import versions
@@ -58,6 +58,8 @@ class PodState:
     """The termination grace period, in seconds."""
     selinux: str = ""
     """The SELinux label, as far as the pod specifies it."""
+    paused_work: str = ""
+    """What pauses without this pod, if it is a built-in addon's controller on a control plane."""
 
     @property
     def namespace(self) -> str:
@@ -163,6 +165,7 @@ def _read_pod(pod: Object, drained: frozenset[str]) -> PodState:
         has_local_data=any("emptyDir" in volume for volume in spec.get("volumes") or ()),
         grace=int(spec.get("terminationGracePeriodSeconds") or 0),
         selinux=_selinux_label(spec),
+        paused_work=pauses.work_of(pod),
     )
 
 

@@ -1,0 +1,20 @@
+"""What pauses while the controllers of built-in addons have no control plane to run on."""
+
+from __future__ import annotations
+
+from kubeboot.components.optional_addons import controllers
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.records.addon_records import LABEL
+
+_WORK = {
+    "cert-manager": "issuing and renewing certificates",
+    "gateway": "updating the gateway's routes and backends",
+    "local-path": "creating and deleting volumes",
+    "metallb": "assigning LoadBalancer addresses",
+}
+
+
+def work_of(pod: Object) -> str:
+    """Return what this pod does if it is such a controller, or else ""."""
+    addon = (pod["metadata"].get("labels") or {}).get(LABEL, "")
+    return _WORK.get(addon, "") if controllers.selects_control_planes(pod) else ""
