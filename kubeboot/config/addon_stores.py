@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ipaddress
 import itertools
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from kubeboot.config import node_cidrs
@@ -17,14 +17,14 @@ _MAX_NODE_RANGES = 4096
 """More would make the policy slow. Nodes get the lowest free ranges first."""
 
 
-def admitted_peers(spec: ClusterSpec, options: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """Return the peers of a store's NetworkPolicy, or none if it gets no policy.
+def admitted_peers(spec: ClusterSpec, allowed: Iterable[object]) -> list[dict[str, Any]]:
+    """Return the peers of a store's NetworkPolicy, or none if it can have no policy.
 
     Only with flannel is it known from which addresses the API servers' proxies connect.
     """
-    if not (options[RESTRICTED] and spec.networking.has_flannel):
+    if not spec.networking.has_flannel:
         return []
-    namespaces = ({"kubernetes.io/metadata.name": str(name)} for name in options[ALLOWED])
+    namespaces = ({"kubernetes.io/metadata.name": str(name)} for name in allowed)
     return [
         {"podSelector": {}},
         *({"namespaceSelector": {"matchLabels": labels}} for labels in namespaces),

@@ -12,7 +12,7 @@ import pytest
 
 from kubeboot import render
 from tests.e2e.support import addons, charts, component_programs, firewalls, image_collection, ip_families
-from tests.e2e.support.addon_uses import USES, await_metrics, gives_addresses
+from tests.e2e.support.addon_uses import USES, await_metrics, closes_stores, gives_addresses
 from tests.e2e.support.addons import free_addresses, same_objects
 from tests.e2e.support.harness import SUPPORT, Lab, Machine, await_health, eventually, ill
 from tests.e2e.support.kube import apply, configmaps, get, items, kubectl
@@ -165,6 +165,19 @@ def test_the_addons_reach_each_other_through_the_firewalls(lab: Lab, cp: Machine
         eventually("MetalLB's speaker", 60, lambda m=machine, c=connect: m.run(*c, check=False).code == 0)
     addons.await_scrapes(cp, 2)
     assert ill(lab["worker-1"]) == []
+
+
+def test_the_stores_are_closed_to_pods_of_other_namespaces(lab: Lab, cp: Machine) -> None:
+    closes_stores(cp, lab["worker-1"])
+
+
+def test_only_metallbs_controller_on_the_control_plane_changes_services(cp: Machine) -> None:
+    for account, code in (("controller", 0), ("speaker", 1)):
+        user = f"--as=system:serviceaccount:metallb-system:{account}"
+        ask = ("auth", "can-i", "update", "services", "--subresource=status", "-A", user)
+        assert cp.run("kubectl", "--kubeconfig=/etc/kubernetes/admin.conf", *ask, check=False).code == code
+    for selector in ("app=metallb,component=controller", "app=local-path-provisioner"):
+        assert {pod["spec"]["nodeName"] for pod in items(cp, "pods", "-A", f"-l{selector}")} == {"cp-1"}
 
 
 def test_verify_also_tests_a_volume(cp: Machine) -> None:

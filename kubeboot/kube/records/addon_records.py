@@ -18,6 +18,7 @@ from typing import Any, NamedTuple
 
 from kubeboot import read_only, render
 from kubeboot.config import url_credentials
+from kubeboot.config.addon_stores import RESTRICTED, STORES
 from kubeboot.config.addons import ENABLED, Addon
 from kubeboot.config.spec import AddonTemplate, ClusterSpec
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
@@ -119,9 +120,16 @@ class Record:
         own = _parse_template(data[_OWN]) if data.get(_OWN) else None
         objects = tuple(_key(line) for line in data.get(_OBJECTS, "").splitlines())
         name = str(config_map["metadata"]["name"]).removeprefix(_PREFIX)
-        return cls(
-            name, render.load(data.get(_OPTIONS, "")) or {}, objects, own, bool(data.get(_CONTINUED_IN))
-        )
+        options = render.load(data.get(_OPTIONS, "")) or {}
+        return _with_restriction(cls(name, options, objects, own, bool(data.get(_CONTINUED_IN))))
+
+
+def _with_restriction(record: Record) -> Record:
+    """Keep a store open that has no NetworkPolicy, as in earlier versions: it may have the user's clients."""
+    has_policy = any(key.kind == "NetworkPolicy" for key in record.objects)
+    if has_policy or record.name not in STORES or not record.enabled:
+        return record
+    return dataclasses.replace(record, options={**record.options, RESTRICTED: False})
 
 
 @functools.lru_cache(4)
@@ -169,9 +177,8 @@ def record_of(addon: Addon, options: Mapping[str, Any], objects: Collection[Obje
         or any(option.secret for option in addon.description.options.values())
     )
     has_secrets |= url_credentials.are_in(addon.options(options))
-    return Record(
-        addon.name, options, tuple(sorted(map(ObjectKey.of, objects), key=str)), addon.own, has_secrets
-    )
+    keys = tuple(sorted(map(ObjectKey.of, objects), key=str))
+    return _with_restriction(Record(addon.name, options, keys, addon.own, has_secrets))
 
 
 def write(api: Api, record: Record, *, had_secrets: bool = False) -> None:

@@ -14,6 +14,14 @@ options:
   retention:
     title: retention period of logs, such as 7d
     default: 7d
+  restricted:
+    title: close the store to pods of other namespaces; needs kubeboot's flannel
+    type: boolean
+    default: true
+  allowedNamespaces:
+    title: with restricted, further namespaces whose pods may read and write all data
+    type: list
+    default: []
 needs: [local-path]
 alias: logs
 page: /api/v1/namespaces/logging/services/victoria-logs:9428/proxy/select/vmui/

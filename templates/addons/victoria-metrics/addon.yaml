@@ -26,6 +26,14 @@ options:
     title: your own alerting and recording rules, in Prometheus' format
     type: list
     default: []
+  restricted:
+    title: close the store to pods of other namespaces; needs kubeboot's flannel
+    type: boolean
+    default: true
+  allowedNamespaces:
+    title: with restricted, further namespaces whose pods may read and write all data
+    type: list
+    default: []
 needs: [local-path]
 alias: monitoring
 page: /api/v1/namespaces/monitoring/services/victoria-metrics:8428/proxy/vmui/#/dashboards

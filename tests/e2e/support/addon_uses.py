@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import functools
 import json
 import re
 import urllib.request
 from collections.abc import Callable, Mapping
 from urllib.parse import quote
 
-from tests.e2e.support.addons import free_addresses, opened, panels
+from tests.e2e.support.addons import enable, free_addresses, opened, panels
 from tests.e2e.support.harness import Machine, eventually
-from tests.e2e.support.kube import apply, kubectl
+from tests.e2e.support.kube import apply, get, items, kubectl
 
 IMAGE = "docker.io/library/busybox:1.37.0"
 CLAIM = """\
@@ -161,6 +162,29 @@ def finds_lines(cp: Machine) -> None:
         found = json.loads(page.get(f"/select/logsql/query?query={query}").splitlines()[0])
         page.shows(f"#/?query={query}", "a line to find")
     assert found["kubernetes.pod_name"] == "web"
+    kubectl(cp, "delete", "pod,service", "web")
+
+
+def closes_stores(cp: Machine, worker: Machine) -> None:
+    """Check that both machines reach each store, but a pod only once its namespace is admitted."""
+
+    def pod_reaches(address: str, port: int) -> bool:
+        fetch = f"timeout 5 busybox wget -q -O - http://{address}:{port}/health || true"
+        return "OK" in kubectl(cp, "exec", "web", "--", "sh", "-c", fetch)
+
+    apply(cp, WEB)
+    kubectl(cp, "wait", "--for=condition=Ready", "pod/web", "--timeout=60s")
+    for name, namespace, port in (
+        ("victoria-logs", "logging", 9428),
+        ("victoria-metrics", "monitoring", 8428),
+    ):
+        address = get(cp, "service", "-n", namespace, name)["spec"]["clusterIP"]
+        [store] = items(cp, "pods", "-n", namespace, f"-lapp={name}")
+        for machine in (cp, worker):  # One of them connects through flannel's tunnel.
+            machine.run("timeout", "5", "bash", "-c", f"exec 3<>/dev/tcp/{store['status']['podIP']}/{port}")
+        assert not pod_reaches(address, port) and not pod_reaches(store["status"]["podIP"], port)
+        enable(cp, name, "--set", "allowedNamespaces=default")
+        eventually("the store", 30, functools.partial(pod_reaches, address, port))
     kubectl(cp, "delete", "pod,service", "web")
 
 
