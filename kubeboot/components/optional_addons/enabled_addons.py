@@ -17,6 +17,7 @@ from kubeboot.components.optional_addons import (
     dependencies,
     mutual_tls,
     newer_images,
+    paused_webhooks,
     removal,
 )
 from kubeboot.components.optional_addons.apply import EnsureWorkload, RequireApplicable
@@ -133,7 +134,7 @@ def _steps(
     if not addon.own:
         applied = _with_certificates(group, tuple(map(newer_images.keep, applied)), objects)
     if handover:
-        applied = _with_handover(group, applied, handover)
+        applied = _with_handover(group, paused_webhooks.postponing(applied), handover)
     pruned = DeleteObsolete(
         id=f"{group}/delete",
         title=f"Delete obsolete objects of {addon.name}",
