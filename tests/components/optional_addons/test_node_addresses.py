@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import ipaddress
 import json
+import random
 import subprocess
 from typing import Any
 
@@ -23,6 +25,7 @@ needs_busybox = pytest.mark.needs("linux", "busybox")
 GATEWAY = addons.shipped()["gateway"]
 MACHINE = r"""
 ip() {
+  for address in $MORE; do echo "6: eth1    ${address%=*} ${address#*=} scope global eth1"; done
   echo '1: lo    inet 127.0.0.1/8 scope host lo\       valid_lft forever'
   echo '2: eth0    inet 203.0.113.5/32 scope global dynamic eth0\       valid_lft 600sec'
   echo '2: eth0    inet6 2001:db8::5/64 scope global \       valid_lft forever'
@@ -55,12 +58,14 @@ def container(services: str = "10.96.0.0/12", **options: Any) -> Object:
     return publisher["spec"]["template"]["spec"]["containers"][0]
 
 
-def run(live: str = ";", nodes: str = "a b", listener: str = "127.0.0.1:80", **settings: Any) -> str:
+def run(
+    live: str = ";", nodes: str = "a b", listener: str = "127.0.0.1:80", more: str = "", **settings: Any
+) -> str:
     """Run one round of the script on the Node `a`, and return its patch or its complaint."""
     publisher = container(**settings)
     *shell, script = publisher["command"]
     env = {each["name"]: each.get("value", "a") for each in publisher["env"]}
-    env |= {"LIVE": live, "NODES": nodes, "LISTENER": listener, "PATH": "/usr/bin:/bin"}
+    env |= {"LIVE": live, "NODES": nodes, "LISTENER": listener, "MORE": more, "PATH": "/usr/bin:/bin"}
     command = ("busybox", *shell, MACHINE + script)
     done = subprocess.run(command, env=env, capture_output=True, text=True, timeout=30, check=False)
     assert done.stderr == ""
@@ -84,6 +89,22 @@ def test_the_status_follows_the_nodes_addresses(situation: dict[str, Any], addre
     patch = json.loads(run(**situation))
     assert [each["ip"] for each in patch["status"]["loadBalancer"]["ingress"]] == addresses.split()
     assert patch["metadata"]["resourceVersion"] == "7"
+
+
+@needs_busybox
+@pytest.mark.parametrize("ranges", ["10.96.0.0/13,fd00:0:0:a0::/108", "172.31.255.0/27,2001:db8:1::1:0/112"])
+def test_addresses_that_the_admission_policy_refuses_are_left_out(ranges: str) -> None:
+    chance = random.Random(ranges)  # noqa: S311 - test cases
+    networks = [ipaddress.ip_network(each) for each in ranges.split(",")]
+    inside = [each[at] for each in networks for at in (0, -1, chance.randrange(each.num_addresses))]
+    outside = [address for each in networks for address in (each[0] - 1, each[-1] + 1)]
+    local = [ipaddress.ip_address("169.254.20.10")]
+    more = " ".join(
+        f"{'inet' if each.version == 4 else 'inet6'}={each}/32" for each in inside + outside + local
+    )
+    patch = json.loads(run(services=ranges, more=more))
+    found = {each["ip"] for each in patch["status"]["loadBalancer"]["ingress"]}
+    assert found == {"10.0.0.1", "2001:db8::5", "203.0.113.5", *map(str, outside)}
 
 
 @needs_busybox
