@@ -22,7 +22,7 @@ from tests.e2e.support.addons import free_addresses, opened, panels
 from tests.e2e.support.browser import tab, visit
 from tests.e2e.support.gateway import GRPC, HOSTS, ROUTES, SHOP, answers, await_greeting
 from tests.e2e.support.harness import TOP, Lab, Machine, await_health, eventually, ill, repeatedly
-from tests.e2e.support.kube import KUBECTL, apply, kubectl
+from tests.e2e.support.kube import KUBECTL, apply, get, kubectl
 from tests.e2e.support.on_machine import join_command
 from tests.e2e.support.power import boot, power
 from tests.e2e.support.verifying import verify
@@ -212,17 +212,35 @@ def test_a_new_certificate_is_served_without_a_restart(cp: Machine, address: str
         await_greeting(address, host, other.certificate)
 
 
-def test_envoy_keeps_serving_while_contour_is_paused(cp: Machine, lab: Lab, address: str) -> None:
-    for machine in lab.machines:
-        machine.run("pkill", "-STOP", "-f", "^contour serve")
+def test_the_workers_run_only_envoy_without_a_token(cp: Machine, lab: Lab, address: str) -> None:
+    pods = [each["spec"] for each in get(cp, "pods", "-n", "projectcontour")["items"]]
+    on_workers = [each for each in pods if each["nodeName"] != "cp-1"]
+    assert {container["name"] for each in on_workers for container in each["containers"]} == {"envoy"}
+    assert not any("projected" in volume for each in on_workers for volume in each["volumes"])
+    kubelet = ("kubectl", "--kubeconfig=/etc/kubernetes/kubelet.conf", "-n", "projectcontour")
+    asked = lab["worker-1"].run("sh", "-c", f"{' '.join(kubelet)} get secret contour-xds 2>&1 || true")
+    assert "Forbidden" in asked.out
+
+
+def test_envoy_accepts_new_certificates_for_contour(cp: Machine, address: str) -> None:
+    kubectl(cp, "delete", "secret", "envoy-xds", "-n", "projectcontour")
+    gateway.enable(cp)
+    kubectl(cp, "rollout", "restart", "-n", "projectcontour", "deployment/contour-controller")
+    gateway.enable(cp)
+    renewed = ROUTES.partition("---")[0].replace("name: web, namespace", "name: renewed, namespace")
+    apply(cp, renewed.replace("route.example.com", "renewed.example.com"))
+    eventually("the route", 180, lambda: answers(address, "renewed.example.com") == "200 greeted")
+
+
+def test_envoy_keeps_serving_while_contour_is_paused(cp: Machine, address: str) -> None:
+    cp.run("pkill", "-STOP", "-f", "^contour serve")
     later = ROUTES.partition("---")[0].replace("name: web, namespace", "name: later, namespace")
     later = later.replace("route.example.com", "later.example.com")
     apply(cp, later)
     time.sleep(3)  # a running Contour would have configured the route by now
     assert answers(address, "route.example.com") == "200 greeted"
     assert answers(address, "later.example.com").startswith("404")
-    for machine in lab.machines:
-        machine.run("pkill", "-CONT", "-f", "^contour serve")
+    cp.run("pkill", "-CONT", "-f", "^contour serve")
     await_greeting(address, "later.example.com")
 
 

@@ -136,6 +136,11 @@ spec:
   rules: [{backendRefs: [{name: grpc, port: 2379}]}]
 """
 """etcd serves as the gRPC backend, because the machines already have its image."""
+_WORKLOADS = (
+    ("projectcontour", "deployment/contour-controller"),
+    ("projectcontour", "daemonset/contour"),
+    ("kube-system", "daemonset/gateway-addresses"),
+)
 HOSTS = ("ingress.example.com", "route.example.com")
 """The hosts that have a certificate. Each Secret is named after the first label of its host."""
 
@@ -229,9 +234,9 @@ def assert_rollout_is_uninterrupted(cp: Machine, address: str, host: str, author
 
     old, responses = pods(), list[str]()
     with repeatedly(lambda: responses.append(answers(address, host, "/", authority)), 0.02):
-        for namespace, name in (("projectcontour", "contour"), ("kube-system", "gateway-addresses")):
-            kubectl(cp, "rollout", "restart", "-n", namespace, f"daemonset/{name}")
-            kubectl(cp, "rollout", "status", "-n", namespace, f"daemonset/{name}", "--timeout=120s")
+        for namespace, name in _WORKLOADS:
+            kubectl(cp, "rollout", "restart", "-n", namespace, name)
+            kubectl(cp, "rollout", "status", "-n", namespace, name, "--timeout=120s")
         eventually("the old pods to end", 60, lambda: not old & pods())
     print(f"{len(responses)} requests during the gateway's rollout")
     assert responses
