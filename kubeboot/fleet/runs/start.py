@@ -62,7 +62,9 @@ def discover_cluster(
     if known.authority:
         discover.require_one_cluster((each for each in reached.machines if each is not found.lead), known)
     if found.cluster:
-        verified = role_labels.verify(found.cluster, options.inventory, connector, runner.emit)
+        verified = role_labels.verify(
+            found.cluster, options.inventory, connector, runner.emit, has_own_names=not options.from_addresses
+        )
         found = dataclasses.replace(found, cluster=verified)
     serving, refusal = found.cluster, _find_refusal(found, purpose)
     if refusal and not may_mend:
@@ -100,6 +102,7 @@ def discover_cluster(
         is_new_cluster=found.cluster is None and revival is None,
         cluster_id=known.id if found.cluster else identity.choose(found.lead.view(), saved=saved_id),
         reconnects=purpose.changes_settings,
+        has_own_names=not options.from_addresses,
         signs_kubelets=run_settings.signs_kubelets(options, found.cluster),
     )
     return FleetRun(

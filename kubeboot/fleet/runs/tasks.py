@@ -107,6 +107,8 @@ class TaskFactory:
     """The ID that the machines record."""
     reconnects: bool = True
     """Whether the run may take over machines that have lost their cluster, as after a restore."""
+    has_own_names: bool = True
+    """Whether the user has named the machines. Otherwise they have reported their names themselves."""
 
     def create_cluster(self, machine: ConnectedMachine, client_files: Mapping[str, bytes] = NO_FILES) -> Task:
         """Create a cluster on its first control plane. `client_files`: for dedicated etcd machines."""
@@ -155,7 +157,8 @@ class TaskFactory:
         """Join an existing cluster, or bring a member to its described state."""
         require = affiliation.require_connectable if self.reconnects else affiliation.require_member
         require(machine.view(), machine.name, cluster.known)
-        own_nodes.require_own(machine, cluster)
+        own_nodes.require_own(machine, cluster, has_own_name=self.has_own_names)
+        own_nodes.require_not_reset(machine)
         is_member = _is_member(machine, cluster, machine.role)
         spec, node = self._settings(machine, cluster, is_running=is_member)
         source = self.sources.source_for(machine)

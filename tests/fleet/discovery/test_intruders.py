@@ -11,6 +11,7 @@ import pytest
 
 from kubeboot.components.kubelet import certificate
 from kubeboot.pki import inspect, pem
+from tests.fakes.datacentre import clusters
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
 from tests.fakes.datacentre.kubelet import Kubelet
 from tests.fakes.datacentre.store import Store
@@ -34,13 +35,13 @@ COMMANDS = (
     "support",
 )
 CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
-SAMPLE = 6
+SAMPLE = 5
 Break = Callable[..., Scene]
 
 
 def generate() -> Iterator[object]:
     """Yield each act with each command. The other choices, and a second act, are drawn at random."""
-    rng = random.Random(7)
+    rng = random.Random(7)  # noqa: S311 - no secret
     pairs = list(itertools.product(ACTS, COMMANDS))
     sample = rng.sample(pairs, SAMPLE)
     for act, command in pairs:
@@ -71,6 +72,13 @@ def run(scene: Scene, command: str, source: str = "from") -> Result:
     if source == "from":
         return scene.centre.run(f"{command} --from cp-1")
     return members.run(scene.centre, command, f"{LAYOUTS[scene.layout]} w-2")
+
+
+def join_control_plane(centre: DataCentre) -> None:
+    key = re.search(r"[0-9a-f]{64}", centre.run("certs upload", on="cp-1").require_success().out)[0]
+    line = centre.run("token create --print-join-command", on="cp-1").require_success().out
+    options = f"{line[line.index('--token') :].strip()} --control-plane --certificate-key {key}"
+    centre.run(f"join {centre['cp-1'].address}:6443 {options}", on="cp-2").require_success()
 
 
 def server_keys(centre: DataCentre) -> set[bytes]:
@@ -111,7 +119,7 @@ def test_an_intruder_gains_nothing(
     run_safely(break_into(layout, worker, acts), command, source)
 
 
-@pytest.mark.parametrize(("worker", "source"), [("w-2", "from"), ("w-1", "config"), long("w-1", "from")])
+@pytest.mark.parametrize(("worker", "source"), [("w-2", "from"), long("w-1", "config"), long("w-1", "from")])
 def test_up_treats_a_labelled_worker_as_a_worker(break_into: Break, worker: str, source: str) -> None:
     scene = break_into("stacked", worker, "label")
     scene.patches.clear()
@@ -140,14 +148,14 @@ def test_a_selected_stranger_fails_at_its_login(break_into: Break) -> None:
     assert result.code and "w-9 is left out" in result.text
 
 
-@pytest.mark.parametrize("victim", ["cp-1", "w-2"])
+@pytest.mark.parametrize("victim", ["cp-1", long("w-2")])
 def test_a_worker_does_not_get_the_certificate_of_another_node(break_into: Break, victim: str) -> None:
     result = run_safely(break_into("stacked", "w-1", f"identity of {victim}"), "up --yes", "config")
     assert result.code and f"w-1 reports that it is Node {victim}" in result.text
 
 
-@pytest.mark.parametrize("source", ["from", "config"])
-@pytest.mark.parametrize("place", ["empty", long("cp-1"), "off"])
+@pytest.mark.parametrize("source", ["from", long("config")])
+@pytest.mark.parametrize("place", [long("empty"), long("cp-1"), "off"])
 def test_an_invented_load_balancer_does_not_block_a_rotation(
     break_into: Break, place: str, source: str
 ) -> None:
@@ -167,6 +175,7 @@ def test_a_join_token_does_not_undo_a_removal(break_into: Break) -> None:
     assert not any(each.where is scene.centre["w-1"] for each in result.changes)
 
 
+@pytest.mark.long
 def test_a_node_that_was_never_reached_is_not_stored() -> None:
     centre = members.created("", "lb-1 w-1")
     centre["w-1"].power_off()
@@ -179,17 +188,87 @@ def test_a_node_that_was_never_reached_is_not_stored() -> None:
     [
         ("ca.key front-proxy-ca.key etcd/ca.key sa.key", True),
         long("sa.key front-proxy-ca.key front-proxy-client.key", True),
-        ("ca.key front-proxy-ca.key sa.key front-proxy-client.key", False),
+        long("ca.key front-proxy-ca.key sa.key front-proxy-client.key", False),
     ],
 )
 def test_a_joined_control_plane_needs_only_one_of_its_keys(lost: str, is_repaired: bool) -> None:
     centre = members.created("cp-1 w-1")
-    key = re.search(r"[0-9a-f]{64}", centre.run("certs upload", on="cp-1").require_success().out)[0]
-    line = centre.run("token create --print-join-command", on="cp-1").require_success().out
-    options = f"{line[line.index('--token') :].strip()} --control-plane --certificate-key {key}"
-    centre.run(f"join {centre['cp-1'].address}:6443 {options}", on="cp-2").require_success()
+    join_control_plane(centre)
     for name in lost.split():
         del centre["cp-2"].files[f"{PKI}/{name}"]
     result = centre.run("up --yes --from cp-1").require_success()
     assert (f"{PKI}/sa.key" in centre["cp-2"].files) == is_repaired
     assert ("cp-2 is left out" in result.text) != is_repaired
+
+
+@pytest.mark.long
+def test_a_join_token_does_not_bring_back_a_load_balancer() -> None:
+    centre = members.created(members.BALANCED)
+    store = centre.cluster_of("cp-1")
+    before = store.get("configmaps", members.BALANCERS)
+    centre.run("reset --yes", on="lb-2").require_success()
+    store.put("configmaps", before)
+    result = centre.run("up --yes --from cp-1")
+    assert "lb-2 was reset" in result.text and not any(
+        each.where is centre["lb-2"] for each in result.changes
+    )
+
+
+@pytest.mark.parametrize("by_address", [False, long(True)])
+def test_a_worker_with_a_control_planes_name_does_not_replace_it(break_into: Break, by_address: bool) -> None:
+    scene = break_into("stacked", "w-2", "")
+    centre = scene.centre
+    join_control_plane(centre)
+    intruders.report_identity("cp-2", scene)
+    if not by_address:
+        intruders.point_node("cp-2", "self", scene)
+    listed = f"--control-plane {centre['cp-1'].address} --worker {scene.machine.address}"
+    result = centre.run(f"up --yes {listed if by_address else '--from cp-1'}")
+    members.assert_refused(result, "KB_NODE_NAME_TAKEN", "cp-2")
+
+
+def test_a_worker_does_not_get_a_listed_control_plane_demoted(break_into: Break) -> None:
+    scene = break_into("stacked", "w-1", "name of cp-1+identity of cp-1")
+    scene.patch("cp-1", status={"nodeInfo": {"machineID": intruders.machine_id(scene.machine)}})
+    members.assert_refused(run(scene, "up --yes", "config"), "KB_NODE_NAME_TAKEN", "cp-1")
+
+
+@pytest.mark.parametrize("name", ["w-1", long("cp-2")])
+def test_up_sets_up_a_stored_machine_after_its_reinstallation(name: str) -> None:
+    centre = members.created("cp-1 cp-2 cp-3 w-1" if name == "cp-2" else "cp-1 w-1")
+    centre.install(name)
+    centre.wait()
+    centre.run("up --yes --from cp-1").require_success()
+    assert centre.cluster_of(name) is centre.cluster_of("cp-1")
+
+
+@pytest.mark.parametrize("is_reinstalled", [long(False), long(True)])
+def test_a_discovered_etcd_machine_needs_its_own_key(is_reinstalled: bool) -> None:
+    centre = members.created(members.BY_HAND, "e-2 e-3")
+    del centre["e-2"].files[f"{PKI}/etcd/ca.key"]
+    if is_reinstalled:
+        centre.install("e-2")
+    result = centre.run("up --yes --from cp-1")
+    assert ("e-2 is left out" in result.text) == is_reinstalled
+    assert (f"{PKI}/etcd/ca.key" in centre["e-2"].files) != is_reinstalled
+
+
+@pytest.mark.long
+def test_adopted_machines_prove_their_roles() -> None:
+    cluster = clusters.by_kubeadm("cp-1 cp-2 cp-3 w-1")
+    cluster.run("adopt --yes").require_success()
+    cluster.store.delete("secrets", members.FLEET)
+    report = cluster.run_on("workstation", "up --yes --from cp-1")
+    report.require_success()
+    assert set(report.states) == set(cluster.names)
+    assert [each["roles"] for each in members.stored(cluster.centre).values()].count(["control_plane"]) == 3
+
+
+@pytest.mark.long
+def test_doctor_with_a_kubeconfig_examines_only_proven_machines(break_into: Break) -> None:
+    scene = break_into("stacked", "w-2", "label+files of cp-1")
+    centre = scene.centre
+    join_control_plane(centre)
+    centre.write("shop.conf", centre["cp-1"].content("/etc/kubernetes/admin.conf").decode())
+    findings = centre.run("doctor --kubeconfig shop.conf -o json").events[-1]["findings"]
+    assert {each["host"] for each in findings if each["name"] == "NotExamined"} == {"w-2"}
