@@ -11,6 +11,7 @@ import re
 import sys
 from collections.abc import Callable, Mapping
 from pathlib import Path
+from typing import TextIO
 from urllib.parse import quote
 
 from kubeboot import printable
@@ -103,7 +104,7 @@ class _RedactingFormatter(logging.Formatter):
         return "\n  ".join(map(printable.escape, re.split(r"\r?\n", text)))
 
 
-class _FileHandler(logging.FileHandler):
+class _FileHandler(logging.StreamHandler[TextIO]):
     """Drops lines instead of failing the run when the log cannot be written, such as on a full disk."""
 
     def handleError(self, record: logging.LogRecord) -> None:
@@ -112,7 +113,8 @@ class _FileHandler(logging.FileHandler):
     def close(self) -> None:
         """Close the file, even if the buffered data cannot be written."""
         with contextlib.suppress(OSError):
-            super().close()
+            self.stream.close()
+        super().close()
 
 
 class Log:
@@ -150,10 +152,10 @@ def start(command: str, folder: Path | None, redactor: Redactor, *, echo: bool =
 
     If the file cannot be created, the run continues without it, and `path` is None.
     """
-    path = _create(folder, command) if folder is not None else None
+    path, file = _create(folder, command) if folder is not None else (None, None)
     handlers: list[logging.Handler] = []
-    if path is not None:
-        handlers.append(_FileHandler(path, encoding="utf-8", errors="backslashreplace"))
+    if file is not None:
+        handlers.append(_FileHandler(file))
     if echo and sys.stderr is not None:
         handlers.append(logging.StreamHandler(sys.stderr))
     for handler in handlers:
@@ -161,23 +163,23 @@ def start(command: str, folder: Path | None, redactor: Redactor, *, echo: bool =
     return Log(path, tuple(handlers))
 
 
-def _create(folder: Path, command: str) -> Path | None:
+def _create(folder: Path, command: str) -> tuple[Path, TextIO] | tuple[None, None]:
     try:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         _prune(folder)
         return _new_file(folder, command)
     except OSError:
-        return None
+        return None, None
 
 
-def _new_file(folder: Path, command: str) -> Path:
+def _new_file(folder: Path, command: str) -> tuple[Path, TextIO]:
     """Create a file for this run alone: two runs in one second never share a log, and no link is followed."""
     stem = f"{datetime.datetime.now().astimezone():%Y-%m-%dT%H-%M-%S}-{command}"
     for name in (stem, *(f"{stem}-{n}" for n in range(2, 1000))):
         path = folder / f"{name}.log"
         with contextlib.suppress(FileExistsError):
-            os.close(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW, 0o600))
-            return path
+            descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW, 0o600)
+            return path, os.fdopen(descriptor, "w", encoding="utf-8", errors="backslashreplace")
     raise FileExistsError(str(folder / stem))
 
 

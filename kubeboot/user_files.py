@@ -10,7 +10,10 @@ import stat
 import sys
 import tempfile
 from collections.abc import Iterator
+from pathlib import Path
 from typing import IO
+
+from kubeboot import ownership
 
 PIPE_TIMEOUT = 5.0
 """Seconds to wait for the first data in a named pipe."""
@@ -79,17 +82,25 @@ def _first_chunk(pipe: int, max_bytes: int) -> bytes:
 # Writing: a concurrent reader sees either the old file or the complete new one.
 
 
+SECRET = 0o600
+"""The mode of a file that receives a secret. Such a file belongs to the caller, whatever was there before."""
+
+
 @contextlib.contextmanager
 def replacing(path: str | os.PathLike[str], mode: int = 0o644) -> Iterator[IO[bytes]]:
     """Write a temporary file that replaces `path` at the end, and is removed after an error.
 
     Links are followed, the owner is kept, and a read-only file is not replaced. Devices and pipes are written
-    to directly.
+    to directly. With the mode SECRET, another user's file, link or pipe raises PermissionError.
     """
-    target = os.path.realpath(path)
-    existing = _stat(path)
+    target, existing = _target(path, mode)
     if existing is not None and not stat.S_ISREG(existing.st_mode):
-        with open(path, "wb") as file:
+        with open(os.open(path, os.O_WRONLY | os.O_NOCTTY | os.O_CLOEXEC), "wb") as file:
+            if not os.path.samestat(existing, os.fstat(file.fileno())):
+                raise PermissionError(errno.EPERM, "It was exchanged while it was opened", os.fspath(path))
+            if mode == SECRET and stat.S_ISFIFO(existing.st_mode) and existing.st_mode & 0o044:
+                with contextlib.suppress(OSError):  # The shell's pipe may be another user's, but has no name.
+                    os.fchmod(file.fileno(), mode)
             yield file
         return
     if existing is not None and not os.access(target, os.W_OK):
@@ -99,7 +110,7 @@ def replacing(path: str | os.PathLike[str], mode: int = 0o644) -> Iterator[IO[by
         try:
             yield file
             file.flush()
-            if existing is not None and os.geteuid() == 0:
+            if existing and os.geteuid() == 0 and (mode != SECRET or existing.st_uid in ownership.callers()):
                 os.fchown(file.fileno(), existing.st_uid, existing.st_gid)
             os.fchmod(file.fileno(), mode)
             os.fsync(file.fileno())
@@ -109,15 +120,37 @@ def replacing(path: str | os.PathLike[str], mode: int = 0o644) -> Iterator[IO[by
             raise
 
 
+def _target(path: str | os.PathLike[str], mode: int) -> tuple[str, os.stat_result | None]:
+    """Return the file that the path leads to, and its status. Refuse what another user may have prepared."""
+    steps = ownership.follow(path)
+    for step, status in steps:
+        if status is not None and _is_trap(step, status, mode):
+            message = f"It belongs to another user (uid {status.st_uid}); remove it first"
+            raise PermissionError(errno.EPERM, message, os.fspath(path))
+    target, existing = steps[-1]
+    is_descriptor = target.parent.name == "fd" and target.is_relative_to("/proc")  # such as `pipe:[7]`
+    return str(target), _stat(path) if is_descriptor else existing
+
+
+def _is_trap(path: Path, status: os.stat_result, mode: int) -> bool:
+    kind = stat.S_IFMT(status.st_mode)
+    if status.st_uid in ownership.callers() or kind in (stat.S_IFDIR, stat.S_IFCHR):
+        return False
+    if mode != SECRET:  # As the kernel does in /tmp, which cannot see that the link is followed here.
+        return kind == stat.S_IFLNK and bool(path.parent.stat().st_mode & stat.S_ISVTX)
+    return kind != stat.S_IFREG or not ownership.is_shared_folder(path, status.st_uid)
+
+
 def replace(path: str | os.PathLike[str], data: bytes, mode: int = 0o644) -> None:
     """Replace a file with these bytes, as `replacing` does."""
     with replacing(path, mode) as file:
         file.write(data)
 
 
-def check_writable(path: str | os.PathLike[str], *, parents: bool = False) -> None:
+def check_writable(path: str | os.PathLike[str], mode: int = 0o644, *, parents: bool = False) -> None:
     """Raise the OSError that `replacing` would, without writing. `parents`: directories get created first."""
-    existing, directory = _stat(path), os.path.dirname(os.path.realpath(path))
+    target, existing = _target(path, mode)
+    directory = os.path.dirname(target)
     if existing is not None and stat.S_ISDIR(existing.st_mode):
         raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR), os.fspath(path))
     while parents and _stat(directory) is None:
@@ -129,6 +162,11 @@ def check_writable(path: str | os.PathLike[str], *, parents: bool = False) -> No
         if not os.access(each, os.W_OK):
             code = errno.EROFS if os.statvfs(each).f_flag & os.ST_RDONLY else errno.EACCES
             raise OSError(code, os.strerror(code), os.fspath(path))
+
+
+def check_owner(path: str | os.PathLike[str]) -> None:
+    """Raise PermissionError if a secret that is written to the path would reach another user."""
+    _target(path, SECRET)
 
 
 def describe_write(path: str | os.PathLike[str]) -> str:

@@ -199,13 +199,13 @@ def _save(addon: Addon, directory: Path, *, is_secret: bool, dry_run: bool) -> N
     description = render.dump_without_blocks(addon.own.description if addon.own else {})
     has_secret_default = any(each.secret and each.default for each in addon.description.options.values())
     files = ((OBJECTS, addon.template, is_secret), (DESCRIPTION, description, has_secret_default))
+    modes = {True: user_files.SECRET, False: 0o644}
     try:
-        if dry_run:
-            user_files.check_writable(directory / OBJECTS, parents=True)
-            return
-        directory.mkdir(parents=True, exist_ok=True)
-        for name, text, is_private in files:
-            user_files.replace(directory / name, text.encode(), 0o600 if is_private else 0o644)
+        for name, _, is_private in files:
+            user_files.check_writable(directory / name, modes[is_private], parents=True)
+        for name, text, is_private in () if dry_run else files:
+            directory.mkdir(parents=True, exist_ok=True)
+            user_files.replace(directory / name, text.encode(), modes[is_private])
     except OSError as error:
         raise errors.UsageProblem(
             f"{directory} cannot be written: {(error.strerror or str(error)).lower()}",

@@ -178,9 +178,9 @@ def _write(path: str, data: bytes, *, dry_run: bool) -> None:
     hint = "specify a file in a directory that the current user can write to"
     with errors.writing(path, hint):
         if dry_run:
-            user_files.check_writable(path)
+            user_files.check_writable(path, user_files.SECRET)
             return
-        user_files.replace(path, data, 0o600)
+        user_files.replace(path, data, user_files.SECRET)
 
 
 @click.command(

@@ -167,12 +167,10 @@ def _write(path: Path, text: str, *, dry_run: bool) -> None:
     """Write the file and remove access for other users, because it now contains a key to the cluster."""
     hint = "choose another file with `export KUBECONFIG=FILE`, then run the same command again"
     with errors.writing(path, hint):
-        if dry_run:
-            user_files.check_writable(path, parents=True)
-            return
-        path.resolve().parent.mkdir(parents=True, exist_ok=True, mode=0o700)
-        mode = path.stat().st_mode & 0o770 if path.exists() else 0o600
-        user_files.replace(path, text.encode(), mode)
+        user_files.check_writable(path, user_files.SECRET, parents=True)
+        if not dry_run:
+            path.resolve().parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+            user_files.replace(path, text.encode(), user_files.SECRET)
 
 
 def read_local(options: MergeOptions, warn: Callable[[str], None]) -> str:

@@ -75,7 +75,7 @@ def convert_earlier(cluster_file: Path, cluster_id: str) -> bool:
         elif "clusterID" not in saved:
             edited = _KIND_LINE.sub(lambda kind: f"{kind[0]}clusterID: {cluster_id}{kind[1]}", edited, 1)
         if render.load_untrusted(edited) == wanted:
-            _replace(cluster_file, edited.encode(encoding))
+            user_files.replace(cluster_file, edited.encode(encoding), cluster_file.stat().st_mode & 0o777)
             return True
     return False
 
@@ -88,13 +88,13 @@ def retire_kubeconfigs(cluster_file: Path, cluster_id: str) -> None:
             link = dataclasses.replace(each.link, retired=True)
             row["cluster"] = user_kubeconfig.with_link(row["cluster"], link)
             with contextlib.suppress(OSError):
-                _replace(each.path, render.dump(each.document).encode())
+                user_files.replace(each.path, render.dump(each.document).encode(), user_files.SECRET)
 
 
 def write_kubeconfig(path: Path, document: Mapping[str, Any]) -> None:
     """Replace a saved kubeconfig."""
     try:
-        _replace(path, render.dump(document).encode())
+        user_files.replace(path, render.dump(document).encode(), user_files.SECRET)
     except OSError as error:
         raise errors.KubebootError(
             f"{path} cannot be updated: {(error.strerror or str(error)).lower()}",
@@ -108,7 +108,3 @@ def _read(path: Path) -> tuple[str, str]:
     data = user_files.read(path, yaml_document.MAX_BYTES)
     encoding = _ENCODINGS.get(data[:2], "utf-8")
     return data.decode(encoding), encoding
-
-
-def _replace(path: Path, data: bytes) -> None:
-    user_files.replace(path, data, path.stat().st_mode & 0o777)

@@ -10,12 +10,11 @@ import posixpath
 import secrets
 import stat
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import Any
 
 import paramiko
 
-from kubeboot import errors
+from kubeboot import errors, user_files
 from kubeboot.host.ssh import exec
 from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.interactive.adapter import SessionAdapter
@@ -196,6 +195,9 @@ class _Copier:
                 kind = "directory" if is_directory else "regular file"
                 raise _error(f"{self._to.prefix}{target} is not a {kind}", "choose another destination")
             names = self._from.files.listdir(source) if is_directory else ()
+            if not (self._request.uploads or is_directory or mode & 0o044):  # It may be a key.
+                user_files.check_owner(target)
+                existing &= ~0o077
         yield _Entry(source, target, existing or mode & ~self._umask, bool(existing))
         # A name with a slash could lead out of the destination; only a malicious server sends one.
         for name in sorted(name for name in names if name and "/" not in name):
@@ -226,8 +228,7 @@ class _Copier:
                 created.chmod(0o600)
             self._fabric.put(os.path.realpath(source), partial, preserve_mode=False)
         else:
-            Path(partial).touch(0o600, exist_ok=False)
-            with Path(partial).open("wb") as file:
+            with os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
                 self._fabric.get(source, file)
 
     @contextlib.contextmanager
