@@ -111,8 +111,15 @@ class Cache:
         """Lock the partial download; None when another run has just completed the blob."""
         path = self.path(sha256).with_suffix(".part")
         while True:
-            descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o644)
-            fcntl.flock(descriptor, fcntl.LOCK_EX)
+            descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
+            # An earlier version has left a file that every user can lock, or still writes to it.
+            is_public = os.fstat(descriptor).st_mode & 0o044 and path.suffix == ".part"
+            try:
+                fcntl.flock(descriptor, fcntl.LOCK_EX | (fcntl.LOCK_NB if is_public else 0))
+            except BlockingIOError:
+                os.close(descriptor)
+                path = path.with_suffix(".private")
+                continue
             if self.has(sha256):
                 self._discard_part(descriptor, path)
                 return None
@@ -171,6 +178,7 @@ class PartialDownload:
         self._file = os.fdopen(descriptor, "r+b")
         self._target = target
         self._sha256 = sha256
+        self._is_finished = False
         self._validator_file = path.with_suffix(".from")
         self._checksum = hashlib.sha256()
         self.size = 0
@@ -218,6 +226,7 @@ class PartialDownload:
         self._file.flush()
         os.fsync(self._file.fileno())
         self.path.rename(self._target)
+        self._is_finished = True
         self._validator_file.unlink(missing_ok=True)
         return self._target
 
@@ -228,5 +237,8 @@ class PartialDownload:
             self.path.unlink(missing_ok=True)
 
     def close(self) -> None:
+        """Release the lock, and only then let others open a finished file, because they could lock it."""
         with contextlib.suppress(OSError):
             self._file.close()
+            if self._is_finished:
+                self._target.chmod(0o644)

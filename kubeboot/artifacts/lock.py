@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from kubeboot import errors, render, user_files
+from kubeboot import errors, render, user_files, waiting
 from kubeboot.artifacts.http import invalid_artifact
 
 FORMAT = 1
@@ -21,6 +21,8 @@ HEADER = """\
 # Written by kubeboot: the checksums and digests when these files and images were first used.
 # Other content is refused. To accept a change, remove its entry.
 """
+LOCK_TIMEOUT = 3.0
+"""Seconds to wait for another run that writes the file."""
 _HEX = re.compile(r"^[0-9a-f]{64}\Z")
 _UNREADABLE = (KeyError, TypeError, ValueError, AttributeError)
 
@@ -199,10 +201,21 @@ class UserLock:
 
 @contextlib.contextmanager
 def _directory_lock(directory: Path) -> Iterator[None]:
-    """Lock a directory, which needs no extra file."""
+    """Lock a directory, which needs no extra file.
+
+    Everyone who can list it can also lock it. Another run needs only a moment, so a longer holder is ignored.
+    """
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+
+    def take() -> waiting.NotYet | None:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return waiting.NotYet("another process has locked it")
+        return None
+
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        waiting.poll(take, f"the directory {directory}", LOCK_TIMEOUT, interval=0.01)
         yield
     finally:
         os.close(descriptor)

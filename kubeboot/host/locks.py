@@ -5,12 +5,15 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
+import stat
+import subprocess
 import threading
 from collections.abc import Iterator
 from pathlib import Path
 
 from kubeboot import errors, waiting
-from kubeboot.host import files
+from kubeboot.host import commands, files
+from kubeboot.host.shell import lock_files
 
 HOLDER_TIMEOUT = 2.0
 """Seconds to wait for the description of a new holder."""
@@ -48,10 +51,20 @@ def _acquire(path: str, host: str) -> int:
     while True:
         with files.wrap_os_errors(path):
             Path(path).parent.mkdir(parents=True, exist_ok=True)
-            fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o644)
+            _replace_public(path)
+            fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
         if _try_lock(fd, path, host):
             return fd
         os.close(fd)
+
+
+def _replace_public(path: str) -> None:
+    """Replace an earlier version's file as a run over SSH does. If that fails, it stays the lock."""
+    with contextlib.suppress(FileNotFoundError):
+        mode = os.lstat(path).st_mode
+        if stat.S_ISREG(mode) and mode & 0o077:
+            argv = commands.sh("lock", lock_files.REPLACE_PUBLIC, path)
+            subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, check=False)
 
 
 def _try_lock(fd: int, path: str, host: str) -> bool:

@@ -11,6 +11,7 @@ from kubeboot.host.commands import sh
 from kubeboot.host.distributions import PackageManager
 from kubeboot.host.model import PackageUpdates
 from kubeboot.host.package_managers import apt, dnf, protected, zypper
+from kubeboot.host.shell import lock_files
 
 _SCRIPTS = {"debian": apt.SCRIPTS, "rhel": dnf.SCRIPTS, "suse": zypper.SCRIPTS}
 REBOOT_REQUEST = "/run/kubeboot-reboot-required"
@@ -77,7 +78,8 @@ def upgrade(manager: PackageManager) -> Command:
     """Install the updates that `list_updates` has named; `packages.proxy_input` is its input."""
     script = f"remember_sshd\n{_SCRIPTS[manager.family].upgrade}{_AFTER_UPGRADE}"
     argv = _argv("upgrade packages", script, manager)
-    return Command(("flock", "--close", _LOCK, *argv), deadline=packages.LOCK_SECONDS + 3600.0)
+    locked = sh("upgrade packages", lock_files.RUN_LOCKED, _LOCK, *argv)
+    return Command(locked, deadline=packages.LOCK_SECONDS + 3600.0)
 
 
 def reboot_reasons(root: str = "") -> Query[tuple[str, ...]]:

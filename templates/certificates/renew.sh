@@ -238,9 +238,25 @@ END
   cat "$work/new.crt" "$work/key" >"$work/pem"
 }
 
+is_public() { # PATH
+  case $(stat -L -c %a -- "$1" 2>/dev/null) in '' | *00) return 1 ;; esac
+}
+# Succeeds if PATH is locked. Anyone can lock a public file, so a process of this user must have it open.
+is_held() ( # PATH
+  [ -e "$1" ] && ! flock -n "$1" true || exit 1
+  is_public "$1" && cd /proc || exit 0
+  for process in [0-9]*; do
+    [ -O "$process" ] && [ ! -u "$process/exe" ] || continue
+    for descriptor in "$process"/fd/*; do
+      [ ! "$descriptor" -ef "$1" ] || exit 0
+    done
+  done
+  exit 1
+)
+
 wait_for_time
 now=$(date +%s)
-if [ -e "$lock" ] && ! flock -n "$lock" true; then
+if is_held "$lock"; then
   echo "kubeboot is changing this machine; the next run checks its certificates"
   exit 0
 fi

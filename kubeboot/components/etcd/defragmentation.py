@@ -11,6 +11,7 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.engine.step import Step, StepRef
+from kubeboot.host.shell import lock_files
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
 from kubeboot.pki import addresses
 from kubeboot.steps.node_service import NodeService
@@ -38,6 +39,7 @@ def script(spec: ClusterSpec, node: NodeSettings) -> str:
         "etcd/defragment.sh.j2",
         data_dir=shlex.quote(spec.etcd.data_dir.rstrip("/")),
         lock=journal.LOCK,
+        is_held=lock_files.IS_HELD,
         endpoint=shlex.quote(addresses.url(addresses.loopback(node.address), CLIENT_PORT)),
         min_bytes=settings.min_free_megabytes << 20,
         min_percent=settings.min_free_percent,

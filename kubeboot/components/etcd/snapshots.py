@@ -27,6 +27,7 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.host.cri.commands import ETCD_TOOL
 from kubeboot.host.model import CONTAINER_PREFIX
+from kubeboot.host.shell import lock_files
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
@@ -159,6 +160,7 @@ def script(spec: ClusterSpec, node: NodeSettings) -> str:
         days=snapshots.max_age_days,
         endpoint=shlex.quote(addresses.url(loopback(node.address), CLIENT_PORT)),
         service=SERVICE,
+        is_held=lock_files.IS_HELD,
         container=f"{CONTAINER_PREFIX}etcd-snapshot",
         etcd_tool=ETCD_TOOL if node.cri_socket else "",
         machine=node.name,

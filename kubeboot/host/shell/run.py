@@ -1,5 +1,7 @@
 """Scripts that run other commands, or run on until their input ends."""
 
+from kubeboot.host.shell import lock_files
+
 BATCH = """\
 IFS= read -r mark || exit
 while [ $# -gt 0 ]; do
@@ -83,9 +85,12 @@ wait "$out"
 When one direction ends, its process ends the other one by id: `wait -n` misses a process that ended before
 the call."""
 
-LOCK = """\
+LOCK = (
+    lock_files.REPLACE_PUBLIC
+    + """\
 umask 022
 mkdir -p -- "${1%/*}/" || exit
+umask 077
 lost() { # the holder is a session of this run whose connection was lost: end it if it still runs
   { read -r who && read -r mark pid; } <"$1" && [ "$mark" = "$3" ] || return
   [ ! "/proc/$pid/fd/9" -ef "$1" ] || kill -9 "$pid"
@@ -111,6 +116,7 @@ while words=$(exec 9>&- && exec timeout "$4" sh -c 'IFS= read -r line && printf 
 done
 [ ! -e "$1" ] || : >"$1"
 """
+)
 """PATH HOLDER MARK SECONDS: hold the lock until stdin ends, which closing the connection causes, or until no
 line arrives for so many seconds, because nobody tells a machine of a lost connection. A process with the same
 mark takes the lock over. A file that a reset has removed is no longer the lock."""
