@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import functools
-import os
 import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -13,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from kubeboot import errors, unknown, user_files
+from kubeboot import errors, ownership, unknown, user_files
 from kubeboot.cli import config_flags
 from kubeboot.cli.removed_clusters import RemovedClusters
 from kubeboot.cli.runtime import Runtime
@@ -132,8 +131,7 @@ def find_in_directory() -> str | None:
     """Return ./cluster.yaml if it lists machines. Another user's file could run commands as this user."""
     path = Path(saved_identity.CLUSTER_FILE)
     with contextlib.suppress(OSError, ValueError):
-        owners = (0, os.geteuid(), int(os.environ.get("SUDO_UID", "0")))
-        if path.is_file() and path.stat().st_uid in owners:
+        if path.is_file() and path.stat().st_uid in ownership.callers():
             text = user_files.read_part(path, yaml_document.MAX_BYTES).replace(b"\0", b"")
             if all(word.encode() in text for word in ("kubeboot.io/", KIND, "hosts")):
                 return str(path)

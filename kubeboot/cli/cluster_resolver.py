@@ -22,7 +22,7 @@ from kubeboot.actions.machine import affiliation, named_cluster, user_kubeconfig
 from kubeboot.actions.machine.named_cluster import Found, Named
 from kubeboot.actions.machine.user_kubeconfig import UserKubeconfig
 from kubeboot.actions.options import ADMIN_CONF
-from kubeboot.cli import cluster_files, cluster_sources, preloading
+from kubeboot.cli import cluster_files, cluster_sources, config_flags, preloading, unasked_files
 from kubeboot.cli.cluster_files import ClusterFile
 from kubeboot.cli.cluster_sources import BY_KUBECONFIG, BY_SSH, THIS_MACHINE, Choice, Kind, Source, Trait
 from kubeboot.cli.effects import EFFECTS, Effect
@@ -56,6 +56,8 @@ class Resolver:
         if not self.removed.is_empty and self._own:
             self.note(self._own)
         self._config = cluster_sources.read(ctx, Kind.HOSTS)
+        for path in saved:
+            unasked_files.require_harmless(path, config_flags.reader(ctx))
         self._use_files((*saved, *ctx.params["config"]))
         self._choice = self._choose()
         self.source = self._choice.used
@@ -153,6 +155,7 @@ class Resolver:
             and Trait.EXPLICIT not in self.traits
             and (path := cluster_files.find_in_directory())
         ):
+            unasked_files.require_harmless(path, config_flags.reader(self._ctx))
             self._use_files((path,))
             self._runtime.say(f"using the machines and settings in {_IN_DIRECTORY.label}")
             return Choice(_IN_DIRECTORY, tuple(self._surroundings()) if self.is_changing else ())

@@ -17,7 +17,7 @@ from kubeboot.actions.machine import cluster_access, named_cluster, user_kubecon
 from kubeboot.actions.machine.named_cluster import Named
 from kubeboot.actions.machine.user_kubeconfig import UserKubeconfig
 from kubeboot.actions.options import ADMIN_CONF
-from kubeboot.cli import cluster_files
+from kubeboot.cli import cluster_files, config_flags, unasked_files
 from kubeboot.cli.cluster_resolver import Resolver
 from kubeboot.cli.cluster_sources import BY_KUBECONFIG, BY_SSH, Kind
 from kubeboot.cli.machine_lists import MachineLists
@@ -231,6 +231,7 @@ class Selection:
             if file is None or found.link.retired:
                 message = f"no machine was examined, because their list cannot be read: {error.message}"
                 raise errors.Unreachable(message, hint=renewal or hint, reason=error.reason) from error
+            unasked_files.require_harmless(file.path, config_flags.reader(self._ctx))
             parts = (error.message, renewal, f"using the machines in {file.path}")
             self._runtime.say(f"warning: {'; '.join(filter(None, parts))}")
             saved = MachineLists(self._ctx, (file.path,), self._resolver.traits)

@@ -37,10 +37,13 @@ def load_config(
     With `default_file`, the file in /etc is one of the sources. `extra_flags` are treated like flags.
     `inventory` holds the settings of an inventory, which override only the file in /etc.
     """
+    from kubeboot.cli import unasked_files
     from kubeboot.config import loader
     from kubeboot.config.kubeadm import combine
 
     runtime = current_runtime(ctx)
+    if default_file and str(loader.DEFAULT_FILE) not in files:
+        unasked_files.require_harmless(str(loader.DEFAULT_FILE), reader(ctx))
     flags, environment = _settings(ctx)
     sources = loader.Sources(
         default=loader.DEFAULT_FILE if default_file else None,
