@@ -111,8 +111,14 @@ def read_credentials(runtime: Runtime, params: Mapping[str, Any]) -> Credentials
 
     given = read_passphrase(runtime, params)
 
+    unlocked: list[str] = []
+
     def passphrase_of(path: str) -> str:
+        unlocked.append(path)
         return given or _ask(runtime, f"the passphrase of {path}")
+
+    def warn(message: str) -> None:
+        runtime.say(f"{runtime.stderr.paint('warn', 'warning:')} {message}")
 
     invalid = functools.partial(errors.KubebootError, reason="KB_BACKUP_KEY")
     identities: list[age.Identity] = []
@@ -126,4 +132,9 @@ def read_credentials(runtime: Runtime, params: Mapping[str, Any]) -> Credentials
                 f"--identity {path} cannot be used: {error}",
                 hint="specify a private key file that was created by age-keygen or ssh-keygen",
             ) from None
-    return Credentials(tuple(identities), functools.partial(passphrase_of, params["file"]))
+    return Credentials(
+        tuple(identities),
+        functools.partial(passphrase_of, params["file"]),
+        "" if unlocked else given,
+        warn,
+    )

@@ -172,6 +172,7 @@ def _open(ctx: click.Context, params: dict[str, Any]) -> AbstractContextManager[
 
 
 def _data(path: str, opened: Backup) -> dict[str, Any]:
+    from kubeboot.config import secret_settings
     from kubeboot.fleet.backup import gaps
     from kubeboot.fleet.discovery import record
     from kubeboot.kube.objects import configmaps, environment
@@ -201,8 +202,8 @@ def _data(path: str, opened: Backup) -> dict[str, Any]:
         "files": sorted(opened.files),
         "missing": list(gaps.find(opened)),
         "unfinishedChanges": [change.sentence for change in opened.changes],
-        "configuration": configmaps.cluster_document(
-            environment.without_values(spec), spec.control_plane_endpoint or ""
+        "configuration": secret_settings.hide(
+            configmaps.cluster_document(environment.without_values(spec), spec.control_plane_endpoint or "")
         ),
     }
 

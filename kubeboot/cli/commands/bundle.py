@@ -110,12 +110,13 @@ def _with_addons(spec: ClusterSpec, names: tuple[str, ...]) -> ClusterSpec:
 @click.pass_context
 def verify(ctx: click.Context, /, file: str, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print a summary of the bundle. The exit code is 4 if it is damaged or its signature is invalid."""
-    from kubeboot.artifacts import commands
+    from kubeboot.artifacts import commands, sources
 
     spec = config_flags.load_config(ctx, params["config"]).spec
     runtime = command_output.open_log(ctx)
     signer = commands.verify_signature(spec, Path(file))
     catalog, *others = commands.verify_bundle(Path(file))
+    sources.require_known_checksums(Path(file), (catalog, *others), spec.artifacts)
     version, arch = catalog.kubernetes_version, catalog.arch
     more = "".join(f" (and {other.kubernetes_version})" for other in others)
     counts = f"{len(catalog.binaries)} binaries and {len(catalog.images)} images{more}"
