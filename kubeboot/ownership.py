@@ -9,6 +9,7 @@ import os
 import pwd
 import shlex
 import stat
+import sys
 from pathlib import Path
 from typing import NamedTuple
 
@@ -74,8 +75,9 @@ def _others_can_write(path: Path, status: os.stat_result) -> bool:
 
 def _has_acl(path: Path) -> bool:
     """With an ACL, the group's bits are the limit for all users whom it names."""
-    with contextlib.suppress(OSError, AttributeError):  # macOS has no `listxattr`.
-        return "system.posix_acl_access" in os.listxattr(path)
+    if sys.platform == "linux":
+        with contextlib.suppress(OSError):
+            return "system.posix_acl_access" in os.listxattr(path)
     return False
 
 

@@ -201,7 +201,7 @@ def format_error(
     error: errors.KubebootError, log: str | None, terminal: Terminal, clean: Callable[[str], str] = str
 ) -> str:
     """Format an error. `clean` removes secrets from its text, but not from machine and step names."""
-    lines = [f"{terminal.paint('bad', 'error:')} " + printable.continued(clean(error.message))]
+    lines: list[str] = [f"{terminal.paint('bad', 'error:')} " + printable.continued(clean(error.message))]
     place = [f"{name}   {value}" for name, value in (("host", error.host), ("step", error.step)) if value]
     lines += [f"  {'   '.join(place)}"] if place else []
     lines += [f"  {line}" for line in _last_lines(error, clean(error.output or ""))]

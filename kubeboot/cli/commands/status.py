@@ -144,11 +144,8 @@ def _text(cluster: Status, machine: str = "this machine") -> str:
         (("CERTIFICATE", "DAYS LEFT", ""), certificates),
         (("NEWEST SNAPSHOT", "AGE", ""), snapshots),
     )
-    blocks = (
-        [printable.lines(missing.message, f"hint: {missing.hint}")]
-        if (missing := cluster.missing_data)
-        else []
-    )
+    missing = cluster.missing_data
+    blocks: list[str] = [printable.lines(missing.message, f"hint: {missing.hint}")] if missing else []
     blocks += [f"cannot reach the API: {cluster.problem}"] if cluster.problem else []
     blocks += [_BY_KUBEADM] if cluster.is_by_kubeadm else []
     blocks += [f"{cluster.change.sentence}: {cluster.change.hint}"] if cluster.change else []
