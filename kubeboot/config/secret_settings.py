@@ -94,17 +94,22 @@ def warnings(spec: ClusterSpec) -> Iterator[str]:
         for variable in getattr(spec, attribute).extra_envs
         if _seems_password(variable.name, variable.value)
     ]
-    places += [
-        f"{patch.target} in patches"
-        for patch in spec.patches.inline
-        if any(_seems_password(*each) for each in patch_values(patch.patch))
-    ]
+    places += [f"{patch.target} in patches" for patch in spec.patches.inline if _sets_password(patch.patch)]
     if places:
         yield (
             f"there seems to be a password for {', '.join(dict.fromkeys(places))}; extraEnvs and patches are"
             " readable in the cluster by viewers and workers, so keep passwords in files that extraVolumes"
             " mounts"
         )
+
+
+def has_password(document: object) -> bool:
+    """Return whether a patch in a Cluster document, or in a part of it, seems to contain a password."""
+    return any(_sets_password(text) for field, text in find(document) if field == "patch")
+
+
+def _sets_password(patch: str) -> bool:
+    return any(_seems_password(*each) for each in patch_values(patch))
 
 
 def _seems_password(name: str, value: str) -> bool:

@@ -72,12 +72,14 @@ def test_no_output_has_a_value_while_it_is_added_changed_and_removed() -> None:
     shown = json.loads(run(f"backup show b -o json {PASSPHRASE}"))["configuration"]
     assert shown["patches"]["inline"][0] == {"target": "kube-apiserver", "type": "strategic", "patch": "***"}
     run(f"up -vv --config {second}")
-    run(f"doctor -v --config {first}")
     run(f"support -o s.tar.gz --config {second}")
     with tarfile.open(Path(centre.directory, "s.tar.gz")) as archive:
         parts = {each.name: file.read() for each in archive if (file := archive.extractfile(each))}
     assert sum(name.endswith("kubelet/config.yaml") for name in parts) == 2
     assert not [name for name, data in parts.items() if MARK.encode() in data]
+    path = "/etc/kubernetes/manifests/kube-controller-manager.yaml"
+    centre["cp-1"].write(path, centre["cp-1"].content(path).replace(b"-2-flag", b"-3-flag"), 0o600)
+    assert "it has --cluster-name=***" in run(f"doctor -v --config {first}")
     assert f"{MARK}-2-flag" in centre.run(f"config print {second}").out
 
 
@@ -103,3 +105,4 @@ def test_only_a_value_that_seems_to_be_a_password_gets_a_warning(name: str, valu
     for document in documents:
         said = "".join(secret_settings.warnings(ClusterSpec.model_validate_json(json.dumps(document))))
         assert ("keep passwords in files" in said) == warns and "horse" not in said
+        assert secret_settings.has_password(document) == (warns and "patches" in document)

@@ -17,6 +17,7 @@ from kubeboot.components.control_plane import control_plane_pods, serving_certif
 from kubeboot.components.control_plane.static_pod import StaticPod
 from kubeboot.components.etcd import stacked_etcd
 from kubeboot.config.node import NodeSettings
+from kubeboot.config.secret_settings import HIDDEN
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.engine.edits import fingerprints
@@ -56,9 +57,9 @@ class Edits:
         return f"{self.path} was edited by hand: compared with the configuration, it {differences}"
 
     def configuration(self, spec: ClusterSpec) -> str:
-        """Return the configuration line that keeps the added and the configured flags, or "" if none."""
+        """Return the configuration line that keeps the added and the configured flags, or "" if none can."""
         section = SECTIONS.get(self.pod)
-        if section is None or not self.added:
+        if section is None or not self.added or any(flag.endswith(HIDDEN) for flag in self.added):
             return ""
         present = dict(spec.component_sections)[section].extra_args
         flags = [(name, value) for name, _, value in (word[2:].partition("=") for word in self.added)]
@@ -100,10 +101,24 @@ def find_edits(pod: StaticPod, host: HostView) -> Edits | None:
         new, old = (_compare(each, host, render.load_untrusted(text)) for each in (pod, previous))
     except (ValueError, KeyError, IndexError, TypeError, AttributeError):
         return None  # damaged: the kubelet does not run it either
-    added = tuple(flag for flag in new.added if flag in old.added)
-    removed = tuple(flag for flag in new.removed if flag in old.removed)
+    patched = _patched_flags(pod) | _patched_flags(previous)
+    added = tuple(_shown(flag, patched) for flag in new.added if flag in old.added)
+    removed = tuple(_shown(flag, patched) for flag in new.removed if flag in old.removed)
     fields = tuple(field for field in new.fields if field in old.fields)
     return Edits(pod.name, pod.path, added, removed, fields) if added or removed or fields else None
+
+
+def _patched_flags(pod: StaticPod) -> set[str]:
+    """Return the names of the flags that the pod's patches set."""
+    plain = dataclasses.replace(pod, patches=()).patched_command()
+    return {
+        static_pod.unescape(word).partition("=")[0] for word in pod.patched_command() if word not in plain
+    }
+
+
+def _shown(flag: str, patched: set[str]) -> str:
+    name, equals, _ = flag.partition("=")
+    return flag if name not in patched else f"{name}={HIDDEN}" if equals else HIDDEN
 
 
 def _has_digest(pod: StaticPod, host: HostView, text: str) -> bool:
