@@ -8,7 +8,7 @@ from typing import ClassVar
 
 from kubeboot import errors, timeouts, unknown, waiting
 from kubeboot.components.node import placement
-from kubeboot.components.workloads import replicas
+from kubeboot.components.workloads import pauses, replicas
 from kubeboot.components.workloads.places import Places
 from kubeboot.components.workloads.recovery import Recovery
 from kubeboot.engine.step import CLUSTER, Check, Drift, Impact, Ok, Step, StepRef, Target, View
@@ -154,7 +154,10 @@ class Drain(Step):
         try:
             for pods in self.recovery.turns(read_pods) if self.recovery else ():
                 self._move_pods(target, pods, with_arrivals=False)
-            self._move_pods(target, evictable(target.api, self.node), with_arrivals=True)
+            pods = evictable(target.api, self.node)
+            if any(map(pauses.work_of, pods)):  # Envoy learns from Contour which pods have gone.
+                self._move_pods(target, [pod for pod in pods if not pauses.work_of(pod)], with_arrivals=False)
+            self._move_pods(target, pods, with_arrivals=True)
         except errors.KubebootError:
             unknown.attempt(lambda: self._undo_cordon(target.api))
             raise

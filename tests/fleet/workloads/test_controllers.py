@@ -10,17 +10,18 @@ import pytest
 from tests.components.optional_addons import rights
 from tests.fakes.datacentre import pods
 from tests.fakes.datacentre.clusters import NEW, SMALL, Cluster, at, created, kill
-from tests.fleet.workloads.scenes import LIMIT, REBOOT, UPGRADE, Operation, for_operations
+from tests.fleet.workloads.scenes import LIMIT, REBOOT, UPGRADE, Operation, for_operations, start, web
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
-ADDONS = {"cert-manager": {}, "local-path": {}, "metallb": {"addresses": ["192.0.2.200/30"]}}
+ADDONS = {"cert-manager": {}, "gateway": {}, "local-path": {}, "metallb": {"addresses": ["192.0.2.200/30"]}}
 CONTROLLERS = (
     "cert-manager/cainjector",
     "cert-manager/controller",
     "cert-manager/webhook",
     "local-path-storage/local-path-provisioner",
     "metallb-system/controller",
+    "projectcontour/contour-controller",
 )
 
 
@@ -48,7 +49,7 @@ def test_the_plan_names_what_pauses(line: str) -> None:
     found = (each for event in report.events for each in event.get("findings", ()))
     [outage] = (each for each in found if each["name"] == "PodOutage")
     assert outage["level"] == "warning" and "control plane" in outage["hint"]
-    words = (*CONTROLLERS, "cp-1", "certificates", "volumes", "LoadBalancer addresses")
+    words = (*CONTROLLERS, "cp-1", "certificates", "routes", "volumes", "LoadBalancer addresses")
     assert [word for word in words if word not in outage["message"]] == []
 
 
@@ -59,6 +60,18 @@ def test_the_controllers_pause_and_return_to_the_control_plane(operation: Operat
     report.require_success()
     assert set(report.disrupted("evict", "local-path-provisioner")) == {"cp-1"}
     assert places(cluster) == {"cp-1"} and not cluster.cordoned
+
+
+def test_the_controllers_are_evicted_only_after_the_other_pods_have_gone() -> None:
+    cluster = a_cluster()
+    cluster.patch("nodes", "w-1", spec={"unschedulable": True})
+    start(cluster, web(1, tolerations=[{"key": rights.CONTROL_PLANE, "effect": "NoSchedule"}]))
+    cluster.patch("nodes", "w-1", spec={"unschedulable": False})
+    report = REBOOT.run(cluster, "--limit cp-1")
+    report.require_success()
+    evicted = [each.subject for each in report.disruptions if each.op == "evict"]
+    assert any("default/web" in each for each in evicted)
+    assert all(any(name in each for name in CONTROLLERS) for each in evicted[-len(CONTROLLERS) :])
 
 
 def test_a_control_plane_that_the_user_has_cordoned_reboots_with_a_warning() -> None:
