@@ -41,5 +41,6 @@ def _machine_blocks(spec: ClusterSpec) -> Iterator[dict[str, Any]]:
     pods = ipaddress.ip_network(spec.networking.pod_ranges[0], strict=False)
     yield {"cidr": str(pods.supernet(new_prefix=0)), "except": [str(pods)]}
     length = node_cidrs.node_prefix_length(spec, pods.version) or node_cidrs.DEFAULTS[pods.version]
-    for node in itertools.islice(pods.subnets(new_prefix=max(length, pods.prefixlen)), _MAX_NODE_RANGES):
+    ranges: Iterator[node_cidrs.Network] = pods.subnets(new_prefix=max(length, pods.prefixlen))
+    for node in itertools.islice(ranges, _MAX_NODE_RANGES):
         yield {"cidr": f"{node.network_address}/{node.max_prefixlen - 1}"}

@@ -12,6 +12,7 @@ from kubeboot.components.optional_addons import objects, protections
 from kubeboot.config import addons, existing_cluster
 from kubeboot.config.rules import all_rules
 from kubeboot.config.spec import ClusterSpec
+from kubeboot.kube.objects.selectors import selects
 from kubeboot.kube.records import addon_records
 from tests.fakes import optional_addons
 from tests.fakes.api import FakeApi
@@ -82,11 +83,12 @@ def test_every_machine_is_admitted_but_no_pod_of_another_namespace(
 
 
 @each_store
-def test_the_policy_covers_all_pods_of_the_addon_and_none_of_the_users(name: str) -> None:
+def test_the_policy_covers_the_addons_pods_in_the_pod_network_and_none_of_the_users(name: str) -> None:
     found = load(name, {})
-    selected = policy_of(found)["spec"]["podSelector"]["matchLabels"]
-    pods = [obj["spec"]["template"] for obj in found if objects.is_workload(obj)]
-    assert selected and all(selected.items() <= pod["metadata"]["labels"].items() for pod in pods)
+    selector = policy_of(found)["spec"]["podSelector"]
+    for pod in (obj["spec"]["template"] for obj in found if objects.is_workload(obj)):
+        assert selects(selector, pod) != pod["spec"].get("hostNetwork", False)
+    assert not selects(selector, {"metadata": {"labels": {"app": "grafana"}}})
 
 
 def test_the_policy_of_a_huge_pod_range_stays_small() -> None:
