@@ -42,7 +42,7 @@ def _warning(name: str, loss: Loss, certain: Iterable[Update], cluster_flags: st
     if commands:
         action = f"run {', '.join(f'`{each}`' for each in commands)}"
         if settings:
-            # The restore removes the cluster's only copy of these settings, so they must be usable as printed.
+            # The restore removes the cluster's copy of these settings, so they must be usable as printed.
             shown = secret_settings.hide(settings) if secret_settings.has_password(settings) else settings
             lines = (f"`{key}: {json.dumps(value)}`" for key, value in shown.items())
             hidden = "" if shown == settings else f" with your own text for {secret_settings.HIDDEN},"

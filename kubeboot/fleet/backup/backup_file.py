@@ -164,7 +164,7 @@ def scratch_errors() -> Iterator[None]:
 def writing(path: str) -> Iterator[IO[bytes]]:
     """Open a file that only its owner can read, and that appears only when it is complete."""
     try:
-        with user_files.replacing(path, 0o600) as file:
+        with user_files.replacing(path, user_files.SECRET) as file:
             yield file
     except OSError as error:
         raise _unwritable(path, error) from None
@@ -173,7 +173,7 @@ def writing(path: str) -> Iterator[IO[bytes]]:
 def require_directory(path: str) -> None:
     """Raise the error of `writing` if the file cannot be created, without creating it."""
     try:
-        user_files.check_writable(path)
+        user_files.check_writable(path, user_files.SECRET)
     except OSError as error:
         raise _unwritable(path, error) from None
 
