@@ -242,6 +242,7 @@
       Missing-…: This object or static pod belongs to the configuration, but does not exist.
       Hung-…: A signal has stopped this network program, or kube-proxy does not answer its health check.
       Addon-…: This addon is unhealthy. It is a warning if kubeboot lacks the files to check it.
+      Unprotected-…: flannel, this addon or the machine's lock lacks [a protection](security.md#missing-protections) against workers, pods or local users.
     Pod network and DNS:
       DNS: The cluster's DNS does not resolve the Service `kubernetes`.
       DNSLoop: CoreDNS forwards queries to itself.

@@ -9,6 +9,7 @@ from typing import Any
 from kubeboot.actions.doctor import api_path, cluster_checks, control_plane, network
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.actions.health.status import CertificateStatus, NodeStatus, PodStatus, Status
+from kubeboot.components.network.flannel import POLICY_KEYS
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.model import Link
 from tests.fakes.api import FakeApi
@@ -68,6 +69,7 @@ def well() -> DoctorContext:
     api = FakeApi(
         a_node("cp-1", 0),
         a_node("worker-1", 1),
+        *({"apiVersion": key[0], "kind": key[1], "metadata": {"name": key[2]}} for key in POLICY_KEYS),
         a_pod("coredns-1", "worker-1", "10.244.1.7", "k8s-app", "kube-dns"),
         a_pod(
             "kube-apiserver-cp-1",

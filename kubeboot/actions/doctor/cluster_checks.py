@@ -22,6 +22,7 @@ from kubeboot.actions.doctor import (
     peers,
     pod_paths,
     probes,
+    protections,
     registrations,
     resolver,
     stale_inputs,
@@ -313,4 +314,5 @@ CHECKS: tuple[Callable[[DoctorContext], Iterable[Finding]], ...] = (
     stale_inputs.changed_files, stale_inputs.changed_memory, mixed_clusters.backend_clusters,
     crashes.own_pods, dropped_packets.dropped_packets, pod_paths.links, pod_paths.routes,
     hung_programs.hung_programs, registrations.unannounced_nodes, peers.routes_to_dns,
+    protections.machine_lock, protections.cluster_rights,
 )  # fmt: skip
