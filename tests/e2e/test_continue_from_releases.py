@@ -9,6 +9,7 @@ from __future__ import annotations
 import dataclasses
 import fnmatch
 import os
+import re
 import shlex
 import shutil
 import subprocess
@@ -20,9 +21,29 @@ import pytest
 import yaml
 from lablib import machine_state
 
-from tests.e2e.support import bare, earlier, json_fields, restoring, workstation
+from tests.e2e.support import (
+    addons,
+    bare,
+    earlier,
+    gateway,
+    json_fields,
+    restoring,
+    worker_rights,
+    workstation,
+)
 from tests.e2e.support.earlier import cluster_id, processes
-from tests.e2e.support.harness import TOP, Done, Lab, Machine, await_health, difference, eventually, snapshot
+from tests.e2e.support.harness import (
+    TOP,
+    Done,
+    Lab,
+    Machine,
+    await_health,
+    difference,
+    eventually,
+    repeatedly,
+    snapshot,
+)
+from tests.e2e.support.kube import apply
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
 
@@ -148,6 +169,11 @@ def check_kubeconfigs(place: Path) -> None:
         subprocess.run(argv, env={"HOME": str(place)}, check=True)
 
 
+def unprotected(version: Version) -> set[str]:
+    """Return doctor's findings about missing protections."""
+    return set(re.findall(r"Unprotected-[\w-]+", version.report(f"doctor {SAVED}")))
+
+
 class Stages:
     """The stages that all releases share."""
 
@@ -253,3 +279,72 @@ class TestFrom12(Stages):
         new.await_healthy_status()
         new.run("status --kubeconfig kubeconfig")
         new.run("plan --config committed.yaml")
+
+
+@pytest.mark.machines(workers=1, addons=True)
+class TestFrom13:
+    """In a cluster of 1.3, a worker's tokens have power over the cluster. One `up` takes it away."""
+
+    release = Release("1.3.0", "1d7d243a", saves_id=True, rewritten=("*",))
+    host = "ingress.example.com"
+
+    @pytest.fixture(scope="class")
+    def places(self, lab: Lab, cp: Machine) -> list[str]:
+        """Return where the gateway listens: on MetalLB's first address, and on each Node's own."""
+        return [addons.free_addresses(cp).partition("-")[0], *(machine.address for machine in lab.machines)]
+
+    def test_the_release_serves_a_page(self, lab: Lab, cp: Machine, old: Version, places: list[str]) -> None:
+        assert old.run("--version").out == f"kubeboot {self.release.version}\n"
+        old.run(first_command(lab))
+        for words in (
+            f"metallb --set=addresses=[{addons.free_addresses(cp)}]",
+            "gateway --set=nodeAddresses=true",
+            "cert-manager",
+            "local-path",
+            "metrics-server",
+            "victoria-metrics",
+            "victoria-logs",
+        ):
+            old.run(f"addon enable {words} {SAVED}")
+        apply(cp, gateway.SHOP.replace("replicas: 3", "replicas: 2"))
+        for place in places:
+            gateway.await_greeting(place, self.host)
+
+    def test_doctor_reports_what_a_worker_can_do(self, lab: Lab, cp: Machine, new: Version) -> None:
+        assert worker_rights.granted(cp, lab["worker-1"]) >= {
+            ("kube-flannel/flannel", "the control plane's label"),
+            ("kube-flannel/flannel", "another Node"),
+            ("projectcontour/contour", "all Secrets"),
+        }
+        assert {"Unprotected-flannel", "Unprotected-gateway"} <= unprotected(new)
+
+    def test_up_loses_no_request_and_ends_the_old_tokens(
+        self, lab: Lab, cp: Machine, new: Version, places: list[str]
+    ) -> None:
+        contour, responses = worker_rights.logins(cp, lab["worker-1"])["projectcontour/contour"], list[str]()
+
+        def ask() -> None:
+            responses.extend(f"{place}: {gateway.answers(place, self.host)}" for place in places)
+
+        with repeatedly(ask, 0.05):
+            new.run(f"up {SAVED}")
+            eventually("the end of Contour's token", 180, lambda: not worker_rights.is_valid(cp, contour))
+        print(f"{len(responses)} requests during the update")
+        assert responses
+        assert [each for each in responses if not each.endswith(": 200 greeted")] == []
+
+    def test_the_api_refuses_everything_that_a_worker_can_obtain(
+        self, lab: Lab, cp: Machine, new: Version
+    ) -> None:
+        assert worker_rights.granted(cp, lab["worker-1"]) == set()
+        assert unprotected(new) == {"Unprotected-victoria-logs", "Unprotected-victoria-metrics"}
+
+    def test_the_cluster_still_works(self, cp: Machine, new: Version, places: list[str]) -> None:
+        new.run("plan")
+        for store in ("victoria-logs", "victoria-metrics"):
+            new.run(f"addon enable {store} --set=restricted=true {SAVED}")
+        assert unprotected(new) == set()
+        new.run(f"verify {SAVED}")
+        addons.await_scrapes(cp, 2)
+        for place in places:
+            assert gateway.answers(place, self.host) == "200 greeted"
