@@ -104,9 +104,8 @@ def _problems(run: FleetRun, cluster: Cluster, unreachable: Container[str] = ())
                     yield _Problem(found, "etcd", each.label)
         has_flannel = run.factory.spec.networking.has_flannel
         for node in cluster.api.list("v1", "Node", labels=CONTROL_PLANE_LABEL):
-            name = node["metadata"]["name"]
-            is_well = waits.is_ready(node) or (waits.lacks_network(node) and not has_flannel)
-            if not (is_well or name in cluster.mislabelled):
+            if not (waits.is_ready(node) or (waits.lacks_network(node) and not has_flannel)):
+                name = node["metadata"]["name"]
                 reason = waits.condition_message(node, "Ready") or "it has not reported yet"
                 yield _Problem(f"Node {name} is not Ready: {reason}", "node", name)
     except (errors.Unreachable, ApiError, EtcdRefused) as error:

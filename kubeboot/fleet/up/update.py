@@ -182,7 +182,7 @@ class ClusterUpdate:
         )
         problem = self._refused_member() or self._announce_endpoint() or self._import_images()
         broken = {task.on for task in self._changes.values() if task.is_down or _is_broken(task)}
-        broken |= {each.node_name for each in run.verdict.lineage.dropped}
+        broken |= {each.node_name for each in run.verdict.lineage.dropped} | self._cluster.mislabelled
         if disruptive := [task for task in self._changes.values() if task.disrupts_pods]:
             run.disruptions.begin(disruptive)
         for wave in waves:
