@@ -266,15 +266,24 @@ class EnsureWorkload(EnsureObject):
         if self.handover and self.handover.must_stay(view.api, obj):
             return Ok()  # the step that deletes obsolete objects warns
         if not check.objects:
-            return check
+            return dataclasses.replace(check, warning=self._lack_of_room(view.api))
         live = check.objects[0]
         for equivalent in self._equivalents(obj, live):
             if isinstance(super()._compare(view, equivalent), Ok):
                 return Ok()
         applied = view.api.dry_run(obj)
         if live.get("spec", {}).get("template") != applied["spec"]["template"]:
-            return dataclasses.replace(check, warning=manual_rollouts.advice(view.api, applied))
+            warning = manual_rollouts.advice(view.api, applied) or self._lack_of_room(view.api)
+            return dataclasses.replace(check, warning=warning)
         return check
+
+    def _lack_of_room(self, api: ApiView) -> str:
+        if not self._is_controller or controllers.has_room(api, self.obj):
+            return ""
+        return (
+            f"no control plane has room for the new pod of {ObjectKey.of(self.obj)}, so any old pod stays;"
+            " the new one starts once you uncordon a control plane or make room on it"
+        )
 
     def _equivalents(self, obj: Object, live: Object) -> Iterator[Object]:
         """Yield the other forms of the workload that are no reason to restart its pods."""

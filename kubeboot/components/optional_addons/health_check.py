@@ -57,11 +57,14 @@ class AddonWorks:
         return f'the health check "{self.question.ask}" has no {self.question.expect} in its response yet'
 
     def _has_substitute(self, api: ApiView, key: ObjectKey) -> bool:
-        """Return whether this is a controller without room, whose work the addon's old pods still do."""
+        """Return whether this is a controller without room, whose work earlier pods still do."""
         handover = Handover.read(api, self.addon) if self.addon and key.kind == "Deployment" else None
         if handover is None or key not in map(ObjectKey.of, handover.controllers):
             return False
-        return bool(handover.running(api)) and (api.get(*key) is None or handover.is_unschedulable(api))
+        has_old_pods = bool(handover.running(api))
+        if api.get(*key) is None:
+            return has_old_pods
+        return handover.is_unschedulable(api) and (has_old_pods or key not in handover.starting(api))
 
     def explain(self, view: View) -> str:
         return (

@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import random
+from typing import Any
 
 import pytest
 
+from kubeboot import timeouts
+from kubeboot.actions.addons import plans
 from kubeboot.components.optional_addons import controllers, handover, objects
 from kubeboot.config import addons
 from kubeboot.config.spec import AddonTemplate, AddonTemplates, ClusterSpec
+from kubeboot.engine.events import Event, Notice
+from kubeboot.engine.scheduler import run
 from kubeboot.kube.clients.api import Object
 from tests.fakes.api import FakeApi
-from tests.fakes.optional_addons import MINE, OBJECTS, a_cluster, enable
+from tests.fakes.optional_addons import MINE, OBJECTS, a_cluster, enable, sites
 
 pytestmark = pytest.mark.sim
 
@@ -60,6 +65,26 @@ def test_an_old_pod_that_has_ended_is_deleted() -> None:
     assert handover.exposures(api, GATEWAY) == ("Pod projectcontour/ended on w-1",)
     assert enable(api, "gateway").failures == ()
     assert not api.list("v1", "Pod")
+
+
+def test_a_controller_that_is_changed_without_room_keeps_its_pod_and_passes_the_health_check() -> None:
+    api, events = a_cluster(FakeApi(node("cp-1"))), list[Event]()
+    assert enable(api, "gateway").failures == ()
+    api.put(node("cp-1", unschedulable=True))
+    new = pod("new", "", "Pending", {"kubeboot.io/addon": "gateway"}, nodeSelector={ROLE: ""})
+    api.put({**new, "status": {"conditions": [{"type": "PodScheduled", "reason": "Unschedulable"}]}})
+
+    def surge(_: FakeApi, op: str, obj: dict[str, Any]) -> None:
+        if obj["kind"] == "Deployment":
+            obj["status"] = {"replicas": 2, "updatedReplicas": 1, "availableReplicas": 1}
+
+    api.reactions.append(surge)
+    spec = ClusterSpec(addons={"gateway": {"nodeAddresses": True}})
+    with timeouts.scaled_by(0.01):
+        outcome = run(plans.plan_enable("cp-1", "cp-1", GATEWAY, spec, None), sites(api), events.append)
+    assert outcome.failures == ()
+    [warning] = (each.message for each in events if isinstance(each, Notice))
+    assert warning.startswith("no control plane has room for the new pod of Deployment")
 
 
 def test_an_own_addon_gets_no_tolerations() -> None:
