@@ -182,7 +182,7 @@ class ClusterUpdate:
         )
         problem = self._refused_member() or self._announce_endpoint() or self._import_images()
         broken = {task.on for task in self._changes.values() if task.is_down or _is_broken(task)}
-        broken |= {each.node_name for each in run.verdict.lineage.dropped} | self._cluster.mislabelled
+        broken |= {each.node_name for each in run.verdict.lineage.dropped}
         if disruptive := [task for task in self._changes.values() if task.disrupts_pods]:
             run.disruptions.begin(disruptive)
         for wave in waves:
@@ -334,9 +334,10 @@ class ClusterUpdate:
         self._run.removal_results += (removal,)
         self._run.runner.emit(removal)
 
-    def _wait_until_healthy(self, broken: Container[str]) -> str | None:
+    def _wait_until_healthy(self, broken: Set[str]) -> str | None:
         unreachable = _unreachable_members(self._run, self._cluster)
-        problem = health.wait_until_healthy(self._run, self._cluster, unreachable, broken)
+        ignored = broken | self._cluster.mislabelled
+        problem = health.wait_until_healthy(self._run, self._cluster, unreachable, ignored)
         return f"the cluster is not healthy: {problem}" if problem else None
 
 
