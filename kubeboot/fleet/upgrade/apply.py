@@ -53,8 +53,12 @@ def _run_stages(
         nonlocal has_next, remaining
         run.connect_pending()
         next_upgrade = start(run)
-        upgrade = ClusterUpgrade(run, staged_run.plan_tasks(run, "KB_UPGRADE"), next_upgrade, options)
+        tasks = staged_run.plan_tasks(run, "KB_UPGRADE")
+        upgrade = ClusterUpgrade(run, tasks, next_upgrade, options)
         upgrade.check()
+        if not run.results.is_good(run.lead.name):
+            run.results.skip(tasks, f"the run stopped because {run.lead.name} failed")
+            return
         awaited: tuple[str, ...] = ()
         try:
             if not upgrade.run(upgrade.stages(), locks):
