@@ -75,8 +75,11 @@ class Cluster:
     """The current address of each control plane whose address has changed, by its former address."""
     dropped: frozenset[str] = frozenset()
     """The addresses of former etcd members, which may run with outdated data."""
-    mislabelled: frozenset[str] = frozenset()
-    """The workers whose Nodes have the control plane's label."""
+
+    @property
+    def mislabelled(self) -> frozenset[str]:
+        """The workers whose Nodes have the control plane's label."""
+        return frozenset(peer.name for peer in self.surroundings.peers if peer.is_mislabelled)
 
     @functools.cached_property
     def known(self) -> affiliation.KnownCluster:
@@ -117,7 +120,7 @@ class Cluster:
         )
         surroundings = dataclasses.replace(self.surroundings, peers=peers)
         facts = cluster.with_unavailable(self.facts, peers)
-        return dataclasses.replace(self, facts=facts, surroundings=surroundings, mislabelled=names)
+        return dataclasses.replace(self, facts=facts, surroundings=surroundings)
 
     def node_of(self, machine: Facts) -> cluster.NodeInfo | None:
         """Return the machine's Node. An equal machine ID is not enough: the machine may be a clone."""

@@ -268,6 +268,11 @@ class NodeInfo:
     uid: str = dataclasses.field(default="", compare=False)
     """The API server sets it, so it shows that a Node was deleted and registered again."""
 
+    @property
+    def is_mislabelled(self) -> bool:
+        """Whether the Node counts as a worker, although it has the control plane's label."""
+        return not self.control_plane and CONTROL_PLANE_LABEL in self.labels
+
 
 def read_nodes(api: ApiView) -> tuple[NodeInfo, ...]:
     """Return all Nodes. Raise ApiUnavailable if they cannot be read."""
