@@ -239,7 +239,7 @@ def test_a_new_kubeconfig_is_accessible_only_to_its_owner(tmp_path: Path) -> Non
 
 
 @pytest.mark.usefixtures("working_server")
-def test_an_existing_kubeconfig_keeps_its_symlink_and_group_permissions(tmp_path: Path) -> None:
+def test_an_existing_kubeconfig_keeps_its_symlink_and_becomes_private(tmp_path: Path) -> None:
     source, real, to = tmp_path / "admin.conf", tmp_path / "dotfiles", tmp_path / "config"
     source.write_bytes(encode(config()))
     real.write_bytes(b"")
@@ -247,7 +247,7 @@ def test_an_existing_kubeconfig_keeps_its_symlink_and_group_permissions(tmp_path
     to.symlink_to(real)
     kubeconfig.merge(MergeOptions(str(to), path=str(source), context="lab"))
     assert to.is_symlink() and render.load(real.read_bytes())["current-context"] == "lab"
-    assert stat.S_IMODE(real.stat().st_mode) == 0o640
+    assert stat.S_IMODE(real.stat().st_mode) == 0o600
 
 
 @pytest.mark.usefixtures("working_server")

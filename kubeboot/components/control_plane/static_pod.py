@@ -256,9 +256,9 @@ class EnsureStaticPod(Step):
 
     def check(self, view: View, values: Values) -> Check:
         path, current = self.pod.path, view.host.read(self.pod.path)
-        pod, inputs, present = self._parts(view.host, current)
-        wanted = pod.render(inputs, present).encode()
+        wanted = self._manifest(view.host, current)
         if current != wanted:
+            pod, inputs, present = self._parts(view.host, current)
             unpatched = (
                 dataclasses.replace(pod, patches=()).render(inputs, present).encode()
                 if pod.patches

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors, printable, render
 from kubeboot.cli.commands import adopt as command
 from kubeboot.components.kubelet import certificate, kubelet_service
 from kubeboot.components.network import packet_rules
@@ -42,7 +42,7 @@ def test_a_plain_cluster_has_only_intended_changes() -> None:
                 container[probe]["httpGet"]["port"] = port["containerPort"]
     plan = site.preview()
     assert plan.findings == () and "patches" not in plan.configuration
-    text = command._plan_text(plan)
+    text = printable.render(command._plan_text(plan))
     assert (
         "#   a registry that hangs does not block other pulls:\n#     kubelet configuration (cp-1, w-1): "
         in text
