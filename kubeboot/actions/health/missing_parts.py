@@ -10,6 +10,7 @@ from collections.abc import Container, Iterable, Iterator
 from kubeboot import errors, read_only
 from kubeboot.artifacts.api import LATER_IMAGES
 from kubeboot.components.cluster import addons
+from kubeboot.components.optional_addons.handover import has_substitute
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
@@ -45,7 +46,9 @@ class MissingPart:
 def request(api: ApiView) -> None:
     """Start the reads of `find` that do not depend on the configuration."""
     _request(api, (_SETTINGS, *_FOR_JOINING))
-    read_only.ahead(lambda: _request(api, _addon_objects(api)), lambda: _control_planes(api))
+    read_only.ahead(
+        lambda: _request(api, (key for _, key in _addon_objects(api))), lambda: _control_planes(api)
+    )
 
 
 def _request(api: ApiView, keys: Iterable[Key]) -> None:
@@ -63,7 +66,10 @@ def find(api: ApiView, pods: Container[str], at: datetime.datetime) -> tuple[Mis
         if settings is None:
             return tuple(_absent(api, [_SETTINGS])) if api.get(*_KUBEADM) else ()
         spec = cluster.parse_spec((settings.get("data") or {}).get(configmaps.KUBEBOOT_KEY, ""), _SETTINGS[2])
-        keys = (*_FOR_JOINING, *_system_objects(api, spec), *_addon_objects(api))
+        of_addons = (
+            key for name, key in _addon_objects(api) if api.get(*key) or not has_substitute(api, name, key)
+        )
+        keys = (*_FOR_JOINING, *_system_objects(api, spec), *of_addons)
         return (*_absent(api, keys), *_static_pods(api, spec, pods, at))
     except (ApiAccessDenied, errors.ConfigInvalid):
         return ()
@@ -81,9 +87,9 @@ def _system_objects(api: ApiView, spec: ClusterSpec) -> Iterator[Key]:
             yield from keys
 
 
-def _addon_objects(api: ApiView) -> Iterator[Key]:
+def _addon_objects(api: ApiView) -> Iterator[tuple[str, addon_records.ObjectKey]]:
     enabled = (record for record in addon_records.read_all(api) if record.enabled)
-    return (key for record in enabled for key in record.objects if key.kind in _ADDON_KINDS)
+    return ((each.name, key) for each in enabled for key in each.objects if key.kind in _ADDON_KINDS)
 
 
 def _absent(api: ApiView, keys: Iterable[Key]) -> Iterator[MissingPart]:

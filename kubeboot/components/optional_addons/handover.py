@@ -13,7 +13,7 @@ from typing import ClassVar
 from kubeboot import waiting
 from kubeboot.components.optional_addons import controllers
 from kubeboot.components.optional_addons.objects import is_workload, load
-from kubeboot.config.addons import Addon
+from kubeboot.config.addons import Addon, shipped
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Ok, Target, View
 from kubeboot.engine.values import Values
@@ -141,6 +141,18 @@ def exposures(api: ApiView, addon: Addon) -> tuple[str, ...]:
     pods = (pod for pod in handover.old_pods(api) if pod.workload not in outdated and not pod.is_terminating)
     valid = (pod for pod in pods if api.get("v1", "ServiceAccount", pod.account, pod.namespace) is not None)
     return (*map(str, outdated), *(f"Pod {pod}" for pod in valid))
+
+
+def has_substitute(api: ApiView, name: str, key: ObjectKey) -> bool:
+    """Return whether this is a built-in addon's controller without room, whose work earlier pods still do."""
+    addon = shipped().get(name) if key.kind == "Deployment" else None
+    handover = Handover.read(api, addon) if addon else None
+    if handover is None or key not in map(ObjectKey.of, handover.controllers):
+        return False
+    has_old_pods = bool(handover.running(api))
+    if api.get(*key) is None:
+        return has_old_pods
+    return handover.is_unschedulable(api) and (has_old_pods or key not in handover.starting(api))
 
 
 def _has_pod(workload: Object, pod: Object) -> bool:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from kubeboot.components.optional_addons import manual_rollouts
-from kubeboot.components.optional_addons.handover import Handover
+from kubeboot.components.optional_addons.handover import has_substitute
 from kubeboot.components.optional_addons.objects import WORKLOADS
 from kubeboot.config.addons import Addon, Question
 from kubeboot.engine.step import View
@@ -24,13 +24,12 @@ class AddonWorks:
     name: str
     question: Question
     workloads: tuple[ObjectKey, ...] = ()
-    addon: Addon | None = dataclasses.field(default=None, repr=False, compare=False)
 
     @classmethod
     def of(cls, addon: Addon, objects: Iterable[ObjectKey]) -> AddonWorks:
         """Return the condition for an addon with these objects."""
         workloads = tuple(key for key in objects if key.kind in WORKLOADS)
-        return cls(addon.name, addon.description.question, workloads, addon)
+        return cls(addon.name, addon.description.question, workloads)
 
     @property
     def sentence(self) -> str:
@@ -46,7 +45,7 @@ class AddonWorks:
     def problem(self, api: ApiView) -> str | None:
         """Return why the addon is unhealthy; None if it is healthy."""
         for key in self.workloads:
-            if (problem := _rollout_problem(api, key)) and not self._has_substitute(api, key):
+            if (problem := _rollout_problem(api, key)) and not has_substitute(api, self.name, key):
                 return _pod_problem(api, self.name) or problem
         try:
             answer = api.ask(self.question.path)
@@ -55,16 +54,6 @@ class AddonWorks:
         if _has_value(answer, self.question.expect):
             return None
         return f'the health check "{self.question.ask}" has no {self.question.expect} in its response yet'
-
-    def _has_substitute(self, api: ApiView, key: ObjectKey) -> bool:
-        """Return whether this is a controller without room, whose work earlier pods still do."""
-        handover = Handover.read(api, self.addon) if self.addon and key.kind == "Deployment" else None
-        if handover is None or key not in map(ObjectKey.of, handover.controllers):
-            return False
-        has_old_pods = bool(handover.running(api))
-        if api.get(*key) is None:
-            return has_old_pods
-        return handover.is_unschedulable(api) and (has_old_pods or key not in handover.starting(api))
 
     def explain(self, view: View) -> str:
         return (

@@ -116,6 +116,7 @@ def test_without_room_the_old_pods_stay(version: str) -> None:
     assert gateway_pods(cluster) == before
     assert bool(cluster.store.get("serviceaccounts", OLD_ACCOUNT)) == (version == "per Node")
     assert exposures(cluster)
+    assert cluster.run("status").last["missing"] == []
     cordon(cluster, False)
     cluster.run("addon enable gateway").require_success()
     require_moved(cluster)
@@ -196,3 +197,10 @@ def test_envoy_and_contour_accept_each_other_also_after_a_secret_was_lost(tmp_pa
     cluster.store.delete("secrets", "projectcontour/envoy-xds")
     cluster.run("addon enable gateway").require_success()
     shake_hands(cluster, "contour-xds", "envoy-xds", tmp_path)
+
+
+@pytest.mark.long
+def test_an_upgrade_moves_the_controller() -> None:
+    cluster = enabled("per Node")
+    cluster.run(f"upgrade apply {clusters.NEW} --yes").require_success()
+    require_moved(cluster)
