@@ -33,6 +33,9 @@ COMMANDS = (
     "doctor",
     "status",
     "support",
+    "os upgrade --yes",
+    "upgrade abort --yes",
+    "addon enable local-path --no-wait",
 )
 CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 SAMPLE = 5
