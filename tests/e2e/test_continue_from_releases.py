@@ -141,6 +141,12 @@ def printed() -> dict[str, str]:
     return {}
 
 
+@pytest.fixture(scope="class")
+def places(lab: Lab, cp: Machine) -> list[str]:
+    """Return where the gateway listens: on MetalLB's first address, and on each Node's own."""
+    return [addons.free_addresses(cp).partition("-")[0], *(machine.address for machine in lab.machines)]
+
+
 def first_command(lab: Lab) -> str:
     plane, worker = (f"vagrant@{lab[name].address}" for name in ("cp-1", "worker-1"))
     key = workstation.variables(lab)["cp-1"]["ansible_ssh_private_key_file"]
@@ -287,11 +293,6 @@ class TestFrom13:
 
     release = Release("1.3.0", "1d7d243a", saves_id=True, rewritten=("*",))
     host = "ingress.example.com"
-
-    @pytest.fixture(scope="class")
-    def places(self, lab: Lab, cp: Machine) -> list[str]:
-        """Return where the gateway listens: on MetalLB's first address, and on each Node's own."""
-        return [addons.free_addresses(cp).partition("-")[0], *(machine.address for machine in lab.machines)]
 
     def test_the_release_serves_a_page(self, lab: Lab, cp: Machine, old: Version, places: list[str]) -> None:
         assert old.run("--version").out == f"kubeboot {self.release.version}\n"

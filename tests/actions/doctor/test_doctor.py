@@ -241,6 +241,11 @@ class _Node(FakeApi):
     def list(self, *asked: Any, **more: Any) -> Any:
         raise ApiAccessDenied("forbidden", status=403)
 
+    def get(self, api_version: str, *asked: Any, **more: Any) -> Any:
+        if api_version.startswith("admissionregistration."):
+            raise ApiAccessDenied("forbidden", status=403)
+        return super().get(api_version, *asked, **more)
+
 
 def test_a_worker_is_examined_with_what_its_own_certificate_may_read() -> None:
     own = _Node(a_node("worker-1", 1))

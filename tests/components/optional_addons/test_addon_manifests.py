@@ -54,6 +54,7 @@ REASONS: dict[str, dict[str, str]] = {
     },
     "flannel": {
         "/Namespace kube-flannel/metadata/labels/pod-security.kubernetes.io/*": "no warnings either",
+        "/ValidatingAdmissionPolicy* kubeboot-flannel/*": "its token changes only its own Node",
         "/ClusterRole flannel/rules/*": "NODE_NAME saves it from reading its own pod",
         "/ConfigMap kube-flannel-cfg/data/net-conf.json": "nftables, see the test below",
         "/ConfigMap kube-flannel-cfg/data/publish.sh": "publishes the CNI config when it can be used",
@@ -256,7 +257,8 @@ def test_the_step_ids_that_other_steps_depend_on_are_stable() -> None:
             "namespace-kube-flannel", "serviceaccount-flannel", "clusterrole-flannel",
             "clusterrolebinding-flannel", "configmap-kube-flannel-cfg", "daemonset-kube-flannel-ds",
             "role-kubeboot:node-pods", "rolebinding-kubeboot:node-pods", "pod-cidr", "root-ca", "held-pods",
-            "ready",
+            "ready", "validatingadmissionpolicy-kubeboot-flannel",
+            "validatingadmissionpolicybinding-kubeboot-flannel",
         },
         "dns": {
             "serviceaccount-coredns", "clusterrole-system:coredns", "clusterrolebinding-system:coredns",
