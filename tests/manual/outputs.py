@@ -10,6 +10,7 @@ OMITTED = "…"
 TIME = "<time>"
 _DURATION = re.compile(r"(?P<setting>--[\w-]+[ =]|≤ |valid for )?(?<![\w.-])(\d+(\.\d+)?(ms|[dhms]))+\b")
 """A duration counts as measured, unless the text before it shows that it is a setting or a limit."""
+_COUNT = re.compile(r"(?<!\S)\d+(?!\S)")
 _VARYING = {
     "id": r"\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b",
     "date": r"\b\d{4}-\d\d-\d\d([ T]\d\d:\d\d(:\d\d)?)?",
@@ -35,11 +36,18 @@ def matches(shown: Sequence[str], printed: Sequence[str]) -> bool:
     return re.fullmatch(pattern, "".join(masked(line) + "\n" for line in printed)) is not None
 
 
+def _with_current_numbers(line: str, printed: Sequence[str]) -> str:
+    """Return the printed line that differs only in its counts. A line between two omissions has no anchor."""
+    alike = [each for each in printed if _COUNT.sub("", masked(each)) == _COUNT.sub("", masked(line))]
+    return alike[0] if len(alike) == 1 and masked(alike[0]) != masked(line) else line
+
+
 def refreshed(shown: Sequence[str], printed: Sequence[str]) -> list[str]:
     """Return what the page should show. Its omissions stay, and so do its lines that are still right."""
     shown, printed = [*map(without_times, shown)], [*map(without_times, printed)]
     if matches(shown, printed):
         return shown
+    shown = [_with_current_numbers(line, printed) for line in shown]
     lines: list[str] = []
     matcher = difflib.SequenceMatcher(None, [*map(masked, shown)], [*map(masked, printed)], autojunk=False)
     for kind, old_start, old_end, new_start, new_end in matcher.get_opcodes():

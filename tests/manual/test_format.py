@@ -52,6 +52,7 @@ def test_mistakes_in_the_markup_are_refused(old: str, new: str) -> None:
         ("a|…|d", "a|b|c|d", "a|…|d"),
         ("a|…|d", "x|b|c|y", "x|…|y"),
         ("a|b", "a|b|c", "a|b|c"),
+        ("a|…|n-1 3 changed|…|z", "a|b|n-1 4 changed|n-2 5 changed|z", "a|…|n-1 4 changed|…|z"),
     ],
 )
 def test_only_wrong_lines_are_replaced(shown: str, printed: str, expected: str) -> None:
