@@ -293,20 +293,15 @@ class TestFrom13:
 
     release = Release("1.3.0", "1d7d243a", saves_id=True, rewritten=("*",))
     host = "ingress.example.com"
+    other_addons = ("cert-manager", "local-path", "metrics-server", "victoria-metrics", "victoria-logs")
 
     def test_the_release_serves_a_page(self, lab: Lab, cp: Machine, old: Version, places: list[str]) -> None:
         assert old.run("--version").out == f"kubeboot {self.release.version}\n"
         old.run(first_command(lab))
-        for words in (
-            f"metallb --set=addresses=[{addons.free_addresses(cp)}]",
-            "gateway --set=nodeAddresses=true",
-            "cert-manager",
-            "local-path",
-            "metrics-server",
-            "victoria-metrics",
-            "victoria-logs",
-        ):
-            old.run(f"addon enable {words} {SAVED}")
+        enabled: dict[str, object] = {name: {} for name in self.other_addons}
+        enabled |= {"metallb": {"addresses": [addons.free_addresses(cp)]}, "gateway": {"nodeAddresses": True}}
+        (old.home / "cluster.yaml").write_text(yaml.safe_dump({**saved(old.home), "addons": enabled}))
+        old.run(f"up {SAVED}")
         apply(cp, gateway.SHOP.replace("replicas: 3", "replicas: 2"))
         for place in places:
             gateway.await_greeting(place, self.host)
