@@ -15,6 +15,11 @@ IsSecret = Callable[[Path, str], bool]
 
 _FLAG = re.compile(r"--[\w.-]+=")
 _STRING = "tag:yaml.org,2002:str"
+_FREE_TEXT = frozenset(
+    {"annotations", "labels", "env", "command", "args", "httpGet", "volumes"}
+    | {"staticPodURL", "staticPodURLHeader", "providerID", "tracing"}
+)
+"""The fields of a pod and of the kubelet's configuration in which a password is possible."""
 
 
 def hide(old: str, new: str, is_secret: IsSecret) -> tuple[str, str]:
@@ -22,18 +27,19 @@ def hide(old: str, new: str, is_secret: IsSecret) -> tuple[str, str]:
     return _shown(old, is_secret, _values(new)), _shown(new, is_secret, {})
 
 
-def from_patches(unpatched: str, patched: str, result: str) -> IsSecret:
+def from_patches(unpatched: str, patched: str, result: str, *, was_patched: bool = False) -> IsSecret:
     """Return the test for strings that a patch sets, or that a former patch may have set.
 
-    The former patches are unknown, so that is every string that `result` no longer has. Names and former
-    images stay visible.
+    The former patches are unknown. If there certainly were some, any string that `result` no longer has may
+    be theirs; otherwise only free text that kubeboot does not set. Names and former images stay visible.
     """
     plain = _values(unpatched)
     changed = {path for path, values in _values(patched).items() if not values <= plain.get(path, set())}
     kept = _values(result)
 
     def is_secret(path: Path, value: str) -> bool:
-        is_former = value not in kept.get(path, ()) and path[-1:] != ("image",)
+        is_suspect = was_patched or (path not in plain and not _FREE_TEXT.isdisjoint(path))
+        is_former = is_suspect and value not in kept.get(path, ()) and path[-1:] != ("image",)
         return (path in changed or is_former) and path[-1:] != ("name",)
 
     return is_secret

@@ -11,6 +11,7 @@ import pytest
 
 from kubeboot.config import secret_settings
 from kubeboot.config.spec import ClusterSpec
+from tests.fakes.datacentre import clusters
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
 
 MARK = "hunter"
@@ -81,6 +82,27 @@ def test_no_output_has_a_value_while_it_is_added_changed_and_removed() -> None:
     centre["cp-1"].write(path, centre["cp-1"].content(path).replace(b"-2-flag", b"-3-flag"), 0o600)
     assert "it has --cluster-name=***" in run(f"doctor -v --config {first}")
     assert f"{MARK}-2-flag" in centre.run(f"config print {second}").out
+
+
+@pytest.mark.sim
+@pytest.mark.slow
+def test_a_diff_without_patches_shows_the_old_and_the_new_values() -> None:
+    def plain(number: int) -> dict[str, Any]:
+        kubelet = {
+            "maxPods": 100 + number,
+            "containerLogMaxSize": f"{number}Mi",
+            "allowedUnsafeSysctls": [f"net.core.somaxconn{number}"],
+        }
+        return {"kubelet": kubelet, "dns": {"upstream": [f"192.0.2.5{number}"]}}
+
+    cluster = clusters.created("cp-1 w-1", **plain(1))
+    text = cluster.centre.run(f"plan -v --config {cluster.centre.config('cp-1 w-1', **plain(2))}").text
+    rows = {" ".join(each.split()) for each in text.splitlines()}
+    for sign, number in (("-", 1), ("+", 2)):
+        assert {f"{sign}maxPods: 10{number}", f"{sign}containerLogMaxSize: {number}Mi"} <= rows
+        assert f"{sign}- net.core.somaxconn{number}" in rows
+        assert any(each.startswith(f"{sign} forward . 192.0.2.5{number}") for each in rows)
+    assert "***" not in text
 
 
 @pytest.mark.parametrize(

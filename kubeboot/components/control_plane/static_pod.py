@@ -386,7 +386,7 @@ def hide_values(before: bytes, after: bytes, unpatched: bytes) -> tuple[bytes, b
     was_patched = bool(old) and _UNPATCHED not in old
     is_patched = None
     if was_patched or after != unpatched:
-        is_patched = hidden_values.from_patches(unpatched.decode(), new, new)
+        is_patched = hidden_values.from_patches(unpatched.decode(), new, new, was_patched=was_patched)
 
     def is_secret(path: hidden_values.Path, value: str) -> bool:
         return ("env" in path and path[-1] == "value") or bool(is_patched and is_patched(path, value))
