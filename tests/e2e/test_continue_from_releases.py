@@ -317,14 +317,15 @@ class TestFrom13:
     def test_up_loses_no_request_and_ends_the_old_tokens(
         self, lab: Lab, cp: Machine, new: Version, places: list[str]
     ) -> None:
-        contour, responses = worker_rights.logins(cp, lab["worker-1"])["projectcontour/contour"], list[str]()
+        worker, responses = lab["worker-1"], list[str]()
+        contour = worker_rights.logins(cp, worker)["projectcontour/contour"]
 
         def ask() -> None:
             responses.extend(f"{place}: {gateway.answers(place, self.host)}" for place in places)
 
         with repeatedly(ask, 0.05):
             new.run(f"up {SAVED}")
-            eventually("the end of Contour's token", 180, lambda: not worker_rights.is_valid(cp, contour))
+            eventually("the token to end", 180, lambda: not worker_rights.is_valid(cp, worker, contour))
         print(f"{len(responses)} requests during the update")
         assert responses
         assert [each for each in responses if not each.endswith(": 200 greeted")] == []

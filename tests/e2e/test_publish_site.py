@@ -17,7 +17,7 @@ from urllib.parse import quote
 import pytest
 from lablib import build, lock
 
-from tests.e2e.support import acme_server, addons, bare, gateway, gateway_suite
+from tests.e2e.support import acme_server, addons, bare, gateway, gateway_suite, worker_rights
 from tests.e2e.support.addons import free_addresses, opened, panels
 from tests.e2e.support.browser import tab, visit
 from tests.e2e.support.gateway import GRPC, HOSTS, ROUTES, SHOP, answers, await_greeting
@@ -97,6 +97,11 @@ def test_every_node_of_a_hardened_cluster_serves_the_page(lab: Lab, cp: Machine)
 
 def test_verify_also_tests_the_gateway(cp: Machine) -> None:
     verify(cp, skipped=("volume",))
+
+
+def test_no_token_of_a_worker_has_power_over_the_cluster(lab: Lab, cp: Machine, address: str) -> None:
+    assert worker_rights.granted(cp, lab["worker-1"]) == set()
+    eventually("the page", 30, lambda: WORKS in answers(address, HOST))
 
 
 def test_the_nodes_own_addresses_serve_the_page_beside_metallb(lab: Lab, cp: Machine, address: str) -> None:

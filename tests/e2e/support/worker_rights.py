@@ -1,67 +1,75 @@
-"""Ask a lab cluster's API what a worker's own credentials, and all tokens that they can obtain, may do."""
+"""Ask a lab cluster's API what a worker's own credentials, and all tokens that they can obtain, may do.
+
+The requests use curl, because kubectl reads an object before it patches it, which may be refused first.
+"""
 
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Iterator
+from http import HTTPStatus
+from typing import Any
 
-from tests.e2e.support.harness import Done, Machine
+from tests.e2e.support.harness import Machine
 from tests.e2e.support.kube import items
 
-_CLIENT = "/root/worker-client.pem"
+Login = tuple[str, ...]
+"""curl's options."""
+
+_KUBELET: Login = ("--cert", "/var/lib/kubelet/pki/kubelet-client-current.pem")
 _ROLE = {"metadata": {"labels": {"node-role.kubernetes.io/control-plane": ""}}}
 _NOTE = {"metadata": {"annotations": {"flannel.alpha.coreos.com/public-ip": "192.0.2.1"}}}
+_POD = {"metadata": {"name": "stranger"}, "spec": {"containers": [{"name": "a", "image": "busybox"}]}}
 
 
-def _requests(own: str, other: str) -> Iterator[tuple[str, tuple[str, ...]]]:
-    """Yield the requests that no worker may make. The API authorizes and admits a dry run as usual."""
+def _forbidden_requests(own: str, other: str) -> Iterator[tuple[str, str, str, object]]:
+    """Yield the subject, method, path and body of each. The API authorizes and admits a dry run as usual."""
     for what, node, patch in (("the control plane's label", own, _ROLE), ("another Node", other, _NOTE)):
-        for part in ((), ("--subresource=status",)):
-            yield what, ("patch", "node", node, *part, "--dry-run=server", "--patch", json.dumps(patch))
-    yield "all Secrets", ("get", "--raw", "/api/v1/secrets")
-    yield "the Secrets of kube-system", ("get", "--raw", "/api/v1/namespaces/kube-system/secrets")
-    yield "a new pod", ("run", "stranger", "-n", "kube-system", "--image=busybox", "--dry-run=server")
+        for part in ("", "/status"):
+            yield what, "PATCH", f"nodes/{node}{part}?dryRun=All", patch
+    yield "all Secrets", "GET", "secrets", None
+    yield "the Secrets of kube-system", "GET", "namespaces/kube-system/secrets", None
+    yield "a new pod", "POST", "namespaces/kube-system/pods?dryRun=All", _POD
 
 
-def _ask(cp: Machine, login: tuple[str, ...], *argv: str, refusal: str = "forbidden|denied request") -> Done:
-    """Run kubectl with this login. It may fail only with the expected refusal."""
-    server = (f"--server=https://{cp.address}:6443", "--certificate-authority=/etc/kubernetes/pki/ca.crt")
-    done = cp.run("kubectl", "--kubeconfig=/dev/null", *server, *login, *argv, check=False)
-    assert done.code == 0 or re.search(refusal, done.err, re.IGNORECASE), done.err
-    return done
+def _ask(cp: Machine, worker: Machine, login: Login, method: str, path: str, body: object) -> tuple[int, Any]:
+    """Send a request from the worker, and return the response's status and body."""
+    kind = "merge-patch+json" if method == "PATCH" else "json"
+    data = ("-H", f"Content-Type: application/{kind}", "-d", json.dumps(body)) if body else ()
+    options = ("-sS", "--cacert", "/etc/kubernetes/pki/ca.crt", "-X", method, "-w", "%{http_code}")
+    out = worker.run("curl", *options, *login, *data, f"https://{cp.address}:6443/api/v1/{path}").out
+    return int(out[-3:]), json.loads(out[:-3])
 
 
-def logins(cp: Machine, worker: Machine) -> dict[str, tuple[str, ...]]:
-    """Return kubectl's options for the kubelet, and for each ServiceAccount whose token it is given."""
-    cp.put(_CLIENT, worker.run("cat", "/var/lib/kubelet/pki/kubelet-client-current.pem").out.encode())
-    found: dict[str, tuple[str, ...]] = {
-        "kubelet": (f"--client-certificate={_CLIENT}", f"--client-key={_CLIENT}")
-    }
+def logins(cp: Machine, worker: Machine) -> dict[str, Login]:
+    """Return the kubelet's login, and that of each ServiceAccount whose token the kubelet is given."""
+    found = {"kubelet": _KUBELET}
     for pod in items(cp, "pods", "-A", f"--field-selector=spec.nodeName={worker.name}"):
         meta, account = pod["metadata"], pod["spec"].get("serviceAccountName")
         if account:
-            bound = ("--bound-object-kind=Pod", "--bound-object-name", meta["name"])
-            request = ("create", "token", account, "-n", meta["namespace"], *bound)
-            token = _ask(cp, found["kubelet"], *request, "--bound-object-uid", meta["uid"])
-            if token.code == 0:
-                found[f"{meta['namespace']}/{account}"] = (f"--token={token.out.strip()}",)
+            bound = {"apiVersion": "v1", "kind": "Pod", "name": meta["name"], "uid": meta["uid"]}
+            path = f"namespaces/{meta['namespace']}/serviceaccounts/{account}/token"
+            status, answer = _ask(cp, worker, _KUBELET, "POST", path, {"spec": {"boundObjectRef": bound}})
+            if status == HTTPStatus.CREATED:
+                found[f"{meta['namespace']}/{account}"] = ("--oauth2-bearer", answer["status"]["token"])
     return found
 
 
 def granted(cp: Machine, worker: Machine) -> set[tuple[str, str]]:
     """Return each login and request that the API has accepted, although no worker may make it."""
-    found = logins(cp, worker)
+    found, accepted = logins(cp, worker), set()
     assert {"kube-flannel/flannel", "kube-system/kube-proxy"} <= found.keys(), list(found)
     print(f"{worker.name} can log in as {', '.join(sorted(found))}")
-    return {
-        (who, what)
-        for who, login in found.items()
-        for what, argv in _requests(worker.name, cp.name)
-        if _ask(cp, login, *argv).code == 0
-    }
+    for who, login in found.items():
+        for what, *request in _forbidden_requests(worker.name, cp.name):
+            status, answer = _ask(cp, worker, login, *request)
+            if status in (HTTPStatus.OK, HTTPStatus.CREATED):
+                accepted.add((who, what))
+            else:
+                assert status == HTTPStatus.FORBIDDEN, (who, what, answer)
+    return accepted
 
 
-def is_valid(cp: Machine, login: tuple[str, ...]) -> bool:
+def is_valid(cp: Machine, worker: Machine, login: Login) -> bool:
     """Return whether the API still recognizes this login."""
-    return _ask(cp, login, "get", "--raw", "/api", refusal="must be logged in").code == 0
+    return _ask(cp, worker, login, "GET", "", None)[0] != HTTPStatus.UNAUTHORIZED
