@@ -91,7 +91,13 @@ def read_inventory(api: ApiView) -> tuple[Inventory, Mapping[str, tuple[str, ...
     read_ahead.start(api)
     spec, stored = cluster.cluster_spec(api), record.read_record(api)
     trust = functools.cache(lambda: discovered.read_published_trust(api))
-    origin = reachable.Origin(spec, Access(), lambda node: departed.is_reporting(api, node, None), trust)
+    origin = reachable.Origin(
+        spec,
+        Access(),
+        lambda node: departed.is_reporting(api, node, None),
+        functools.partial(members.is_server, api, spec, None),
+        trust,
+    )
     name, listed = spec.cluster_name, reachable.machines(members.read(api, spec, None), origin)
     return _inventory(f"the cluster {name}", listed, {}), host_keys.keys_by_host(stored.host_keys), name
 
@@ -181,6 +187,7 @@ def _read_machines(
         spec,
         plane.entry.access,
         lambda node: departed.is_reporting(api, node, now),
+        functools.partial(members.is_server, api, spec, view),
         functools.cache(lambda: discovered.read_trust(view, known)),
         plane.host,
         known.is_restored,

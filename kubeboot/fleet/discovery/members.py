@@ -198,6 +198,23 @@ def read_stored(api: ApiView) -> tuple[Machine, ...]:
         return ()
 
 
+def is_server(api: ApiView, spec: ClusterSpec, plane: HostView | None, stored: Machine) -> bool:
+    """Return whether the lists of API servers or of etcd members, which no worker can write, have it."""
+    servers = [address for address, _ in cluster.control_planes(api)]
+    if not set(servers).isdisjoint(listed_addresses(stored)):
+        return True
+    if plane is None or spec.etcd.external is not None:
+        return False
+
+    def list_members() -> tuple[etcd_api.Member, ...]:
+        files = batch_reads.fetch_and_read(plane, lambda: cluster_access.read_shared_files(plane))
+        with contextlib.closing(cluster_access.connect_etcd(files, servers, dialler=plane.dial)) as client:
+            return client.stored_members()
+
+    listed = unknown.attempt(list_members)
+    return not isinstance(listed, unknown.Unknown) and recorded_name(stored) in (m.name for m in listed)
+
+
 def _of_node(node: NodeInfo) -> Member:
     role: Role = "control_plane" if node.control_plane else "worker"
     return Member(node.name, role, node.addresses, node.machine_id, node)

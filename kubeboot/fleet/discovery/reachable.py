@@ -30,6 +30,7 @@ class Origin:
     spec: ClusterSpec
     access: Access
     is_reporting: Callable[[str], bool]
+    is_server: Callable[[Machine], bool]
     trust: Callable[[], Trust]
     plane: HostView | None = None
     """Without this control plane, no machine is contacted, and the doubtful ones are left out."""
@@ -159,11 +160,16 @@ def _machine_of(
 
 
 def _as_stored(stored: Machine, member: Member | None, origin: Origin) -> Machine:
-    """Trust a stored machine only while it has the same Node: a join token can undo a Node's removal."""
-    if stored.role not in NODE_ROLES or not stored.machine_id or member is None:
+    """Trust a stored machine only while it has the same Node: a join token can undo a Node's removal.
+
+    Earlier versions stored no UID, so a control plane of theirs must still be one of the cluster's servers.
+    """
+    if stored.role not in NODE_ROLES or member is None:
         return stored
     if member.node and (
-        stored.node_uid == member.node.uid if stored.node_uid else stored.role in ("worker", member.role)
+        stored.node_uid == member.node.uid
+        if stored.node_uid
+        else stored.role == "worker" or origin.is_server(stored)
     ):
         return stored
     return Discovered(member.name, stored.role, stored.machine_id).on_probation(stored, origin.trust())
