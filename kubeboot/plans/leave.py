@@ -37,6 +37,7 @@ class LeavingMachine:
     `node`: the name of its Node. `successor`: the address of a control plane that takes over the endpoint.
     `authority`: the cluster's CA certificate (PEM). `stacked`: etcd runs on the control planes.
     `clients`: set for a control plane whose clients must be able to use another one.
+    `may_be_endpoint`: false for a worker, whose Node can claim any address.
     """
 
     node: str
@@ -45,6 +46,7 @@ class LeavingMachine:
     authority: bytes = dataclasses.field(repr=False)
     stacked: bool = True
     clients: server_clients.CheckedClients | None = None
+    may_be_endpoint: bool = True
 
 
 @dataclasses.dataclass(frozen=True)
@@ -115,7 +117,7 @@ def leave_steps(prefix: str, leaving: LeavingMachine) -> tuple[Step, ...]:
         title="Point the cluster's endpoint to another control plane",
         on=CLUSTER,
         requires=requires,
-        removed=identity.addresses,
+        removed=identity.addresses if leaving.may_be_endpoint else (),
         target=leaving.successor,
         authority=leaving.authority,
     )

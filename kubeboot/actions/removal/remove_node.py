@@ -148,8 +148,9 @@ def _plan(
     successor = next((address for address in cluster.control_planes if address in own), own[0])
     serves = not {*removed.identity.addresses}.isdisjoint(cluster.control_planes)
     clients = CheckedClients() if serves else None
+    is_server = serves or not removed.is_worker
     leaving = leave.LeavingMachine(
-        removed.name, removed.identity, successor, cluster.authority, cluster.stacked, clients
+        removed.name, removed.identity, successor, cluster.authority, cluster.stacked, clients, is_server
     )
     draining = leave.Draining(options.drain_timeout.total_seconds(), options.ignore_preflight, recovery)
     title = f"{removed.name}: remove it from {affiliation.describe(cluster_spec(cluster.api))}"
@@ -204,6 +205,13 @@ class RemovedNode:
     node: Object | None
     identity: MachineIdentity
     exists: bool
+
+    @property
+    def is_worker(self) -> bool:
+        """Whether it has a Node, but neither an etcd member nor the control plane's label."""
+        if self.node is None or self.identity.member_id:
+            return False
+        return cluster.CONTROL_PLANE_LABEL not in (self.node["metadata"].get("labels") or {})
 
 
 def find_removed_node(text: str, api: ApiView, members: Iterable[Member]) -> RemovedNode:

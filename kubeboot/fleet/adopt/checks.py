@@ -143,7 +143,8 @@ def _find_missing(nodes: Iterable[Object], known: set[str]) -> Iterator[Finding]
         yield Finding(
             "ControlPlaneMissing",
             f"the control planes {shortened(planes)} are not in the inventory, or are unreachable",
-            "list them as control planes; if one no longer exists, run `kubectl delete node NAME`",
+            "a Node's label proves nothing, so list each machine with the role that you gave it; if one no "
+            "longer exists, run `kubectl delete node NAME`",
         )
     if workers := [meta["name"] for meta in missing if meta["name"] not in planes]:
         yield Finding(

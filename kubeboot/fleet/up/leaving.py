@@ -201,7 +201,10 @@ def _leave_cluster(
     staying, clients = successor_address(cluster), clients if node.control_plane else None
     authority, has_stacked_etcd = cluster.shared_files["ca.crt"], cluster.facts.spec.etcd.external is None
     identity = MachineIdentity(node.name, addresses=node.addresses)
-    going = leave.LeavingMachine(node.name, identity, staying, authority, has_stacked_etcd, clients)
+    is_server = departure.role == "control_plane"
+    going = leave.LeavingMachine(
+        node.name, identity, staying, authority, has_stacked_etcd, clients, is_server
+    )
     plan = leave.plan_removal(lead.name, going, None if departure.abandoned_node else draining)
     plan = dataclasses.replace(plan, title="leaving the cluster")
     return Task(lead, lead.name, plan, cluster.api, cluster.access(lead.name))

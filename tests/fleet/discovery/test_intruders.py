@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import base64
 import itertools
+import json
 import random
 import re
 from collections.abc import Callable, Iterator
@@ -11,6 +13,7 @@ import pytest
 
 from kubeboot.components.kubelet import certificate
 from kubeboot.pki import inspect, pem
+from tests.fakes.api import merge
 from tests.fakes.datacentre import clusters
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, Result
 from tests.fakes.datacentre.kubelet import Kubelet
@@ -236,9 +239,45 @@ def test_a_worker_does_not_get_a_listed_control_plane_demoted(break_into: Break)
     members.assert_refused(run(scene, "up --yes", "config"), "KB_NODE_NAME_TAKEN", "cp-1")
 
 
-@pytest.mark.parametrize("name", ["w-1", long("cp-2")])
-def test_up_sets_up_a_stored_machine_after_its_reinstallation(name: str) -> None:
+def forget_node_uids(centre: DataCentre) -> None:
+    """Store the machines as version 1.3 did."""
+    store = centre.cluster_of("cp-1")
+    machines = [{k: v for k, v in m.items() if k != "node_uid"} for m in members.stored(centre).values()]
+    data = {"machines.json": base64.b64encode(json.dumps(machines).encode()).decode()}
+    secret = merge(store.get("secrets", members.FLEET), {"data": data})
+    store.put("secrets", secret, store.tables["secrets"][members.FLEET].key)
+
+
+@pytest.mark.parametrize("has_uids", [False, long(True)])
+def test_a_label_does_not_promote_a_former_control_plane_again(has_uids: bool) -> None:
+    centre = members.created("cp-1 cp-2")
+    if not has_uids:
+        forget_node_uids(centre)
+    centre.run("reset --yes", on="cp-2").require_success()
+    members.join(centre, "cp-2")
+    store = centre.cluster_of("cp-1")
+    store.put("nodes", merge(store.get("nodes", "cp-2"), {"metadata": {"labels": {LABEL: ""}}}))
+    centre.run("up --yes --from cp-1")
+    assert server_keys(centre).isdisjoint(file.data for file in centre["cp-2"].files.values())
+
+
+@pytest.mark.parametrize("by_up", [False, long(True)])
+def test_a_removed_worker_does_not_take_the_endpoint_with_it(break_into: Break, by_up: bool) -> None:
+    scene = break_into("dedicated", "w-1", "")
+    scene.patch(status={"addresses": scene.at("lb-1")["addresses"]})
+    if by_up:
+        members.run(scene.centre, "up --yes", "cp-1 e-1 lb-1 w-2").require_success()
+    else:
+        scene.centre.run("node remove w-1 --force", on="cp-1").require_success()
+    published = scene.store.get("configmaps", "kube-public/cluster-info")["data"]["kubeconfig"]
+    assert "w-1" not in members.nodes(scene.centre) and f"//{scene.centre['lb-1'].address}:" in published
+
+
+@pytest.mark.parametrize(("name", "has_uids"), [("w-1", True), long("cp-2", True), long("cp-2", False)])
+def test_up_sets_up_a_stored_machine_after_its_reinstallation(name: str, has_uids: bool) -> None:
     centre = members.created("cp-1 cp-2 cp-3 w-1" if name == "cp-2" else "cp-1 w-1")
+    if not has_uids:
+        forget_node_uids(centre)
     centre.install(name)
     centre.wait()
     centre.run("up --yes --from cp-1").require_success()
@@ -265,6 +304,14 @@ def test_adopted_machines_prove_their_roles() -> None:
     report.require_success()
     assert set(report.states) == set(cluster.names)
     assert [each["roles"] for each in members.stored(cluster.centre).values()].count(["control_plane"]) == 3
+
+
+@pytest.mark.long
+def test_an_adoption_does_not_advise_promoting_a_labelled_worker() -> None:
+    cluster = clusters.by_kubeadm("cp-1 w-1")
+    cluster.patch("nodes", "w-1", metadata={"labels": {LABEL: ""}})
+    result = members.run(cluster.centre, "adopt --yes", "cp-1")
+    members.assert_refused(result, "ControlPlaneMissing", "with the role that you gave it")
 
 
 @pytest.mark.long
