@@ -19,6 +19,8 @@ T = TypeVar("T")
 
 CONCURRENT_READS = 8
 """Equal to the number of connections of a client."""
+_MAX_POOLS = 32
+"""Each server has its own threads, so that control planes do not wait for each other. Further ones share."""
 
 
 class ClusterReadCache(contextlib.AbstractContextManager["ClusterReadCache"]):
@@ -29,20 +31,30 @@ class ClusterReadCache(contextlib.AbstractContextManager["ClusterReadCache"]):
 
     def __init__(self, *, repeats: bool = True) -> None:
         self._mode = contextlib.nullcontext if repeats else retries.only_once
-        self._pool = ThreadPoolExecutor(CONCURRENT_READS, thread_name_prefix="api")
+        self._pools: list[ThreadPoolExecutor] = []
+        self._numbers: dict[int, int] = {}
         self._lock = threading.Lock()
         self._futures: dict[tuple[int, Hashable], tuple[object, Future[Any]]] = {}
 
     def __exit__(self, *exception: object) -> None:
-        self._pool.shutdown(cancel_futures=True)
+        for pool in self._pools:
+            pool.shutdown(wait=False, cancel_futures=True)
+        for pool in self._pools:
+            pool.shutdown()
 
     def submit(self, server: object, name: Hashable, read: Callable[[], T]) -> Future[T]:
         """Return the result of this read, which starts unless another caller has started it."""
         key = (id(server), name)  # the server is referenced below, so that its id stays unique
         with self._lock:
             if key not in self._futures:
-                self._futures[key] = (server, self._pool.submit(self._run, read))
+                self._futures[key] = (server, self._pool_of(server).submit(self._run, read))
             return self._futures[key][1]
+
+    def _pool_of(self, server: object) -> ThreadPoolExecutor:
+        number = self._numbers.setdefault(id(server), len(self._numbers)) % _MAX_POOLS
+        if number == len(self._pools):
+            self._pools.append(ThreadPoolExecutor(CONCURRENT_READS, thread_name_prefix="api"))
+        return self._pools[number]
 
     def _run(self, read: Callable[[], T]) -> T:
         with self._mode():
