@@ -22,6 +22,7 @@ from kubeboot.components.credentials import shared_certs
 from kubeboot.components.credentials.certificates import EnsureCertificate
 from kubeboot.components.etcd import data, etcd_machine, joining_member, stacked_etcd
 from kubeboot.components.kubelet import kubeconfig
+from kubeboot.components.rotation.rotation_steps import RestoreWithChain
 from kubeboot.config import etcd_flags
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -153,6 +154,9 @@ def _as_it_ran(whole: Plan, node: NodeSettings, damage: Damage) -> Plan:
     for step in copies:
         if founding := steps.get(step_key(step)):
             steps[step_key(step)] = dataclasses.replace(step, requires=founding.requires)
+    if isinstance(serving := steps.get((node.name, "pki/apiserver")), EnsureCertificate):
+        fields = {each.name: getattr(serving, each.name) for each in dataclasses.fields(serving)}
+        steps[step_key(serving)] = RestoreWithChain(**fields)
     if isinstance(etcd := steps.get((node.name, stacked_etcd.MANIFEST)), stacked_etcd.EnsureEtcd):
         steps |= {step_key(step): step for step in _member_steps(etcd, node, damage)}
     return dataclasses.replace(whole, steps=tuple(steps.values()))

@@ -32,6 +32,8 @@ def find(machines: Sequence[Holding], dropped: Sequence[Holding] = ()) -> LostKe
         peers = [each for each in machines if each.role == machine.role]
         for group in _groups(machine, machines):
             if machine.keys.keys() >= {*group}:
+                if completed := _complete_replacement(group, machine):
+                    copies.setdefault(machine.name, {}).update(completed)
                 continue
             files = _collect(group, machine, peers, [each for each in dropped if each.role == machine.role])
             if len(files) == len(group):
@@ -55,6 +57,14 @@ def _groups(machine: Holding, machines: Sequence[Holding]) -> Iterator[Group]:
     known = [each.settings.api_server.encrypt_secrets for each in peers if each.settings]
     if any(known or (_path(each, sealed.ENCRYPTION_CONFIG) in each.written for each in peers)):
         yield (sealed.ENCRYPTION_CONFIG,)
+
+
+def _complete_replacement(group: Group, machine: Holding) -> Mapping[str, bytes]:
+    """Return the pair, if a rotation was killed after writing its certificate, but before its key."""
+    public, key = machine.keys[group[0]], machine.keys[group[-1]]
+    own = [each for each in machine.rotated_keys if shared_certs.is_pair(public, each)]
+    is_half_replaced = own and not shared_certs.is_pair(public, key)
+    return {group[0]: public, group[-1]: own[0]} if is_half_replaced else {}
 
 
 def _can_be_derived(group: Group, machine: Holding, peers: Sequence[Holding]) -> bool:

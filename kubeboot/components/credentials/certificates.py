@@ -220,6 +220,7 @@ def _certificate(
 
 # Shared by the steps for certificates, keys and kubeconfigs: paths, permissions and undo.
 
+ROTATION_DIRECTORY = "/etc/kubernetes/rotation"
 KEY_MODE = 0o600
 CERTIFICATE_MODE = 0o644
 
@@ -368,7 +369,12 @@ class EnsureAuthority(Step):
             )
         problems = inspect.authority_problems(certificate, key, at=self.clock())
         if problems:
-            return blocked_until_restored(f"{self.files.certificate} {' and '.join(problems)}")
+            blocked = blocked_until_restored(f"{self.files.certificate} {' and '.join(problems)}")
+            hint = (
+                "a rotation is unfinished: run `kubeboot up`; if that fails, restore the file from a backup"
+            )
+            is_rotating = view.host.listdir(ROTATION_DIRECTORY)
+            return dataclasses.replace(blocked, hint=hint) if is_rotating else blocked
         if authority_chain.label_issuers(certificate) != certificate:
             return Drift(f"{self.files.name}: label the issuer certificates in the CA chain", "change")
         return self.files.check_modes(view)

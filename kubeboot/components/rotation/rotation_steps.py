@@ -37,7 +37,7 @@ SUBJECTS: Mapping[str, str] = {
     ETCD: "the CA of the etcd members and their clients",
 }
 
-DIRECTORY = "/etc/kubernetes/rotation"
+DIRECTORY = certificates.ROTATION_DIRECTORY
 """Holds both key pairs on every control plane until the rotation has finished."""
 _PKI = profiles.PKI_DIRECTORY
 
@@ -284,6 +284,25 @@ class ReissueWithChain(Reissue):
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
+class RestoreWithChain(certificates.EnsureCertificate):
+    """Replaces a lost API server certificate. During a rotation, some clients trust only the other CA."""
+
+    def apply(self, target: Target, values: Values) -> None:
+        super().apply(target, values)
+        pairs, current = _stored_pairs(target.host), values.need(certificates.CA).reveal()
+        leaf = target.host.read(self.files.certificate) or b""
+        if current.key == pairs.new.key:
+            signer, other = pairs.new, pairs.old
+        elif current.key == pairs.old.key and authority_chain.is_bundle(current.certificate):
+            signer, other = pairs.old, pairs.new
+        else:
+            return
+        if leaf.count(_END) == 1 and signer.certificate and other.certificate and other.key:
+            bridge = build.cross_signed(signer.certificate, other, at=self.clock())
+            target.host.write(self.files.certificate, leaf + bridge, certificates.CERTIFICATE_MODE)
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
 class KnownAuthority(Step):
     """Provides the signing CA to later steps without storing it on the machine."""
 
@@ -310,13 +329,17 @@ def pair_files(pairs: Pairs) -> dict[str, bytes]:
     return {f"{DIRECTORY}/{name}": data for name, data in halves.items() if data}
 
 
-def read_pairs(host: HostView, record: Rotation) -> Pairs | None:
-    """Return this rotation's pairs from a control plane, or None if it has different pairs or none."""
+def _stored_pairs(host: HostView) -> Pairs:
     old, new = (
         build.KeyPair(*(host.read(f"{DIRECTORY}/{which}.{half}") or b"" for half in ("crt", "key")))
         for which in ("old", "new")
     )
-    pairs = Pairs(old, new)
+    return Pairs(old, new)
+
+
+def read_pairs(host: HostView, record: Rotation) -> Pairs | None:
+    """Return this rotation's pairs from a control plane, or None if it has different pairs or none."""
+    pairs = _stored_pairs(host)
     known = (fingerprint(pairs.old), fingerprint(pairs.new)) == (record.old, record.new)
     return pairs if known and pairs.old.key and pairs.new.key else None
 
