@@ -54,6 +54,21 @@ def _without_place(context: UpgradeContext, pods: Sequence[Replica]) -> Finding:
     return Finding("PodOutage", message, hint, "warning")
 
 
+def arriving_controllers(context: UpgradeContext) -> Iterator[Finding]:
+    """Check for an earlier version's controllers, which an upgrade moves to the only control plane."""
+    planes = [node.name for node in context.nodes if node.is_control_plane and node.is_schedulable]
+    if context.source == context.target or len(planes) != 1 or planes[0] not in context.drained:
+        return
+    named = {"", *(pod.paused_work for pod in context.moving)}
+    if work := sorted({pod.addon_work for pod in context.pods} - named):
+        yield Finding(
+            "PodOutage",
+            f"the upgrade moves the addons' controllers to {planes[0]}, so they are down while it is "
+            f"drained; this pauses: {', '.join(work)}",
+            "add a control plane that can run these pods, or plan for the outage", "warning",
+        )  # fmt: skip
+
+
 def undrained_reboots(context: UpgradeContext) -> Iterator[Finding]:
     """Check for Nodes that reboot with their pods and volumes."""
     if not context.undrained:
@@ -92,4 +107,4 @@ def _count_ready(pods: Iterable[Replica]) -> int:
     return sum(pod.is_ready for pod in pods)
 
 
-CHECKS = (evicted_workloads, undrained_reboots)
+CHECKS = (evicted_workloads, arriving_controllers, undrained_reboots)

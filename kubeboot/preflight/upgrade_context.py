@@ -60,6 +60,8 @@ class PodState:
     """The SELinux label, as far as the pod specifies it."""
     paused_work: str = ""
     """What pauses without this pod, if it is a built-in addon's controller on a control plane."""
+    addon_work: str = ""
+    """What the controllers of its addon do. This is also set for a pod that stays."""
 
     @property
     def namespace(self) -> str:
@@ -155,7 +157,9 @@ class UpgradeContext:
 def _read_pod(pod: Object, drained: frozenset[str]) -> PodState:
     meta, spec, status = pod["metadata"], pod["spec"], pod.get("status") or {}
     if spec.get("nodeName") not in drained or drain.stays(pod):
-        return PodState(replicas.replica_of(pod), _NO_LABELS, moves=False)
+        return PodState(
+            replicas.replica_of(pod), _NO_LABELS, moves=False, addon_work=pauses.work_of_addon(pod)
+        )
     return PodState(
         replicas.replica_of(pod),
         dict(meta.get("labels") or {}),
@@ -166,6 +170,7 @@ def _read_pod(pod: Object, drained: frozenset[str]) -> PodState:
         grace=int(spec.get("terminationGracePeriodSeconds") or 0),
         selinux=_selinux_label(spec),
         paused_work=pauses.work_of(pod),
+        addon_work=pauses.work_of_addon(pod),
     )
 
 

@@ -16,5 +16,9 @@ _WORK = {
 
 def work_of(pod: Object) -> str:
     """Return what this pod does if it is such a controller, or else ""."""
-    addon = (pod["metadata"].get("labels") or {}).get(LABEL, "")
-    return _WORK.get(addon, "") if controllers.selects_control_planes(pod) else ""
+    return work_of_addon(pod) if controllers.selects_control_planes(pod) else ""
+
+
+def work_of_addon(pod: Object) -> str:
+    """Return what the controllers of this pod's addon do, wherever they run, or "" if it has none."""
+    return _WORK.get((pod["metadata"].get("labels") or {}).get(LABEL, ""), "")

@@ -100,15 +100,28 @@ def test_up_works_while_the_only_control_plane_is_drained() -> None:
     cluster.run("up").require_success()
 
 
-def test_up_takes_the_power_from_an_earlier_versions_pods_on_the_worker() -> None:
+def with_controllers_on_the_worker() -> Cluster:
     cluster = a_cluster()
-    store = cluster.store
     cluster.patch("nodes", "cp-1", spec={"unschedulable": True})
     for name in CONTROLLERS:
-        old = copy.deepcopy(store.get("deployments", name))
+        old = copy.deepcopy(cluster.store.get("deployments", name))
         old["spec"]["template"]["spec"]["nodeSelector"] = {"kubernetes.io/os": "linux"}
         cluster.put(old)
     cluster.patch("nodes", "cp-1", spec={"unschedulable": False})
+    cluster.centre.wait()
+    return cluster
+
+
+def test_only_an_upgrade_pauses_the_controllers_that_are_still_on_a_worker() -> None:
+    cluster = with_controllers_on_the_worker()
+    _, _, paused = str(cluster.run(f"upgrade plan {NEW}").events).partition("this pauses")
+    assert all(word in paused for word in ("certificates", "routes", "volumes", "LoadBalancer addresses"))
+    assert "this pauses" not in str(cluster.run("os reboot --dry-run").events)
+
+
+def test_up_takes_the_power_from_an_earlier_versions_pods_on_the_worker() -> None:
+    cluster = with_controllers_on_the_worker()
+    store = cluster.store
     rules = [*store.get("clusterroles", "metallb")["rules"], rights.rule("", "services/status", "update")]
     cluster.patch("clusterroles", "metallb", rules=rules)
     cluster.centre.wait()
