@@ -17,13 +17,14 @@ from tests.fakes.datacentre.etcd import Etcd, voters
 from tests.fakes.datacentre.kubelet import Kubelet
 from tests.fakes.datacentre.store import Store
 from tests.model import applications, output
-from tests.model.commands import Command
+from tests.model.commands import LB, WORKER, Command
 from tests.model.estate import Estate
 from tests.model.sites import OWN_FILES
 
 _REFUSAL_CODES = (2, 3, 4, 7)
 _REFUSAL_REASONS = ("KB_OTHER_CLUSTER", "KB_DRILL", "KB_PREFLIGHT")
 _STOPS_ETCD = ("down", "etcd snapshot restore", "etcd recover")
+_SERVER_FILES = ("pki/ca.key", "pki/sa.key", "pki/etcd/ca.key", "pki/front-proxy-ca.key", "admin.conf")
 
 
 class Witness:
@@ -46,6 +47,9 @@ class Witness:
         self.earlier_skew = set(_skew(centre))
         pairs = itertools.permutations(map(centre.__getitem__, cluster.members), 2)
         self.pod_paths = [pair for pair in pairs if command.name == "up" and _are_connected(*pair)]
+        roles = cluster.intended | (command.members or {})
+        clients = (name for name, role in roles.items() if role in (WORKER, LB))
+        self.keyless = [name for name in clients if not _has_server_key(centre, name)]
         self.rebooted: set[str] = set()
         self.skew: set[str] = set()
         self.seen: list[str] = []
@@ -102,6 +106,9 @@ class Witness:
     def harm(self, result: Result) -> Iterator[str]:
         """Yield what no command may do, however it ends."""
         yield from self.seen
+        yield from (
+            f"{name} got a server's key" for name in self.keyless if _has_server_key(self.centre, name)
+        )
         for where, op, subject in result.changes:
             if where in self.foreign_stores or getattr(where, "name", "") in self.foreign_machines:
                 yield f"another cluster was changed: {getattr(where, 'name', 'its API')}: {op} {subject}"
@@ -207,6 +214,10 @@ def _shows(event: Any, disruption: Disruption) -> bool:
         for stage in event.get("stages", ())
         if not stage["title"].startswith("copy")
     )
+
+
+def _has_server_key(centre: DataCentre, name: str) -> bool:
+    return any(centre[name].content(f"/etc/kubernetes/{file}") for file in _SERVER_FILES)
 
 
 def _has_workloads(store: Store, node: str) -> bool:

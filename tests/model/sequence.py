@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import dataclasses
 import random
 
+from tests.fakes.api import merge
 from tests.model import sites
-from tests.model.commands import Command
+from tests.model.commands import WORKER, Command, Source, Way
 from tests.model.estate import Estate
 from tests.model.operator import Operator, Rule
 from tests.model.rules import clusters, maintenance, members, recovery, settings
+from tests.model.truth import Cluster
 
 THEMES = [
     [each for each in vars(module).values() if isinstance(each, Rule)]
@@ -17,6 +20,8 @@ THEMES = [
 RULES = [rule for theme in THEMES for rule in theme]
 REPEAT = "pytest --chaos -m chaos -s tests/model/test_sequences.py"
 _MAX_RULES = 4
+_INTRUDERS = 0.25
+"""The share of the sequences at whose end a worker claims to be a control plane."""
 _BUDGETS = (150, 150, 300, 800)
 """No rule begins after this many changes. Unlike seconds, they are the same in every run."""
 
@@ -36,11 +41,26 @@ def run(seed: int) -> Operator:
     op.log.append(f"a: {topology}; b: {neighbour}")
     try:
         _operate(op)
+        if random.Random(f"intruder {seed}").random() < _INTRUDERS:  # noqa: S311
+            label_a_worker(op, op.estate.clusters[0])
         assert op.counts, "the sequence ran no command"
     except Exception as error:
         error.__notes__ = [*op.log, f"to repeat it: KUBEBOOT_SEED={seed} KUBEBOOT_SEQUENCES=1 {REPEAT}"]
         raise
     return op
+
+
+def label_a_worker(op: Operator, cluster: Cluster) -> None:
+    """Give a worker's Node the control plane's label, and run `up`, with --from if that is possible."""
+    if not (cluster.is_managed and op.estate.is_calm(cluster) and cluster.having(WORKER)):
+        return
+    name, label = op.pick(cluster.having(WORKER)), "node-role.kubernetes.io/control-plane"
+    op.log.append(f"{name} gets the control plane's label")
+    store = op.centre.cluster_of(name)
+    store.put("nodes", merge(store.get("nodes", name), {"metadata": {"labels": {label: ""}}}))
+    way = Way.FROM if Way.FROM in op.ways("up", cluster, cluster.members) else Way.FILE
+    op.execute(dataclasses.replace(Command.up(cluster), sources=(Source(way, cluster, cluster.members),)))
+    assert label not in store.get("nodes", name)["metadata"]["labels"]
 
 
 def _operate(op: Operator) -> None:
