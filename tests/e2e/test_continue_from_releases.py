@@ -67,6 +67,14 @@ DEFAULTS = (
     "/var/lib/kubelet/config.yaml",
 )
 """Files of a control plane that would change if it got the defaults of a new cluster."""
+SINCE_13 = (
+    "*/kubeboot/approver-*",
+    "*/kubeboot/etcd-defrag",
+    "*/kubeboot/etcd-snapshot",
+    "*/kubeboot/renew-certificates",
+    "*/kubeboot/restrict-ports",
+)
+"""The scripts that have changed since version 1.3."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -260,6 +268,7 @@ class TestFrom12(Stages):
             "*/kubeboot/backends",
             "*/kubeboot/restore-packet-rules",
             "*/kubeboot-packet-rules.service",
+            *SINCE_13,
         ),
     )
 
@@ -312,6 +321,7 @@ class TestFrom13:
             ("kube-flannel/flannel", "another Node"),
             ("projectcontour/contour", "all Secrets"),
         }
+        new.await_healthy_status()
         assert {"Unprotected-flannel", "Unprotected-gateway"} <= unprotected(new)
 
     def test_up_loses_no_request_and_ends_the_old_tokens(

@@ -10,6 +10,7 @@ from collections.abc import Container, Iterable, Iterator
 from kubeboot import errors, read_only
 from kubeboot.artifacts.api import LATER_IMAGES
 from kubeboot.components.cluster import addons
+from kubeboot.components.network.flannel import POLICY_KEYS
 from kubeboot.components.optional_addons.handover import has_substitute
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
@@ -76,10 +77,13 @@ def find(api: ApiView, pods: Container[str], at: datetime.datetime) -> tuple[Mis
 
 
 def _system_objects(api: ApiView, spec: ClusterSpec) -> Iterator[Key]:
-    """Yield the system objects. A cluster created from an older bundle lacks the newer addons entirely."""
+    """Yield the system objects. A cluster created from an older bundle lacks the newer addons entirely.
+
+    A cluster is healthy without flannel's policy, which an earlier version did not create. `doctor` names it.
+    """
     used = []
     for addon in (each for each in addons.ADDONS if each.is_used(spec)):
-        keys = [object_key(obj) for obj in addon.objects(spec, "")]
+        keys = [key for key in map(object_key, addon.objects(spec, "")) if key not in POLICY_KEYS]
         _request(api, keys)
         used.append((addon, keys))
     for addon, keys in used:

@@ -28,10 +28,6 @@ def without_policy(cluster: Cluster) -> None:
     cluster.store.delete("validatingadmissionpolicybindings", "kubeboot-flannel")
 
 
-def with_readable_lock(cluster: Cluster) -> None:
-    cluster["w-1"].write("/run/kubeboot.lock", b"", 0o644)
-
-
 def with_controller_anywhere(cluster: Cluster) -> None:
     enable_earlier(cluster, "local-path", "{{ control_planes }}", "{kubernetes.io/os: linux}")
 
@@ -58,13 +54,14 @@ def test_up_restores_what_doctor_reports(weaken: Callable[[Cluster], None], subj
     cluster = clusters.created("cp-1 w-1")
     weaken(cluster)
     assert unprotected(cluster) == {f"Unprotected-{subject}"}
+    assert cluster.run("status").require_success().last["healthy"]
     cluster.run("up").require_success()
     assert unprotected(cluster) == set()
 
 
 def test_a_readable_lock_is_reported() -> None:
     cluster = clusters.created("cp-1 w-1")
-    with_readable_lock(cluster)
+    cluster["w-1"].write("/run/kubeboot.lock", b"", 0o644)
     assert unprotected(cluster) == {"Unprotected-lock"}
 
 
