@@ -18,7 +18,7 @@ import pytest
 from lablib import build, lock
 
 from tests.e2e.support import acme_server, addons, bare, gateway, gateway_suite, worker_rights
-from tests.e2e.support.addons import free_addresses, opened, panels
+from tests.e2e.support.addons import free_addresses, opened, opening, panels
 from tests.e2e.support.browser import tab, visit
 from tests.e2e.support.gateway import GRPC, HOSTS, ROUTES, SHOP, answers, await_greeting
 from tests.e2e.support.harness import TOP, Lab, Machine, await_health, eventually, ill, repeatedly
@@ -161,7 +161,7 @@ def test_monitoring_shows_the_traffic_and_certificates(cp: Machine, address: str
         eventually("errors", 60, lambda: services.items() <= values(errors).items())
         assert 0 < values(latency)["default_web_80"] < 2000
         assert {round(each) for each in values(days).values()} == {89}
-        with tab(page.start, "1600,3600") as seen:
+        with opening("monitoring", cp) as output, tab(output.readline().strip(), "1600,3600") as seen:
             eventually("the dashboard", 30, lambda: seen.evaluate(f"{ROW} != null"))
             seen.evaluate(f"{ROW}.click()")
             for word in ("2xx", "5xx", *services, *values(days)):
