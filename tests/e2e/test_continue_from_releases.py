@@ -73,8 +73,9 @@ SINCE_13 = (
     "*/kubeboot/etcd-snapshot",
     "*/kubeboot/renew-certificates",
     "*/kubeboot/restrict-ports",
+    "*/kubeboot-ports.service",
 )
-"""The scripts that have changed since version 1.3."""
+"""The scripts and units that have changed since version 1.3."""
 
 
 @dataclasses.dataclass(frozen=True)
