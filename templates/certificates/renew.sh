@@ -246,8 +246,9 @@ is_held() ( # PATH
   [ -e "$1" ] && ! flock -n "$1" true || exit 1
   is_public "$1" && cd /proc || exit 0
   for process in [0-9]*; do
-    [ -O "$process" ] && [ ! -u "$process/exe" ] || continue
+    if [ ! -O "$process" ] || [ -u "$process/exe" ]; then continue; fi
     for descriptor in "$process"/fd/*; do
+      # shellcheck disable=SC3013 # dash, bash and BusyBox have -ef
       [ ! "$descriptor" -ef "$1" ] || exit 0
     done
   done
