@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from kubeboot import render
-from kubeboot.components.credentials import certificate_approver
+from kubeboot.components.credentials import certificate_approver, certificate_timer
 from kubeboot.components.etcd import defragmentation, snapshots
 from kubeboot.components.network import firewall, restricted_ports
 from kubeboot.config.node import NodeSettings
@@ -56,6 +56,7 @@ def rendered() -> Iterator[str]:
     for spec, node in itertools.product([read(lines).spec for lines in SETTINGS], NODES):
         for component in (snapshots, defragmentation, firewall, restricted_ports):
             yield component.script(spec, node)
+    yield certificate_timer.script()
     yield render.template("os/report-reboot.sh.j2")
     yield render.template("firewall/docker-forwarding.sh.j2", links=("cni0", "flannel.1"))
     for is_used in (False, True):

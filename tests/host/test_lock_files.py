@@ -13,7 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot import errors, render
+from kubeboot import errors
+from kubeboot.components.credentials import certificate_timer
 from kubeboot.host import commands, locks, scripts
 from kubeboot.host.shell import lock_files
 
@@ -108,4 +109,4 @@ def test_only_one_of_several_runs_gets_a_replaced_lock(tmp_path: Path) -> None:
 
 
 def test_the_renewal_script_has_the_same_rule() -> None:
-    assert lock_files.IS_HELD in render.read("certificates/renew.sh")
+    assert lock_files.IS_HELD in certificate_timer.script()

@@ -10,6 +10,7 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step, View
 from kubeboot.engine.undo import RemovePath, Undo
+from kubeboot.host.shell import lock_files
 from kubeboot.steps import files
 from kubeboot.steps.node_service import NodeService
 
@@ -43,10 +44,14 @@ class EnsureExpiryScript(files.EnsureFile):
         return (RemovePath(_METRICS), RemovePath(f"{_METRICS}.new"), *super().undo(view))
 
 
+def script() -> str:
+    """Return the renewal script, which is the same on all machines."""
+    return render.template("certificates/renew.sh.j2", is_held=lock_files.IS_HELD)
+
+
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Return the steps for the scripts and their units. The timer starts once the certificates exist."""
     days = spec.certificates.validity_days
-    script = render.template("certificates/renew.sh")
     expiry = EnsureExpiryScript(
         id="renewal/expiry-script",
         title="Install the script that exports the certificates' expiry dates",
@@ -63,5 +68,5 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         "metrics": _METRICS,
     }
     requires = {"pki/", expiry.id}
-    renewal = _RENEWAL.triggered_steps(node.name, script, values, requires=requires)
+    renewal = _RENEWAL.triggered_steps(node.name, script(), values, requires=requires)
     return (expiry, *renewal)

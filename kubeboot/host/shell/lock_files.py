@@ -24,8 +24,7 @@ is_held() ( # PATH
   exit 1
 )
 """
-"""The path must be absolute. A setuid program is left out, because it has the descriptors of its caller.
-templates/certificates/renew.sh contains a copy."""
+"""The path must be absolute. A setuid program is left out, because it has the descriptors of its caller."""
 
 MAKE_PRIVATE = (
     IS_HELD

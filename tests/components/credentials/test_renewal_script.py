@@ -11,11 +11,12 @@ from pathlib import Path
 
 import pytest
 
+from kubeboot.components.credentials import certificate_timer
 from kubeboot.pki import build, inspect, kubeconfig, pem, profiles
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow, pytest.mark.needs("linux", "openssl")]
 
-SCRIPT = Path(__file__).parents[3] / "templates/certificates/renew.sh"
+EXPIRY = Path(__file__).parents[3] / "templates/certificates/expiry.sh"
 SITE = profiles.CertificateSettings("n" * 70, "10.0.0.11", "10.96.0.0/12,fd00::/108", "cluster.local")
 ROWS = {row.name: row for row in profiles.CERTIFICATES}
 ADMIN = profiles.IDENTITIES[0]
@@ -67,7 +68,8 @@ class Machine:
             "RUNTIME_DIRECTORY": str(self.place),
             **self.settings,
         }
-        return subprocess.run(["/bin/sh", str(SCRIPT)], env=settings, capture_output=True, text=True)
+        command = ["/bin/sh", "-c", certificate_timer.script()]
+        return subprocess.run(command, env=settings, capture_output=True, text=True)
 
     def problems(self, name: str, renew_days: int = 364) -> tuple[str, ...]:
         """Return the problems that kubeboot's steps find, including an expiry within `renew_days`."""
@@ -359,7 +361,7 @@ def test_nothing_is_renewed_while_kubeboot_holds_the_machine_lock(machine: Machi
 
 
 def test_the_expiry_dates_of_readable_certificates_are_exported(tmp_path: Path) -> None:
-    machine, script, metrics = Machine(tmp_path), SCRIPT.with_name("expiry.sh"), tmp_path / "metrics"
+    machine, script, metrics = Machine(tmp_path), EXPIRY, tmp_path / "metrics"
     data = base64.b64encode(machine.leaf("apiserver", 355).certificate).decode()
     (tmp_path / "admin.conf").write_text(f"    client-certificate-data: {data}\n")
     (machine.pki / "front-proxy-ca.crt").write_text("damaged")
