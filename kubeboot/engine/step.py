@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import enum
 from collections.abc import Sequence
-from typing import Any, ClassVar, Literal, Protocol, TypeGuard, runtime_checkable
+from typing import Any, ClassVar, Literal, Protocol, TypeGuard, TypeVar, runtime_checkable
 
 from kubeboot import errors
 from kubeboot.engine.undo import Undo
@@ -283,3 +283,11 @@ def effective_impact(step: Step, drift: Drift | None) -> str:
 def disrupts(result: Check) -> TypeGuard[Drift]:
     """Return whether a check has found a change to something that may be running."""
     return isinstance(result, Drift) and result.change != "create" and not result.no_impact
+
+
+_S = TypeVar("_S", bound=Step)
+
+
+def recast(step: Step, kind: type[_S]) -> _S:
+    """Return a step of this class with the same fields."""
+    return kind(**{field.name: getattr(step, field.name) for field in dataclasses.fields(step)})

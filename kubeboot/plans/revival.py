@@ -27,7 +27,7 @@ from kubeboot.config import etcd_flags
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan, required_steps, step_key, topological_order
-from kubeboot.engine.step import Step, Target
+from kubeboot.engine.step import Step, Target, recast
 from kubeboot.engine.values import Values
 from kubeboot.pki import sealed
 from kubeboot.plans.step_order import KUBELET
@@ -155,8 +155,7 @@ def _as_it_ran(whole: Plan, node: NodeSettings, damage: Damage) -> Plan:
         if founding := steps.get(step_key(step)):
             steps[step_key(step)] = dataclasses.replace(step, requires=founding.requires)
     if isinstance(serving := steps.get((node.name, "pki/apiserver")), EnsureCertificate):
-        fields = {each.name: getattr(serving, each.name) for each in dataclasses.fields(serving)}
-        steps[step_key(serving)] = RestoreWithChain(**fields)
+        steps[step_key(serving)] = recast(serving, RestoreWithChain)
     if isinstance(etcd := steps.get((node.name, stacked_etcd.MANIFEST)), stacked_etcd.EnsureEtcd):
         steps |= {step_key(step): step for step in _member_steps(etcd, node, damage)}
     return dataclasses.replace(whole, steps=tuple(steps.values()))

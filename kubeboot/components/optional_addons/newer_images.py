@@ -8,7 +8,7 @@ from typing import Any
 
 from kubeboot.artifacts.lowered_pins import ADDON_IMAGES
 from kubeboot.components.optional_addons.apply import EnsureWorkload
-from kubeboot.engine.step import Step
+from kubeboot.engine.step import Step, recast
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.records.addon_records import ObjectKey
 
@@ -16,9 +16,7 @@ from kubeboot.kube.records.addon_records import ObjectKey
 def keep(step: Step) -> Step:
     """Return the step, or its replacement if it applies a workload with such an image."""
     if isinstance(step, EnsureWorkload) and any(c["image"] in ADDON_IMAGES for c in _containers(step.obj)):
-        return EnsureWithoutDowngrade(
-            **{each.name: getattr(step, each.name) for each in dataclasses.fields(step)}
-        )
+        return recast(step, EnsureWithoutDowngrade)
     return step
 
 

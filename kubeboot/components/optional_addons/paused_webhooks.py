@@ -8,7 +8,7 @@ from __future__ import annotations
 import dataclasses
 
 from kubeboot.components.optional_addons.removal import CUSTOM, stage
-from kubeboot.engine.step import Check, Condition, Ok, Step, View
+from kubeboot.engine.step import Check, Condition, Ok, Step, View, recast
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiError, ApiView, Object
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
@@ -22,8 +22,7 @@ def postponing(steps: tuple[Step, ...]) -> tuple[Step, ...]:
     by_id = {step.id: step for step in steps}
     for step in steps:
         if isinstance(step, EnsureObject) and stage(key := ObjectKey.of(step.obj)) == CUSTOM:
-            fields = {each.name: getattr(step, each.name) for each in dataclasses.fields(step)}
-            by_id[step.id] = _EnsureUnlessPaused(**fields)
+            by_id[step.id] = recast(step, _EnsureUnlessPaused)
             for wait in (
                 each for each in steps if each.id in step.requires and isinstance(each, waits.Await)
             ):
