@@ -22,7 +22,7 @@ NAMES = (
     r"(?:private|api|access|secret|certificate|encryption)[_-]?key|key[_-]?data|bearer"
 )
 """The endings of names that suggest a secret."""
-_SECRET_NAME = re.compile(rf"(?i)(?:{NAMES})$")
+SECRET_NAME = re.compile(rf"(?i)(?:{NAMES})$")
 _ASSIGNMENT = re.compile(r"""([\w.-]+)=["']?([^\s"']+)""")
 _NO_PASSWORD = re.compile(r"(?i)|true|false|[/$].*")
 """An empty value, a switch, a path or a reference to a variable."""
@@ -113,5 +113,5 @@ def _sets_password(patch: str) -> bool:
 
 
 def _seems_password(name: str, value: str) -> bool:
-    is_named = _SECRET_NAME.search(name) is not None and not _NO_PASSWORD.fullmatch(value)
+    is_named = SECRET_NAME.search(name) is not None and not _NO_PASSWORD.fullmatch(value)
     return is_named or url_credentials.are_in(value)

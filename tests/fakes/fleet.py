@@ -280,6 +280,7 @@ class _Cluster:
 
     known = KnownCluster("", b"", frozenset())
     node_of = discover.Cluster.node_of
+    mislabelled = discover.Cluster.mislabelled
 
     def access(self, holder: str) -> ClusterAccess:
         etcd = FakeEtcd(member(1), member(2), member(3))

@@ -203,8 +203,10 @@ def _save(addon: Addon, directory: Path, *, is_secret: bool, dry_run: bool) -> N
     try:
         for name, _, is_private in files:
             user_files.check_writable(directory / name, modes[is_private], parents=True)
-        for name, text, is_private in () if dry_run else files:
-            directory.mkdir(parents=True, exist_ok=True)
+        if dry_run:
+            return
+        directory.mkdir(parents=True, exist_ok=True)
+        for name, text, is_private in files:
             user_files.replace(directory / name, text.encode(), modes[is_private])
     except OSError as error:
         raise errors.UsageProblem(

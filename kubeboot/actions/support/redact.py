@@ -22,14 +22,13 @@ from kubeboot.actions.support.secret_values import hide_values
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.runtime import containerd
 from kubeboot.config import derived, secret_settings
-from kubeboot.config.secret_settings import HIDDEN, NAMES
+from kubeboot.config.secret_settings import HIDDEN, SECRET_NAME
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects import configmaps
 from kubeboot.log import Redactor
 
-_SECRET_NAME = re.compile(rf"(?i)(?:{NAMES})$")
 _ENVIRONMENT = frozenset({"env", "extraEnvs", "environment"})
 _PEM = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----(.*?)-----END", re.DOTALL)
 _ADDRESS = re.compile(r"\d+(\.\d+){3}")
@@ -72,7 +71,7 @@ def _clean(data: Any, *, hide: bool) -> Any:  # noqa: ANN401
 
 def _mapping(data: Mapping[str, Any], hide: bool) -> dict[str, Any]:
     name = str(data.get("name", ""))
-    has_secret_value = "value" in data and _SECRET_NAME.search(name) is not None
+    has_secret_value = "value" in data and SECRET_NAME.search(name) is not None
     return {
         key: _clean(value, hide=hide or _hides(str(key)) or (has_secret_value and key == "value"))
         if not (hide and key == "name")
@@ -82,7 +81,7 @@ def _mapping(data: Mapping[str, Any], hide: bool) -> dict[str, Any]:
 
 
 def _hides(key: str) -> bool:
-    return key in _ENVIRONMENT or _SECRET_NAME.search(key) is not None
+    return key in _ENVIRONMENT or SECRET_NAME.search(key) is not None
 
 
 def _could_be_secret(value: object) -> bool:
@@ -165,7 +164,7 @@ def _parsed(text: str) -> Any:  # noqa: ANN401
 def _values(data: Any, *, secret: bool = False) -> Iterator[str]:  # noqa: ANN401
     """Yield the values that `without_secrets` hides."""
     if isinstance(data, Mapping):
-        has_secret_value = "value" in data and _SECRET_NAME.search(str(data.get("name", ""))) is not None
+        has_secret_value = "value" in data and SECRET_NAME.search(str(data.get("name", ""))) is not None
         for key, value in data.items():
             is_secret = _hides(str(key)) or (has_secret_value and key == "value")
             yield from _values(value, secret=(secret or is_secret) and key != "name")

@@ -258,12 +258,10 @@ class EnsureStaticPod(Step):
         path, current = self.pod.path, view.host.read(self.pod.path)
         wanted = self._manifest(view.host, current)
         if current != wanted:
-            pod, inputs, present = self._parts(view.host, current)
-            unpatched = (
-                dataclasses.replace(pod, patches=()).render(inputs, present).encode()
-                if pod.patches
-                else wanted
-            )
+            unpatched = wanted
+            if self.pod.patches:
+                pod, inputs, present = self._parts(view.host, current)
+                unpatched = dataclasses.replace(pod, patches=()).render(inputs, present).encode()
             diff = files.unified_diff(path, *hide_values(current or b"", wanted, unpatched))
             if current is None:
                 return Drift(f"create {path}", "create", diff)

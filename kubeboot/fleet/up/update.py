@@ -336,7 +336,7 @@ class ClusterUpdate:
 
     def _wait_until_healthy(self, broken: Set[str]) -> str | None:
         unreachable = _unreachable_members(self._run, self._cluster)
-        ignored = broken | {peer.name for peer in self._cluster.surroundings.peers if peer.is_mislabelled}
+        ignored = broken | self._cluster.mislabelled
         problem = health.wait_until_healthy(self._run, self._cluster, unreachable, ignored)
         return f"the cluster is not healthy: {problem}" if problem else None
 
