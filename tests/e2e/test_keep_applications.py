@@ -1,6 +1,7 @@
 """An operator maintains a cluster, and its applications keep running.
 
 A CloudNativePG database and slowly starting pods go through a reboot of all machines and a minor upgrade.
+The only API server reboots too, and a rollout is in progress at its turn and at the first worker's.
 Then worker-4 replaces worker-1. Pods that cannot start again, and attached volumes, stop further maintenance.
 """
 
@@ -18,7 +19,7 @@ import pytest
 
 from tests.e2e.support import applications, cloudnative_pg, postgres_writer, ready_pods
 from tests.e2e.support.applications import FULL, HIDDEN, VISIBLE
-from tests.e2e.support.harness import Lab, Machine, eventually
+from tests.e2e.support.harness import Done, Lab, Machine, eventually
 from tests.e2e.support.kube import apply, get, items, kubectl, nodes, ready, versions
 from tests.e2e.support.power import container, power
 from tests.e2e.support.restoring import write_inventory
@@ -30,6 +31,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(worker
 FIRST = ("cp-1", "worker-1", "worker-2", "worker-3")
 LATER = ("cp-1", "worker-2", "worker-3", "worker-4")
 SLOW, AGENT = applications.slow("slow", 20), applications.slow("agent", 30)
+ROLLING = applications.slow("rolling", 20)
+ONE_AT_A_TIME = '{"spec": {"strategy": {"rollingUpdate": {"maxSurge": 0, "maxUnavailable": 1}}}}'
 ATTACHMENT = """
 apiVersion: storage.k8s.io/v1
 kind: VolumeAttachment
@@ -100,12 +103,27 @@ def without_lost_rows(lab: Lab, cp: Machine, command: str) -> Iterator[None]:
     assert moves > 0 and len(writer.acknowledged) > 100
 
 
+def roll_out_at_turn(cp: Machine, gate: Path, run: concurrent.futures.Future[Done]) -> None:
+    """Open the gate that holds a machine's health check, once a replica of a new rollout is starting."""
+    try:
+        eventually(gate.name, 1200, lambda: run.done() or gate.with_suffix(".reached").exists(), every=1)
+        if not run.done():
+            kubectl(cp, "rollout", "restart", "deployment/rolling")
+            eventually(
+                "the rollout", 60, lambda: ready_pods.count(applications.pods(cp, ROLLING)).total() < 3
+            )
+    finally:
+        gate.unlink()
+
+
 def test_the_applications_start(lab: Lab, cp: Machine, place: Path, hosts: Path) -> None:
     containers = [container(lab, machine) for machine in lab.machines]
     subprocess.run(("docker", "update", "--restart=always", *containers), check=True)  # in place of firmware
     make_old_cluster(lab, place, hosts)
     apply(cp, AGENT.manifest("DaemonSet"))
     applications.deploy(cp, [SLOW], "worker-1", "worker-1", "worker-2")  # its cordons would move a primary
+    applications.deploy(cp, [ROLLING], *FIRST[1:])
+    kubectl(cp, "patch", "deployment/rolling", "--patch", ONE_AT_A_TIME)
     workers = [lab[name] for name in FIRST[1:]]
     cloudnative_pg.install(cp, workers)
     cloudnative_pg.create_database(cp, workers)
@@ -118,15 +136,27 @@ def test_the_applications_survive_a_reboot_of_all_machines(
 ) -> None:
     assert sorted(places(cp, SLOW).values()) == ["worker-1", "worker-1", "worker-2"]
     kubectl(cp, "rollout", "status", "daemonset/agent", "--timeout=120s")
-    log = tmp_path / "checked"
+    log, gates = tmp_path / "checked", [tmp_path / f"{name}.gate" for name in ("worker-1", "cp-1")]
+    for gate in gates:
+        gate.touch()
+    own = f"{tmp_path}/$KUBEBOOT_MACHINE"
     passes_second_time = (
+        f'touch "{own}.reached"; [ ! -e "{own}.gate" ] || exit 1; '
         f'echo "$KUBEBOOT_MACHINE" >>{log}; [ "$(grep -cx "$KUBEBOOT_MACHINE" {log})" -gt 1 ]'
     )
-    with without_lost_rows(lab, cp, "os reboot"), with_two_replicas_ready(cp, SLOW, AGENT):
-        print(kubeboot(lab, "os", "reboot", "--health-check", passes_second_time, inventory=hosts).err)
+    reboot = ("os", "reboot", "--health-check", passes_second_time)
+    with (
+        without_lost_rows(lab, cp, "os reboot"),
+        with_two_replicas_ready(cp, SLOW, AGENT, ROLLING),
+        concurrent.futures.ThreadPoolExecutor() as background,
+    ):
+        run = background.submit(kubeboot, lab, *reboot, inventory=hosts)
+        for gate in gates:
+            roll_out_at_turn(cp, gate, run)
+        print(run.result().err)
     assert reboots(lab, *FIRST) == [1] * 4
     assert collections.Counter(log.read_text().split()) == dict.fromkeys(FIRST, 2)
-    kubectl(cp, "delete", "daemonset/agent")
+    kubectl(cp, "delete", "daemonset/agent", "deployment/rolling")
 
 
 def test_the_applications_survive_a_minor_upgrade(lab: Lab, cp: Machine, hosts: Path) -> None:
