@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import dataclasses
 import functools
 import hashlib
 import json
@@ -17,8 +18,8 @@ from kubeboot.kube.clients.api import FIELD_MANAGER
 from kubeboot.kube.clients.http import Endpoint, Response
 from kubeboot.pki import pem, tokens
 from tests.fakes import managed_fields
-from tests.fakes.api import copied, has_field, merge
-from tests.fakes.datacentre import addon_programs, admission, pods, trust, verify_pods
+from tests.fakes.api import copied, merge
+from tests.fakes.datacentre import addon_programs, admission, clock, pods, trust, verify_pods, watches
 from tests.fakes.datacentre.admission import Status
 from tests.fakes.datacentre.programs import Program, Request, answer, parsed
 from tests.fakes.datacentre.store import Entry, Key, Store, name_of, plural
@@ -39,6 +40,12 @@ class ApiServer(Program):
         self.keys = encryption_keys(self.file("encryption-provider-config"))
         public = pem.public_keys(self.file("service-account-key-file"))
         self.key_ids = [tokens.encode(hashlib.sha256(pem.spki(key)).digest()) for key in public]
+        self.cached_from = (0, 0)
+        """The ID of the Store and its revision with which the watch cache began."""
+
+    def fill_cache(self, store: Store) -> None:
+        if self.cached_from[0] != store.id:
+            self.cached_from = store.id, store.beat()
 
     @property
     def store(self) -> Any:
@@ -76,7 +83,14 @@ class ApiServer(Program):
         account = self.store.get("serviceaccounts", "/".join(claims["sub"].split(":")[2:]))
         return not named or bool(account and account["metadata"]["uid"] == named["uid"])
 
-    def respond(self, request: Request) -> Response:
+    def respond(self, request: Request) -> Any:
+        """Return a Response, or a Watch."""
+        response = self._respond(request)
+        if isinstance(response, watches.Watch):
+            return response
+        return dataclasses.replace(response, date=int(clock.EPOCH + self.machine.centre.now))
+
+    def _respond(self, request: Request) -> Response | watches.Watch:
         path, _, query = request.path.partition("?")
         if path.startswith(("/readyz", "/livez", "/healthz")):
             return (
@@ -94,9 +108,9 @@ class ApiServer(Program):
             details = {"details": {"causes": causes}} if causes else {}
             return answer({"kind": "Status", "code": code, "message": message, **details}, code)
 
-    def _route(self, request: Request, path: str, query: dict[str, str]) -> Response:
+    def _route(self, request: Request, path: str, query: dict[str, str]) -> Response | watches.Watch:
         if path == "/version":
-            return Response(200, json.dumps({"gitVersion": self.version}).encode(), date=int(time.time()))
+            return Response(200, json.dumps({"gitVersion": self.version}).encode())
         if path == "/openid/v1/jwks":
             return answer({"keys": [{"kid": id} for id in self.key_ids]})
         if path == "/apis":
@@ -120,7 +134,10 @@ class ApiServer(Program):
             return _resources(core or group, self.store)
         name = f"{namespace}/{name}" if namespace else name
         if request.method == "GET" and not found[5]:
-            return self._list(resource, name, query)
+            selection = watches.Selection(resource, name, query)
+            if query.get("watch") in ("true", "1"):
+                return watches.Watch(self, selection)
+            return Response(200, selection.page(self.store, self._decrypted))
         if request.method == "DELETE" and not found[5]:
             for each in [each for each in self.store.tables[resource] if each.startswith(name)]:
                 self._delete(resource, each, "delete")
@@ -159,28 +176,6 @@ class ApiServer(Program):
             )
         return entry
 
-    def _list(self, resource: str, prefix: str, query: dict[str, str]) -> Response:
-        entries = (
-            self._decrypted(each)
-            for name, each in sorted(self.store.tables[resource].items())
-            if name.startswith(prefix)
-        )
-        if (resource, prefix) == ("leases", "kube-node-lease/"):
-            entries = (self._with_renewal(each) for each in entries)
-        fields = query.get("fieldSelector", "").split(",")
-        labels = pods.parse_selector(query.get("labelSelector", ""))
-        items = (
-            each.json
-            for each in entries
-            if pods.selects(labels, pods.labels_of(each.obj))
-            and all(has_field(each.obj, term.replace("!=", "=")) != ("!=" in term) for term in fields)
-        )
-        return Response(200, b'{"metadata":{},"items":[%s]}' % b",".join(items))
-
-    def _with_renewal(self, lease: Entry) -> Entry:
-        time = pods.timestamp(self.store.renewed.get(lease.obj["metadata"]["name"], 0.0))
-        return Entry(merge(lease.obj, {"spec": {"renewTime": time}}))
-
     def _modified(self, request: Request, resource: str, entry: Any) -> Entry:
         if "apply" in request.content_type:
             cache = entry.applied if entry else {}
@@ -192,10 +187,10 @@ class ApiServer(Program):
         obj = _decode(request.body)
         if request.method == "POST":
             if "name" not in obj["metadata"]:
-                obj["metadata"]["name"] = f"{obj['metadata']['generateName']}{self.store.revision}"
+                obj["metadata"]["name"] = f"{obj['metadata']['generateName']}{self.store.writes}"
             if self.store.get(resource, name_of(obj)):
                 raise Status(409, f'{resource} "{name_of(obj)}" already exists')
-            verify_pods.complete(obj, self.flags["service-cluster-ip-range"], self.store.revision)
+            verify_pods.complete(obj, self.flags["service-cluster-ip-range"], self.store.writes)
         elif obj.get("metadata", {}).get("resourceVersion") not in (
             None,
             entry.obj["metadata"]["resourceVersion"],
@@ -228,9 +223,9 @@ class ApiServer(Program):
         else:
             store.delete(resource, name)
         centre.count_replicas()
-        for table in store.tables.values() if resource == "namespaces" else ():
+        for kind, table in store.tables.items() if resource == "namespaces" else ():
             for inside in [each for each in table if each.startswith(f"{name}/")]:
-                del table[inside]
+                store.delete(kind, inside)
         centre.changed(store, verb, f"{resource}/{name}")
 
     def _token(self, account: str) -> Response:
@@ -256,7 +251,7 @@ def encryption_keys(config: bytes) -> list[Key | None]:
     ]
 
 
-@functools.cache
+@functools.lru_cache(1024)
 def _parameters(query: str) -> dict[str, str]:
     return dict(parse_qsl(query))
 

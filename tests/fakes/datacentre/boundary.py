@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime
+import errno
 import functools
 import importlib
 import inspect
@@ -26,12 +27,15 @@ from kubeboot.actions.workloads import health_check
 from kubeboot.artifacts import sources
 from kubeboot.components.kubelet import serving
 from kubeboot.fleet.access import login
+from kubeboot.fleet.up import down_checks
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.inventory import ansible
 from kubeboot.kube.clients import http, pod_exec
 from kubeboot.kube.etcd import etcd_snapshot
+from kubeboot.kube.objects import cluster
 from kubeboot.pki import age
-from tests.fakes.datacentre import releases, threads, trust
+from kubeboot.preflight import clock as clock_check
+from tests.fakes.datacentre import clock, releases, threads, trust, watches
 from tests.fakes.datacentre.programs import Request, split
 
 if TYPE_CHECKING:
@@ -109,13 +113,48 @@ def _kubelet_problem(host: Machine, address: str, authority: bytes) -> str | Non
         return f"it does not respond: {error.strerror}"
 
 
+class _Watching:
+    """Lets the time of watches pass. Those that one thread reads in turn stand for parallel ones."""
+
+    def __init__(self, centre: DataCentre) -> None:
+        self._centre = centre
+        self._ended: dict[int, tuple[float, set[str]]] = {}
+        """For each thread, when its last watches ended, and their resources."""
+
+    def wait(self, session: Any, watch: watches.Watch, seconds: float) -> None:
+        centre, thread, resource = self._centre, threads.Threads.active.running, watch.selection.resource
+        end, resources = self._ended.get(thread, (None, set()))
+        if end != centre.now or resource in resources or "watch" not in threads._READING_POOLS:
+            threads.sleep(seconds)
+            resources = set()
+        self._ended[thread] = centre.now, {*resources, resource}
+        centre.settle()
+        with session._named_errors():
+            session._dialler(*split(session.endpoint.server), 1.0)
+            if watch.server not in watch.server.machine.programs.values():
+                raise ConnectionResetError(errno.ECONNRESET, "Connection reset by peer")
+
+
+def _calendar(centre: DataCentre) -> Iterator[Replacement]:
+    """Certificates need the real time. Only comparisons with a server's time get the virtual one."""
+    virtual = types.SimpleNamespace(**{**vars(time), "time": lambda: clock.EPOCH + centre.now})
+    virtual.sleep, virtual.monotonic = threads.sleep, threads.monotonic
+    yield from ((module, "time", virtual) for module in (cluster, down_checks) if hasattr(module, "time"))
+    read = clock_check._read_peer_clocks
+
+    def read_peer_clocks(*arguments: Any) -> dict[str, float]:
+        return {peer: date - virtual.time() + time.time() for peer, date in read(*arguments).items()}
+
+    yield clock_check, "_read_peer_clocks", read_peer_clocks
+
+
 def connected(centre: DataCentre, here: Machine) -> contextlib.AbstractContextManager[None]:
     """Return a context in which kubeboot runs on the machine `here`."""
-    read = user_files.read_part
+    read, watching = user_files.read_part, _Watching(centre)
 
     def request(
         session: Any, method: str, path: str, body: Any = None, headers: Any = None, *_: object, **__: object
-    ) -> http.Response:
+    ) -> Any:
         client = session.endpoint
         centre.settle()
         with session._named_errors():
@@ -125,8 +164,11 @@ def connected(centre: DataCentre, here: Machine) -> contextlib.AbstractContextMa
             Request(client, method, path, body or b"", (headers or {}).get("Content-Type", ""))
         )
 
-    def stream(*arguments: Any) -> contextlib.AbstractContextManager[http.Stream]:
-        response = request(*arguments)
+    def stream(session: Any, *more: Any, **options: Any) -> contextlib.AbstractContextManager[http.Stream]:
+        response = request(session, *more, **options)
+        if isinstance(response, watches.Watch):
+            chunks = response.chunks(functools.partial(watching.wait, session, response))
+            return contextlib.nullcontext(http.Stream(200, (), chunks))
         return contextlib.nullcontext(http.Stream(response.status, (), iter((response.body,))))
 
     def execute(session: Any, container: pod_exec.Container, command: Any, _: float) -> str:
@@ -146,6 +188,7 @@ def connected(centre: DataCentre, here: Machine) -> contextlib.AbstractContextMa
         *_references(),
         (logging.Logger, "isEnabledFor", lambda *_: False),
         *threads.REPLACEMENTS,
+        *_calendar(centre),
         (LocalView, "__init__", _forbidden),
         (subprocess.Popen, "_execute_child", _forbidden),
         (socket, "getaddrinfo", _forbidden),

@@ -335,7 +335,7 @@ class DataCentre:
         store.id, store.cluster_id = self.next_number(), derive_id(id.to_bytes(8, "big"))
         store.members = {str(id): {"ID": str(id), "name": name, "peerURLs": [peer_url]}}
         store.removed, store.heard, store.has_v2_requests = frozenset(), {}, False
-        self.stores[str(store.id)] = store
+        self.stores[str(store.id)], store.now = store, self.now
         return str(store.id)
 
     def snapshot(self, store: Store) -> bytes:
@@ -390,6 +390,8 @@ class DataCentre:
 
     def _tick(self, now: float) -> None:
         self.now = now
+        for store in self.stores.values():
+            store.now = now
         self.invalidate()
         for machine in self.machines.values():
             if machine.is_waiting:

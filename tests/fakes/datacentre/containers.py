@@ -7,7 +7,7 @@ import hashlib
 import math
 from typing import TYPE_CHECKING, Any
 
-from tests.fakes.datacentre import pods
+from tests.fakes.datacentre import clock, pods
 from tests.fakes.datacentre.store import Store, name_of
 
 if TYPE_CHECKING:
@@ -31,6 +31,17 @@ class PodContainer:
     image: pods.Image
     workload: str
     """The namespace and the label `app` of an application, else nothing."""
+    skew: float = 0.0
+    """By how much the machine's clock was ahead when the container started."""
+    previous: Any = None
+    """The terminated state of the container that this one replaces."""
+
+    def stamp(self, moment: float) -> str:
+        return clock.timestamp(moment + self.skew)
+
+    def crashed(self) -> dict[str, Any]:
+        times = {"startedAt": self.stamp(self.started), "finishedAt": self.stamp(self.crash)}
+        return {"exitCode": 1, "reason": "Error", **times}
 
     @property
     def id(self) -> str:
@@ -64,7 +75,7 @@ def with_readiness(status: Any, is_ready: bool, old: Any, now: float) -> dict[st
     same = (each for each in old.get("conditions", ()) if ready.items() <= each.items())
     return {
         **status,
-        "conditions": [next(same, None) or {**ready, "lastTransitionTime": pods.timestamp(now)}],
+        "conditions": [next(same, None) or {**ready, "lastTransitionTime": clock.timestamp(now)}],
     }
 
 
@@ -77,7 +88,7 @@ def run(kubelet: Kubelet, store: Store, pod: Any) -> dict[str, Any] | None:
         meta = pod["metadata"]
         grace = meta.get("deletionGracePeriodSeconds", 0)
         needed = min(container.image.ends_within, grace) if container else 0
-        if not needed or store.is_due(pods.seconds(meta["deletionTimestamp"]) - grace + needed, now):
+        if not needed or store.is_due(clock.seconds(meta["deletionTimestamp"]) - grace + needed, now):
             store.delete("pods", name_of(pod))
         return None
     is_known = is_application and "containerStatuses" in old
@@ -87,16 +98,17 @@ def run(kubelet: Kubelet, store: Store, pod: Any) -> dict[str, Any] | None:
         return None
     if pods.image_of(pod) in machine.broken_images:
         machine.pod_containers.pop(uid, None)
-        return _waiting(pod, now, {"message": "exec format error"}, "Running")
+        return _waiting(pod, now + machine.clock_skew, {"message": "exec format error"}, "Running")
     if container is None:
         if is_application and (waiting := _obstacle(kubelet, store, pod)):
             store.wake_at(now + 1)
-            return _waiting(pod, now, waiting, "Pending")
+            return _waiting(pod, now + machine.clock_skew, waiting, "Pending")
         container = _start(kubelet, pod)
     while container.crash < math.inf and store.is_due(container.crash + container.backoff, now):
         image = machine.centre.hazards.images.get(pods.image_of(pod), pods.Image())
         started, restarts = container.crash + container.backoff, container.restarts + 1
-        container = dataclasses.replace(container, started=started, restarts=restarts, image=image)
+        renewed = {"image": image, "skew": machine.clock_skew, "previous": container.crashed()}
+        container = dataclasses.replace(container, started=started, restarts=restarts, **renewed)
     machine.pod_containers[uid] = container
     return _running(kubelet, store, pod, container)
 
@@ -106,14 +118,21 @@ def _start(kubelet: Kubelet, pod: Any) -> PodContainer:
     is_application = pods.is_application(pod)
     earlier = pod.get("status", {}).get("containerStatuses", [{}])[0]
     centre.containers += 1
+    is_restart, skew = is_application and "containerID" in earlier, kubelet.machine.clock_skew
+    previous = earlier.get("lastState", {}).get("terminated")
+    if is_restart and (running := earlier["state"].get("running")):  # It ended with its machine.
+        ended = {"exitCode": 255, "reason": "Unknown", "finishedAt": clock.timestamp(centre.now + skew)}
+        previous = running | ended
     return PodContainer(
         name_of(pod),
         centre.containers,
         centre.now,
-        earlier["restartCount"] + 1 if is_application and "containerID" in earlier else 0,
+        earlier["restartCount"] + 1 if is_restart else 0,
         spec.get("readinessProbe", {}).get("initialDelaySeconds", 0) * is_application,
         centre.hazards.images.get(pods.image_of(pod), pods.Image()),
         f"{meta['namespace']}/{pods.labels_of(pod).get('app', meta['name'])}" * is_application,
+        skew,
+        previous,
     )
 
 
@@ -166,14 +185,9 @@ def _running(kubelet: Kubelet, store: Store, pod: Any, container: PodContainer) 
         "containerID": f"containerd://{container.id}",
         "ready": is_ready,
         "restartCount": container.restarts,
-        "state": {"running": {"startedAt": pods.timestamp(container.started)}},
+        "state": {"running": {"startedAt": container.stamp(container.started)}},
     }
-    if container.restarts or has_crashed:
-        is_faulty = container.crash < math.inf
-        ended = {"exitCode": 1, "reason": "Error"} if is_faulty else {"exitCode": 255, "reason": "Unknown"}
-        end = container.crash if has_crashed else container.started
-        start = end - container.delay - container.image.crashes_after if is_faulty else 0
-        ended |= {"startedAt": pods.timestamp(start), "finishedAt": pods.timestamp(end)}
+    if ended := container.crashed() if has_crashed else container.previous:
         own["lastState"] = {"terminated": ended}
     if has_crashed:
         message = f"back-off {container.backoff}s restarting failed container={own['name']}"
@@ -181,6 +195,13 @@ def _running(kubelet: Kubelet, store: Store, pod: Any, container: PodContainer) 
         pods.record_event(store, pod, "BackOff", f"Back-off restarting failed container {own['name']}", now)
     elif not is_ready:
         pods.record_event(store, pod, "Unhealthy", "Readiness probe failed: connection refused", now)
-    return with_readiness(
-        {"phase": "Running", "containerStatuses": [own]}, is_ready, pod.get("status", {}), now
-    )
+    old, skew = pod.get("status", {}), kubelet.machine.clock_skew
+    status = {"phase": "Running", "containerStatuses": [own]}
+    if container.workload:
+        status["startTime"] = old.get("startTime") or container.stamp(container.started)
+    # The kubelet would have reported at that moment, although the data centre may settle later.
+    before = old.get("containerStatuses", [{}])[0]
+    is_another = before.get("containerID") != own["containerID"]
+    if is_ready and (is_another or not (before["ready"] or is_forgotten)):
+        return with_readiness(status, True, {}, container.started + container.delay + skew)
+    return with_readiness(status, is_ready, old, (container.crash if has_crashed else now) + skew)

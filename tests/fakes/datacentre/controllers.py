@@ -31,8 +31,12 @@ def settle(
 ) -> None:
     """Let the programs of one cluster react until nothing changes."""
     now = servers[0].machine.centre.now
+    previous, store.now = max(store.heard.values(), default=now), now
+    for server in servers:
+        server.fill_cache(store)
+    for kubelet in kubelets:
+        kubelet.renew_lease(store, was_connected=store.heard.get(kubelet.node) == previous)
     store.heard |= {each.node: now for each in kubelets}
-    store.renewed |= {each.node: now for each in kubelets}
     programs = [
         (each.pid, each.is_ready()) for kubelet in kubelets for each in kubelet.machine.programs.values()
     ]
@@ -44,9 +48,9 @@ def settle(
         [now - last > NODE_GRACE for last in store.heard.values()],
     )
     for _ in range(_MAX_ROUNDS):
-        if store.settled == (store.revision, inputs) and now < store.due:
+        if store.settled == (store.writes, inputs) and now < store.due:
             return
-        store.settled, store.due = (store.revision, inputs), math.inf
+        store.settled, store.due = (store.writes, inputs), math.inf
         _publish_api_servers(store, servers)
         for kubelet in kubelets:
             kubelet.report(store)

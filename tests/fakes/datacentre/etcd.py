@@ -224,7 +224,8 @@ class Etcd(Program):
     def _put(self, data: Any) -> None:
         entry = self.machine.centre.values[base64.b64decode(data["value"])]
         resource, name = locate(_key(data["key"]))
-        self.store.tables[resource][name] = entry
+        self.store.revision += 1
+        self.store.commit(resource, name, entry.at(self.store.revision))
 
     def _deleterange(self, data: Any) -> Any:
         revision = self.store.revision

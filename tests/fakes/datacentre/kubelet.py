@@ -8,9 +8,12 @@ from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.network import cni_config, flannel
 from kubeboot.kube.clients.http import Response
-from tests.fakes.datacentre import containers, pod_network, pod_probe, trust, verify_pods
+from tests.fakes.datacentre import clock, containers, history, pod_network, pod_probe, trust, verify_pods
 from tests.fakes.datacentre.programs import Crash, Program, Request, parsed, read_kubeconfig
 from tests.fakes.datacentre.store import Store, name_of
+
+_RENEWAL = 10.0
+"""Seconds between two renewals of a Node's Lease."""
 
 
 class Kubelet(Program):
@@ -81,13 +84,32 @@ class Kubelet(Program):
         if machine.reports_images:
             status["images"] = [{"names": [name]} for name in machine.image_table]
         store.put("nodes", {**node, "status": status})
-        lease = {"name": self.node, "namespace": "kube-node-lease"}
-        holder = {
-            "holderIdentity": self.node,
-            "leaseTransitions": self.server().pid,
-        }  # renewed at each new server
-        store.ensure("coordination.k8s.io/v1", "Lease", lease, spec=holder)
+        self._hold_lease(store)
         self._mirror(store)
+
+    def _hold_lease(self, store: Store) -> None:
+        """Create the Lease, and renew it at once at each new server."""
+        meta = {"name": self.node, "namespace": "kube-node-lease"}
+        held = (store.get("leases", name_of({"metadata": meta})) or {}).get("spec", {})
+        if held.get("leaseTransitions") != (server := self.server().pid):
+            spec = {"holderIdentity": self.node, "leaseDurationSeconds": 40, "leaseTransitions": server}
+            store.ensure("coordination.k8s.io/v1", "Lease", meta, spec=spec | self._renewal(store, store.now))
+
+    def renew_lease(self, store: Store, was_connected: bool) -> None:
+        """Make the renewals that have become due, as far as a watch could still show them."""
+        name, last = f"kube-node-lease/{self.node}", store.renewed.get(self.node, 0.0)
+        count = int((store.now - last) // _RENEWAL)
+        if count < 1 or name not in store.tables["leases"]:
+            return
+        moments = [last + _RENEWAL * each for each in range(count, 0, -1)[: int(history.FRESH // _RENEWAL)]]
+        for moment in reversed(moments) if was_connected else (store.now,):
+            lease = store.tables["leases"][name]
+            spec = lease.obj["spec"] | self._renewal(store, moment)
+            store.commit("leases", name, lease.at(store.beat(), spec=spec))
+
+    def _renewal(self, store: Store, moment: float) -> dict[str, str]:
+        store.renewed[self.node] = moment
+        return {"renewTime": clock.micro_timestamp(moment + self.machine.clock_skew)}
 
     def _new_node(self) -> dict[str, Any]:
         labels = {"kubernetes.io/hostname": self.node, "kubernetes.io/os": "linux"}

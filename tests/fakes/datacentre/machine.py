@@ -105,6 +105,8 @@ class Machine(FakeHost):
         self.crashes: dict[str, str] = {}
         """Why each program that should run does not."""
         self.boots_at: float | None = None
+        self.clock_skew = 0.0
+        """The seconds by which the times that the kubelet reports are ahead."""
         self.flannel_pod: dict[str, Backend] = {}
         """The backend with which flannel has started, by the name of its pod."""
         self.shows_flannel = False

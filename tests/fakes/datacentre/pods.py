@@ -6,15 +6,14 @@ An application is a pod whose image has a bare name, such as `web`. All other po
 from __future__ import annotations
 
 import dataclasses
-import datetime
 import math
 import re
 from collections.abc import Mapping
 from typing import Any
 
+from tests.fakes.datacentre.clock import timestamp
 from tests.fakes.datacentre.store import Store, name_of
 
-_EPOCH = datetime.datetime(2026, 11, 20)
 _TERM = re.compile(r"\s*(!?)([^\s,=!]+)\s*(?:(==?|!=)\s*([^\s,]*)|\s(in|notin)\s*\(([^)]*)\))?")
 
 
@@ -61,14 +60,6 @@ def is_terminating(pod: Any) -> bool:
 
 def labels_of(obj: Any) -> Mapping[str, str]:
     return obj["metadata"].get("labels") or {}
-
-
-def timestamp(now: float) -> str:
-    return f"{(_EPOCH + datetime.timedelta(seconds=int(now))).isoformat()}Z"
-
-
-def seconds(stamp: str) -> float:
-    return (datetime.datetime.fromisoformat(stamp.removesuffix("Z")) - _EPOCH).total_seconds()
 
 
 def selects(selector: Any, labels: Mapping[str, str]) -> bool:

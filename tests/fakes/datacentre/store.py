@@ -15,6 +15,8 @@ from typing import Any
 
 from kubeboot.kube.etcd import etcd_snapshot
 from tests.fakes.backups import _PAGE, _leaf, _map, encrypt
+from tests.fakes.datacentre import clock
+from tests.fakes.datacentre.history import Change, History
 from tests.fakes.stored import message, stored
 
 Key = tuple[str, str, str]
@@ -34,6 +36,11 @@ class Entry:
 
     def __deepcopy__(self, memo: object) -> Entry:
         return self
+
+    def at(self, revision: int, **fields: object) -> Entry:
+        """Return a copy with this resourceVersion."""
+        meta = {**self.obj["metadata"], "resourceVersion": str(revision)}
+        return Entry({**self.obj, "metadata": meta, **fields}, self.key)
 
     @functools.cached_property
     def json(self) -> bytes:
@@ -62,6 +69,10 @@ class Store:
     tables: dict[str, dict[str, Entry]] = dataclasses.field(default_factory=lambda: defaultdict(dict))
     """The entries by resource, such as `secrets`, and by `namespace/name`."""
     revision: int = 1
+    heartbeats: int = 0
+    """How many revisions only show that a kubelet or an API server is alive. Nothing reacts to them."""
+    history: History = dataclasses.field(default_factory=History)
+    now: float = 0.0
     leader: str = ""
     term: int = 0
     acknowledged: dict[str, tuple[int, str]] = dataclasses.field(default_factory=dict)
@@ -73,7 +84,7 @@ class Store:
     has_v2_requests: bool = False
     """Whether etcd 3.5 has written to the log since the last raft snapshot."""
     renewed: dict[str, float] = dataclasses.field(default_factory=dict)
-    """When each kubelet last renewed its Lease. It is added to a list, so that renewals are no changes."""
+    """When each kubelet last renewed its Lease."""
     heard: dict[str, float] = dataclasses.field(default_factory=dict)
     """When each Node's kubelet last reported."""
     settled: object = None
@@ -82,6 +93,14 @@ class Store:
     """The time at which they have something to do again."""
     since: dict[str, float] = dataclasses.field(default_factory=dict)
     """When each thing began that a controller or a webhook waits for."""
+
+    @property
+    def writes(self) -> int:
+        return self.revision - self.heartbeats
+
+    def beat(self) -> int:
+        self.revision, self.heartbeats = self.revision + 1, self.heartbeats + 1
+        return self.revision
 
     def wake_at(self, moment: float) -> None:
         self.due = min(self.due, moment)
@@ -106,12 +125,23 @@ class Store:
         if old and (old.obj, old.key) == (obj, key):
             return old
         self.revision += 1
-        meta = {"uid": f"{self.id:08x}-{self.revision:x}", "creationTimestamp": "2026-11-20T00:00:00Z"}
+        created = clock.timestamp(self.now if resource == "pods" else 0)
+        meta = {"uid": f"{self.id:08x}-{self.writes:x}", "creationTimestamp": created}
         meta |= obj["metadata"] | {"resourceVersion": str(self.revision)}
         if resource in _WITH_GENERATION and (not old or old.obj["spec"] != obj["spec"]):
             meta["generation"] = meta.get("generation", 0) + 1
-        entry = self.tables[resource][name] = Entry({**obj, "metadata": meta}, key)
+        entry = Entry({**obj, "metadata": meta}, key)
+        self.commit(resource, name, entry)
         return entry
+
+    def commit(self, resource: str, name: str, entry: Entry | None) -> None:
+        """Change a table at the current revision. Nothing else does, so that watches see every change."""
+        table = self.tables[resource]
+        self.history.add(resource, Change(self.revision, self.now, name, table.get(name), entry))
+        if entry:
+            table[name] = entry
+        else:
+            del table[name]
 
     def ensure(self, version: str, kind: str, meta: dict[str, Any], **fields: object) -> Any:
         """Create an object, or replace the given fields of the existing one."""
@@ -123,8 +153,9 @@ class Store:
         return self.put(plural(kind), {**old, "metadata": old["metadata"] | meta, **fields}).obj
 
     def delete(self, resource: str, name: str) -> None:
-        if self.tables[resource].pop(name, None):
+        if name in self.tables[resource]:
             self.revision += 1
+            self.commit(resource, name, None)
 
     def entries(self) -> dict[str, Entry]:
         """Return the entries by etcd key."""
@@ -137,7 +168,7 @@ class Store:
     @property
     def entry(self) -> int:
         """The index of the last log entry. Changes of the membership are entries too."""
-        return self.revision + len(self.members) + 2 * len(self.removed)
+        return self.writes + len(self.members) + 2 * len(self.removed)
 
     def remove_members(self, *ids: str) -> None:
         self.members = {id: each for id, each in self.members.items() if id not in ids}

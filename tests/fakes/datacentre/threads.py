@@ -21,7 +21,7 @@ from typing import Any
 
 from tests.fakes.deaths import Killed
 
-_READING_POOLS = frozenset({"api", "preflight", "admission", "etcd", "connect"})
+_READING_POOLS = frozenset({"api", "preflight", "admission", "etcd", "connect", "watch"})
 """The jobs of these pools wait for no other job, so the submitting thread runs them."""
 _LONGEST_JUMP = 10.0
 _LONGEST_COMMAND = 6 * 3600.0

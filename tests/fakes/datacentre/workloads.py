@@ -88,7 +88,7 @@ class Workloads:
         self._end([each for each in owned if each not in current])
         for node in nodes:
             if node not in map(_node, current):
-                self._create(owner, f"{prefixes[node]}{self.store.revision}", nodeName=node)
+                self._create(owner, f"{prefixes[node]}{self.store.writes}", nodeName=node)
         totals = ("desiredNumberScheduled", "updatedNumberScheduled", "currentNumberScheduled")
         return dict.fromkeys(totals, len(nodes)) | dict.fromkeys(
             ("numberAvailable", "numberReady"), _ready(current)
@@ -124,7 +124,7 @@ class Workloads:
         wanted, denial = owner["spec"]["replicas"], ""
         self._end(active[wanted:])
         for _ in range(wanted - len(active)):
-            denial = self._create(owner, f"{owner['metadata']['name']}-{self.store.revision}")
+            denial = self._create(owner, f"{owner['metadata']['name']}-{self.store.writes}")
         status: dict[str, Any] = _counts(active[:wanted])
         if denial:
             failure = {
@@ -155,7 +155,7 @@ class Workloads:
 
     def _job(self, owner: Any, owned: list[Any]) -> dict[str, Any]:
         if all(map(pods.is_terminating, owned)):
-            self._create(owner, f"{owner['metadata']['name']}-{self.store.revision}")
+            self._create(owner, f"{owner['metadata']['name']}-{self.store.writes}")
         return {"active": 1}
 
     def _database(self, owner: Any, owned: list[Any]) -> dict[str, Any]:

@@ -11,10 +11,10 @@ pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 
 def lose(cluster: Cluster, *names: str) -> None:
-    """Their Leases are then outdated, but their Nodes stay Ready for another 25 seconds."""
+    """Their Leases are then outdated, but their Nodes stay Ready for another 18 seconds."""
     for name in names:
         cluster[name].power_off()
-    cluster.centre.wait(25)
+    cluster.centre.wait(32)
 
 
 def placed_on(cluster: Cluster) -> list[str]:
