@@ -59,6 +59,11 @@ def admit_eviction(store: Store, hazards: pods.Hazards, pod: Any, now: float) ->
     delay = hazards.postponed.get(pods.image_of(pod))
     if delay and now < store.since.setdefault(f"eviction {pod['metadata']['uid']}", now) + delay:
         raise Status(429, 'admission webhook "move.example.org" denied the request: it is being migrated')
+    if pods.image_of(pod) in hazards.rolled:  # as Strimzi's Drain Cleaner
+        store.wake_at(store.since.setdefault(f"roll {pod['metadata']['uid']}", now))
+        raise Status(
+            500, 'admission webhook "roll.example.org" denied the request: the operator will roll it'
+        )
     if pods.is_terminating(pod) or pod.get("status", {}).get("phase") != "Running":
         return
     budgets = [each for each in store.list("poddisruptionbudgets") if pod in _covered(store, each)]
@@ -73,6 +78,14 @@ def admit_eviction(store: Store, hazards: pods.Hazards, pod: Any, now: float) ->
             name = budget["metadata"]["name"]
             cause = f"The disruption budget {name} needs {needed} healthy pods and has {healthy} currently"
             raise Status(429, _PROTECTED, {"reason": "DisruptionBudget", "message": cause})
+
+
+def roll_pods(store: Store, hazards: pods.Hazards, now: float) -> None:
+    """Delete the pods whose evictions the webhook has passed on to their operator."""
+    for pod in store.list("pods") if hazards.rolled else ():
+        asked = store.since.get(f"roll {pod['metadata']['uid']}")
+        if asked and store.is_due(asked + hazards.rolled.get(pods.image_of(pod), math.inf), now):
+            pods.terminate(store, pod, now)
 
 
 def report_budgets(store: Store) -> None:
@@ -104,9 +117,14 @@ def _status(store: Store, budget: Any) -> dict[str, int]:
 
 def _scale(store: Store, covered: list[Any]) -> int:
     """Return how many pods the controllers of these pods want."""
-    owners = (
-        store.get(plural(each["kind"]), f"{pod['metadata']['namespace']}/{each['name']}")
-        for pod in covered
-        for each in pod["metadata"].get("ownerReferences", ())
-    )
+    owners = (_top(store, pod) for pod in covered if "ownerReferences" in pod["metadata"])
     return sum({name_of(each): each["spec"].get("replicas", 0) for each in owners if each}.values())
+
+
+def _top(store: Store, obj: Any) -> Any:
+    """Return the owner, or the Deployment of a ReplicaSet."""
+    meta = obj["metadata"]
+    reference = meta["ownerReferences"][0]
+    owner = store.get(plural(reference["kind"]), f"{meta['namespace']}/{reference['name']}")
+    above = owner["metadata"].get("ownerReferences") if owner else None
+    return _top(store, owner) if above and above[0]["kind"] == "Deployment" else owner

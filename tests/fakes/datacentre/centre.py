@@ -53,6 +53,7 @@ _WATCHED = (
     "daemonsets/",
     "deployments/",
     "statefulsets/",
+    "rollouts/",
     "poddisruptionbudgets/",
     "namespaces/",
     "certificates",

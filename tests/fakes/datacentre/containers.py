@@ -7,7 +7,7 @@ import hashlib
 import math
 from typing import TYPE_CHECKING, Any
 
-from tests.fakes.datacentre import clock, pods
+from tests.fakes.datacentre import attachments, clock, pods
 from tests.fakes.datacentre.store import Store, name_of
 
 if TYPE_CHECKING:
@@ -94,7 +94,7 @@ def run(kubelet: Kubelet, store: Store, pod: Any) -> dict[str, Any] | None:
     is_known = is_application and "containerStatuses" in old
     if is_known and not store.is_due(kubelet.started + FIRST_REPORT, now):
         return None
-    if old.get("phase") in ("Succeeded", "Failed") and is_application:
+    if pods.has_ended(pod) and is_application:
         return None
     if pods.image_of(pod) in machine.broken_images:
         machine.pod_containers.pop(uid, None)
@@ -146,6 +146,8 @@ def _obstacle(kubelet: Kubelet, store: Store, pod: Any) -> dict[str, str]:
             f'{kind} "{name}" not found' if name and not store.get(f"{kind}s", f"{namespace}/{name}") else ""
         )
 
+    if attachments.is_waiting(store, pod, centre.now):
+        return {"reason": "ContainerCreating"}
     for each in pod["spec"].get("volumes", ()):
         if problem := missing("secret", each.get("secret")) or missing("configmap", each.get("configMap")):
             message = f'MountVolume.SetUp failed for volume "{each["name"]}" : {problem}'

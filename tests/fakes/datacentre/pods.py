@@ -37,6 +37,8 @@ class Hazards:
     """What denies new pods: a key of `admission.DENIALS`."""
     postponed: dict[str, float] = dataclasses.field(default_factory=dict)
     """For how many seconds after a pod's first eviction a webhook answers with 429."""
+    rolled: dict[str, float] = dataclasses.field(default_factory=dict)
+    """A webhook denies every eviction with 500. The pod is deleted so many seconds after the first."""
     room: dict[str, int] = dataclasses.field(default_factory=dict)
     """For how many application pods a Node has the CPU, by its name."""
 
@@ -56,6 +58,23 @@ def is_ready(obj: Any) -> bool:
 
 def is_terminating(pod: Any) -> bool:
     return "deletionTimestamp" in pod["metadata"]
+
+
+def has_ended(pod: Any) -> bool:
+    return pod.get("status", {}).get("phase") in ("Succeeded", "Failed")
+
+
+def claims(store: Store, pod: Any) -> dict[str, Any]:
+    """Return an application's claims by name, with None for a missing one."""
+    sources = filter(None, (each.get("persistentVolumeClaim") for each in pod["spec"].get("volumes", ())))
+    names = (each["claimName"] for each in sources if is_application(pod))
+    namespace = pod["metadata"]["namespace"]
+    return {each: store.get("persistentvolumeclaims", f"{namespace}/{each}") for each in names}
+
+
+def volumes(store: Store, pod: Any) -> list[Any]:
+    names = (each["spec"].get("volumeName") for each in claims(store, pod).values() if each)
+    return [volume for name in names if (volume := store.get("persistentvolumes", name))]
 
 
 def labels_of(obj: Any) -> Mapping[str, str]:
@@ -90,8 +109,7 @@ def selected(store: Store, namespace: str, selector: Any) -> list[Any]:
 def terminate(store: Store, pod: Any, now: float) -> None:
     """Begin a graceful deletion. The pod's kubelet completes it."""
     grace = pod["spec"].get("terminationGracePeriodSeconds", 30)
-    has_ended = pod.get("status", {}).get("phase") in ("Succeeded", "Failed")
-    if not is_application(pod) or not pod["spec"].get("nodeName") or has_ended or not grace:
+    if not is_application(pod) or not pod["spec"].get("nodeName") or has_ended(pod) or not grace:
         store.delete("pods", name_of(pod))
     elif not is_terminating(pod):
         deletion = {"deletionTimestamp": timestamp(now + grace), "deletionGracePeriodSeconds": grace}

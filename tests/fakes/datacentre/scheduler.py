@@ -5,7 +5,7 @@ from __future__ import annotations
 import collections
 from typing import Any
 
-from tests.fakes.datacentre import pods
+from tests.fakes.datacentre import clock, pods
 from tests.fakes.datacentre.store import Store, name_of
 
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
@@ -26,6 +26,8 @@ def schedule(store: Store, hazards: pods.Hazards, now: float) -> None:
         reasons = missing or ", ".join(sorted(f"{count} {text}" for text, count in counts.items()))
         message = f"0/{len(obstacles)} nodes are available: {reasons}."
         condition = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message}
+        earlier = pod.get("status", {}).get("conditions", [{}])[0]
+        condition["lastTransitionTime"] = earlier.get("lastTransitionTime") or clock.timestamp(now)
         store.put("pods", {**pod, "status": {"phase": "Pending", "conditions": [condition]}})
         if pods.is_application(pod):
             pods.record_event(store, pod, "FailedScheduling", message, now)
@@ -49,27 +51,53 @@ def _obstacle(store: Store, hazards: pods.Hazards, pod: Any, node: Any) -> str:
     present = [each for each in store.list("pods") if each["spec"].get("nodeName") == name]
     if name in hazards.room and sum(map(pods.is_application, present)) >= hazards.room[name]:
         return "Insufficient cpu"
-    claims = filter(None, _claims(store, pod).values())
-    volumes = filter(
-        None, (store.get("persistentvolumes", each["spec"].get("volumeName")) for each in claims)
-    )
-    if not all(_matches(each["spec"].get("nodeAffinity", {}).get("required"), node) for each in volumes):
+    required = (each["spec"].get("nodeAffinity", {}).get("required") for each in pods.volumes(store, pod))
+    if not all(_matches(each, node) for each in required):
         return "node(s) didn't match PersistentVolume's node affinity"
-    for term in spec.get("affinity", {}).get("podAntiAffinity", {}).get(_REQUIRED, ()):
-        if any(
-            each in present
-            for each in pods.selected(store, pod["metadata"]["namespace"], term["labelSelector"])
-        ):
-            return "node(s) didn't match pod anti-affinity rules"
+    if not _is_attracted(store, pod, node):
+        return "node(s) didn't match pod affinity rules"
+    if any(_domain(node, term) in _domains(store, pod, term) for term in _terms(pod, "podAntiAffinity")):
+        return "node(s) didn't match pod anti-affinity rules"
     return ""
 
 
+def _terms(pod: Any, kind: str) -> list[Any]:
+    return pod["spec"].get("affinity", {}).get(kind, {}).get(_REQUIRED, [])
+
+
+def _domain(node: Any, term: Any) -> str | None:
+    return node and pods.labels_of(node).get(term["topologyKey"])
+
+
+def _domains(store: Store, pod: Any, term: Any) -> set[str | None]:
+    """Return where the pods that the term selects are. They count until they have ended."""
+    others = pods.selected(store, pod["metadata"]["namespace"], term["labelSelector"])
+    nodes = (store.get("nodes", each["spec"].get("nodeName")) for each in others if not pods.has_ended(each))
+    return {_domain(each, term) for each in nodes} - {None}
+
+
+def _is_attracted(store: Store, pod: Any, node: Any) -> bool:
+    """The first of several pods that need each other may start anywhere."""
+    terms = _terms(pod, "podAffinity")
+    found = [_domains(store, pod, term) for term in terms]
+    if not any(found) and all(pods.selects(term["labelSelector"], pods.labels_of(pod)) for term in terms):
+        return all(_domain(node, term) for term in terms)
+    return all(_domain(node, term) in domains for term, domains in zip(terms, found, strict=True))
+
+
 def _tolerates(spec: Any, node: Any) -> bool:
-    tolerated = {each.get("key") for each in spec.get("tolerations", ())}
-    taints = {
-        each["key"] for each in node["spec"].get("taints") or () if each.get("effect") != "PreferNoSchedule"
-    }
-    return None in tolerated or taints <= tolerated
+    return all(
+        any(_is_tolerated(taint, each) for each in spec.get("tolerations", ()))
+        for taint in node["spec"].get("taints") or ()
+        if taint.get("effect") != "PreferNoSchedule"
+    )
+
+
+def _is_tolerated(taint: Any, toleration: Any) -> bool:
+    """As ToleratesTaint in k8s.io/api/core/v1."""
+    if any(toleration.get(each) and toleration[each] != taint.get(each) for each in ("key", "effect")):
+        return False
+    return toleration.get("operator") == "Exists" or toleration.get("value", "") == taint.get("value", "")
 
 
 def _wants(spec: Any, node: Any) -> bool:
@@ -83,16 +111,8 @@ def _matches(required: Any, node: Any) -> bool:
     )
 
 
-def _claims(store: Store, pod: Any) -> dict[str, Any]:
-    sources = filter(None, (each.get("persistentVolumeClaim") for each in pod["spec"].get("volumes", ())))
-    names = (each["claimName"] for each in sources if pods.is_application(pod))
-    return {
-        each: store.get("persistentvolumeclaims", f"{pod['metadata']['namespace']}/{each}") for each in names
-    }
-
-
 def _missing_claim(store: Store, pod: Any) -> str:
-    missing = (name for name, claim in _claims(store, pod).items() if not claim)
+    missing = (name for name, claim in pods.claims(store, pod).items() if not claim)
     return next((f'persistentvolumeclaim "{name}" not found' for name in missing), "")
 
 

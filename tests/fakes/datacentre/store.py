@@ -22,7 +22,15 @@ from tests.fakes.stored import message, stored
 Key = tuple[str, str, str]
 """An encryption key: its provider, name and secret."""
 PREFIX = "/registry/"
-_WITH_GENERATION = ("daemonsets", "deployments", "statefulsets", "databases", "jobs", "poddisruptionbudgets")
+_WITH_GENERATION = (
+    "daemonsets",
+    "deployments",
+    "statefulsets",
+    "databases",
+    "rollouts",
+    "jobs",
+    "poddisruptionbudgets",
+)
 
 
 @dataclasses.dataclass(frozen=True, eq=False)

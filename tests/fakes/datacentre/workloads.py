@@ -1,18 +1,20 @@
-"""The controllers of workloads, and the operator of the custom kind Database."""
+"""The controllers of workloads, and the operators of the custom kinds Database and Rollout."""
 
 from __future__ import annotations
 
 import json
+import math
 import zlib
 from collections import defaultdict
 from typing import Any
 
-from tests.fakes.datacentre import admission, pods, scheduler
+from tests.fakes.datacentre import admission, attachments, pods, rollouts, scheduler
 from tests.fakes.datacentre.store import Store, name_of
 
 SWITCHOVER = 15.0
 """Seconds from the cordon of its Node until a Database has another primary."""
-_HASH = "pod-template-hash"
+_HASHES = {"Deployment": "pod-template-hash", "Rollout": "rollouts-pod-template-hash"}
+_REVISION = "controller-revision-hash"
 
 
 class Workloads:
@@ -32,6 +34,7 @@ class Workloads:
         for resource, run in (
             ("daemonsets", self._daemon_set),
             ("deployments", self._deployment),
+            ("rollouts", self._deployment),
             ("statefulsets", self._stateful_set),
             ("databases", self._database),
             ("jobs", self._job),
@@ -49,6 +52,8 @@ class Workloads:
             if (node := pod["spec"].get("nodeName")) and node not in store.tables["nodes"]:
                 store.delete("pods", name_of(pod))
         scheduler.schedule(store, self.hazards, self.now)
+        attachments.reconcile(store)
+        admission.roll_pods(store, self.hazards, self.now)
         admission.report_budgets(store)
 
     def _take(self, owner: Any) -> list[Any]:
@@ -82,45 +87,71 @@ class Workloads:
         spec, meta = owner["spec"]["template"]["spec"], owner["metadata"]
         nodes = [name_of(each) for each in self.store.list("nodes") if scheduler.fits(spec, each)]
         prefixes = {node: f"{meta['name']}-{meta['generation']}-{node}-" for node in nodes}
-        current = [
-            each for each in owned if each["metadata"]["name"].startswith(prefixes.get(_node(each), " "))
-        ]
-        self._end([each for each in owned if each not in current])
+        current, old = [], []
+        for each in owned:
+            is_current = each["metadata"]["name"].startswith(prefixes.get(_node(each), " "))
+            (current if is_current else old).append(each)
+        if pods.is_application(owner["spec"]["template"]):
+            self._end([each for each in old if _node(each) not in prefixes])
+            old = [each for each in old if _node(each) in prefixes]
+            self._roll_daemons(owner, old, len(nodes), len(nodes) - _ready([*current, *old]))
+        else:
+            self._end(old)
+            old = []
+        taken = {_node(each) for each in (*current, *old)}
         for node in nodes:
-            if node not in map(_node, current):
+            if node not in taken:
                 self._create(owner, f"{prefixes[node]}{self.store.writes}", nodeName=node)
-        totals = ("desiredNumberScheduled", "updatedNumberScheduled", "currentNumberScheduled")
-        return dict.fromkeys(totals, len(nodes)) | dict.fromkeys(
-            ("numberAvailable", "numberReady"), _ready(current)
-        )
+        status = dict.fromkeys(("desiredNumberScheduled", "currentNumberScheduled"), len(nodes))
+        status |= dict.fromkeys(("numberAvailable", "numberReady"), _ready([*current, *old]))
+        return status | {"updatedNumberScheduled": len(nodes) - len(old)}
+
+    def _roll_daemons(self, owner: Any, old: list[Any], wanted: int, missing: int) -> None:
+        strategy = owner["spec"].get("updateStrategy", {})
+        if strategy.get("type") != "OnDelete":
+            limit = rollouts.resolve(
+                strategy.get("rollingUpdate", {}).get("maxUnavailable", 1), wanted, math.ceil
+            )
+            self._end([each for each in old if not _ready([each])])
+            self._end([each for each in old if _ready([each])][: max(limit - missing, 0)])
 
     def _deployment(self, owner: Any, sets: list[Any]) -> dict[str, Any]:
-        """An application's old pods stay until new ones are ready, as with a maxSurge of 100%."""
-        template, wanted = owner["spec"]["template"], owner["spec"].get("replicas", 1)
-        label = {_HASH: f"{zlib.crc32(json.dumps(template, sort_keys=True).encode()):08x}"}
-        meta = _child(owner, f"{owner['metadata']['name']}-{label[_HASH]}")
-        meta["labels"] = {**pods.labels_of(template), **label}
+        """Only an application is replaced in steps, and keeps its old ReplicaSets."""
+        template, digest = owner["spec"]["template"], _hash(owner["spec"]["template"])
+        meta = _child(owner, f"{owner['metadata']['name']}-{digest}")
+        meta["labels"] = {**pods.labels_of(template), _HASHES[owner["kind"]]: digest}
+        new = next((each for each in sets if each["metadata"]["name"] == meta["name"]), None)
+        old = [each for each in sets if each is not new]
+        if not pods.is_application(template):
+            for each in old:
+                self.store.delete("replicasets", name_of(each))
+                self._end(self._take(each))
+            old = []
+        size, *sizes = rollouts.next_sizes(owner["spec"], self._size(new), [*map(self._size, old)])
+        is_recreated = owner["spec"].get("strategy", {}).get("type") == "Recreate"
+        if is_recreated and any(self._owned.get(each["metadata"]["uid"]) for each in old):
+            size = 0
         spec = {
-            "replicas": wanted,
+            "replicas": size,
             "minReadySeconds": owner["spec"].get("minReadySeconds", 0),
             "selector": {"matchLabels": meta["labels"]},
             "template": {**template, "metadata": {**template["metadata"], "labels": meta["labels"]}},
         }
         status = self._replica_set(self.store.ensure("apps/v1", "ReplicaSet", meta, spec=spec))
         status = {**status, "updatedReplicas": status["replicas"]}
-        for old in (each for each in sets if each["metadata"]["name"] != meta["name"]):
-            missing = max(wanted - status["readyReplicas"], 0) * pods.is_application(template)
-            if not (kept := min(missing, old["spec"]["replicas"])):
-                self.store.delete("replicasets", name_of(old))
-                self._end(self._take(old))
-                continue
-            counts = self._replica_set({**old, "spec": {**old["spec"], "replicas": kept}})
+        for each, kept in zip(old, sizes, strict=True):
+            counts = self._replica_set({**each, "spec": {**each["spec"], "replicas": kept}})
             status |= {key: status[key] + counts[key] for key in counts.keys() - {"conditions"}}
         return status
 
+    def _size(self, owner: Any) -> rollouts.Size:
+        if owner is None:
+            return rollouts.Size(0, 0)
+        return rollouts.Size(owner["spec"]["replicas"], _ready(self._owned.get(owner["metadata"]["uid"], [])))
+
     def _replica_set(self, owner: Any) -> dict[str, Any]:
         active = [each for each in self._take(owner) if not pods.is_terminating(each)]
-        active.sort(key=lambda pod: not pods.is_ready(pod))
+        active.sort(key=lambda pod: (not pods.is_ready(pod), not _node(pod)))
         wanted, denial = owner["spec"]["replicas"], ""
         self._end(active[wanted:])
         for _ in range(wanted - len(active)):
@@ -138,20 +169,36 @@ class Workloads:
         return status
 
     def _stateful_set(self, owner: Any, owned: list[Any]) -> dict[str, Any]:
-        """Pods keep their template until they are deleted, as with the update strategy OnDelete."""
         spec, present = owner["spec"], {each["metadata"]["name"]: each for each in owned}
         names = [f"{owner['metadata']['name']}-{index}" for index in range(spec.get("replicas", 1))]
+        revision = f"{owner['metadata']['name']}-{_hash(spec['template'])}"
+        is_parallel = spec.get("podManagementPolicy") == "Parallel"
+        outdated = {name for name, pod in present.items() if pods.labels_of(pod).get(_REVISION) != revision}
         for name in names:
             if name not in present:
-                labels = {"statefulset.kubernetes.io/pod-name": name}
+                labels = {"statefulset.kubernetes.io/pod-name": name, _REVISION: revision}
                 self._create(owner, name, labels, volumes=_volumes(owner, name))
-            if spec.get("podManagementPolicy") != "Parallel" and not (
-                name in present and _ready([present[name]])
-            ):
+            if not is_parallel and not (name in present and _ready([present[name]])):
                 break
         else:
-            self._end([present[name] for name in present if name not in names])
-        return _counts(owned)
+            surplus = sorted(present.keys() - names, key=lambda name: -int(name.rpartition("-")[2]))
+            self._end([present[name] for name in (surplus if is_parallel else surplus[:1])])
+            if is_parallel or not surplus:
+                self._roll_members(spec, [present.get(name) for name in names], outdated)
+        current = owner.get("status", {}).get("currentRevision", revision) if outdated else revision
+        revisions = {"currentRevision": current, "updateRevision": revision}
+        return _counts(owned) | revisions | {"updatedReplicas": len(owned) - len(outdated)}
+
+    def _roll_members(self, spec: Any, members: list[Any], outdated: set[str]) -> None:
+        """Delete the last outdated pod, once all later ones are ready."""
+        strategy = spec.get("updateStrategy", {})
+        first = strategy.get("rollingUpdate", {}).get("partition", 0)
+        for pod in () if strategy.get("type") == "OnDelete" else reversed(members[first:]):
+            if pod and pod["metadata"]["name"] in outdated:
+                self._end([pod])
+                return
+            if not pod or not _ready([pod]):
+                return
 
     def _job(self, owner: Any, owned: list[Any]) -> dict[str, Any]:
         if all(map(pods.is_terminating, owned)):
@@ -199,6 +246,10 @@ def _child(owner: Any, name: str) -> dict[str, Any]:
         "namespace": meta["namespace"],
         "ownerReferences": [{**reference, "controller": True}],
     }
+
+
+def _hash(template: Any) -> str:
+    return f"{zlib.crc32(json.dumps(template, sort_keys=True).encode()):08x}"
 
 
 def _volumes(owner: Any, pod: str) -> list[Any]:
