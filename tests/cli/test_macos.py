@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import resource
 import socket
 import subprocess
@@ -16,7 +17,7 @@ import pytest
 from kubeboot import system
 from kubeboot.artifacts import http
 from kubeboot.cli.node_commands import NODE_COMMANDS
-from kubeboot.host.ssh import forward
+from kubeboot.host.ssh import tunnels
 from tests.artifacts.test_commands import Desk
 from tests.cli import support
 from tests.cli.test_dry_run import UP, find_command, prepared
@@ -118,9 +119,10 @@ def test_downloads_trust_the_system_ca_file(tmp_path: Path, monkeypatch: pytest.
 @pytest.mark.parametrize("is_closed", [False, True])
 def test_a_forwarded_channel_is_closed_only_with_its_socket(is_closed: bool) -> None:
     ended, finished, channel = threading.Event(), threading.Event(), mock.Mock()
+    channel.gettimeout.return_value = None
     channel.recv.side_effect = lambda _: finished.wait() and b""
     channel.close.side_effect = channel.shutdown_write.side_effect = ended.set
-    with forward.as_socket(channel) as ours:
+    with tunnels.Tunnels(contextlib.nullcontext, 1.0).open(lambda: channel) as ours:
         if is_closed:
             ours.close()
         else:

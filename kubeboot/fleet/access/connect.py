@@ -19,6 +19,7 @@ from kubeboot.fleet.access import discovered
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.access.login import LoginPrompter, OpenHost, open_host
 from kubeboot.host.api import HostTarget, HostView
+from kubeboot.host.ssh import tunnels
 from kubeboot.host.ssh.host import SshHost
 from kubeboot.host.ssh.sessions import MAX_CONNECTIONS, Pool
 from kubeboot.inventory.model import Machine
@@ -65,7 +66,7 @@ class Connector(contextlib.AbstractContextManager["Connector"]):
     ) -> None:
         self._started = opener.started if takes_over and isinstance(opener, LoginPrompter) else {}
         self.opener, self._prepare = opener, prepare
-        self._emit, self._pool = emit, Pool()
+        self._emit, self._pool, self._dialling = emit, Pool(), tunnels.new_pool()
         self._jump_hosts: dict[str, threading.Semaphore] = {"": threading.Semaphore(MAX_CONNECTIONS)}
         self._hosts: dict[str, HostTarget] = {}
         self._background = ThreadPoolExecutor(MAX_CONNECTIONS, thread_name_prefix="connect")
@@ -142,9 +143,12 @@ class Connector(contextlib.AbstractContextManager["Connector"]):
         return self._log_in(machine, self._open(machine))
 
     def _open(self, machine: Machine) -> HostTarget:
+        """Only workers wait for a connection. They need the servers to finish, and to free their slots."""
+        if is_server(machine) and machine.name not in self._hosts:
+            self._pool.reserve()
         host = self._hosts[machine.name] = self.opener(machine)
-        if isinstance(host, SshHost):
-            host.connection.use_pool(self._pool)
+        if isinstance(host, SshHost) and not is_server(machine):
+            host.connection.use_pool(self._pool, self._dialling)
         return host
 
     def _log_in(self, machine: Machine, host: HostTarget) -> ConnectedMachine:
@@ -158,6 +162,11 @@ class Connector(contextlib.AbstractContextManager["Connector"]):
             with limit:
                 host.connection.connect_jump_hosts()
             return _read_facts(machine, host)
+
+
+def is_server(machine: Machine) -> bool:
+    """Return whether other machines depend on this one: a control plane, etcd machine or load balancer."""
+    return bool(machine.roles - {"worker"})
 
 
 def _with_current_roles(machine: Machine, connected: ConnectedMachine) -> ConnectedMachine:

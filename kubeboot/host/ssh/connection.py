@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import socket
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import AbstractContextManager
 from typing import BinaryIO
 
 import paramiko
@@ -15,7 +15,7 @@ from kubeboot import timeouts, waiting
 from kubeboot.host import repeats
 from kubeboot.host.api import ConnectionLost
 from kubeboot.host.command import Result
-from kubeboot.host.ssh import exec
+from kubeboot.host.ssh import exec, tunnels
 from kubeboot.host.ssh.exec import CommandStarter
 from kubeboot.host.ssh.forward import PortForwarder
 from kubeboot.host.ssh.login import Login
@@ -32,10 +32,15 @@ class Connection:
         self._starter = CommandStarter(login, self._transport)
         self._channels = ChannelPool(login, self._transport, self._starter)
         self._forwarder = PortForwarder(login, self._transport, self._channels.start)
+        self._tunnels = tunnels.Tunnels(self._channels.kept_open, login.deadlines.answer)
 
-    def use_pool(self, pool: Pool) -> None:
-        """Share a limited number of connections; call it before first use. Others may close it while idle."""
+    def use_pool(self, pool: Pool, dialling: Pool | None = None) -> None:
+        """Share a limited number of connections; call it before first use. Others may close it while idle.
+
+        `dialling` limits how many of them have tunnels.
+        """
         self._channels.use_pool(pool)
+        self._tunnels.use_pool(dialling or tunnels.new_pool())
 
     @property
     def has_jump_hosts(self) -> bool:
@@ -51,9 +56,11 @@ class Connection:
         """Log in to the jump hosts only."""
         self._transport.connect_jump_hosts()
 
-    def keep_connected(self) -> AbstractContextManager[None]:
-        """Keep the connection open within the block, whichever others are needed."""
-        return self._channels.kept_open()
+    @contextlib.contextmanager
+    def keep_connected(self) -> Iterator[None]:
+        """Keep the connection open within the block. In a pool, its tunnels end with the block."""
+        with self._channels.kept_open(), self._tunnels.needed():
+            yield
 
     @property
     def name(self) -> str:
@@ -226,11 +233,11 @@ class Connection:
         A probe or a request is repeated by its caller. For others, the failure may be a finding, so it must
         not come from the SSH connection.
         """
-        self._channels.keep_open()
         timeout = timeouts.scaled(timeout)
         if waiting.is_probing():
-            return self._forwarder.dial(address, port, timeout)
-        return repeats.read(self, lambda: self._forwarder.dial_and_confirm(address, port, timeout))
+            return self._tunnels.open(lambda: self._forwarder.dial(address, port, timeout))
+        confirmed = functools.partial(self._forwarder.dial_and_confirm, address, port, timeout)
+        return self._tunnels.open(lambda: repeats.read(self, confirmed))
 
 
 def _writer(file: BinaryIO) -> Callable[[bytes], None]:

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-import socket
-import threading
 from collections.abc import Callable
 
 import paramiko
@@ -15,7 +12,7 @@ from kubeboot.host.api import ConnectionLost
 from kubeboot.host.commands import ABSENT_STATUS
 from kubeboot.host.ssh import transport as ssh_transport
 from kubeboot.host.ssh.login import Login
-from kubeboot.host.ssh.transport import CONNECTION_ERRORS, ReconnectingTransport
+from kubeboot.host.ssh.transport import ReconnectingTransport
 
 _CONNECTED = b"open\n"
 _PROMPT_SECONDS = 1.0
@@ -35,7 +32,7 @@ class PortForwarder:
         self._login, self._transport, self._start = login, transport, start
         self._sshd_forwards = True
 
-    def dial(self, address: str, port: int, timeout: float) -> socket.socket:
+    def dial(self, address: str, port: int, timeout: float) -> paramiko.Channel:
         """A TCP connection made from the machine; OSError if that fails."""
         destination, source = (address, port), ("127.0.0.1", 0)
         if not self._sshd_forwards:
@@ -51,9 +48,9 @@ class PortForwarder:
             raise self._refused_error(address, port, err.text) from err
         except (EOFError, paramiko.SSHException) as err:
             raise self._timeout_error(address, port, err) from err
-        return as_socket(ssh_transport.ordered(channel))
+        return ssh_transport.ordered(channel)
 
-    def dial_and_confirm(self, address: str, port: int, timeout: float) -> socket.socket:
+    def dial_and_confirm(self, address: str, port: int, timeout: float) -> paramiko.Channel:
         """Like `dial`, but a timeout counts only if the machine itself answers promptly.
 
         Raise ConnectionLost if it does not answer at all, and dial once more if it was slow.
@@ -68,14 +65,14 @@ class PortForwarder:
                 raise
         return self.dial(address, port, timeout)
 
-    def _relayed(self, address: str, port: int, timeout: float) -> socket.socket:
+    def _relayed(self, address: str, port: int, timeout: float) -> paramiko.Channel:
         try:
             session = self._start(scripts.relay(address, port))
         except _LOST_ERRORS as err:
             raise self._timeout_error(address, port, err) from err
         line = self._first_line(session, address, port, timeout)
         if line == _CONNECTED:
-            return as_socket(session)
+            return session
         status = session.recv_exit_status()
         session.close()
         if status == ABSENT_STATUS:
@@ -98,51 +95,3 @@ class PortForwarder:
 
     def _timeout_error(self, address: str, port: int, why: object) -> OSError:
         return TimeoutError(110, f"{address}:{port} from {self._login.name}: {why}")
-
-
-# A channel as a socket.
-
-_CHUNK = 1 << 17
-
-
-def as_socket(channel: paramiko.Channel) -> socket.socket:
-    """Return a socket that is connected with the channel."""
-    ours, theirs = socket.socketpair()
-    channel.settimeout(None)
-    threading.Thread(target=_copy_both_ways, args=(theirs, channel), daemon=True).start()
-    return ours
-
-
-def _copy_both_ways(socket_end: socket.socket, channel: paramiko.Channel) -> None:
-    """Copy until each direction has ended, or the connection is lost; then close both."""
-    sender = threading.Thread(target=_copy_from_socket, args=(socket_end, channel), daemon=True)
-    sender.start()
-    with contextlib.suppress(*CONNECTION_ERRORS):
-        while data := channel.recv(_CHUNK):
-            socket_end.sendall(data)
-        socket_end.shutdown(socket.SHUT_WR)
-        sender.join()
-    with contextlib.closing(socket_end), contextlib.suppress(*CONNECTION_ERRORS):
-        channel.close()
-
-
-def _copy_from_socket(socket_end: socket.socket, channel: paramiko.Channel) -> None:
-    with contextlib.suppress(*CONNECTION_ERRORS):
-        while data := socket_end.recv(_CHUNK):
-            channel.sendall(data)
-        if _is_closed(socket_end):
-            channel.close()
-        else:
-            channel.shutdown_write()
-
-
-def _is_closed(socket_end: socket.socket) -> bool:
-    """Return whether the other end is closed, and not only shut down for writing.
-
-    Even an empty write fails if nobody can read it. poll(2) cannot tell the two states apart on macOS.
-    """
-    try:
-        socket_end.send(b"")
-    except OSError:
-        return True
-    return False

@@ -135,6 +135,7 @@ class SshHost(SshView, CommandTarget):
     def __init__(self, connection: Connection) -> None:
         super().__init__(connection)
         self._locks: dict[str, RemoteLock] = {}
+        self._mark = secrets.token_hex(8)
         self._file_fallback = FileFallback()
 
     @classmethod
@@ -316,7 +317,9 @@ class SshHost(SshView, CommandTarget):
     @contextlib.contextmanager
     def lock(self, path: str, holder: str) -> Iterator[None]:
         """Hold an exclusive lock, also against runs on the machine, as long as the connection lives."""
-        with RemoteLock(self.connection, path, holder) as held:
+        # The machine may still hold an earlier lock of this host, if its connection was lost before the end.
+        mark = secrets.token_hex(8) if path in self._locks else self._mark
+        with RemoteLock(self.connection, path, holder, mark) as held:
             self._locks[path] = held
             try:
                 yield
@@ -401,9 +404,9 @@ HEARTBEAT = LOCK_TIMEOUT / 3
 class RemoteLock:
     """A lock that is acquired on entering. `ensure` acquires it again after a lost connection."""
 
-    def __init__(self, connection: Connection, path: str, holder: str) -> None:
+    def __init__(self, connection: Connection, path: str, holder: str, mark: str) -> None:
         self._connection = connection
-        self._argv = scripts.lock(path, holder, secrets.token_hex(8), LOCK_TIMEOUT)
+        self._argv = scripts.lock(path, holder, mark, LOCK_TIMEOUT)
         self._mutex = threading.Lock()
         self._stack = contextlib.ExitStack()
         self._channel: paramiko.Channel | None = None

@@ -44,10 +44,6 @@ class ChannelPool:
         """Keep the connection open within the block, whichever others are needed."""
         return self._pool.using(self)
 
-    def keep_open(self) -> None:
-        """Keep the connection open from now on."""
-        self._pool.keep(self)
-
     def close(self) -> None:
         """Close the connections."""
         with self._lock:
@@ -225,7 +221,7 @@ MAX_CONNECTIONS = 240
 """Less than 256, because a server may count a closed connection for a moment longer."""
 
 ROOM_TIMEOUT = 900.0
-"""Seconds to wait for a connection. Locks keep theirs until the run ends."""
+"""Seconds to wait for a connection while none of the others finishes its work."""
 
 
 class Closable(Protocol):
@@ -243,6 +239,11 @@ class Pool:
         self._busy: Counter[Closable] = Counter()
         self._idle: dict[Closable, None] = {}
         self._closing: set[Closable] = set()
+
+    def reserve(self) -> None:
+        """Give up a slot for a connection outside of the pool. The last slot always remains."""
+        with self._changed:
+            self._size = max(self._size - 1, 1)
 
     @contextlib.contextmanager
     def using(self, member: Closable) -> Iterator[None]:
@@ -262,7 +263,7 @@ class Pool:
                     self._changed.notify_all()
 
     def keep(self, member: Closable) -> None:
-        """The member stays open from now on: something uses it that is not counted."""
+        """Wait for a slot, and keep it for the member."""
         while (victim := self._take(member)) is not None:
             victim.close()
             with self._changed:
@@ -295,6 +296,7 @@ def _no_room_error(size: int) -> errors.TimedOut:
     return errors.TimedOut(
         f"all {size} SSH connections were in use for {timeouts.scaled(ROOM_TIMEOUT):g} s",
         hint="run the same command again; completed steps are not repeated",
+        reason="KB_FLEET_SIZE",
     )
 
 
