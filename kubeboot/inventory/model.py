@@ -20,6 +20,8 @@ GROUPS: Mapping[Role, str] = {
     "load_balancer": "lb",
 }
 """Each role's group in a Cluster file and in the cluster's record. A machine's main role is the first."""
+_LISTED = 20
+"""The most machines that a hint names."""
 _FINGERPRINT = re.compile(r"SHA256:[A-Za-z0-9+/]{43}")
 
 
@@ -113,23 +115,53 @@ class Inventory:
         """Return the machines with this main role."""
         return tuple(machine for machine in self.machines if machine.role == role)
 
-    def select(self, names: Iterable[str]) -> tuple[Machine, ...]:
-        """Select machines by group, role or name (all by default). Raise ConfigInvalid for unknown names."""
-        selected = {machine for name in names for machine in self._select(name)}
-        return tuple(machine for machine in self.machines if not names or machine.name in selected)
+    def select(self, patterns: Iterable[str]) -> tuple[Machine, ...]:
+        """Select machines by group, role or name. Raise ConfigInvalid for an unknown name or no machine.
 
-    def _select(self, name: str) -> tuple[str, ...]:
+        As in Ansible, `&NAME` narrows the selection and `!NAME` excludes, wherever they stand. Without any
+        other name, they apply to all machines.
+        """
+        terms = [term for pattern in patterns for term in self._split(pattern)]
+        if not terms:
+            return self.machines
+        plain = [term for term in terms if not term.startswith(("&", "!"))] or ["all"]
+        selected = {name for term in plain for name in self._select(term)}
+        for term in terms:
+            if term.startswith("&"):
+                selected.intersection_update(self._select(term[1:]))
+            elif term.startswith("!"):
+                selected.difference_update(self._select(term[1:]))
+        if not selected:
+            why = f"has no machine that matches `{','.join(terms)}`"
+            raise inventory_error(self.source, why, "exclude fewer machines")
+        return tuple(machine for machine in self.machines if machine.name in selected)
+
+    def _split(self, pattern: str) -> list[str]:
+        """Split at colons, unless they are part of a name, as in an IPv6 address."""
+        is_one = ":" not in pattern or self._find(pattern.lstrip("&!"))
+        return [pattern] if is_one else [*filter(None, pattern.split(":"))] or [pattern]
+
+    def _find(self, name: str) -> tuple[str, ...]:
         group = name.replace("-", "_")
         by_name_or_role = tuple(
             m.name
             for m in self.machines
             if name in ("all", m.name) or group in {GROUPS[role] for role in m.roles}
         )
-        selected = by_name_or_role or self.groups.get(name, ())
+        return by_name_or_role or self.groups.get(name, ())
+
+    def _select(self, name: str) -> tuple[str, ...]:
+        selected = self._find(name)
         if not selected:
-            known = ", ".join((*self.groups, *(m.name for m in self.machines))) or "none"
+            known = ", ".join((*self.groups, *(m.name for m in self.machines[:_LISTED]))) or "none"
+            known += f" and {len(self.machines) - _LISTED} more" if self.machines[_LISTED:] else ""
             raise inventory_error(self.source, f"has no group or machine `{name}`", f"known names: {known}")
         return selected
+
+
+def excluding(name: str) -> str:
+    """Return the option that leaves a machine out, for a hint. The quotes keep a shell from expanding it."""
+    return f"--limit '!{name}'"
 
 
 def parse_host_key(text: str) -> str:
