@@ -15,6 +15,7 @@ from kubeboot.fleet.maintenance.stages import ClusterMaintenance
 from kubeboot.fleet.options import FleetResult
 from kubeboot.fleet.runs import staged_run
 from kubeboot.fleet.runs.run import FleetRun
+from kubeboot.kube.objects.names import shortened
 from kubeboot.preflight.model import Finding
 
 
@@ -28,6 +29,8 @@ class MaintenancePlan:
     stages: tuple[staged_run.Stage, ...]
     findings: tuple[Finding, ...]
     failures: tuple[HostFinished, ...]
+    obstacles: tuple[str, ...] = ()
+    """The failed machines that prevent the run. It continues without an unreachable worker."""
 
     @property
     def drained(self) -> tuple[str, ...]:
@@ -53,15 +56,15 @@ def apply(
     emit: Emit,
     opener: login.OpenHost = login.open_host,
 ) -> FleetResult:
-    """Carry out the plan unless `confirm` raises. Nothing changes unless every machine could be read."""
+    """Carry out the plan unless `confirm` raises. Nothing changes if the plan has obstacles."""
 
     def change(run: FleetRun, locks: Locks) -> None:
         # All control planes: while the first one reboots, another run would take the next one's lock.
         run.results.fail(locks.lock_all(run.discovered.machines))
         maintenance, plan = _plan(run, options)
-        if plan.failures:
-            names = ", ".join(failure.host for failure in plan.failures)
-            run.results.skip(plan.needs, f"nothing was changed, because {names} could not be checked")
+        if plan.obstacles:
+            why = f"nothing was changed, because {shortened(plan.obstacles)} could not be checked"
+            run.results.skip(plan.needs, why)
             return
         preflight.raise_for_findings(plan.findings, emit)
         confirm(plan)
@@ -78,4 +81,8 @@ def _plan(run: FleetRun, options: MaintenanceOptions) -> tuple[ClusterMaintenanc
     maintenance = ClusterMaintenance(run, needs, record, options)
     findings = (*survey.find_resumed(options, record, needs), *survey.find_problems(run, options, needs))
     name = staged_run.require_cluster(run).known.name
-    return maintenance, MaintenancePlan(name, needs, maintenance.stages(), findings, run.final_results())
+    failures = run.final_results()
+    # A worker that an interrupted run has changed may be down because of that, and others would follow it.
+    spare = {machine.name for machine in run.options.inventory.with_role("worker")} - {*record.current}
+    obstacles = tuple(each.host for each in failures if each.state != "unreachable" or each.host not in spare)
+    return maintenance, MaintenancePlan(name, needs, maintenance.stages(), findings, failures, obstacles)

@@ -12,7 +12,7 @@ from kubeboot.fleet.maintenance import survey
 from kubeboot.fleet.maintenance.options import MaintenanceOptions
 from kubeboot.fleet.runs import health, staged_run
 from kubeboot.host.os_updates import REBOOT_REQUEST
-from kubeboot.inventory.model import Machine
+from kubeboot.inventory.model import Machine, excluding
 
 INTERVAL = 2.0
 REASON = "KB_REBOOT"
@@ -61,9 +61,10 @@ def wait_for_return(machine: Machine, opener: OpenHost, seconds: float, *, must_
         probe, f"{machine.name} to return", seconds, interval=INTERVAL, report=waiting.silently
     )
     if isinstance(result, waiting.Expired):
+        otherwise = f", or leave it out with {excluding(machine.name)}" if machine.role == "worker" else ""
         raise errors.TimedOut(
             f"{machine.name} has not come back from its reboot after {result.waited:.0f} s: {result.state}",
-            hint=f"{hint}; then run the same command again",
+            hint=f"{hint}; then run the same command again{otherwise}",
             reason=REASON,
             host=machine.name,
         )

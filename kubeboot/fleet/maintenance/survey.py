@@ -25,6 +25,7 @@ from kubeboot.host import distributions
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.distributions import PackageManager
 from kubeboot.host.model import PackageUpdates
+from kubeboot.inventory.model import excluding
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records.change_record import started_now
 from kubeboot.kube.records.maintenance_record import CORDONED, Maintenance
@@ -184,7 +185,7 @@ def _find_node(run: FleetRun, machine: ConnectedMachine) -> NodeSettings:
         return NodeSettings(machine.name, address, machine.role)
     raise errors.ConfigInvalid(
         f"{machine.name} is not a member of the cluster with the role that the inventory specifies",
-        hint="run `kubeboot up` first, or leave the machine out with --limit",
+        hint=f"run `kubeboot up` first, or leave the machine out with {excluding(machine.name)}",
         reason="KB_MEMBER",
     )
 
@@ -197,7 +198,8 @@ def _require_manager(machine: ConnectedMachine) -> PackageManager:
     )
     raise errors.KubebootError(
         f"the packages of {machine.name} cannot be updated: {why}",
-        hint="update it with its own tool, and then run `kubeboot os reboot`; or leave it out with --limit",
+        hint="update it with its own tool, and then run `kubeboot os reboot`;"
+        f" or leave it out with {excluding(machine.name)}",
         reason="KB_PACKAGES",
     )
 

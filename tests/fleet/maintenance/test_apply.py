@@ -165,14 +165,39 @@ def test_nothing_changes_if_sshd_would_not_start_again(line: str) -> None:
         cluster.run(line).require_refusal("KB_PREFLIGHT", "SshServer")
 
 
-def test_nothing_changes_without_consent_or_with_an_unreachable_machine() -> None:
+def test_nothing_changes_without_consent() -> None:
     cluster = outdated()
     declined = cluster.centre.run(f"{UPDATE_OS} --config {cluster.centre.config(WORKERS)}", answers="no\n")
     assert declined.code == 1 and "kubernetes (192.0.2.11:" in declined.text and not declined.changes
     assert "KB_NOT_CONFIRMED" in declined.text and "--yes" in declined.text
-    cluster["w-3"].power_off()
-    report = cluster.run(UPDATE_OS)
-    assert report.code == 1 and not report.changed
+
+
+@pytest.mark.parametrize("line", [UPDATE_OS, REBOOT])
+def test_a_dead_worker_blocks_no_other_machine(line: str) -> None:
+    cluster = outdated()
+    cluster["w-1"].power_off()
+    cluster.centre.wait()
+    excluded = cluster.fork().run(f"{line} --limit 'all,!w-1'").require_success()
+    report = cluster.run(line)
+    assert report.code == 1 and report.states["w-1"] == "unreachable" and not report.failures
+    assert report.disrupted("reboot") == excluded.disrupted("reboot") == ["w-2", "w-3", "cp-1"]
+    assert cluster.read_record(Maintenance).finished and not cluster.cordoned
+
+
+@pytest.mark.parametrize(("machines", "dead"), [(STACKED, "cp-2"), (DEDICATED, "lb-1"), (DEDICATED, "e-1")])
+def test_nothing_changes_while_a_server_is_dead(machines: str, dead: str) -> None:
+    cluster = outdated(machines)
+    cluster[dead].power_off()
+    report = cluster.run(REBOOT)
+    assert report.code and not report.changed
+
+
+def test_a_worker_that_died_in_its_reboot_stops_the_others_until_it_is_excluded() -> None:
+    cluster = outdated()
+    assert reboot_and_lose(cluster, "w-1").failures == {"w-1": "KB_REBOOT"}
+    cluster.run(REBOOT).require_refusal("KB_REBOOT", "--limit '!w-1'")
+    report = cluster.run(f"{REBOOT} --limit '!w-1'").require_success()
+    assert report.disrupted("reboot") == ["w-2", "w-3", "cp-1"]
 
 
 @pytest.mark.parametrize(("machines", "line", "allowed"), [(WORKERS, UPDATE_OS, 0), (SMALL, REBOOT, 1)])
