@@ -13,7 +13,6 @@ from kubeboot.actions.machine.run_plan import interruptible
 from kubeboot.engine.events import Emit, HostFinished, Notice
 from kubeboot.fleet.access import connect, login
 from kubeboot.fleet.access.connect import DISCOVERY_ROLES, Connector, ConnectResult
-from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.backup import begin, gaps, settings, survey
 from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.backup.phases import RestoredCluster
@@ -22,6 +21,7 @@ from kubeboot.fleet.backup.survey import MachineState
 from kubeboot.fleet.discovery import departed
 from kubeboot.fleet.options import FleetOptions, FleetResult, UpgradeOptions
 from kubeboot.fleet.runs.execute import TaskRunner
+from kubeboot.fleet.runs.locking import locking
 from kubeboot.fleet.runs.request import Request, check_request, without_user_managed_etcd
 from kubeboot.fleet.runs.results import run_finished, run_started
 from kubeboot.fleet.up import server_lists
@@ -72,7 +72,7 @@ def restore(options: RestoreOptions, emit: Emit, opener: login.OpenHost = login.
             request, options.backup, machines, runner, dry_run=options.dry_run, is_local=options.is_local
         )
         upgrade = options.upgrade or UpgradeOptions(run.options)
-        with Locks(run.lead, COMMAND) as locks, RestoredCluster(run, locks, factory, upgrade) as cluster:
+        with locking(run, COMMAND) as locks, RestoredCluster(run, locks, factory, upgrade) as cluster:
             cluster.run_preflight()
             cluster.require_members()
             cluster.compare_survivors()

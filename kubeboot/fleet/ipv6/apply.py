@@ -5,10 +5,10 @@ from __future__ import annotations
 from kubeboot import errors
 from kubeboot.actions.machine import affiliation
 from kubeboot.engine.events import Notice
-from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.ipv6 import begin, checks
 from kubeboot.fleet.ipv6.stages import ClusterIpv6
 from kubeboot.fleet.runs import network_change
+from kubeboot.fleet.runs.locking import locking
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 
@@ -32,7 +32,7 @@ def add(run: FleetRun) -> bool:
                 hint="pass --yes to add IPv6, or remove the IPv6 ranges; `kubeboot plan` shows the stages",
             )
     addition = ClusterIpv6(run, tasks, record)
-    with Locks(run.lead, run.purpose.name) as locks:
+    with locking(run) as locks:
         return addition.run(addition.stages(), locks)
 
 

@@ -7,10 +7,10 @@ from collections.abc import Mapping
 
 from kubeboot.actions.options import NO_WAIT
 from kubeboot.engine.events import Notice
-from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.network_switch import checks, plans
 from kubeboot.fleet.network_switch.stages import ClusterSwitch
 from kubeboot.fleet.runs import network_change
+from kubeboot.fleet.runs.locking import locking
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.records.change_record import started_now
@@ -44,7 +44,7 @@ def switch(run: FleetRun) -> bool:
     if (earlier := _unfinished(run)) and earlier.encryption != spec.networking.encryption:
         run.options = dataclasses.replace(run.options, workloads=NO_WAIT)  # Going back is a rollback.
     staged = _prepare(run, network_change.plan_tasks(run, spec))
-    with Locks(run.lead, run.purpose.name) as locks:
+    with locking(run) as locks:
         return staged.run(staged.stages(), locks)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import os
 import threading
@@ -23,6 +24,7 @@ from kubeboot.engine.events import (
 from kubeboot.engine.scheduler import HostContext, Outcome, run
 from kubeboot.engine.step import CLUSTER, Target, View
 from kubeboot.fleet.access.connected import ConnectedMachine
+from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.runs.results import failure
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host.api import ConnectionLost
@@ -86,9 +88,24 @@ class TaskRunner:
 
     emit: Emit
     stop: threading.Event
+    locks: Locks | None = None
+    """None if the caller has locked the machines, or changes nothing."""
+
+    def turn(self, machine: ConnectedMachine) -> contextlib.AbstractContextManager[None]:
+        """Keep the machine locked and connected within the block. Raise Occupied if another run has it."""
+        return self.locks.turn(machine) if self.locks else machine.keep_connected()
 
     def run(self, task: Task, stage: str) -> HostFinished:
-        """Run the task. After a lost connection it is run again: steps that are done change nothing."""
+        """Run the task in a turn of its machine. The task fails if the machine cannot be locked."""
+        with contextlib.ExitStack() as turn:
+            try:
+                turn.enter_context(self.turn(task.machine))
+            except errors.KubebootError as error:
+                return failure(task.name, error)
+            return self._run_locked(task, stage)
+
+    def _run_locked(self, task: Task, stage: str) -> HostFinished:
+        """After a lost connection, the task is run again: steps that are done change nothing."""
         self.emit(HostStage(task.name, stage))
         start = time.monotonic()
         for attempts_left in reversed(range(ATTEMPTS)):

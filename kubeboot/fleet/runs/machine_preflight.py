@@ -53,13 +53,14 @@ def _offer_packages(
 
 
 def install_packages(run: FleetRun, task: Task) -> None:
-    """Install what a new machine lacks, and check it again with these tools. It must be locked."""
+    """Install what a new machine lacks, and check it again with these tools."""
     if task.name not in run.installations:
         return
     step, cluster = run.installations.pop(task.name)
     runner, host = run.runner, task.machine.host
     runner.emit(HostStage(task.name, INSTALLING_PACKAGES))
-    done = packages.install(step, host, runner.emit, runner.stop)
+    with runner.turn(task.machine):
+        done = packages.install(step, host, runner.emit, runner.stop)
     run.results.add(HostFinished(task.name, "changed", done.ok, done.changed, done.seconds), last=False)
     task = dataclasses.replace(task, machine=dataclasses.replace(task.machine, facts=host.facts()))
     findings = _find_problems(run, task, cluster)
@@ -84,7 +85,8 @@ def with_missing_packages(run: FleetRun, task: Task) -> Task:
 def _find_problems(run: FleetRun, task: Task, cluster: Cluster | None) -> tuple[Finding, ...]:
     run.runner.emit(HostStage(task.name, PREFLIGHT))
     earlier = () if task.is_member else run.arrivals.add(task)
-    findings = run.factory.run_preflight(task, cluster and with_joining_nodes(cluster, earlier))
+    with task.machine.keep_connected():
+        findings = run.factory.run_preflight(task, cluster and with_joining_nodes(cluster, earlier))
     if "preflight" not in run.factory.skip:
         findings += check_new_machines(task, earlier, run.factory.ignored)
         findings += _find_missing_proxy(run, task, cluster)

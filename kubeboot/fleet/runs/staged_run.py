@@ -32,6 +32,7 @@ from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.fleet.runs import edited_manifests, health
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.execute import TaskRunner
+from kubeboot.fleet.runs.locking import locking
 from kubeboot.fleet.runs.purpose import Purpose
 from kubeboot.fleet.runs.request import Request, check_request
 from kubeboot.fleet.runs.results import TRY_AGAIN, run_started
@@ -59,7 +60,7 @@ def change_cluster(
     with Connector(emit, opener) as connector, interruptible(emit) as stop:
         runner = TaskRunner(emit, stop)
         run = _discover(purpose, request, connector, runner)
-        with Locks(run.lead, purpose.name) as locks:
+        with locking(run) as locks:
             change(run, locks)
         return run.finish(start)
 
@@ -185,10 +186,10 @@ class StagedRun:
         self._run, self._cluster, self._tasks, self._label = run, require_cluster(run), tasks, label
 
     def run(self, stages: Iterable[Stage], locks: Locks) -> bool:
-        """Lock all machines, run the stages in order, and return whether all of them succeeded.
+        """Lock the servers, run the stages in order, and return whether all of them succeeded.
 
-        After a failure, the remaining machines are reported as skipped. Raises Occupied if another run is
-        changing the same cluster.
+        A worker is locked only during its turns, but must be free at the start. After a failure, the
+        remaining machines are reported as skipped. Raises Occupied if another run is changing the cluster.
         """
         try:
             self._run.results.fail(locks.lock_all(task.machine for task in self._tasks.values()))

@@ -62,9 +62,9 @@ def prepare(run: FleetRun, locks: Locks) -> dict[str, ConnectedMachine]:
     def prepare_one(machine: ConnectedMachine) -> ConnectedMachine:
         task = preparation_task(run, machine)
         machine_preflight.check_machine(run, task, None)
-        locks.lock(machine)
-        machine_preflight.install_packages(run, task)
-        run.run_task(task, "preparing", last=False)
+        with locks.turn(machine):
+            machine_preflight.install_packages(run, task)
+            run.run_task(task, "preparing", last=False)
         return machine
 
     return _map_machines(run, prepare_one, NewcomersFirst(()))
@@ -85,10 +85,10 @@ def join(
         machine_preflight.check_machine(run, task, cluster)
         if task.is_control_plane or (workers_need_balancer and machine.role == "worker"):
             return task
-        locks.lock(machine)
-        machine_preflight.install_packages(run, task)
-        runner = dataclasses.replace(run.runner, emit=turns.watch(machine.name, run.runner.emit))
-        run.results.add(runner.run(task, "joining"))
+        with locks.turn(machine):
+            machine_preflight.install_packages(run, task)
+            runner = dataclasses.replace(run.runner, emit=turns.watch(machine.name, run.runner.emit))
+            run.results.add(runner.run(task, "joining"))
         return None
 
     tasks = _map_machines(run, join_or_compare, turns)
@@ -109,7 +109,8 @@ def _map_machines(
         with turns.turn(machine.name):
             reached = run.connector.connect(machine)
             turns.note_connected(machine.name)
-            return work(reached)
+            with reached.keep_connected():
+                return work(reached)
 
     ordered = sorted(run.pending, key=lambda machine: not turns.is_first(machine.name))
     return run.results.on_each({m.name: m for m in ordered}, connect_and_work, MAX_CONNECTIONS)

@@ -16,7 +16,6 @@ from kubeboot.actions.machine.run_plan import interruptible
 from kubeboot.engine.events import Emit, HostFinished
 from kubeboot.fleet.access import login
 from kubeboot.fleet.access.connect import Connector
-from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.discovery.moved_together import MovedTogether
 from kubeboot.fleet.ipv6 import apply as add_ipv6
 from kubeboot.fleet.ipv6 import begin as ipv6
@@ -24,6 +23,7 @@ from kubeboot.fleet.network_switch import apply as network_switch
 from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.fleet.runs import health, pod_traffic, workers
 from kubeboot.fleet.runs.execute import TaskRunner
+from kubeboot.fleet.runs.locking import locking
 from kubeboot.fleet.runs.request import check_request
 from kubeboot.fleet.runs.results import run_started
 from kubeboot.fleet.runs.run import FleetRun
@@ -83,7 +83,7 @@ def _create_or_update(run: FleetRun, read: Callable[[], FleetRun]) -> FleetRun:
             return run
         run = _continued(read(), run.final_results())
         run.discover_etcd()
-    with Locks(run.lead, "up") as locks:
+    with locking(run) as locks:
         if run.cluster is None:
             with NewCluster(run, locks) as new:
                 new.run_preflight()

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping
 
 from kubeboot import errors
 from kubeboot.actions.machine import affiliation
@@ -13,7 +14,7 @@ from kubeboot.components.cluster.succession import Vacancy
 from kubeboot.components.node import first_boot
 from kubeboot.engine.events import Emit, HostFinished, Notice
 from kubeboot.fleet.access import connect, locks, login
-from kubeboot.fleet.access.connect import Connector, ConnectResult
+from kubeboot.fleet.access.connect import DISCOVERY_ROLES, Connector, ConnectResult
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.options import FleetOptions, FleetResult
 from kubeboot.fleet.runs import execute, hooks
@@ -68,7 +69,8 @@ def down(
                 emit(Notice("warning", f"{text}: {error.message}", machine.name))
 
         def reset(machine: ConnectedMachine) -> HostFinished:
-            with locks.locked(machine, "down"):
+            is_locked = machine.role in DISCOVERY_ROLES
+            with contextlib.nullcontext() if is_locked else locks.locked(machine, "down"):
                 vacate(machine)
                 return runner.run(plan(machine), "resetting")
 
@@ -78,9 +80,10 @@ def down(
                 previews, failed = connect.map_parallel(reached, lambda m: execute.preview(plan(m), answers))
             finished = {name: _report(preview, emit) for name, preview in previews.items()}
         else:
-            if running := next((vacancies[name] for name in reached if name in vacancies), None):
-                options.before_changes(running.cluster_id)
-            finished, failed = connect.map_parallel(reached, reset)
+            with _locking_servers(reached, results):
+                if running := next((vacancies[name] for name in reached if name in vacancies), None):
+                    options.before_changes(running.cluster_id)
+                finished, failed = connect.map_parallel(results.without_failed(reached), reset)
             failed |= connect.map_parallel(empty, vacate)[1]
         results.fail(failed)
         finished |= {name: HostFinished(name, "ok") for name in empty if name not in failed}
@@ -93,6 +96,21 @@ def down(
     if vacancies and not (dry_run or total.failed or stop.is_set()):
         options.after_removal(next(iter(vacancies.values())).cluster_id)
     return total
+
+
+@contextlib.contextmanager
+def _locking_servers(machines: Mapping[str, ConnectedMachine], results: MachineResults) -> Iterator[None]:
+    """Lock the control planes and etcd machines. Raise Occupied if another run is changing the cluster.
+
+    That run does not lock its workers between their turns, so their own locks would not protect them.
+    """
+    servers = {name: machine for name, machine in machines.items() if machine.role in DISCOVERY_ROLES}
+    with contextlib.ExitStack() as held:
+        _, failed = connect.map_parallel(servers, lambda each: held.enter_context(locks.locked(each, "down")))
+        if occupied := next((each for each in failed.values() if isinstance(each, errors.Occupied)), None):
+            raise occupied
+        results.fail(failed)
+        yield
 
 
 def _require_no_limit(options: FleetOptions) -> None:

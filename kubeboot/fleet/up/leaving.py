@@ -107,7 +107,7 @@ def remove_machine(
                 )
             for task, stage in stages:
                 if results.is_good(machine.name):
-                    result = dataclasses.replace(runner, emit=emit).run(task, stage)
+                    result = dataclasses.replace(runner, emit=emit, locks=None).run(task, stage)
                     results.add(dataclasses.replace(result, host=machine.name))
         if reached is not None and results.is_good(machine.name):
             guard.after()

@@ -22,11 +22,11 @@ from kubeboot.engine.events import HostFinished, Notice
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connect import SshDialler
 from kubeboot.fleet.access.connected import ConnectedMachine
-from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.discovery import discover, machine_state
 from kubeboot.fleet.discovery.discover import Discovery
 from kubeboot.fleet.runs import machine_preflight, run_settings
 from kubeboot.fleet.runs.etcd import EtcdMachines
+from kubeboot.fleet.runs.locking import locking
 from kubeboot.fleet.runs.results import GOOD, failure
 from kubeboot.fleet.runs.run import FleetRun, Revival
 from kubeboot.fleet.runs.staged_run import node_of
@@ -172,7 +172,7 @@ def revive(run: FleetRun, revival: Revival) -> tuple[HostFinished, ...] | None:
         machine_preflight.run_preflight(
             run, {lead.name: dataclasses.replace(tasks[lead.name], etcd_is_later=has_etcd_machines)}, None
         )
-    with Locks(lead, "up") as locks:
+    with locking(run) as locks:
         if run.results.is_good(lead.name):
             run.results.fail(locks.lock_all(task.machine for task in tasks.values()))
             machine_preflight.install_all_packages(run, tasks)
@@ -190,7 +190,7 @@ def revive(run: FleetRun, revival: Revival) -> tuple[HostFinished, ...] | None:
 def _mend(run: FleetRun, tasks: Mapping[str, Task]) -> tuple[HostFinished, ...] | None:
     """Repair single machines. Learners come last, because etcd accepts none while a member is down."""
     emptied = {each.name for each in run.verdict.emptied}
-    with Locks(run.lead, "up") as locks:
+    with locking(run) as locks:
         if tasks:
             run.results.fail(locks.lock_all(task.machine for task in tasks.values()))
         for name in sorted(run.results.without_failed(tasks), key=emptied.__contains__):

@@ -98,7 +98,7 @@ def update(
         )
         plan = Plan("up", step.title, (step,), {name: machine.role}).without(run.factory.skip)
         if plan.steps and step.check(View(reached.host, NoApi()), Values()) != Ok():
-            with locks.briefly(reached):
+            with locks.turn(reached):
                 runner = dataclasses.replace(run.runner, emit=emit)
                 run.results.add(runner.run(Task(reached, name, plan, NoApi()), plan.title), last=False)
 

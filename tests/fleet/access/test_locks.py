@@ -1,4 +1,4 @@
-"""Machine locks: a slow lock does not block the others, and the number of locks is limited."""
+"""Machine locks: a slow lock does not block the others, and only those of servers last for a whole run."""
 
 from __future__ import annotations
 
@@ -11,11 +11,14 @@ from typing import Any
 
 import pytest
 
+from kubeboot.engine import journal
+from kubeboot.errors import Occupied
 from kubeboot.fleet.access import locks as fleet_locks
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Machine
 from tests.fakes.fleet import role_of
+from tests.fakes.host import FakeHost
 
 pytestmark = pytest.mark.sim
 
@@ -48,22 +51,23 @@ def test_a_slow_lock_on_one_machine_does_not_block_the_others() -> None:
         waiting.result()
 
 
-def test_a_run_locks_no_more_than_the_maximum_number_of_machines(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fleet_locks, "MAX_MACHINES", 2)
-    held: list[str] = []
+def test_a_run_keeps_the_locks_of_servers_and_locks_a_worker_during_its_turn() -> None:
+    hosts = [FakeHost(name) for name in ("cp-1", "cp-2", "e-1", "lb-1", "w-1", "w-2")]
+    machines = [_lockable(host) for host in hosts]
 
-    @dataclasses.dataclass
-    class Locked:
-        name: str
+    def held() -> list[str]:
+        return [host.name for host in hosts if host.locks]
 
-        @contextlib.contextmanager
-        def lock(self, path: str, holder: str) -> Iterator[None]:
-            held.append(self.name)
-            yield
-
-    people = [_lockable(Locked(name)) for name in ("cp-1", "w-2", "w-1", "w-3")]
-    with fleet_locks.Locks(people[0], "up") as locks:
-        assert held == []
-        refused = locks.lock_all(people)
-        assert held == ["cp-1", "w-2", "w-1"]
-    assert {name: error.reason for name, error in refused.items()} == {"w-3": "KB_FLEET_SIZE"}
+    with fleet_locks.Locks(machines[0], "up") as locks:
+        assert held() == []
+        with hosts[-1].lock(journal.LOCK, "kubeboot reset"):
+            assert {name: type(error) for name, error in locks.lock_all(machines).items()} == {
+                "w-2": Occupied
+            }
+        assert held() == ["cp-1", "cp-2", "e-1", "lb-1"]
+        with locks.turn(machines[4]):
+            with locks.turn(machines[4]), locks.turn(machines[1]):
+                pass
+            assert held() == ["cp-1", "cp-2", "e-1", "lb-1", "w-1"]
+        assert held() == ["cp-1", "cp-2", "e-1", "lb-1"]
+    assert held() == []
