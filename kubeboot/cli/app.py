@@ -189,7 +189,7 @@ def _report_error(error: errors.KubebootError, runtime: Runtime) -> int:
     if error.output:
         lists_problems = isinstance(error, errors.ConfigInvalid)
         error.output = (runtime.advice.adapt if lists_problems else runtime.advice.adapt_fixes)(error.output)
-    runtime.console.say(format_error(error, log, runtime.stderr, clean))
+    runtime.console.say(format_error(error, log, runtime.stderr, clean, runtime.summarize))
     if runtime.settings.json:
         from kubeboot.cli.output import json_lines
 
@@ -198,15 +198,22 @@ def _report_error(error: errors.KubebootError, runtime: Runtime) -> int:
 
 
 def format_error(
-    error: errors.KubebootError, log: str | None, terminal: Terminal, clean: Callable[[str], str] = str
+    error: errors.KubebootError,
+    log: str | None,
+    terminal: Terminal,
+    clean: Callable[[str], str] = str,
+    summarize: Callable[[str], str] = str,
 ) -> str:
     """Format an error. `clean` removes secrets from its text, but not from machine and step names."""
-    lines: list[str] = [f"{terminal.paint('bad', 'error:')} " + printable.continued(clean(error.message))]
+    message = summarize(clean(error.message))
+    if isinstance(error, errors.ConfigInvalid | errors.UsageProblem):
+        summarize = str  # Their advice lists the valid choices.
+    lines: list[str] = [f"{terminal.paint('bad', 'error:')} " + printable.continued(message)]
     place = [f"{name}   {value}" for name, value in (("host", error.host), ("step", error.step)) if value]
     lines += [f"  {'   '.join(place)}"] if place else []
-    lines += [f"  {line}" for line in _last_lines(error, clean(error.output or ""))]
+    lines += [f"  {line}" for line in _last_lines(error, summarize(clean(error.output or "")))]
     if error.hint:
-        lines += ["", f"{terminal.paint('note', 'hint:')} {clean(error.hint)}"]
+        lines += ["", f"{terminal.paint('note', 'hint:')} {summarize(clean(error.hint))}"]
     tail = f"exit {error.exit_code}, reason {error.reason}"
     lines.append(terminal.paint("dim", f"log: {log}   {tail}" if log else tail))
     return printable.lines(*lines)

@@ -54,7 +54,7 @@ fleet_options = cli_options.combine(
 
 def print_result(runtime: Runtime, kind: str, result: FleetResult, **fields: str) -> int:
     """Print which machines did not finish, and return the exit code. `fields` are added to the JSON."""
-    from kubeboot.cli.output import json_lines, results
+    from kubeboot.cli.output import json_lines, results, summaries
 
     explained = _explain(runtime, result)
     if runtime.settings.json:
@@ -67,10 +67,13 @@ def print_result(runtime: Runtime, kind: str, result: FleetResult, **fields: str
             runtime, kind, {**data, "kept": result.kept} if result.kept else data, str
         )
         return 1 if result.failed else 0
-    for name, kept in sorted(result.kept.items()):
-        runtime.say(printable.lines(f"left on {name} for other software:", *(f"  {each}" for each in kept)))
+    is_large = runtime.summarizes and len(result.hosts) > summaries.MANY
+    left = ((name, printable.lines(*(f"  {each}" for each in kept))) for name, kept in result.kept.items())
+    for names, lines in summaries.by_text(sorted(left), merges=is_large):
+        runtime.say(printable.lines(f"left on {names} for other software:", *filter(None, [lines])))
     if result.failed:
-        names = ", ".join(host.host for host in result.failed)
+        unfinished = sorted(result.failed, key=lambda host: is_large and host.state == "skipped")
+        names = ", ".join(host.host for host in unfinished)
         runtime.say(f"not finished: {names}; fix the cause, then run the same command again")
     elif result.endpoint_problem:
         runtime.say(f"the machines are set up, but {results.DEAD_ENDPOINT}")
@@ -93,6 +96,6 @@ def _explain(runtime: Runtime, result: FleetResult) -> dict[str, object]:
     found = causes.explain(runtime, symptoms)
     guess, text = runtime.advice.adapt(found.guess), runtime.advice.adapt_fixes("\n".join(found.lines))
     for line in text.split("\n") if text else filter(None, [guess]):
-        runtime.console.say(runtime.redactor.redact(line))  # also with -q
+        runtime.console.say(runtime.summarize(runtime.redactor.redact(line)))  # also with -q
     adapted = (dataclasses.replace(each, hint=runtime.advice.adapt(each.hint)) for each in found.causes)
     return {"causes": list(map(results.finding_data, adapted)), **({"hint": guess} if guess else {})}

@@ -24,7 +24,7 @@ def is_interactive(runtime: Runtime) -> bool:
 def ask(runtime: Runtime, question: str) -> str:
     """Ask a question, and return the answer in lower case."""
     with runtime.pause_output():
-        runtime.console.ask(question)
+        runtime.console.ask(runtime.summarize(question))
         line = sys.stdin.readline()
         if not line.endswith("\n"):
             runtime.console.say("")

@@ -92,7 +92,18 @@ class Runtime:
     def say(self, text: str) -> None:
         """Print a message on stderr, unless -q."""
         if not self.settings.quiet:
-            self.console.say(text)
+            self.console.say(self.summarize(text))
+
+    @property
+    def summarizes(self) -> bool:
+        """Whether text may leave out the details of many machines."""
+        return not (self.settings.verbose or self.settings.json)
+
+    def summarize(self, text: str) -> str:
+        """Return a text without its long lists, unless -v."""
+        from kubeboot.cli.output import summaries
+
+        return summaries.summarize(text) if self.summarizes else text
 
     def say_safely(self, text: str) -> None:
         """Like `say`, for text that quotes a server and may contain a secret."""

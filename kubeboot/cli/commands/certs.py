@@ -118,7 +118,7 @@ def status(ctx: click.Context) -> int:
         "certificates": [results.certificate_data(each) for each in found],
         "requests": [results.request_data(request) for request in requests],
     }
-    text = printable.blocks(_table(found), results.format_requests(requests))
+    text = printable.blocks(_table(found), results.format_requests(requests, merges=runtime.summarizes))
     command_output.print_output(runtime, "CertificateStatus", data, lambda: text)
     return 0 if is_healthy else 1
 

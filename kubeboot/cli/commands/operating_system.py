@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -137,7 +138,7 @@ def _run(ctx: click.Context, params: dict[str, Any], *, updates_packages: bool) 
 
 
 def _print_plan(runtime: Runtime, plan: MaintenancePlan, *, with_findings: bool) -> None:
-    from kubeboot.cli.output import results
+    from kubeboot.cli.output import results, summaries
 
     stages = [stage for stage in plan.stages if stage.machines]
     data = {
@@ -151,7 +152,9 @@ def _print_plan(runtime: Runtime, plan: MaintenancePlan, *, with_findings: bool)
         "findings": [results.finding_data(finding) for finding in plan.findings],
         "failures": [dataclasses.asdict(failure) for failure in plan.failures],
     }
-    rows = [(name, *_describe(each)) for name, each in plan.needs.items()]
+    rows: Sequence[Sequence[str]] = [(name, *_describe(each)) for name, each in plan.needs.items()]
+    if runtime.summarizes and len(rows) > summaries.MANY:
+        rows = summaries.merge_rows(rows, lambda row: row[1:])
     blocks = [results.format_table(("MACHINE", "UPDATES", "NEEDS A REBOOT"), rows)] if rows else []
     if stages:
         lines = (f"  {n}. {stage.title}: {', '.join(stage.machines)}" for n, stage in enumerate(stages, 1))

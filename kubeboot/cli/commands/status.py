@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
-from collections.abc import Callable
+from collections.abc import Callable, Hashable, Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -12,7 +12,7 @@ import click
 from kubeboot import printable
 from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Command
-from kubeboot.cli.output import command_output, results
+from kubeboot.cli.output import command_output, results, summaries
 
 if TYPE_CHECKING:
     from kubeboot.actions.etcd.scheduled import SnapshotStatus
@@ -20,6 +20,8 @@ if TYPE_CHECKING:
     from kubeboot.cli.cluster_selection import Selection
     from kubeboot.components.etcd.data import MissingData
     from kubeboot.preflight.model import Finding
+
+_Rows = Sequence[Sequence[str]]
 
 
 @click.command(
@@ -48,8 +50,9 @@ def status(ctx: click.Context, /, **_: object) -> int:
         "context": selection.context,
     }
     causes = [printable.lines(each.message, f"hint: {each.hint}") for each in findings]
+    merges = runtime.summarizes and len(cluster.nodes) > summaries.MANY
     command_output.print_output(
-        runtime, "Status", data, lambda: printable.blocks(*causes, _text(cluster, machine))
+        runtime, "Status", data, lambda: printable.blocks(*causes, _text(cluster, machine, merges=merges))
     )
     return 0 if cluster.healthy else 1
 
@@ -128,12 +131,14 @@ def _snapshot_data(snapshot: SnapshotStatus) -> dict[str, Any]:
     }
 
 
-def _text(cluster: Status, machine: str = "this machine") -> str:
-    nodes = [(n.name, n.role, _ready(n), n.version, n.address, n.runtime) for n in cluster.nodes]
-    pods = [
+def _text(cluster: Status, machine: str = "this machine", *, merges: bool = False) -> str:
+    nodes: _Rows = [(n.name, n.role, _ready(n), n.version, n.address, n.runtime) for n in cluster.nodes]
+    pods: _Rows = [
         (f"{p.namespace}/{p.name}", p.node, _yes_or_no(p.ready), str(p.restarts), p.detail)
         for p in cluster.pods
     ]
+    if merges:
+        nodes, pods = _merged(nodes, _node_kind), _merged(pods, _pod_kind)
     certificates = [
         (c.path, results.format_days_left(c), results.format_attention(c)) for c in cluster.certificates
     ]
@@ -150,16 +155,40 @@ def _text(cluster: Status, machine: str = "this machine") -> str:
     blocks += [_BY_KUBEADM] if cluster.is_by_kubeadm else []
     blocks += [f"{cluster.change.sentence}: {cluster.change.hint}"] if cluster.change else []
     blocks += [results.format_table(head, rows) for head, rows in tables if rows]
+    behind = ((n.name, f"{n.version}, but the cluster runs {n.behind}") for n in cluster.nodes if n.behind)
     blocks += [
-        f"{node.name} runs {node.version}, but the cluster runs {node.behind}: "
-        "run `sudo kubeboot upgrade node` on that machine"
-        for node in cluster.nodes
-        if node.behind
+        f"{_each_of(names)} runs {versions}: run `sudo kubeboot upgrade node` on that machine"
+        for names, versions in summaries.by_text(behind, merges=merges)
     ]
-    blocks += filter(None, [results.format_requests(cluster.requests), _missing_parts(cluster)])
+    blocks += filter(
+        None, [results.format_requests(cluster.requests, merges=merges), _missing_parts(cluster)]
+    )
     blocks += filter(None, [_not_ready(cluster)])
-    blocks += filter(None, [_reboots(cluster, machine)] if blocks else [])
+    blocks += filter(None, [_reboots(cluster, machine, merges=merges)] if blocks else [])
+    blocks += ["a row with `more` stands for several that are alike; -v lists all"] if merges else []
     return printable.blocks(*blocks) or "there is no cluster on this machine"
+
+
+def _merged(rows: _Rows, kind_of: Callable[[Sequence[str]], Hashable]) -> _Rows:
+    """Merge the rows that are ready and alike. The others come last, and are merged only if they are many."""
+    ready, others = ([row for row in rows if (row[2] == "yes") is wanted] for wanted in (True, False))
+    return [*summaries.merge_rows(ready, kind_of), *summaries.merge_rows(others, kind_of, summaries.MANY)]
+
+
+def _node_kind(row: Sequence[str]) -> Hashable:
+    _, role, ready, version, _, runtime = row
+    return role, ready, version, runtime
+
+
+def _pod_kind(row: Sequence[str]) -> Hashable:
+    """Every reboot adds a restart, so only a count of another order of magnitude sets a pod apart."""
+    name, node, ready, restarts, state = row
+    owner = name.rpartition(f"-{node}" if node and f"-{node}" in name else "-")[0]
+    return owner, ready, len(restarts), state
+
+
+def _each_of(names: str) -> str:
+    return f"each of {names}" if ", " in names else names
 
 
 def _not_ready(cluster: Status) -> str:
@@ -171,9 +200,10 @@ def _not_ready(cluster: Status) -> str:
     return printable.lines(f"not ready: {names}", hint) if names else ""
 
 
-def _reboots(cluster: Status, machine: str) -> str:
+def _reboots(cluster: Status, machine: str, *, merges: bool) -> str:
     machines = ((machine, cluster.reboot), *((node.name, node.reboot) for node in cluster.nodes))
-    lines = [f"{name} needs a reboot: {'; '.join(reasons)}" for name, reasons in machines if reasons]
+    needs = summaries.by_text(((name, "; ".join(why)) for name, why in machines if why), merges=merges)
+    lines = [f"{_each_of(names)} needs a reboot: {reasons}" for names, reasons in needs]
     return (
         printable.lines(*lines, "hint: run `kubeboot os reboot --if-needed --config FILE`") if lines else ""
     )

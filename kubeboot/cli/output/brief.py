@@ -109,7 +109,7 @@ class PhaseTracker:
 
 
 @dataclasses.dataclass
-class _Schedule:
+class Schedule:
     """The time at which a line may be printed next. The pause doubles with every line, up to a limit."""
 
     due: float
@@ -133,16 +133,16 @@ class WaitTracker:
 
     def __init__(self) -> None:
         self._waits: dict[str, dict[str, tuple[StepWaiting, float]]] = {}
-        self._schedules: dict[str, _Schedule] = {}
+        self._schedules: dict[str, Schedule] = {}
         self._reported: dict[tuple[str, str], set[StepWaiting]] = {}
-        self._downloads = _Schedule(float("-inf"))
+        self._downloads = Schedule(float("-inf"))
 
     def record(self, event: StepWaiting | StepFinished, now: float, machine: str) -> None:
         """Record the latest state of a wait on `machine`, or the end of a step."""
         waits, key = self._waits.setdefault(machine, {}), f"{event.host} {event.step}"
         if isinstance(event, StepWaiting):
             waits[key] = (event, waits[key][1] if key in waits else now)
-            self._schedules.setdefault(machine, _Schedule(now + WAIT_THRESHOLD))
+            self._schedules.setdefault(machine, Schedule(now + WAIT_THRESHOLD))
             return
         was_oldest = key == next(iter(waits), None)
         waits.pop(key, None)
@@ -152,7 +152,7 @@ class WaitTracker:
         was_reported = self._schedules.pop(machine).pause > _FIRST_PAUSE
         if waits:
             _, since = next(iter(waits.values()))
-            self._schedules[machine] = _Schedule((now if was_reported else since) + WAIT_THRESHOLD)
+            self._schedules[machine] = Schedule((now if was_reported else since) + WAIT_THRESHOLD)
 
     def take_due(self, now: float) -> list[StepWaiting]:
         """Return the waits that should be reported now."""

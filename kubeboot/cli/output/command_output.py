@@ -46,9 +46,8 @@ def print_output(runtime: Runtime, kind: str, data: Mapping[str, Any], text: Cal
 
         runtime.console.print_data(json_lines.to_json_line(kind, data))
     elif printed := text():
-        runtime.console.print_data(
-            printable.edited(printed, runtime.advice.adapt_fixes) if findings else printed
-        )
+        printed = printable.edited(printed, runtime.advice.adapt_fixes) if findings else printed
+        runtime.console.print_data(runtime.summarize(printed))
 
 
 def print_preview(runtime: Runtime, changes: Iterable[str]) -> int:

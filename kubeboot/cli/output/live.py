@@ -137,12 +137,15 @@ class LiveReporter:
         self._board.update(event)
         for line in self._lines.format_event(event):
             if self._has_line(event):
-                self._screen.print(Text.from_ansi(printable.render(line)), soft_wrap=True)
+                self._print(line)
         if isinstance(event, RunStarted | RunFinished):
             self._is_running = isinstance(event, RunStarted)
         if self._is_running and not self._live.is_started:
             self._live.start(refresh=True)
             self._screen.show_cursor(True)  # rich hides it, and a killed process would leave it hidden
+
+    def _print(self, line: str) -> None:
+        self._screen.print(Text.from_ansi(printable.render(line)), soft_wrap=True)
 
     def _has_line(self, event: Event) -> bool:
         """Return whether the event is printed above the display, which already shows waits and stages."""
@@ -151,9 +154,11 @@ class LiveReporter:
         )
 
     def close(self) -> None:
-        """Remove the display."""
+        """Remove the display, and print what is held back."""
         if self._live.is_started:
             self._live.stop()
+        for line in self._lines.format_held():
+            self._print(line)
 
 
 # A fleet on one screen: a row for each busy machine, with its stage and step; the others are counted.

@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from kubeboot import printable
 from kubeboot.cli.console import Console, Terminal
-from kubeboot.cli.output import brief, text
+from kubeboot.cli.output import brief, large_fleets, text
 from kubeboot.cli.output.transfers import TransferTracker
 from kubeboot.engine.events import (
     Event,
@@ -33,7 +33,7 @@ class LineFormatter:
     """Turns the events of a run into lines, and counts its steps.
 
     With `verbose`, every step gets a line. Otherwise every phase does, or in a fleet every stage of each
-    machine. Failures, warnings and results always get a line.
+    machine. Failures, warnings and results always get a line. In a large fleet, machines share their lines.
     """
 
     def __init__(self, terminal: Terminal, verbose: bool, clock: Callable[[], float]) -> None:
@@ -49,11 +49,24 @@ class LineFormatter:
         self.total = 0
         self._is_fleet = False
         self.done = 0
+        self._repeats = large_fleets.Repeats()
+        self._counter: large_fleets.StageCounter | None = None  # only in a large fleet
 
     def format_event(self, event: Event) -> list[str]:
         """Return the lines to print for an event."""
+        held = self.format_held() if isinstance(event, RunStarted | RunFinished) else []
+        lines = self._format(event)
+        return [*held, *lines] if self._counter is None or self._repeats.admit(event) else held
+
+    def format_held(self) -> list[str]:
+        """Return the lines that the machines of a large fleet share. They are due before anything follows."""
+        return [line for event in self._repeats.take() for line in self._format(event)]
+
+    def _format(self, event: Event) -> list[str]:
         match event:
             case RunStarted():
+                is_large = large_fleets.is_large(event) and not self._verbose
+                self._counter = large_fleets.StageCounter(len(event.hosts)) if is_large else None
                 self.hosts, self.total, self.done = event.hosts, event.steps, 0
                 self._is_fleet, self._phases, self._stages = event.fleet, brief.PhaseTracker(), {}
                 return [text.format_run_start(event, self._terminal)]
@@ -71,11 +84,9 @@ class LineFormatter:
             case RunFinished():
                 return self._run_finished(event)
             case HostStage():
-                is_repeated = self._stages.get(event.host) == event.stage
-                self._stages[event.host] = event.stage
-                return [text.format_stage(event, self._terminal)] if self._verbose or not is_repeated else []
+                return self._stage(event)
             case Transfer():
-                return self._transfers.take_lines(event, self._clock())
+                return self._transfers.take_lines(event, self._clock(), "" if self._counter else None)
             case HostFinished():
                 return text.format_host_result(event, self._terminal)
 
@@ -83,6 +94,14 @@ class LineFormatter:
         """Return the lines for waits that have lasted long enough to be reported now."""
         waits = self._waits.take_due(self._clock())
         return [text.format_wait(wait, self._terminal, self.hosts) for wait in waits]
+
+    def _stage(self, event: HostStage) -> list[str]:
+        is_repeated = self._stages.get(event.host) == event.stage
+        self._stages[event.host] = event.stage
+        if is_repeated and not self._verbose:
+            return []
+        shown = self._counter.count(event, self._clock()) if self._counter else event
+        return [text.format_stage(shown, self._terminal)] if shown else []
 
     def _waiting(self, event: StepWaiting) -> list[str]:
         now, key = self._clock(), (event.host, event.step)
@@ -96,8 +115,8 @@ class LineFormatter:
         return [text.format_wait(event, self._terminal, self.hosts)]
 
     def _machine(self, host: str) -> str:
-        """Return the name under which waits are grouped. On a single machine, all waits form one group."""
-        return host if len(self.hosts) > 1 else ""
+        """Return the name under which waits are grouped. One machine, or a large fleet, has one group."""
+        return host if len(self.hosts) > 1 and self._counter is None else ""
 
     def _finished_verbose(self, event: StepFinished) -> list[str]:
         waited = self._waited.pop((event.host, event.step), None) is not None
@@ -165,8 +184,10 @@ class PlainReporter:
                     self._console.say(line)
 
     def close(self) -> None:
-        """Stop reporting waits, until the next one begins."""
+        """Print what is held back, and stop reporting waits until the next one begins."""
         with self._lock:
+            for line in self._lines.format_held():
+                self._console.say(line)
             if self._stop is not None:
                 self._stop.set()
                 self._stop = None
@@ -178,7 +199,10 @@ _LEGEND = "+ create  ~ change  - remove  = unchanged  ? known later  ! blocked"
 
 
 class PlanReporter:
-    """Prints a line for each step of a plan, with its impact and, if `diffs` is set, its diff."""
+    """Prints a line for each step of a plan, with its impact and, if `diffs` is set, its diff.
+
+    Without `diffs`, the machines of a large fleet share their lines, which therefore come at the end.
+    """
 
     def __init__(self, write: Callable[[str], None], terminal: Terminal, *, diffs: bool = False) -> None:
         self._write = write
@@ -187,12 +211,23 @@ class PlanReporter:
         self._hosts: tuple[str, ...] = ()
         self._host = ""
         self._unknown = 0
-        self._is_fleet = False
+        self._is_fleet = self._is_large = False
+        self._repeats = large_fleets.Repeats()
+        self._held: list[StepFinished] = []
 
     def show(self, event: Event) -> None:
         """Print the event, if it is part of a plan."""
+        if isinstance(event, RunStarted | RunFinished):
+            self.close()
+        if self._is_large and isinstance(event, StepFinished):
+            self._held += [event] if event.state != "ok" else []
+        elif not self._is_large or self._repeats.admit(event):
+            self._print(event)
+
+    def _print(self, event: Event) -> None:
         match event:
             case RunStarted():
+                self._is_large = large_fleets.is_large(event) and not self._diffs
                 self._hosts, self._unknown, self._is_fleet = event.hosts, 0, event.fleet
                 self._write(printable.lines(text.format_run_start(event, self._terminal), _LEGEND))
             case StepFinished():
@@ -211,7 +246,14 @@ class PlanReporter:
                 pass
 
     def close(self) -> None:
-        """Nothing to close."""
+        """Print what is held back."""
+        held, self._held = self._held, []
+        for heading, steps in large_fleets.plan_sections(held):
+            self._write(self._terminal.paint("bold", heading))
+            for step in steps:
+                self._write(f"  {text.format_planned_step(step, self._terminal)}")
+        for event in self._repeats.take():
+            self._print(event)
 
     def _step(self, event: StepFinished) -> None:
         self._unknown += event.state == "later"

@@ -9,11 +9,11 @@ import threading
 from collections.abc import Callable, Iterator
 
 from kubeboot import printable, waiting
-from kubeboot.cli.output import text
+from kubeboot.cli.output import summaries, text
 from kubeboot.cli.output.api import Reporter
 from kubeboot.cli.output.shared_warnings import WarningGrouper
 from kubeboot.cli.runtime import Runtime
-from kubeboot.engine.events import Event, HostFinished, Notice, StepFinished
+from kubeboot.engine.events import Event, HostFinished, Notice, StepFinished, UndoneProtection
 
 _log = logging.getLogger("kubeboot.events")
 
@@ -26,6 +26,28 @@ class SilentReporter:
 
     def close(self) -> None:
         """Nothing to close."""
+
+
+class _WithShortLists:
+    """Passes events on without their long lists. What a restore undoes is always listed completely."""
+
+    def __init__(self, reporter: Reporter) -> None:
+        self._reporter = reporter
+
+    def show(self, event: Event) -> None:
+        if isinstance(event, Notice):
+            event = dataclasses.replace(event, host=summaries.summarize(event.host))
+        if isinstance(event, StepFinished):
+            event = dataclasses.replace(event, outage=summaries.summarize(event.outage))
+        is_complete = isinstance(event, UndoneProtection)
+        self._reporter.show(event if is_complete else text.map_sentences(event, summaries.summarize))
+
+    def close(self) -> None:
+        self._reporter.close()
+
+
+def _for_reading(runtime: Runtime, reporter: Reporter, *, is_plan: bool) -> Reporter:
+    return WarningGrouper(_WithShortLists(reporter) if runtime.summarizes else reporter, is_plan=is_plan)
 
 
 class EventFeed:
@@ -67,7 +89,7 @@ def open_feed(runtime: Runtime, *, dry_run: bool = False) -> Iterator[EventFeed]
     """Open the event feed of a run. Its display is always removed afterwards."""
     reporter = choose_reporter(runtime, dry_run=dry_run)
     if not runtime.settings.json:
-        reporter = WarningGrouper(reporter, is_plan=dry_run)
+        reporter = _for_reading(runtime, reporter, is_plan=dry_run)
     opened = EventFeed(reporter, _cleaner(runtime), runtime.advice.adapt)
     runtime.pause_output = opened.pause
     # The output of a dry run is its plan, so a progress line stays out of it.
@@ -116,5 +138,5 @@ def open_preview(runtime: Runtime) -> Iterator[EventFeed]:
     from kubeboot.cli.output import plain
 
     plan = plain.PlanReporter(runtime.console.say, runtime.stderr, diffs=runtime.settings.verbose > 0)
-    with contextlib.closing(WarningGrouper(plan, is_plan=True)) as reporter:
+    with contextlib.closing(_for_reading(runtime, plan, is_plan=True)) as reporter:
         yield EventFeed(reporter, _cleaner(runtime), runtime.advice.adapt)

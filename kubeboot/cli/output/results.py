@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from kubeboot import printable
 from kubeboot.cli.console import Terminal
+from kubeboot.cli.output import summaries
 
 if TYPE_CHECKING:
     from kubeboot.actions.health.status import CertificateStatus
@@ -196,9 +197,11 @@ def request_data(request: ServingRequest) -> dict[str, Any]:
     }
 
 
-def format_requests(requests: Iterable[ServingRequest]) -> str:
+def format_requests(requests: Iterable[ServingRequest], *, merges: bool = False) -> str:
     """Format a table of the kubelets without a serving certificate, or nothing if there are none."""
-    rows = [(request.node, request.refusal or "waiting for approval") for request in requests]
+    rows: Sequence[Sequence[str]] = [(each.node, each.refusal or "waiting for approval") for each in requests]
+    if merges:
+        rows = summaries.merge_rows(rows, lambda row: summaries.pattern(row[1], row[:1]), summaries.MANY)
     return format_table(("KUBELET WITHOUT CERTIFICATE", "REASON"), rows) if rows else ""
 
 

@@ -38,15 +38,11 @@ class TransferTracker:
         files = ", ".join(f"{_VERBS[each.route]} {each.name.rpartition('/')[2]}" for each in running)
         return f"{size} MiB{left}: {files}"
 
-    def take_lines(self, event: Transfer, now: float) -> list[str]:
-        """Record the event, and return the machine's line if one is due."""
+    def take_lines(self, event: Transfer, now: float, machine: str | None = None) -> list[str]:
+        """Record the event, and return its line if one is due. Several hosts can count as one `machine`."""
         self.record(event)
-        if (
-            event.finished
-            or not event.done
-            or event.seconds_left == 0
-            or now < self._due.get(event.host, now)
-        ):
+        machine = event.host if machine is None else machine
+        if event.finished or not event.done or event.seconds_left == 0 or now < self._due.get(machine, now):
             return []
-        self._due[event.host] = now + _LINE_INTERVAL
+        self._due[machine] = now + _LINE_INTERVAL
         return [f"{event.host}  {self.describe(event.host)}"]
