@@ -88,7 +88,11 @@ def parse_cidr(text: str) -> tuple[Network | None, str | None, str | None]:
     """Parse one CIDR range. Return the network, the problem, and the fix."""
     address, slash, length = text.partition("/")
     if not slash:
-        fix = f"write it as {text}/16" if parse_ip(address) else "write it like 10.244.0.0/16"
+        fix = "write it like 10.244.0.0/16"
+        if parse_ip(address) and ":" in address:
+            fix = "add a prefix length, such as /56 for pods or /112 for Services"
+        elif parse_ip(address):
+            fix = f"write it as {ipaddress.ip_network(f'{address}/16', strict=False)}"
         return None, "is not an address range", fix
     try:
         network = ipaddress.ip_network(text, strict=False)

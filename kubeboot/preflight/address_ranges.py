@@ -10,6 +10,7 @@ from kubeboot.components.network import coredns, flannel_backends
 from kubeboot.components.node import kernel
 from kubeboot.config import node_cidrs
 from kubeboot.config.existing_cluster import RECREATE
+from kubeboot.config.rules.networking import MAX_NODE_BITS
 from kubeboot.host.routes import read_routes
 from kubeboot.pki import addresses
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
@@ -21,7 +22,9 @@ SERVICE_LINKS = ("kube-ipvs0", "kube-dummy-if", "nodelocaldns")
 IGNORED_LINKS = ("cni0", "lo", *flannel_backends.LINKS, *SERVICE_LINKS)
 MIN_NODES = 4
 _MAX_NAMED = 3
-_LARGE = {4: "10.244.0.0/16", 6: "fd00:244::/56"}
+_USUAL = {4: "10.244.0.0/16", 6: "fd00:244::/56"}
+_PRIVATE = {4: ("10.0.0.0/8", "172.16.0.0/12", "100.64.0.0/10"), 6: ("fd00:244::/32",)}
+_MOST_TRIED = 256
 _CANNOT_GROW = "the pod subnet of a running cluster cannot grow"
 VPN_PREFIX = 1
 """A VPN replaces the default route by 0.0.0.0/1 and 128.0.0.0/1; more specific routes still win."""
@@ -132,8 +135,9 @@ def capacity(context: PreflightContext) -> Iterable[Finding]:
         message += f"; {joining + 1} more are planned" if joining else ""
         yield Finding("CIDRFull", message, removal + recreate, member_hint=f"{removal}{_CANNOT_GROW}")
     elif is_too_small or (max_nodes < wanted and not spec.single):
-        larger = ",".join(_LARGE[net.version] if room < wanted else str(net) for net, room in rooms.items())
-        choose = f"choose a larger subnet with --pod-network-cidr, such as {larger}"
+        larger = [_free(context, net, wanted) if room < wanted else net for net, room in rooms.items()]
+        choose = "choose a larger subnet with --pod-network-cidr"
+        choose += f", such as {','.join(map(str, larger))}" if all(larger) else ""
         yield Finding(
             "CIDRCapacity",
             f"{size} only {max_nodes} nodes{f'; {planned} are planned' if planned > 1 else ''}",
@@ -141,6 +145,27 @@ def capacity(context: PreflightContext) -> Iterable[Finding]:
             "error" if is_too_small else "warning",
             member_hint=f"{_CANNOT_GROW}, so plan for no further Nodes",
         )
+
+
+def _free(context: PreflightContext, pods: Network, nodes: int) -> Network | None:
+    """Return a range of the same family that holds these Nodes, and passes the other checks of ranges."""
+    usual = ipaddress.ip_network(_USUAL[pods.version])
+    of_node = node_cidrs.node_prefix_length(context.spec, pods.version) or node_cidrs.DEFAULTS[pods.version]
+    length = min(max(usual.prefixlen, of_node - MAX_NODE_BITS), of_node - (nodes - 1).bit_length())
+    blocks = [net for net in map(ipaddress.ip_network, _PRIVATE[pods.version]) if net.prefixlen <= length]
+    if not blocks:
+        return None
+    candidates: list[Network] = [ipaddress.ip_network((usual.network_address, length), strict=False)]
+    for block in blocks:
+        candidates += itertools.islice(block.subnets(new_prefix=length), _MOST_TRIED)
+    nics = (nic for nic in context.facts.nics if nic.name not in IGNORED_LINKS)
+    taken = [
+        *(subnet for kind, subnet in _subnets(context) if kind == "service"),
+        *(ipaddress.ip_interface(address).network for nic in nics for address in nic.addresses),
+        *(destination for _, destination in _routes(context) if destination.prefixlen > VPN_PREFIX),
+    ]
+    free = (net for net in candidates if not any(map(net.overlaps, taken)))
+    return next((net for net in free if not any(_contains(net, a) for a in context.facts.nameservers)), None)
 
 
 def _subnets(context: PreflightContext) -> list[tuple[str, Network]]:
