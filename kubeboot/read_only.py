@@ -6,6 +6,7 @@ Outside of a `scope`, `once` and `ahead` keep nothing, so a changing command nev
 from __future__ import annotations
 
 import contextlib
+import contextvars
 import functools
 import threading
 import time
@@ -18,6 +19,7 @@ _Read = TypeVar("_Read", bound=Callable[..., object])
 
 _GRACE = 1.0
 """Seconds to wait for reads that were started ahead, and that nobody has needed."""
+_is_afresh = contextvars.ContextVar("is_afresh", default=False)
 
 
 class Scope:
@@ -69,6 +71,16 @@ def scope(*, is_thorough: bool = False) -> Iterator[None]:
             Scope.current = outer
 
 
+@contextlib.contextmanager
+def afresh() -> Iterator[None]:
+    """Within the block, this thread neither reuses nor keeps a read, because it watches for a change."""
+    token = _is_afresh.set(True)
+    try:
+        yield
+    finally:
+        _is_afresh.reset(token)
+
+
 def is_active() -> bool:
     return Scope.current is not None
 
@@ -76,7 +88,7 @@ def is_active() -> bool:
 def once(key: Hashable, read: Callable[[], T], keeps: Callable[[T], bool] = lambda _: True) -> T:
     """Return the result of `read`, or of an earlier read with this key that `keeps` has accepted."""
     current = Scope.current
-    if current is None:
+    if current is None or _is_afresh.get():
         return read()
     with current.claim(key) as (future, is_own):
         result: T = read() if is_own else future.result()

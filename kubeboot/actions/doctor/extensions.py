@@ -40,10 +40,11 @@ def unavailable_apis(services: Iterable[Object]) -> Iterator[Finding]:
 
 def ending_namespaces(context: DoctorContext) -> Iterable[Finding]:
     """Report namespaces that are stuck in Terminating."""
+    now = build.utc_now() - context.status.skew
     for namespace in context.list_objects("Namespace"):
         meta = namespace["metadata"]
         since = meta.get("deletionTimestamp")
-        if not since or build.utc_now() - datetime.datetime.fromisoformat(since) < _TERMINATION_GRACE:
+        if not since or now - datetime.datetime.fromisoformat(since) < _TERMINATION_GRACE:
             continue
         if reasons := deletion_obstacles(namespace).values():
             yield Finding(

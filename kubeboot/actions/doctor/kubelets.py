@@ -23,7 +23,7 @@ _LOG = f"on each control plane: journalctl -u {certificate_approver.UNIT}"
 
 def requests(context: DoctorContext) -> Iterable[Finding]:
     """Report certificate signing requests that were refused or have been pending for too long."""
-    now = datetime.datetime.now(datetime.UTC)
+    now = datetime.datetime.now(datetime.UTC) - context.status.skew
     for request in context.status.requests:
         name = f"KubeletRequest-{request.node}"
         if request.refusal:

@@ -24,7 +24,7 @@ from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM, SYSTEM_NAMESPACES
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object, get_if_allowed
 from kubeboot.kube.objects import configmaps, serving_requests
-from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, node_addresses
+from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, ApiWithClock, clock_skew, node_addresses
 from kubeboot.kube.objects.serving_requests import ServingRequest
 from kubeboot.kube.records import maintenance_record, unfinished_changes
 from kubeboot.kube.records.upgrade_record import Upgrade
@@ -137,6 +137,8 @@ class Status:
     """Why this machine needs a reboot."""
     moving: frozenset[PodStatus] = frozenset()
     """Pods that are being replaced, and their starting replacements, while another replica is ready."""
+    skew: datetime.timedelta = datetime.timedelta()
+    """How far this computer's clock is ahead of the API server's, by which the age of an object counts."""
 
     @property
     def unready_pods(self) -> tuple[PodStatus, ...]:
@@ -196,8 +198,15 @@ def _request_cluster(api: ApiView) -> None:
             lambda: api.list("v1", "Node", keep=bool),
             *(functools.partial(api.list, "v1", "Pod", each, keep=bool) for each in SYSTEM_NAMESPACES),
             lambda: _read_uid(api),
+            lambda: _read_skew(api),
             lambda: serving_requests.read(api, ()),
         )
+
+
+def _read_skew(api: ApiView) -> datetime.timedelta:
+    """An `api` without a clock is that of a machine of the cluster, whose own clock then serves."""
+    seconds = clock_skew(api) if isinstance(api, ApiWithClock) else None
+    return datetime.timedelta(seconds=seconds or 0.0)
 
 
 def _find_missing_data(host: HostView) -> MissingData | None:
@@ -219,9 +228,10 @@ def _read_cluster(host: HostView | None, api: ApiView, at: datetime.datetime) ->
         snapshot = scheduled.read_status(host, at)
         return Status(certificates=certificates, problem=problem, snapshot=snapshot)
     settings = get_if_allowed(api, "v1", "ConfigMap", configmaps.KUBEBOOT, KUBE_SYSTEM)
+    skew = _read_skew(api)
     try:
         nodes = tuple(api.list("v1", "Node", keep=_node))
-        read_pod = functools.partial(_replica, at=at)
+        read_pod = functools.partial(_replica, at=at - skew)
         namespaces = _system_namespaces(api, settings)
         found = (pod for namespace in namespaces for pod in api.list("v1", "Pod", namespace, keep=read_pod))
         replicas = tuple(filter(None, found))
@@ -245,7 +255,8 @@ def _read_cluster(host: HostView | None, api: ApiView, at: datetime.datetime) ->
         requests=serving_requests.read(api, {node.name for node in nodes}),
         is_by_kubeadm=is_by_kubeadm,
         moving=_find_moving(replicas),
-        missing=() if change or is_by_kubeadm else missing_parts.find(api, {pod.name for pod in pods}, at),
+        missing=() if change or is_by_kubeadm else missing_parts.find(api, {p.name for p in pods}, at - skew),
+        skew=skew,
     )
 
 

@@ -19,6 +19,7 @@ from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.etcd.etcd_api import EtcdView, Member
+from kubeboot.kube.etcd.lease import LEASE
 from kubeboot.kube.etcd.stored_api import StoredApi
 from kubeboot.kube.objects import cluster, configmaps
 from kubeboot.kube.objects.names import shortened
@@ -102,7 +103,8 @@ class ClientsCanSwitch:
         if isinstance(is_serving, unknown.Unknown) or not is_serving:
             return None
         # A time that is far in the future comes from a wrong clock.
-        if abs(build.utc_now().timestamp() - self.alternative_since(api)) > _UPDATE_SECONDS:
+        ages = [_read_clock(api, node) - _serves_since(api, node) for node in self._alternatives(api)]
+        if not ages or abs(max(ages)) > _UPDATE_SECONDS:
             return None
         spec = cluster.cluster_spec(api)
         if endpoint.runs_haproxy(spec, "load_balancer") and not self.checked.load_balancers:
@@ -126,9 +128,11 @@ class ClientsCanSwitch:
 
     def alternative_since(self, api: ApiView) -> float:
         """Return the time since which the cluster has had one of the other API servers."""
+        return min((_serves_since(api, node) for node in self._alternatives(api)), default=0.0)
+
+    def _alternatives(self, api: ApiView) -> list[Object]:
         staying, planes = self.staying(api), api.list("v1", "Node", labels=cluster.CONTROL_PLANE_LABEL)
-        others = (node for node in planes if staying.intersection(cluster.node_addresses(node)))
-        return min((_serves_since(api, node) for node in others), default=0.0)
+        return [node for node in planes if staying.intersection(cluster.node_addresses(node))]
 
     def unchecked_workers(self, api: ApiView) -> list[Object]:
         """Return the Nodes that have no API server of their own, and whose files were not read."""
@@ -188,6 +192,13 @@ class ReleaseApiServer(Step):
                 f"haproxy on {shortened(absent)} could not be checked, and may list no other control plane "
                 "until you repeat `kubeboot up` or the join command"
             )
+
+
+def _read_clock(api: ApiView, node: Object) -> float:
+    """Return the time on the Node's machine, which also dates its pods, from its last heartbeat."""
+    leases = api.list(*LEASE, "kube-node-lease", fields=f"metadata.name={_name(node)}")
+    renewed = next((each.get("spec", {}).get("renewTime") for each in leases), None)
+    return _seconds(renewed) if renewed and waits.is_ready(node) else build.utc_now().timestamp()
 
 
 def _serves_since(api: ApiView, node: Object) -> float:

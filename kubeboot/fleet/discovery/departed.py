@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import datetime
 import ipaddress
 from collections.abc import Iterable
 
@@ -20,14 +19,7 @@ from kubeboot.fleet.discovery.members import node_name as node_name
 from kubeboot.host import model
 from kubeboot.inventory.ansible import NODE_NAME_VARIABLE
 from kubeboot.inventory.model import Inventory, Machine, inventory_error
-from kubeboot.kube.clients.api import ApiView
-from kubeboot.kube.etcd.lease import LEASE
 from kubeboot.kube.objects import cluster as kube_cluster
-from kubeboot.steps import waits
-
-_NODE_LEASES = "kube-node-lease"
-_LEASE_SECONDS = 40.0
-"""How long a Node's Lease is valid. Kubelets renew it every ten seconds."""
 
 
 class UnknownNode(errors.KubebootError):
@@ -246,22 +238,7 @@ def _normalized(text: str) -> str:
 
 def is_ready(cluster: Cluster, node: kube_cluster.NodeInfo) -> bool:
     """Return whether the Node is Ready, in which case it is unlikely to be an unreachable machine."""
-    return is_reporting(cluster.api, node.name, cluster.api.clock())
-
-
-def is_reporting(api: ApiView, node: str, now: float | None) -> bool:
-    """Return whether the Node is Ready, and its kubelet has renewed its Lease. `now` is the cluster's time.
-
-    After an API server outage or a restore, the Nodes of lost machines stay Ready for about a minute.
-    """
-    current = api.get("v1", "Node", node)
-    if current is None or not waits.is_ready(current):
-        return False
-    lease = api.get(*LEASE, node, _NODE_LEASES)
-    renewed = (lease or {}).get("spec", {}).get("renewTime")
-    if not renewed or now is None:
-        return True
-    return now - datetime.datetime.fromisoformat(renewed).timestamp() < _LEASE_SECONDS
+    return cluster.heartbeats.is_reporting(node.name)
 
 
 def _unknown_node(machine: Machine, addresses: tuple[str, ...]) -> errors.KubebootError:

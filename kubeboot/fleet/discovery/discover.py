@@ -30,6 +30,7 @@ from kubeboot.fleet.access.connect import (
 )
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import moved_together, read_ahead, silent_cluster
+from kubeboot.fleet.discovery.heartbeats import Heartbeats
 from kubeboot.fleet.discovery.machine_state import (
     ControlPlaneState,
     address_of,
@@ -87,6 +88,10 @@ class Cluster:
         servers = frozenset(address for address, _ in self.facts.control_planes).union(self.moved)
         reached = affiliation.ReachedCluster(self.facts.identity, servers)
         return affiliation.read_known(self.lead.view(), reached, affiliation.describe(self.facts.spec))
+
+    @functools.cached_property
+    def heartbeats(self) -> Heartbeats:
+        return Heartbeats(self.api)
 
     def access(self, holder: str) -> ClusterAccess:
         """Return access to the primary's API server and etcd. `holder` holds the etcd membership lease."""

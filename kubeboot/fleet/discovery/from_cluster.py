@@ -5,7 +5,6 @@ from __future__ import annotations
 import dataclasses
 import functools
 import re
-import time
 from collections.abc import Mapping
 from typing import Any
 
@@ -19,7 +18,8 @@ from kubeboot.config import included_files
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.access import connect, discovered, login
 from kubeboot.fleet.access.connected import ConnectedMachine
-from kubeboot.fleet.discovery import departed, members, reachable, read_ahead, record
+from kubeboot.fleet.discovery import members, reachable, read_ahead, record
+from kubeboot.fleet.discovery.heartbeats import Heartbeats
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts, machine_addresses
 from kubeboot.inventory import ansible, host_keys
@@ -94,7 +94,7 @@ def read_inventory(api: ApiView) -> tuple[Inventory, Mapping[str, tuple[str, ...
     origin = reachable.Origin(
         spec,
         Access(),
-        lambda node: departed.is_reporting(api, node, None),
+        Heartbeats(api).is_reporting,
         functools.partial(members.is_server, api, spec, None),
         trust,
     )
@@ -181,12 +181,12 @@ def _read_machines(
     api: ApiView, spec: ClusterSpec, plane: ConnectedMachine, opener: login.OpenHost
 ) -> reachable.Listed:
     """Return the cluster's machines. Those that `up` has not stored get the control plane's login."""
-    view, now = plane.view(), time.time() + plane.clock_offset
+    view = plane.view()
     known = affiliation.read_known(view, affiliation.ask(api))
     origin = reachable.Origin(
         spec,
         plane.entry.access,
-        lambda node: departed.is_reporting(api, node, now),
+        Heartbeats(api).is_reporting,
         functools.partial(members.is_server, api, spec, view),
         functools.cache(lambda: discovered.read_trust(view, known)),
         plane.host,

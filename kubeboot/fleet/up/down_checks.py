@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import time
 from collections.abc import Callable, Mapping, Sequence
 
 from kubeboot import errors, unknown
@@ -23,6 +22,7 @@ from kubeboot.fleet.access.connect import DISCOVERY_ROLES, map_all, map_parallel
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.discovery import departed, left_out, registered
 from kubeboot.fleet.discovery import members as cluster_members
+from kubeboot.fleet.discovery.heartbeats import Heartbeats
 from kubeboot.fleet.options import FleetOptions
 from kubeboot.fleet.up import unlisted_machines
 from kubeboot.host.api import ConnectionLost
@@ -103,7 +103,9 @@ def _check_cluster(
     missing = left_out.find(found, options.inventory.machines, facts, options.spec)
     hearsay, strangers = registered.find_hearsay(missing, found, spec, lead.host), options.inventory.strangers
     real = (member for member in missing if member not in hearsay and member.name not in strangers)
-    _require_complete([member.label for member in real if _is_running(member, lead, api, spec)], _IF_SOME)
+    heartbeats = Heartbeats(api)
+    running = [member.label for member in real if _is_running(member, lead, heartbeats, spec)]
+    _require_complete(running, _IF_SOME)
     if missing:
         message = (
             f"these members are not in the inventory, and are not reset: {cluster_members.describe(missing)}"
@@ -139,10 +141,12 @@ def _signed_api(plane: ConnectedMachine, server: str) -> Api:
     return LazyApi(lambda: own_cluster.connect_api(plane.host, server, plane.host.dial))
 
 
-def _is_running(member: cluster_members.Member, lead: ConnectedMachine, api: Api, spec: ClusterSpec) -> bool:
+def _is_running(
+    member: cluster_members.Member, lead: ConnectedMachine, heartbeats: Heartbeats, spec: ClusterSpec
+) -> bool:
     """Return whether the member is known to serve this cluster, and not the original of a restored copy."""
     if member.role in NODE_ROLES:
-        return departed.is_reporting(api, member.name, time.time() + lead.clock_offset)
+        return heartbeats.is_reporting(member.name)
     if member.is_presumed or (member.role == "load_balancer" and lead.host.stat(identity.RESTORED)):
         return False
     port = etcd_api.CLIENT_PORT if member.role == "etcd" else spec.load_balancer.port

@@ -6,7 +6,7 @@ import dataclasses
 import json
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol, TypeVar, runtime_checkable
 
 import pydantic
 import yaml
@@ -244,6 +244,7 @@ _NODE_IP = "alpha.kubernetes.io/provided-node-ip"
 _CONTROLLERS_TAINTS = "node.kubernetes.io/"
 
 
+@runtime_checkable
 class ApiWithClock(ApiView, Protocol):
     """Also reads the server's clock."""
 

@@ -123,6 +123,17 @@ def test_a_new_pod_has_a_grace_period_to_start(seconds: int, reason: str, starti
     assert [each.starting for each in found.pods] == [starting]
 
 
+@pytest.mark.parametrize("behind", [-3600, 3600])
+@pytest.mark.parametrize(("seconds", "starting"), [(5, True), (90, False)])
+def test_the_age_of_a_pod_counts_by_the_clusters_clock(seconds: int, starting: bool, behind: int) -> None:
+    here = datetime.datetime.now(datetime.UTC)
+    there = here - datetime.timedelta(seconds=behind)
+    began = (there - datetime.timedelta(seconds=seconds)).isoformat()
+    api = FakeApi(clusters.a_node(), pod("Pending", {"creationTimestamp": began}))
+    api.time = there.timestamp()
+    assert [each.starting for each in status.read_status(None, api, here).pods] == [starting]
+
+
 @pytest.mark.parametrize(("seconds", "starting"), [(5, True), (90, False)])
 def test_a_mirror_pod_without_a_status_yet_counts_from_its_creation(seconds: int, starting: bool) -> None:
     created = (NOW - datetime.timedelta(seconds=seconds)).strftime("%Y-%m-%dT%H:%M:%SZ")

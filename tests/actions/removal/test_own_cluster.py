@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import datetime
 import functools
 
 import pytest
@@ -11,6 +10,7 @@ from kubeboot.components.cluster import identity
 from kubeboot.components.node import server_clients
 from kubeboot.pki import profiles
 from kubeboot.steps.restarts import MANIFEST_DIR
+from tests.fakes.datacentre import clock
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
 from tests.fleet.up.test_departures import created, up, with_uninformed_worker
 from tests.variants import long
@@ -70,7 +70,7 @@ def test_workers_get_the_time_to_find_a_new_control_plane(
     start = centre.now
 
     def joined_at_start(*_: object) -> float:
-        return datetime.datetime.now(datetime.UTC).timestamp() - (centre.now - start)
+        return clock.EPOCH + start  # by the cluster's clock, which is far from this computer's
 
     def watch() -> None:
         assert centre.now > start + 60 or "etcd" in centre["cp-1"].programs

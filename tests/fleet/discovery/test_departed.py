@@ -20,6 +20,7 @@ from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.host.model import Facts, Nic
 from kubeboot.inventory.model import Access, Inventory, Machine
 from kubeboot.kube.objects import cluster as kube_cluster
+from tests.fakes import pauses
 from tests.fakes.api import FakeApi
 from tests.fakes.host import FakeHost
 
@@ -45,6 +46,7 @@ class There:
 
     known = KnownCluster("", b"", frozenset())
     node_of = Cluster.node_of
+    heartbeats = Cluster.heartbeats
 
 
 def cluster(*ready: str) -> Any:
@@ -59,21 +61,42 @@ def of(name: str, address: str | None = None, host: str | None = None, *, ready:
     return departed.find_node(cluster(*ready), Machine(name, WORKER, Access(host=host), address), None).name
 
 
-@pytest.mark.parametrize(("seconds", "is_gone"), [(100, True), (10, False)])
-def test_a_ready_node_counts_as_down_if_its_lease_is_stale(seconds: int, is_gone: bool) -> None:
+def renew(api: FakeApi, node: str, seconds: float) -> None:
+    time = datetime.datetime.fromtimestamp(seconds // 10 * 10, datetime.UTC)
+    meta, spec = {"name": node, "namespace": "kube-node-lease"}, {"renewTime": time.isoformat()}
+    api.put({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": meta, "spec": spec})
+
+
+@pytest.mark.parametrize("skew", [-3600, -50, 0, 50, 3600])
+@pytest.mark.parametrize("is_gone", [True, False])
+def test_a_ready_node_is_down_if_its_lease_does_not_change_whatever_its_clock_shows(
+    skew: int, is_gone: bool
+) -> None:
     """This happens after an etcd recovery, when the status of the Nodes has not been updated yet."""
-    found, now = cluster("ip-10-0-0-1"), datetime.datetime(2026, 12, 22, 11, 33, tzinfo=datetime.UTC)
-    renewed = now - datetime.timedelta(seconds=seconds)
-    spec = {"renewTime": renewed.strftime("%Y-%m-%dT%H:%M:%S.%fZ")}
-    meta = {"name": "ip-10-0-0-1", "namespace": "kube-node-lease"}
-    found.api.put({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": meta, "spec": spec})
-    found.api.time = now.timestamp()
+    found, now = cluster("ip-10-0-0-1"), 1.8e9
+    found.api.time = now
+    renew(found.api, "ip-10-0-0-1", now + skew)
     machine = Machine("ip-10-0-0-1", WORKER, address="10.0.0.1")
-    if is_gone:
-        assert departed.find_node(found, machine, None).name == "ip-10-0-0-1"
-    else:
+    with pauses.skipped() as clock:
+        if is_gone:
+            assert departed.find_node(found, machine, None).name == "ip-10-0-0-1"
+            return
+        clock.during = lambda _: renew(found.api, "ip-10-0-0-1", now + skew + clock.seconds)
         with pytest.raises(errors.KubebootError, match="cannot be determined"):
             departed.find_node(found, machine, None)
+        assert clock.seconds <= 11
+
+
+def test_doubtful_nodes_share_one_wait_and_one_that_is_not_ready_needs_none() -> None:
+    names = [f"w-{n}" for n in range(30)]
+    found, alive = cluster(*names), names[::2]
+    for name in (*names, "lost"):
+        renew(found.api, name, 0)
+    with pauses.skipped() as clock:
+        assert not found.heartbeats.is_reporting("lost") and not clock.seconds
+        clock.during = lambda _: [renew(found.api, name, clock.seconds) for name in alive]
+        assert list(filter(found.heartbeats.is_reporting, names)) == alive
+        assert 20 <= clock.seconds < 25
 
 
 def test_a_dead_machine_is_matched_to_a_node_by_address_regardless_of_name() -> None:
