@@ -280,6 +280,7 @@ class _Cluster:
 
     known = KnownCluster("", b"", frozenset())
     node_of = discover.Cluster.node_of
+    heartbeats = discover.Cluster.heartbeats
     mislabelled = discover.Cluster.mislabelled
 
     def access(self, holder: str) -> ClusterAccess:
