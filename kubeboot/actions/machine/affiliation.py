@@ -6,6 +6,7 @@ that the machine has recorded, or else the cluster that its own credentials reac
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import enum
 import functools
@@ -242,7 +243,8 @@ def find_reached(host: HostView, own: MachineFiles) -> ReachedCluster | None:
         paths, servers = (ADMIN_CONF, kubeconfig.PATH), filter(None, (own.own_server,))
     urls = (addresses.url(*server) if server else None for server in servers)
     dial = _BriefDialler(host.name, host)
-    return ask(*(cluster_access.lazy_api(host, paths, url, dialler=dial) for url in urls))
+    with contextlib.ExitStack() as clients:  # An open tunnel would keep other machines waiting.
+        return ask(*(cluster_access.lazy_api(host, paths, url, dial, clients) for url in urls))
 
 
 def ask(*apis: ApiView) -> ReachedCluster | None:

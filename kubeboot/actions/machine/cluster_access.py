@@ -265,6 +265,7 @@ def lazy_api(
     paths: Iterable[str],
     server: str | None = None,
     dialler: http.Dialler = http.dial_directly,
+    closed_by: contextlib.ExitStack | None = None,
 ) -> LazyApi:
     """Return an API client that uses the first of these kubeconfigs that exists at its first request.
 
@@ -278,7 +279,8 @@ def lazy_api(
                 data = _temporary_super_admin(host)
             if data is not None:
                 with kube_kubeconfig.errors_with_path(path):
-                    return client.from_kubeconfig(data, dialler, host.read, server)
+                    api = client.from_kubeconfig(data, dialler, host.read, server)
+                return api if closed_by is None else closed_by.enter_context(contextlib.closing(api))
         return None
 
     return LazyApi(connect)

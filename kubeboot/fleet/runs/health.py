@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import functools
 from collections.abc import Container, Iterator, Mapping, Sequence
@@ -26,6 +27,7 @@ from kubeboot.fleet.runs.request import Request
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.host import batch_reads
 from kubeboot.kube.clients.api import ApiError, NoApi
+from kubeboot.kube.etcd import etcd_client
 from kubeboot.kube.etcd.etcd_api import Etcd, EtcdRefused, Member
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
 from kubeboot.plans import pause
@@ -91,17 +93,22 @@ def _lasting_problem(etcd: Etcd, member: Member) -> str | None:
     return result.state if isinstance(result, waiting.Expired) else None
 
 
+def _etcd_problems(etcd: Etcd, unreachable: Container[str]) -> Iterator[_Problem]:
+    for each in etcd.members():
+        if found := _lasting_problem(etcd, each) if each.label in unreachable else etcd.health_problem(each):
+            yield _Problem(found, "etcd", each.label)
+
+
 def _problems(run: FleetRun, cluster: Cluster, unreachable: Container[str] = ()) -> Iterator[_Problem]:
     try:
         if problem := cluster.api.readiness_problem():
             yield _Problem(problem)
         if etcd := find_etcd(run, cluster):
-            for each in etcd.members():
-                found = (
-                    _lasting_problem(etcd, each) if each.label in unreachable else etcd.health_problem(each)
-                )
-                if found:
-                    yield _Problem(found, "etcd", each.label)
+            # A run checks before every batch, and each new client has its own tunnels.
+            with contextlib.ExitStack() as client:
+                if run.etcd is None and isinstance(etcd, etcd_client.Client):
+                    client.callback(etcd.close)
+                yield from _etcd_problems(etcd, unreachable)
         has_flannel = run.factory.spec.networking.has_flannel
         for node in cluster.api.list("v1", "Node", labels=CONTROL_PLANE_LABEL):
             if not (waits.is_ready(node) or (waits.lacks_network(node) and not has_flannel)):
