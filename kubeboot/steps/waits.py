@@ -12,6 +12,7 @@ from kubeboot.engine.step import Check, Condition, Drift, Later, Ok, Step, Targe
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiUnavailable, ApiView, NoApiServer, Object
 from kubeboot.kube.etcd.etcd_api import EtcdUnavailable, NoEtcdMember
+from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
 from kubeboot.steps import restarts
 
 
@@ -120,7 +121,7 @@ class NodeReady(_NodeCondition):
 class NodeReadyOrWithoutNetwork(NodeReady):
     """The Node is Ready, or lacks only a pod network that kubeboot does not manage.
 
-    If other Nodes have a pod network, it is given `patience` seconds to reach this Node.
+    If a control plane has a pod network, it is given `patience` seconds to reach this Node.
     """
 
     patience: float = 60.0
@@ -133,7 +134,8 @@ class NodeReadyOrWithoutNetwork(NodeReady):
             return stale
         start = restarts.start_time(view.host, restarts.KUBELET_UNIT)
         is_new = start is not None and restarts.now(view.host) - start < self.patience
-        return reason if is_new and any(view.api.list("v1", "Node", keep=is_ready)) else None
+        planes = view.api.list("v1", "Node", labels=CONTROL_PLANE_LABEL, keep=is_ready) if is_new else ()
+        return reason if any(planes) else None
 
 
 @dataclasses.dataclass(frozen=True)

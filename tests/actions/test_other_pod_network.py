@@ -161,7 +161,9 @@ def waiting(*, other_is_ready: bool, age: float, message: str = "cni plugin not 
     for name, ready in (("cp-1", other_is_ready), ("worker-1", False)):
         conditions = [{"type": "Ready", "status": str(ready), "message": message}]
         status = {"conditions": conditions}
-        api.put({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}, "status": status})
+        labels = {"node-role.kubernetes.io/control-plane": ""} if name == "cp-1" else {}
+        metadata = {"name": name, "labels": labels}
+        api.put({"apiVersion": "v1", "kind": "Node", "metadata": metadata, "status": status})
     host.systemd.units[KUBELET_UNIT] = Unit(KUBELET_UNIT, loaded=True, active="active", pid=7)
     host.write("/proc/stat", b"btime 1000\n")
     host.write("/proc/uptime", f"{age} 0\n".encode())

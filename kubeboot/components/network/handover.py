@@ -63,12 +63,14 @@ class Handover:
 
     def unrouted(self, host: HostView) -> list[str]:
         """Return the pod CIDRs to which flannel has no route through the new backend."""
-        routed = [
+        routed = {
             ipaddress.ip_network(route.destination)
             for route in host.device_routes()
             if route.table == MAIN_TABLE and route.device in self.backend.links
-        ]
-        return [cidr for cidr in self.peers if not any(map(ipaddress.ip_network(cidr).overlaps, routed))]
+        }
+        networks = {cidr: ipaddress.ip_network(cidr) for cidr in self.peers}
+        inexact = {cidr: network for cidr, network in networks.items() if network not in routed}
+        return [cidr for cidr, network in inexact.items() if not any(map(network.overlaps, routed))]
 
     def silent_peers(self, host: HostView) -> list[str]:
         """Return the Nodes that do not respond through the new backend.

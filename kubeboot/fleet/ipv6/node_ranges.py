@@ -92,12 +92,14 @@ def has_both(node: Object) -> bool:
 
 
 def _count_endpoints(api: ApiView, node: str) -> int:
-    """Return the number of Service endpoints on the Node."""
+    """Return the number of Service endpoints on the Node. They are in the namespaces of its pods."""
 
     def count(endpoint_slice: Object) -> int:
         return sum(each.get("nodeName") == node for each in endpoint_slice.get("endpoints") or ())
 
-    return sum(api.list("discovery.k8s.io/v1", "EndpointSlice", keep=count))
+    pods = api.list("v1", "Pod", fields=f"spec.nodeName={node}")
+    namespaces = sorted({pod["metadata"]["namespace"] for pod in pods})
+    return sum(sum(api.list("discovery.k8s.io/v1", "EndpointSlice", each, keep=count)) for each in namespaces)
 
 
 def _annotations(obj: Object) -> Mapping[str, str]:

@@ -127,13 +127,15 @@ def test_a_node_that_has_registered_again_gets_its_old_range_back() -> None:
 
 def test_the_step_waits_until_the_nodes_pods_are_back_in_the_endpoint_slices() -> None:
     scene, waited = Scene(), []
-    slices = {"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": {"name": "web"}}
+    meta = {"name": "web", "namespace": "shop"}
+    scene.api.put({"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": {"nodeName": "w-1"}})
+    slices = {"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": meta}
     found = {**slices, "endpoints": [{"nodeName": "w-1"}, {"nodeName": "w-2"}]}
     scene.api.put(found)
 
     def replace(host: FakeHost) -> None:
         scene.replace(host)
-        scene.api.objects.pop(("discovery.k8s.io/v1", "EndpointSlice", "", "web"))
+        scene.api.objects.pop(("discovery.k8s.io/v1", "EndpointSlice", "shop", "web"))
 
     def pause(seconds: float, stop: object) -> None:
         waited.append(seconds)
