@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import dataclasses
+import enum
 import functools
+import itertools
 import json
-import uuid
+import re
+from collections.abc import Iterator
 from typing import Any
 
 Json = dict[str, Any]
 
-OPERATOR = "databases.example/v1"
+PODS_PER_NODE = 30
 _TIME = "2026-01-01T00:00:00Z"
 _HASH = "5d8f7c9b64"
-_ZONE = "topology.kubernetes.io/zone"
 _SHA = "sha256:" + "0123456789abcdef" * 4
 
 
@@ -28,7 +30,7 @@ class Workload:
 
     @property
     def api_version(self) -> str:
-        return OPERATOR if self.kind == "Database" else "apps/v1"
+        return "example.org/v1" if self.kind == "Database" else "apps/v1"
 
     @property
     def has_volumes(self) -> bool:
@@ -39,45 +41,116 @@ class Workload:
     def selector(self) -> dict[str, str]:
         return {"app.kubernetes.io/name": self.name}
 
+    @property
+    def controller(self) -> str:
+        """The name of its pods' owner."""
+        return f"{self.name}-{_HASH}" if self.kind == "Deployment" else self.name
 
-def workload(of: Workload, ready: int) -> Json:
-    template = {"metadata": {"labels": of.selector}, "spec": _pod_spec(of, "")}
-    spec: Json = {"selector": {"matchLabels": of.selector}, "template": template}
-    if of.kind == "DaemonSet":
-        status = {"currentNumberScheduled": of.size, "desiredNumberScheduled": of.size, "numberReady": ready}
-    else:
-        spec["replicas"], status = of.size, {"replicas": of.size, "readyReplicas": ready}
-    meta = {**_meta(of.name), "namespace": of.namespace, "generation": 1, "managedFields": _managed(spec)}
-    return {"apiVersion": of.api_version, "kind": of.kind, "metadata": meta, "spec": spec, "status": status}
+
+class Stage(enum.IntEnum):
+    """How far a pod has come."""
+
+    CREATED = enum.auto()
+    BOUND = enum.auto()
+    CREATING = enum.auto()
+    STARTED = enum.auto()
+    READY = enum.auto()
+    ENDED = enum.auto()
+
+
+def mix(nodes: int) -> Iterator[Workload]:
+    """Yield workloads that, together with kube-proxy, have PODS_PER_NODE pods for each Node."""
+    daemons = (("storage", "csi"), ("monitor", "logs"), ("monitor", "metrics"))
+    yield from (Workload("DaemonSet", namespace, name, nodes) for namespace, name in daemons)
+    large = [("Deployment", nodes * 3 // 2)] * 3 + [("Deployment", 50)] * (nodes // 25)
+    stateful = [("StatefulSet", 3), ("StatefulSet", 5), ("Database", 3)] * (nodes // 5)
+    small = (("Deployment", size) for size in itertools.cycle((1, 2, 2, 3, 3, 3, 5, 10)))
+    left = nodes * (PODS_PER_NODE - len(daemons) - 1)
+    for number, (kind, size) in enumerate(itertools.chain(large, stateful, small)):
+        namespace = f"team-{number % 100}" if number % 5 == 4 else "production"
+        yield Workload(kind, namespace, f"{kind.lower()}-{number}", min(size, left))
+        if (left := left - size) <= 0:
+            return
+
+
+# Templates are JSON with %-placeholders, which is far cheaper to fill than to encode each object.
+
+
+def _any(kind: str) -> Workload:
+    return Workload(kind, "%(namespace)s", "%(workload)s", 0)
 
 
 @functools.cache
-def pod_template(of: Workload) -> str:
-    """Return a pod as JSON with %-placeholders, which is far cheaper to fill than to encode each pod."""
-    is_deployment = of.kind == "Deployment"
-    kind, name = ("ReplicaSet", f"{of.name}-{_HASH}") if is_deployment else (of.kind, of.name)
-    owner = {"apiVersion": of.api_version, "kind": kind, "name": name, "uid": _uid(name), "controller": True}
+def workload_template(kind: str) -> str:
+    """Return the template of a workload, or of a Deployment's ReplicaSet."""
+    of = _any("Deployment" if kind == "ReplicaSet" else kind)
+    template = {"metadata": {"labels": of.selector}, "spec": _pod_spec(of, "")}
+    spec: Json = {"selector": {"matchLabels": of.selector}, "template": template}
+    if kind == "StatefulSet":
+        spec["volumeClaimTemplates"] = [{"metadata": {"name": "data"}, "spec": {"storageClassName": "disks"}}]
+    if kind == "DaemonSet":
+        totals = ("currentNumberScheduled", "desiredNumberScheduled", "updatedNumberScheduled")
+        ready = ("numberReady", "numberAvailable")
+    else:
+        spec["replicas"] = "%(size)d"
+        totals, ready = ("replicas", "updatedReplicas"), ("readyReplicas", "availableReplicas")
+    status = {"observedGeneration": 1} | dict.fromkeys(totals, "%(size)d") | dict.fromkeys(ready, "%(ready)d")
+    meta = {**_meta(of.name), "namespace": of.namespace, "generation": 1}
+    if kind == "ReplicaSet":
+        meta |= {"name": of.controller, "ownerReferences": [_owner(of, of.kind, of.name)]}
+    meta |= {"uid": _uid(meta["name"]), "managedFields": _managed(spec, status)}
+    return _template(
+        {"apiVersion": of.api_version, "kind": kind, "metadata": meta, "spec": spec, "status": status}
+    )
+
+
+@functools.cache
+def pod_template(kind: str, stage: Stage, is_terminating: bool) -> str:
+    of, is_deployment = _any(kind), kind == "Deployment"
     revision = "pod-template-hash" if is_deployment else "controller-revision-hash"
     labels = {**of.selector, revision: _HASH, "app.kubernetes.io/version": "2.14.1", "team": "payments"}
-    spec = _pod_spec(of, "%(name)s")
-    conditions = ("PodReadyToStartContainers", "Initialized", "ContainersReady", "PodScheduled")
-    container = {"name": "main", "imageID": _SHA, "containerID": "containerd://%(container)064x"}
-    status = {
-        "phase": "Running",
+    spec, status = _pod_spec(of, "%(name)s"), _pod_status(stage)
+    meta = {**_meta("%(name)s"), "uid": "%(uid)036x", "creationTimestamp": "%(created)s"}
+    meta |= {"namespace": of.namespace, "labels": labels, "annotations": {"checksum/config": _SHA}}
+    meta["ownerReferences"] = [_owner(of, "ReplicaSet" if is_deployment else kind, of.controller)]
+    meta["managedFields"] = _managed({"metadata": meta, "spec": spec}, {"status": status})
+    if is_terminating:
+        meta |= {"deletionTimestamp": "%(deleted)s", "deletionGracePeriodSeconds": 30}
+    spec |= {"nodeName": "%(node)s"} if stage > Stage.CREATED else {}
+    return _template({"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec, "status": status})
+
+
+def _pod_status(stage: Stage) -> Json:
+    if stage < Stage.CREATING:
+        return {"phase": "Pending", "qosClass": "Burstable"}
+    phase, state = {
+        Stage.CREATING: ("Pending", {"waiting": {"reason": "ContainerCreating"}}),
+        Stage.ENDED: ("Succeeded", {"terminated": {"exitCode": 0, "reason": "Completed"}}),
+    }.get(stage, ("Running", {"running": {"startedAt": "%(started)s"}}))
+    container = {"name": "main", "imageID": _SHA, "state": state, "ready": stage is Stage.READY}
+    container |= {"restartCount": "%(restarts)d"}
+    container |= {"containerID": "containerd://%(container)064x"} if stage > Stage.CREATING else {}
+    met = dict.fromkeys(("PodReadyToStartContainers", "Initialized", "PodScheduled"), True)
+    met |= dict.fromkeys(("ContainersReady", "Ready"), stage is Stage.READY)
+    return {
+        "phase": phase,
         "conditions": [
-            *({"type": each, "status": "True", "lastTransitionTime": _TIME} for each in conditions),
-            {"type": "Ready", "status": "%(ready)s", "lastTransitionTime": "%(since)s"},
+            {"type": each, "status": str(met[each]), "lastTransitionTime": "%(since)s"} for each in met
         ],
         "hostIP": "10.0.0.1",
-        "podIP": "10.128.0.1",
-        "startTime": _TIME,
-        "containerStatuses": [{**container, "state": {"running": {"startedAt": _TIME}}, "restartCount": 0}],
+        "podIP": "%(ip)s",
+        "startTime": "%(created)s",
+        "containerStatuses": [container],
         "qosClass": "Burstable",
     }
-    meta = {**_meta("%(name)s"), "uid": "%(uid)036x", "namespace": of.namespace, "labels": labels}
-    meta |= {"ownerReferences": [owner], "annotations": {"checksum/config": _SHA}}
-    meta["managedFields"] = _managed({"metadata": meta, "spec": spec}, {"status": status})
-    return json.dumps({"metadata": meta, "spec": {**spec, "nodeName": "%(node)s"}, "status": status})
+
+
+def _owner(of: Workload, kind: str, name: str) -> Json:
+    return {"apiVersion": of.api_version, "kind": kind, "name": name, "uid": _uid(name), "controller": True}
+
+
+def _template(obj: Json) -> str:
+    return re.sub(r'"(%\(\w+\)d)"', r"\1", json.dumps(obj))
 
 
 def _pod_spec(of: Workload, claim: str) -> Json:
@@ -89,7 +162,9 @@ def _pod_spec(of: Workload, claim: str) -> Json:
     ]
     spec: Json = {}
     if of.has_volumes:
-        volumes.append({"name": "data", "persistentVolumeClaim": {"claimName": f"data-{claim}"}})
+        volumes += (
+            [{"name": "data", "persistentVolumeClaim": {"claimName": f"data-{claim}"}}] if claim else []
+        )
         term = {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": of.selector}}
         spec["affinity"] = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
     container = {
@@ -112,45 +187,48 @@ def _pod_spec(of: Workload, claim: str) -> Json:
     return {**spec, "serviceAccountName": of.name, "nodeSelector": {"kubernetes.io/os": "linux"}}
 
 
-def node(name: str) -> Json:
-    """Return a Ready Node. Most of its size is the list of images, which a kubelet limits to 50."""
-    labels = {"kubernetes.io/hostname": name, "kubernetes.io/os": "linux", _ZONE: "a"}
-    images = [
-        {
-            "names": [f"registry.example/app-{n}@{_SHA}", f"registry.example/app-{n}:2.14.1"],
-            "sizeBytes": 1 << 27,
-        }
-        for n in range(50)
-    ]
-    states = {"MemoryPressure": "False", "DiskPressure": "False", "PIDPressure": "False", "Ready": "True"}
-    conditions = [
-        {"type": kind, "status": state, "lastHeartbeatTime": _TIME, "lastTransitionTime": _TIME}
-        for kind, state in states.items()
-    ]
-    status = {"conditions": conditions, "nodeInfo": {"kubeletVersion": "v1.36.8"}}
-    meta = {**_meta(name), "labels": labels, "managedFields": _managed(labels, status)}
-    return {"metadata": meta, "spec": {"podCIDR": "10.128.0.0/24"}, "status": {**status, "images": images}}
-
-
-def volume(namespace: str, pod: str) -> Json:
-    """Return the zonal PersistentVolume of a pod."""
-    terms = [{"matchExpressions": [{"key": _ZONE, "operator": "In", "values": ["a"]}]}]
-    spec = {
-        "capacity": {"storage": "10Gi"},
-        "csi": {"driver": "disks.example", "volumeHandle": _uid(pod)},
-        "claimRef": {"namespace": namespace, "name": f"data-{pod}"},
-        "nodeAffinity": {"required": {"nodeSelectorTerms": terms}},
+def padding() -> Json:
+    """Return `Machine.padding`. Most of a Node is the list of images, which a kubelet limits to 50."""
+    names = ([f"registry.example/app-{n}@{_SHA}", f"registry.example/app-{n}:2.14.1"] for n in range(50))
+    owner = {"apiVersion": "v1", "kind": "Node", "name": "worker", "uid": _uid("worker")}
+    spec = dict.fromkeys(("holderIdentity", "leaseDurationSeconds", "renewTime"))
+    return {
+        "status": {"images": [{"names": each, "sizeBytes": 1 << 27} for each in names]},
+        "lease": {"ownerReferences": [owner], "managedFields": _managed({"metadata": owner}, {"spec": spec})},
     }
-    meta = {**_meta(f"pvc-{_uid(pod)}"), "managedFields": _managed(spec)}
-    return {"metadata": meta, "spec": spec, "status": {"phase": "Bound"}}
+
+
+@functools.cache
+def storage_template(resource: str) -> str:
+    """Return the template of a pod's claim, of its volume, or of the attachment of that volume."""
+    claim, volume = {"namespace": "%(namespace)s", "name": "data-%(name)s"}, "pvc-%(name)s"
+    terms = [{"matchExpressions": [{"key": "kubernetes.io/os", "operator": "In", "values": ["linux"]}]}]
+    disk = {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "10Gi"}}
+    source = {"csi": {"driver": "disks.example", "volumeHandle": _uid(volume)}, "claimRef": claim}
+    attached = {
+        "attacher": "disks.example",
+        "nodeName": "%(node)s",
+        "source": {"persistentVolumeName": volume},
+    }
+    meta, spec = {
+        "persistentvolumeclaims": (claim, disk | {"volumeName": volume}),
+        "persistentvolumes": (
+            {"name": volume},
+            disk | source | {"nodeAffinity": {"required": {"nodeSelectorTerms": terms}}},
+        ),
+        "volumeattachments": ({"name": "csi-%(name)s"}, attached),
+    }[resource]
+    status = {"attached": True} if spec is attached else {"phase": "Bound"}
+    meta = {**_meta(meta["name"]), **meta, "managedFields": _managed(spec)}
+    return _template({"metadata": meta, "spec": spec, "status": status})
 
 
 def _meta(name: str) -> Json:
-    return {"name": name, "uid": _uid(name), "resourceVersion": "1234567", "creationTimestamp": _TIME}
+    return {"name": name, "uid": _uid(name), "resourceVersion": "%(revision)s", "creationTimestamp": _TIME}
 
 
 def _uid(name: str) -> str:
-    return str(uuid.uuid5(uuid.NAMESPACE_DNS, name))
+    return f"0f5c7e2a-91d4-{name}"
 
 
 def _managed(*parts: Json) -> list[Json]:

@@ -137,7 +137,8 @@ class ApiServer(Program):
             selection = watches.Selection(resource, name, query)
             if query.get("watch") in ("true", "1"):
                 return watches.Watch(self, selection)
-            return Response(200, selection.page(self.store, self._decrypted))
+            table = self.store.tables[resource]
+            return Response(200, selection.page(table, self.store.revision, self._decrypted))
         if request.method == "DELETE" and not found[5]:
             for each in [each for each in self.store.tables[resource] if each.startswith(name)]:
                 self._delete(resource, each, "delete")

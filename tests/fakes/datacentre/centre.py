@@ -121,6 +121,9 @@ class _Terminal(io.StringIO):
 
 
 class DataCentre:
+    is_large = False
+    machine_type = Machine
+
     def __init__(self, *, has_ipv6: bool = False) -> None:
         self.machines: dict[str, Machine] = {}
         self.stores: dict[str, Store] = {}
@@ -171,7 +174,7 @@ class DataCentre:
     def install(self, name: str) -> Machine:
         """Install a new operating system. A known machine keeps its address, and loses everything else."""
         old = self.machines.get(name)
-        self.machines[name] = Machine(self, name, old.address if old else self._unused_address())
+        self.machines[name] = self.machine_type(self, name, old.address if old else self._unused_address())
         self.invalidate()
         return self.machines[name]
 
@@ -183,18 +186,24 @@ class DataCentre:
 
     def _unused_address(self) -> str:
         self._addresses += 1
-        return f"192.0.2.{self._addresses + 10}"
+        network, host = divmod(self._addresses + 9, 250)
+        return f"192.0.{2 + network}.{host + 1}"
 
     def fork(self) -> DataCentre:
         """Return an independent copy, in a few milliseconds."""
         self._known = {}
         twin = copy.deepcopy(self)
-        twin._make_directory()
-        shutil.copytree(self.directory, twin.directory, dirs_exist_ok=True)
-        for path in Path(twin.directory).rglob("*config*"):  # a kubeconfig links to its Cluster file
-            if path.is_file():
-                path.write_bytes(path.read_bytes().replace(self.directory.encode(), twin.directory.encode()))
+        twin.copy_directory()
         return twin
+
+    def copy_directory(self) -> None:
+        """Continue in a copy of the working directory."""
+        original = self.directory
+        self._make_directory()
+        shutil.copytree(original, self.directory, dirs_exist_ok=True)
+        for path in Path(self.directory).rglob("*config*"):  # a kubeconfig links to its Cluster file
+            if path.is_file():
+                path.write_bytes(path.read_bytes().replace(original.encode(), self.directory.encode()))
 
     def write(self, name: str, text: str) -> str:
         path = Path(self.directory, name)
@@ -389,10 +398,17 @@ class DataCentre:
                 threads.is_killed = True
                 raise Killed
 
-    def _tick(self, now: float) -> None:
+    def has_news(self, kubelet: Kubelet, store: Store, pods: list[str]) -> bool:
+        """Return whether the kubelet, which has these pods, may have something to do."""
+        return True
+
+    def _set_time(self, now: float) -> None:
         self.now = now
         for store in self.stores.values():
             store.now = now
+
+    def _tick(self, now: float) -> None:
+        self._set_time(now)
         self.invalidate()
         for machine in self.machines.values():
             if machine.is_waiting:

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import base64
+import collections
+import functools
 import ipaddress
+import itertools
 import math
 from typing import Any
 
@@ -30,7 +33,8 @@ def settle(
     store: Store, servers: list[ApiServer], kubelets: list[Kubelet], manager: ControllerManager | None
 ) -> None:
     """Let the programs of one cluster react until nothing changes."""
-    now = servers[0].machine.centre.now
+    centre = servers[0].machine.centre
+    now = centre.now
     previous, store.now = max(store.heard.values(), default=now), now
     for server in servers:
         server.fill_cache(store)
@@ -52,11 +56,15 @@ def settle(
             return
         store.settled, store.due = (store.writes, inputs), math.inf
         _publish_api_servers(store, servers)
+        placed = collections.defaultdict(list)
+        for name, entry in store.tables["pods"].items():
+            placed[entry.obj["spec"].get("nodeName")].append(name)
         for kubelet in kubelets:
-            kubelet.report(store)
+            if centre.has_news(kubelet, store, placed[kubelet.node]):
+                kubelet.report(store, placed[kubelet.node])
         if manager:
             manager.reconcile(store)
-        servers[0].machine.centre.count_replicas()
+        centre.count_replicas()
 
 
 def _publish_api_servers(store: Store, servers: list[ApiServer]) -> None:
@@ -173,8 +181,13 @@ def _give_up(store: Store, pod: Any, now: float) -> None:
 
 def _free_range(store: Store, network: str) -> str:
     used = {each for node in store.list("nodes") for each in node["spec"].get("podCIDRs", ())}
+    return next(each for number in itertools.count() if (each := _range(network, number)) not in used)
+
+
+@functools.cache
+def _range(network: str, number: int) -> str:
     ranges = ipaddress.ip_network(network).subnets(new_prefix=64 if ":" in network else 24)
-    return next(each for each in map(str, ranges) if each not in used)
+    return str(next(itertools.islice(ranges, number, None)))
 
 
 def _sign_tokens(store: Store) -> None:

@@ -49,13 +49,13 @@ class Kubelet(Program):
         """Return the API server that accepts this kubelet's requests now, or None."""
         return self.client and self.machine.reach_api(self.client)
 
-    def report(self, store: Store) -> None:
+    def report(self, store: Store, pods: list[str]) -> None:
         machine = self.machine
         node = store.get("nodes", self.node) or (None if self.has_registered else self._new_node())
         self.has_registered = True
         if node is None:
             return
-        if added := self._run_pods(store, node):
+        if added := self._run_pods(store, node, pods):
             annotations = {**node["metadata"].get("annotations", {}), **added}
             node = {**node, "metadata": {**node["metadata"], "annotations": annotations}}
         is_ready = cni_config.PATH in machine.files or cni_config.PATH in machine.symlinks
@@ -83,7 +83,7 @@ class Kubelet(Program):
         }
         if machine.reports_images:
             status["images"] = [{"names": [name]} for name in machine.image_table]
-        store.put("nodes", {**node, "status": status})
+        store.put("nodes", {**node, "status": status | machine.padding.get("status", {})})
         self._hold_lease(store)
         self._mirror(store)
 
@@ -93,6 +93,7 @@ class Kubelet(Program):
         held = (store.get("leases", name_of({"metadata": meta})) or {}).get("spec", {})
         if held.get("leaseTransitions") != (server := self.server().pid):
             spec = {"holderIdentity": self.node, "leaseDurationSeconds": 40, "leaseTransitions": server}
+            meta |= self.machine.padding.get("lease", {})
             store.ensure("coordination.k8s.io/v1", "Lease", meta, spec=spec | self._renewal(store, store.now))
 
     def renew_lease(self, store: Store, was_connected: bool) -> None:
@@ -146,12 +147,10 @@ class Kubelet(Program):
                     status=containers.status_of_pod(program.is_ready()),
                 )
 
-    def _run_pods(self, store: Store, node: Any) -> dict[str, str]:
+    def _run_pods(self, store: Store, node: Any, names: list[str]) -> dict[str, str]:
         """Return the annotations that the pods put on the Node."""
         annotations: dict[str, str] = {}
-        for pod in store.list("pods"):
-            if pod["spec"].get("nodeName") != self.node:
-                continue
+        for pod in filter(None, (store.get("pods", each) for each in names)):
             if static := pod["metadata"].get("annotations", {}).get("kubernetes.io/config.mirror"):
                 if static not in self.machine.programs:
                     store.delete("pods", name_of(pod))

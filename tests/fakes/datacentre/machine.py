@@ -120,6 +120,8 @@ class Machine(FakeHost):
         """The images whose pods do not start here."""
         self.reports_images = False
         """Whether the Node's status lists the images, which only few tests need."""
+        self.padding: dict[str, Any] = {}
+        """Further fields of the Node's `status` and of the metadata of its `lease`, for realistic sizes."""
         self._backoff: dict[str, float] = {}
         self._start_times: dict[int, float] = {}
         self.on_start |= {

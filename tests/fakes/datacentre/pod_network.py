@@ -5,6 +5,7 @@ As in the real flannel, each backend ignores the Nodes of the other one, and lea
 
 from __future__ import annotations
 
+import functools
 import ipaddress
 from typing import TYPE_CHECKING, Any
 
@@ -37,20 +38,33 @@ def run_flannel(machine: Machine, store: Store, node: Any, pod: str) -> dict[str
             pod: _start(machine, network, *node["spec"].get("podCIDRs", [node["spec"]["podCIDR"]]))
         }
     backend = machine.flannel_pod[pod]
+    if not machine.centre.is_large:
+        learn_peers(machine, store, name_of(node), backend)
+    if machine.shows_flannel and not is_starting:
+        return {}
+    return {BACKEND_TYPE: backend.name, _ADDRESS: machine.address}
+
+
+def learn_peers(machine: Machine, store: Store, node: str, backend: Backend) -> None:
+    known = set(machine.route_table)
     for peer in store.list("nodes"):
         annotations = peer["metadata"].get("annotations", {})
         if machine.shows_flannel and BACKEND_TYPE not in annotations and "podCIDR" in peer["spec"]:
             machine.route_table = [
                 each for each in machine.route_table if each.destination != peer["spec"]["podCIDR"]
             ]
-        if name_of(peer) != name_of(node) and annotations.get(BACKEND_TYPE) == backend.name:
-            machine.tunnel_peers[backend, peer["spec"]["podCIDR"].partition("/")[0]] = annotations[_ADDRESS]
-            route = DeviceRoute(peer["spec"]["podCIDR"], VXLAN.ipv4.name)
-            if backend == VXLAN and route not in machine.route_table:
+            known = set(machine.route_table)
+        if name_of(peer) != node and annotations.get(BACKEND_TYPE) == backend.name:
+            tunnel, route = _way_to(backend, peer["spec"]["podCIDR"])
+            machine.tunnel_peers[tunnel] = annotations[_ADDRESS]
+            if backend == VXLAN and route not in known:
                 machine.route_table.append(route)
-    if machine.shows_flannel and not is_starting:
-        return {}
-    return {BACKEND_TYPE: backend.name, _ADDRESS: machine.address}
+                known.add(route)
+
+
+@functools.cache
+def _way_to(backend: Backend, pod_range: str) -> tuple[tuple[Backend, str], DeviceRoute]:
+    return (backend, pod_range.partition("/")[0]), DeviceRoute(pod_range, VXLAN.ipv4.name)
 
 
 def proc_rows(machine: Machine, path: str) -> bytes:
@@ -58,15 +72,17 @@ def proc_rows(machine: Machine, path: str) -> bytes:
     device, rows = VXLAN.ipv4.name, []
     for route in machine.route_table if device in machine.link_table else ():
         if (route.device, route.table) == (device, MAIN_TABLE):
-            network = ipaddress.ip_network(route.destination)
-            start, mask = (each.packed[::-1].hex() for each in (network[0], network.netmask))
-            is_route = path == "/proc/net/route"
-            rows.append(
-                f"{device} {start} {start} 0003 0 0 0 {mask} 0 0 0"
-                if is_route
-                else f"{network[0]} 0x1 0x6 02:00:00:00:00:01 * {device}"
-            )
-    return "".join(f"{row}\n" for row in rows).encode()
+            rows.append(_row(route.destination, path))
+    return "".join(rows).encode()
+
+
+@functools.cache
+def _row(destination: str, path: str) -> str:
+    device, network = VXLAN.ipv4.name, ipaddress.ip_network(destination)
+    if path == "/proc/net/arp":
+        return f"{network[0]} 0x1 0x6 02:00:00:00:00:01 * {device}\n"
+    start, mask = (each.packed[::-1].hex() for each in (network[0], network.netmask))
+    return f"{device} {start} {start} 0003 0 0 0 {mask} 0 0 0\n"
 
 
 def _start(machine: Machine, network: Any, pod_range: str, ipv6_range: str = "") -> Backend:
@@ -97,6 +113,8 @@ def tunnel_address(machine: Machine) -> str:
 
 def carrier(source: Machine, target: Machine, ports: str = "") -> Backend | None:
     """Return the backend that delivers a packet, or None if it is lost. `ports` is like `dport 10250`."""
+    if source.centre.is_large:
+        return next(iter(source.flannel_pod.values()), None) if target.flannel_pod else None
     address = tunnel_address(target)
     route = _choose_route(source, address, ports) if address else None
     if route is None or route.device not in target.link_table:

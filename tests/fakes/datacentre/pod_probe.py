@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import ipaddress
 import zlib
 from typing import TYPE_CHECKING, Any
@@ -89,4 +90,9 @@ def _pods(store: Store) -> list[Any]:
 
 def addresses(node: Any, number: int) -> tuple[str, ...]:
     ranges = node["spec"].get("podCIDRs") or filter(None, [node["spec"].get("podCIDR")])
-    return tuple(str(ipaddress.ip_network(each)[number]) for each in ranges)
+    return tuple(_address(each, number) for each in ranges)
+
+
+@functools.cache
+def _address(network: str, number: int) -> str:
+    return str(ipaddress.ip_network(network)[number])

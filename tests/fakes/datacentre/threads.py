@@ -148,18 +148,21 @@ def _job(future: Future[Any], call: Callable[[], object]) -> None:
 
 def _submit(pool: Any, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Future[Any]:
     future: Future[Any] = Future()
-    unfinished = vars(pool).setdefault("unfinished", [])
+    unfinished, admitted = vars(pool).setdefault("unfinished", []), vars(pool).setdefault("admitted", set())
     unfinished.append(future)
+    admitted.update(unfinished[: pool._max_workers][-1:])
 
     def run() -> None:
         if future.set_running_or_notify_cancel():
             _job(future, lambda: function(*arguments, **options))
         unfinished.remove(future)
+        admitted.discard(future)
+        admitted.update(unfinished[: pool._max_workers][-1:])
 
     if pool._thread_name_prefix in _READING_POOLS:
         run()
     else:
-        Threads.active.spawn(run, lambda: unfinished.index(future) < pool._max_workers)
+        Threads.active.spawn(run, functools.partial(admitted.__contains__, future))
     return future
 
 

@@ -35,11 +35,11 @@ class Selection:
             and all(has_field(entry.obj, each.replace("!=", "=")) != ("!=" in each) for each in self._fields)
         )
 
-    def page(self, store: Store, decrypted: Callable[[Entry], Entry]) -> bytes:
+    def page(self, table: Mapping[str, Entry], latest: int, decrypted: Callable[[Entry], Entry]) -> bytes:
         """Return the response to a list. All its pages have the revision of the first."""
-        revision, _, last = (self.query.get("continue") or str(store.revision)).partition(" ")
+        revision, _, last = (self.query.get("continue") or str(latest)).partition(" ")
         meta, limit = {"resourceVersion": revision}, int(self.query.get("limit", 0))
-        table, items = store.tables[self.resource], []
+        items: list[bytes] = []
         for name in sorted(each for each in table if each.startswith(self.prefix) and each > last):
             if limit and len(items) == limit:
                 meta["continue"] = f"{revision} {last}"
