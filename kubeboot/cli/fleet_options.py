@@ -22,7 +22,7 @@ inventory_option = click.option(
     metavar="PATH",
     help="an Ansible inventory (file, directory or script); default: `hosts` in --config",
 )
-_LIMIT = "restrict the run to these machines, groups or roles"
+_LIMIT = "restrict the run to these machines, groups or roles; `!NAME` excludes one"
 limit_option = cli_options.list_option("--limit", help=_LIMIT, metavar="NAME")
 
 
