@@ -154,3 +154,10 @@ def test_status_details_the_node_that_is_down() -> None:
     text = cluster.centre.run(f"status --config {cluster.centre.config(FLEET)}").text
     assert re.search(r"^w-1 and 22 more +worker +yes", text, re.MULTILINE)
     assert re.search(r"^w-17 +worker +no", text, re.MULTILINE)
+
+
+@pytest.mark.slow
+def test_verify_names_every_node_with_verbose() -> None:
+    cluster = created(FLEET)
+    text = cluster.centre.run(f"verify -v --config {cluster.centre.config(FLEET)}").require_success().text
+    assert {*FLEET.split()} <= {*re.findall(r"\w+-\d+", text)}

@@ -49,7 +49,8 @@ def verify(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
         report = verification.verify(api, runtime.say)
     nodes = {each.node for each in report.failures}
     diagnosis = causes.diagnose(runtime, nodes) if nodes else None
-    shown = Presentation(report, diagnosis, time.monotonic() - started, runtime.advice.adapt)
+    seconds = time.monotonic() - started
+    shown = Presentation(report, diagnosis, seconds, runtime.advice.adapt, not runtime.summarizes)
     command_output.print_output(runtime, "Verification", shown.data(), shown.text)
     return 0 if report.has_passed else 1
 

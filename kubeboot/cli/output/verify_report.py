@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from kubeboot.actions.doctor.examination import Diagnosis
 
 _SHOWN = 5
-"""The number of Nodes, and of failures of one check, that the text lists. JSON has all of them."""
+"""The number of Nodes, and of failures of one check, that the text lists without -v."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -31,6 +31,7 @@ class Presentation:
     diagnosis: Diagnosis | None
     seconds: float
     adapt: Callable[[str], str]
+    is_verbose: bool = False
 
     def data(self) -> dict[str, Any]:
         report = self.report
@@ -53,7 +54,7 @@ class Presentation:
         rows = [(check, report.result(check), self._details(check)) for check in Check]
         return printable.lines(
             f"Kubernetes {report.version}, {report.network}; tested by kubeboot {kubeboot.__version__}",
-            *_by_text(report.platforms),
+            *self._by_text(report.platforms),
             "",
             results.format_table(("CHECK", "RESULT", "NODES"), rows),
             "",
@@ -82,14 +83,14 @@ class Presentation:
     def _details(self, check: Check) -> str:
         failed, skipped, passed = (self.report.of(check, result) for result in Result)
         if skipped and not failed:
-            others = [f"passed on {_nodes(each.node for each in passed)}"] if passed else []
-            return "; ".join((*_by_text((each.node, each.message) for each in skipped), *others))
-        return _nodes(each.node for each in failed or passed)
+            others = [f"passed on {self._nodes(each.node for each in passed)}"] if passed else []
+            return "; ".join((*self._by_text((each.node, each.message) for each in skipped), *others))
+        return self._nodes(each.node for each in failed or passed)
 
     def _failure_lines(self, failures: Sequence[Outcome]) -> Iterator[str]:
         if not failures:
             return
-        for line in _by_text((each.node, each.message) for each in failures[:_SHOWN]):
+        for line in self._by_text((each.node, each.message) for each in failures[: self._shown]):
             yield f"[FAILED {failures[0].check}] {line}"
         found = self._causes(failures)
         for cause in found:
@@ -108,20 +109,22 @@ class Presentation:
         if all(each.hint for each in failures):
             return failures[0].hint
         examined = self.diagnosis.machines if self.diagnosis else ()
-        others = _nodes(each.node for each in failures if each.node not in examined)
+        others = self._nodes(each.node for each in failures if each.node not in examined)
         doctor = f"`sudo kubeboot doctor` on {others} may find it; " if others else ""
         return f"the cause is unknown; {doctor}{GUESSES[failures[0].check]}"
 
+    @property
+    def _shown(self) -> int | None:
+        return None if self.is_verbose else _SHOWN
 
-def _nodes(names: Iterable[str]) -> str:
-    listed = sorted(set(filter(None, names)))
-    more = f" and {len(listed) - _SHOWN} more" if len(listed) > _SHOWN else ""
-    return text.format_hosts(listed[:_SHOWN]) + more
+    def _nodes(self, names: Iterable[str]) -> str:
+        listed = sorted(set(filter(None, names)))
+        shown = listed[: self._shown]
+        return text.format_hosts(shown) + (f" and {len(listed) - len(shown)} more" if shown != listed else "")
 
-
-def _by_text(pairs: Iterable[tuple[str, str]]) -> list[str]:
-    """Return each text once, after the Nodes that have it."""
-    nodes: dict[str, list[str]] = {}
-    for node, words in pairs:
-        nodes.setdefault(words, []).append(node)
-    return [": ".join(filter(None, (_nodes(names), words))) for words, names in nodes.items()]
+    def _by_text(self, pairs: Iterable[tuple[str, str]]) -> list[str]:
+        """Return each text once, after the Nodes that have it."""
+        nodes: dict[str, list[str]] = {}
+        for node, words in pairs:
+            nodes.setdefault(words, []).append(node)
+        return [": ".join(filter(None, (self._nodes(names), words))) for words, names in nodes.items()]
