@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, NamedTuple
 
-from kubeboot.kube.clients.api import ApiError, ApiUnavailable, Object, whole
+from kubeboot.kube.clients.api import ApiError, ApiUnavailable, Changes, Collection, Object, whole
 
 BOOKKEEPING = ("uid", "resourceVersion", "creationTimestamp")
 
@@ -147,6 +147,12 @@ class FakeApi:
             if fence not in (None, live["metadata"]["resourceVersion"]):
                 raise ApiError(f"{subject(kind, name, namespace)} was changed meanwhile", status=409)
             return self._write("patch", merge(live, patch, drop_none=True))
+
+    def list_versioned(self, collection: Collection, keep: Callable[[Object], Any]) -> Changes[Any]:
+        return Changes(self.list(*collection, keep=keep), "")
+
+    def watch(self, collection: Collection, version: str, keep: Callable[[Object, bool], Any]) -> None:
+        """No history is kept, so every version has expired."""
 
     def evict(self, name: str, namespace: str, uid: str = "") -> str | None:
         with self._available():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 
 from kubeboot import errors
 from kubeboot.kube.bootstrap.rbac import ADMINISTRATORS
@@ -96,6 +97,11 @@ def is_denied_by_admission(reason: str) -> bool:
     """Return whether admission denied the request. An authorizer reports `User "x" cannot get …`."""
     is_by_policy = "denied the request" in reason or " denied request" in reason
     return is_by_policy or (" is forbidden: " in reason and " cannot " not in reason)
+
+
+def is_denied_by_webhook(answer: Response) -> bool:
+    """Return whether a webhook has denied the request. It chooses the status itself."""
+    return re.match(r'admission webhook "[^"]+" denied the request', status_message(answer.body)) is not None
 
 
 def not_kubernetes(server: str) -> ApiUnavailable:

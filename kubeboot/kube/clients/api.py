@@ -7,10 +7,11 @@ credentials, raises ApiUnavailable.
 from __future__ import annotations
 
 import abc
+import dataclasses
 import re
 import threading
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Protocol, TypeVar, overload
+from typing import Any, Generic, NamedTuple, Protocol, TypeVar, overload
 
 from kubeboot import errors, unknown
 
@@ -24,6 +25,22 @@ REFUSED_PERSON = re.compile(
     r'User "(?!system:(?!serviceaccount:)|system:serviceaccount:kube-|kubernetes-admin")[^"]+" cannot '
 )
 """Matches an authorizer's refusal, unless it concerns a machine, a component or admin.conf."""
+
+
+class Collection(NamedTuple):
+    """All objects of a kind, or those in one namespace."""
+
+    api_version: str
+    kind: str
+    namespace: str | None = None
+
+
+@dataclasses.dataclass(frozen=True)
+class Changes(Generic[T]):
+    """The items of a list or the events of a watch, and the resourceVersion at which a watch continues."""
+
+    items: Sequence[T]
+    version: str
 
 
 def whole(obj: Object) -> Object:
@@ -192,9 +209,26 @@ class Api(ApiView, Protocol):
     def evict(self, name: str, namespace: str, uid: str = "") -> str | None:
         """Evict a pod; None when it is accepted or the pod is gone, else why it is refused for now.
 
-        Reasons are any 429, as from a budget or a webhook, and a namespace that is being deleted.
+        Reasons are a budget, a webhook's denial with any status, and a namespace that is being deleted.
         `uid`: only this pod, not a later one of the same name.
         """
+        ...
+
+    def list_versioned(self, collection: Collection, keep: Callable[[Object], T]) -> Changes[T]:
+        """List the objects for a later `watch`. Here they come with their managedFields."""
+        ...
+
+    def watch(
+        self, collection: Collection, version: str, keep: Callable[[Object, bool], T]
+    ) -> Changes[T] | None:
+        """Return the events from `version` until a second from now, or None if that version has expired.
+
+        `keep` gets each object, and whether it was deleted. A failed request is not repeated.
+        """
+        ...
+
+    def clock(self) -> float | None:
+        """Return the server's time, in whole seconds since the epoch."""
         ...
 
 
@@ -255,6 +289,17 @@ class ForwardingApi(abc.ABC):
 
     def evict(self, name: str, namespace: str, uid: str = "") -> str | None:
         return self.resolve().evict(name, namespace, uid)
+
+    def list_versioned(self, collection: Collection, keep: Callable[[Object], T]) -> Changes[T]:
+        return self.resolve().list_versioned(collection, keep)
+
+    def watch(
+        self, collection: Collection, version: str, keep: Callable[[Object, bool], T]
+    ) -> Changes[T] | None:
+        return self.resolve().watch(collection, version, keep)
+
+    def clock(self) -> float | None:
+        return self.resolve().clock()
 
 
 class NoApi(ForwardingApi):

@@ -7,9 +7,9 @@ import functools
 import json
 import re
 import socket
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
-from typing import Any
+from typing import Any, TypeVar
 from urllib.parse import urlencode
 
 from kubeboot import read_only, retries, unknown
@@ -17,6 +17,7 @@ from kubeboot.kube.clients import http, kinds, kubeconfig, pod_exec, port_forwar
 from kubeboot.kube.clients.answers import (
     NAMESPACE_TERMINATING,
     cause_reasons,
+    is_denied_by_webhook,
     is_temporary,
     message_with_causes,
     not_kubernetes,
@@ -28,8 +29,11 @@ from kubeboot.kube.clients.api import (
     FIELD_MANAGER,
     AnswerTooLarge,
     ApiBusy,
+    ApiConnectionError,
     ApiError,
     ApiUnavailable,
+    Changes,
+    Collection,
     Object,
     whole,
 )
@@ -38,6 +42,8 @@ from kubeboot.kube.clients.port_forward import PodPort
 
 # This client does not use lightkube, which needs generated classes where a plan has dictionaries, supports
 # neither `tls-server-name` nor /readyz, reads client keys only from files, and is slow to import.
+
+T = TypeVar("T")
 
 APPLY = "application/apply-patch+yaml"
 MERGE = "application/merge-patch+json"
@@ -56,6 +62,7 @@ MAX_REUSED = 1 << 20
 """Bytes."""
 PAGE = 500
 """Objects per page of a list, as in kubectl. The page size is reduced if the objects are large."""
+_SHORT_WATCH = {"watch": "true", "timeoutSeconds": "1", "allowWatchBookmarks": "true"}
 _WITHOUT_ETCD = re.compile(r"/version|/openid/.*|/api(/v1)?|/apis(/[^/]+){0,2}")
 """The paths that a server also serves during an outage of etcd."""
 
@@ -136,18 +143,47 @@ class Client:
             item.get("metadata", {}).pop("managedFields", None)
             return keep({"apiVersion": api_version, "kind": kind, **item})
 
-        return self._read_pages(resource.path(namespace), query, read)
+        return self._read_pages(resource.path(namespace), query, read).items
+
+    def list_versioned(self, collection: Collection, keep: Callable[[Object], T]) -> Changes[T]:
+        return self._read_pages(self._path(collection), {}, keep)
+
+    def watch(
+        self, collection: Collection, version: str, keep: Callable[[Object, bool], T]
+    ) -> Changes[T] | None:
+        query, items = urlencode({**_SHORT_WATCH, "resourceVersion": version}), []
+        with self._session.stream(
+            "GET", f"{self._path(collection)}?{query}", None, {}, http.ANSWER
+        ) as stream:
+            if stream.status == 410:
+                return None
+            if stream.status != 200:
+                error = response_error(self.server, Response(stream.status, b"".join(stream.chunks)))
+                error.is_temporary |= stream.status >= 500
+                raise error
+            for event in map(http.json_object, _lines(stream.chunks)):
+                if event is None or "object" not in event:
+                    raise ApiConnectionError(f"{self.server} has cut off a watch")
+                if event["type"] == "ERROR":
+                    return None
+                if event["type"] != "BOOKMARK":
+                    items.append(keep(event["object"], event["type"] == "DELETED"))
+                version = event["object"]["metadata"]["resourceVersion"]
+        return Changes(items, version)
+
+    def _path(self, collection: Collection) -> str:
+        return self._resource(collection.api_version, collection.kind).path(collection.namespace)
 
     def _read_pages(
-        self, path: str, query: Mapping[str, str], read: Callable[[dict[str, Any]], Any]
-    ) -> Sequence[Any]:
+        self, path: str, query: Mapping[str, str], read: Callable[[dict[str, Any]], T]
+    ) -> Changes[T]:
         """Return what `read` returns for each item of a list.
 
         The server remembers the state of a list for some minutes. Later it answers 410, with a token for the
         rest of the list as it has become; without one, the list has to be read from its beginning.
         """
-        values: list[Any] = []
-        token, limit, restarted = "", PAGE, False
+        values: list[T] = []
+        token, limit, restarted, version = "", PAGE, False, ""
         while True:
             position = {"continue": token} if token else {}
             try:
@@ -165,11 +201,12 @@ class Client:
                     values, restarted = [], True
                 continue
             body = self._decode(answer)
+            version = version if token else str((body.get("metadata") or {}).get("resourceVersion", ""))
             values.extend(map(read, body.get("items") or ()))
             token = _next_page(body)
             del answer, body  # Otherwise, two pages would be in memory while the next one is read.
             if not token:
-                return values
+                return Changes(values, version)
 
     def dry_run(self, obj: Object) -> Object:
         return self._apply(obj, {"dryRun": "All"}, ADMISSION)
@@ -293,8 +330,9 @@ class Client:
         meta = {"name": name, "namespace": namespace}
         eviction: Object = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": meta}
         eviction = {**eviction, "deleteOptions": _precondition(uid)} if uid else eviction
-        answer = self._retry(lambda: self._send("POST", path, data=eviction, content=JSON), final=429)
-        if answer.status in (409, 429) or NAMESPACE_TERMINATING in cause_reasons(answer.body):
+        send = functools.partial(self._send, "POST", path, data=eviction, content=JSON)
+        answer = self._retry(send, is_final=_postpones_eviction)
+        if _postpones_eviction(answer):
             return message_with_causes(answer.body)
         if answer.status != 404:
             self._decode(answer)
@@ -348,15 +386,15 @@ class Client:
         send: Callable[[], Response],
         *,
         is_optional: bool = False,
-        final: int = 0,
+        is_final: Callable[[Response], bool] = lambda _: False,
         needs_etcd: bool = True,
     ) -> Response:
-        """Return the first response that is not a temporary error, or that has the status `final`."""
+        """Return the first response that is not a temporary error, or that `is_final`."""
 
         def attempt() -> Response:
             answer = send()
             retries.record_response(self._session.route)
-            if answer.status != final and is_temporary(answer):
+            if is_temporary(answer) and not is_final(answer):
                 raise response_error(self.server, answer)
             return answer
 
@@ -428,6 +466,21 @@ def _encode(data: Object) -> bytes:
     """Return JSON without surrogate pairs, which the YAML parser of a server-side apply rejects."""
     text = json.dumps(data, ensure_ascii=False)
     return re.sub("[\x7f-\uffff]", lambda found: f"\\u{ord(found[0]):04x}", text).encode()
+
+
+def _lines(chunks: Iterable[bytes]) -> Iterator[bytes]:
+    rest = b""
+    for chunk in chunks:
+        *lines, rest = (rest + chunk).split(b"\n")
+        yield from filter(None, lines)
+    yield from filter(None, (rest,))
+
+
+def _postpones_eviction(answer: Response) -> bool:
+    if answer.status < 400:
+        return False
+    is_denied = is_denied_by_webhook(answer) or NAMESPACE_TERMINATING in cause_reasons(answer.body)
+    return is_denied or answer.status in (409, 429)
 
 
 def _is_reusable(answer: Response) -> bool:

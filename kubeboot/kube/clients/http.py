@@ -102,6 +102,8 @@ MAX_ANSWER = 16 << 20
 """Bytes. The largest objects have 1.5 MB, the limit of etcd."""
 CONNECTIONS = 8
 """The maximum for one session's requests. Streams have connections of their own."""
+_IDLE_STREAMS = 12
+"""The connections that stay open for further streams, so that repeated watches need no handshakes."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -285,7 +287,7 @@ class Session:
 def _new_pool(endpoint: Endpoint, dialler: Dialler, connections: int | None) -> httpcore2.ConnectionPool:
     from kubeboot.kube.clients import http_backend
 
-    return http_backend.new_pool(tls_context(endpoint), dialler, connections, CONNECTIONS)
+    return http_backend.new_pool(tls_context(endpoint), dialler, connections, connections or _IDLE_STREAMS)
 
 
 def _repeat_if_broken(method: str, send: Callable[[], T]) -> T:

@@ -294,10 +294,17 @@ def test_an_eviction_blocked_by_a_disruption_budget_names_the_budget() -> None:
     [
         (failure(429, 'admission webhook "vm.example.org" denied the request: migrating'), "migrating"),
         (Reply(429, b"Too many requests, try again later.\n", headers={"Retry_After": "1"}), "again later."),
+        *(
+            (
+                failure(status, 'admission webhook "strimzi.io" denied the request: it will be rolled'),
+                "rolled",
+            )
+            for status in (400, 500, 503)
+        ),
     ],
-    ids=["a webhook", "flow control"],
+    ids=["a webhook", "flow control", "a webhook's 400", "a webhook's 500", "a webhook's 503"],
 )
-def test_every_429_postpones_an_eviction(answer: Reply, reason: str) -> None:
+def test_every_429_and_every_denial_by_a_webhook_postpones_an_eviction(answer: Reply, reason: str) -> None:
     """The drain asks again for as long as --drain-timeout allows."""
     with talking(always(answer)) as (api, server):
         assert str(api.evict("x", "here")).endswith(reason)
