@@ -12,8 +12,7 @@ from kubeboot.components.node import leave as leave_component
 from kubeboot.components.node.local_volumes import RequireNoLocalVolumes
 from kubeboot.components.other_software.packages import InstallDeclined
 from kubeboot.components.other_software.scope import ResetScope
-from kubeboot.components.workloads import replicas
-from kubeboot.components.workloads.recovery import Recovery
+from kubeboot.components.workloads.turns import Turn
 from kubeboot.config import syntax
 from kubeboot.engine import journal
 from kubeboot.engine.plan import Plan
@@ -57,7 +56,7 @@ class Draining:
     """How long budgets may block the drain."""
     ignored: frozenset[str] = frozenset()
     """The preflight errors that do not stop it."""
-    recovery: Recovery | None = None
+    turn: Turn | None = None
     may_be_running: bool = True
     """False if the machine is known to run no containers once its kubelet is silent."""
 
@@ -71,7 +70,7 @@ class RequireReplacements(Step):
 
     def check(self, view: View, values: Values) -> Check:
         is_drained = drain_component.kubelet_reports(view.api, self.node)
-        pods = map(replicas.replica_of, drain_component.evictable(view.api, self.node) if is_drained else ())
+        pods = drain_component.evictable(view.api, self.node) if is_drained else ()
         found = (with_level(each, self.ignored) for each in replacements.find_obstacles(view.api, pods))
         if not (failed := [each for each in found if each.level == "error"]):
             return Ok()
@@ -227,9 +226,7 @@ def _drain(leaving: LeavingMachine, draining: Draining) -> tuple[Step, ...]:
     checked = frozenset(step.id for step in guards)
     return (
         *guards,
-        *drain_component.steps(
-            "remove", node, draining.seconds, requires=checked, recovery=draining.recovery
-        ),
+        *drain_component.steps("remove", node, draining.seconds, requires=checked, turn=draining.turn),
         volumes.DetachVolumes(
             id="remove/volumes",
             title=f"Detach the volumes of {node}",

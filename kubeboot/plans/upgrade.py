@@ -19,7 +19,7 @@ from kubeboot.components.kubelet import version_change
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.node import drain
 from kubeboot.components.upgrade import kubelet_restart, upgrade_steps
-from kubeboot.components.workloads.recovery import Recovery
+from kubeboot.components.workloads.turns import Turn
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Part, Step
@@ -222,10 +222,10 @@ def plan_etcd_machine(plan: Plan, node: NodeSettings, *, restarts_pods: bool = T
     return _upgrade(plan, (*before, *restored_on_failure(steps), *after))
 
 
-def plan_drain(host: str, node: str, seconds: float, recovery: Recovery | None = None) -> Plan:
+def plan_drain(host: str, node: str, seconds: float, turn: Turn | None = None, *, warns: bool = True) -> Plan:
     """Cordon the Node, and move its pods."""
     bypass = "run `kubeboot upgrade apply` or `upgrade node` with --no-drain to keep the pods in place"
-    steps = drain.steps(PHASE, node, seconds, mark=CORDONED, bypass=bypass, recovery=recovery)
+    steps = drain.steps(PHASE, node, seconds, mark=CORDONED, bypass=bypass, turn=turn, warns=warns)
     return Plan("upgrade", f"{node}: drain it", steps, {host: "control_plane"})
 
 

@@ -6,7 +6,7 @@ import itertools
 from collections import defaultdict
 from collections.abc import Iterator
 
-from kubeboot.components.workloads import recovery
+from kubeboot.components.workloads import ledger
 from kubeboot.kube.objects.names import shortened
 from kubeboot.preflight import replacements
 from kubeboot.preflight.model import Finding
@@ -17,12 +17,12 @@ KINDS = ("ValidatingWebhookConfiguration", "MutatingWebhookConfiguration")
 
 def new_pods(context: UpgradeContext) -> Iterator[Finding]:
     """Check that the evicted pods, and in an upgrade the addons' pods, can be created and started."""
-    evicted = [pod.replica for pod in context.moving]
-    own = recovery.own_workloads() if context.source != context.target else ()
-    addons = (pod.replica for pod in context.pods if pod.replica.workload in own)
+    evicted = context.moving
+    own = ledger.own_workloads() if context.source != context.target else ()
+    addons = (pod for pod in context.pods if pod.workload in own)
     yield from replacements.find_obstacles(context.api, (*evicted, *addons))
     # An addon's controller must not forbid the work on a control plane that the user has cordoned.
-    others = (pod.replica for pod in context.moving if not pod.paused_work)
+    others = (pod for pod in context.moving if not pod.paused_work)
     yield from replacements.find_homeless(context.places, others)
 
 

@@ -6,20 +6,21 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
 from kubeboot.components.workloads import replicas
+from kubeboot.components.workloads.replicas import Replica
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects.names import full_name, shortened
 from kubeboot.kube.objects.selectors import selects_labels
 from kubeboot.preflight.model import Finding
-from kubeboot.preflight.upgrade_context import PodState, UpgradeContext
+from kubeboot.preflight.upgrade_context import UpgradeContext
 
 
 def budgets(context: UpgradeContext) -> Iterator[Finding]:
     """Check PodDisruptionBudgets in the same way as the API server does for an eviction."""
-    by_namespace: dict[str, list[PodState]] = defaultdict(list)
+    by_namespace: dict[str, list[Replica]] = defaultdict(list)
     for pod in context.moving:
-        if pod.has_budget:
+        if not (pod.is_pending or pod.is_terminating):  # Budgets do not apply to these.
             by_namespace[pod.namespace].append(pod)
-    protected: list[tuple[Object, PodState]] = []
+    protected: list[tuple[Object, Replica]] = []
     for budget in context.api.list("policy/v1", "PodDisruptionBudget") if by_namespace else ():
         pods = by_namespace.get(budget["metadata"]["namespace"], ())
         selector = budget["spec"].get("selector")
@@ -27,7 +28,7 @@ def budgets(context: UpgradeContext) -> Iterator[Finding]:
     names: dict[str, list[str]] = defaultdict(list)
     for budget, pod in protected:
         names[pod.full_name].append(budget["metadata"]["name"])
-    blocked: dict[str, tuple[Object, list[PodState]]] = {}
+    blocked: dict[str, tuple[Object, list[Replica]]] = {}
     for budget, pod in protected:  # if a pod has several budgets, Kubernetes updates the status of only one
         if len(names[pod.full_name]) == 1 and not _allows_eviction(budget, pod):
             meta = budget["metadata"]
@@ -45,25 +46,25 @@ def budgets(context: UpgradeContext) -> Iterator[Finding]:
         )
 
 
-def _exhausted(context: UpgradeContext, protected: Sequence[tuple[Object, PodState]]) -> Iterator[Finding]:
+def _exhausted(context: UpgradeContext, protected: Sequence[tuple[Object, Replica]]) -> Iterator[Finding]:
     """Find the budgets that a drain uses up halfway, because the evicted pods cannot start elsewhere."""
     evicted: Counter[tuple[str, str]] = Counter()
     for budget, pod in protected:
-        if pod.replica.is_ready and not context.places.can_move(pod.replica):
-            key = (full_name(budget), pod.replica.node)
+        if pod.is_ready and not context.places.can_move(pod):
+            key = (full_name(budget), pod.node)
             if evicted[key] == (budget.get("status") or {}).get("disruptionsAllowed"):
                 yield _operated(context, budget, [pod]) or Finding(
                     "BlockedBudget",
-                    f"PodDisruptionBudget {full_name(budget)} would block the drain of {pod.replica.node},"
+                    f"PodDisruptionBudget {full_name(budget)} would block the drain of {pod.node},"
                     " because no other Node can take its pods",
                     "add a Node that can run these pods, or pass --no-drain",
                 )
             evicted[key] += 1
 
 
-def _operated(context: UpgradeContext, budget: Object, pods: Sequence[PodState]) -> Finding | None:
+def _operated(context: UpgradeContext, budget: Object, pods: Sequence[Replica]) -> Finding | None:
     """Only warn of a budget that an operator manages. Many are opened once the Node is cordoned."""
-    if not replicas.is_operated(context.api, pods[0].replica, (budget,)):
+    if not replicas.is_operated(context.api, pods[0], (budget,)):
         return None
     return Finding(
         "BlockedBudget",
@@ -75,10 +76,10 @@ def _operated(context: UpgradeContext, budget: Object, pods: Sequence[PodState])
     )
 
 
-def _allows_eviction(budget: Object, pod: PodState) -> bool:
+def _allows_eviction(budget: Object, pod: Replica) -> bool:
     """Return whether the budget allows the eviction, as registry/core/pod/storage/eviction.go decides."""
     status = budget.get("status") or {}
-    if not pod.replica.is_ready:
+    if not pod.is_ready:
         if budget["spec"].get("unhealthyPodEvictionPolicy") == "AlwaysAllow":
             return True
         if status.get("currentHealthy", 0) >= status.get("desiredHealthy", 0) > 0:
@@ -86,7 +87,7 @@ def _allows_eviction(budget: Object, pod: PodState) -> bool:
     return int(status.get("disruptionsAllowed", 0)) > 0
 
 
-def _blocked(budget: Object, pods: Sequence[PodState]) -> Finding:
+def _blocked(budget: Object, pods: Sequence[Replica]) -> Finding:
     meta, status = budget["metadata"], budget.get("status") or {}
     healthy, desired, expected = (
         int(status.get(name, 0)) for name in ("currentHealthy", "desiredHealthy", "expectedPods")
@@ -110,7 +111,7 @@ def _blocked(budget: Object, pods: Sequence[PodState]) -> Finding:
     )
 
 
-def _names(pods: Sequence[PodState]) -> str:
+def _names(pods: Sequence[Replica]) -> str:
     return shortened(pod.full_name for pod in pods)
 
 

@@ -15,16 +15,25 @@ from kubeboot.preflight.upgrade_context import UpgradeContext
 
 def evicted_workloads(context: UpgradeContext) -> Iterator[Finding]:
     """Check for workloads that lose their only ready pod, or pods that cannot move to another Node."""
-    pods = [pod.replica for pod in context.moving if pod.replica.is_ready]
+    pods = [pod for pod in context.moving if pod.is_ready]
     stranded = [pod for pod in pods if not context.places.can_move(pod)]
-    if local := [pod for pod in stranded if context.places.volume_terms(pod)]:
+    together = {pod.uid: pod for pod in stranded if context.places.moves_with_others(pod)}
+    if together:
+        yield Finding(
+            "PodOutage",
+            "the replicas of these workloads share a ReadWriteOnce volume or require each other's Node, so "
+            f"they move together: {_describe(context, together.values())}",
+            "plan for the outage, or let the replicas run on different Nodes", "warning",
+        )  # fmt: skip
+    stuck = [pod for pod in stranded if pod.uid not in together]
+    if local := [pod for pod in stuck if context.places.volume_terms(pod)]:
         yield Finding(
             "LocalVolumes",
             "the pods of these workloads have local volumes, so they are down while their Node is drained: "
             f"{_describe(context, local)}",
             "plan for the outage; the volumes keep their data", "warning",
         )  # fmt: skip
-    if others := [pod for pod in stranded if not context.places.volume_terms(pod)]:
+    if others := [pod for pod in stuck if not context.places.volume_terms(pod)]:
         yield _without_place(context, others)
     lasting = {pod.workload for pod in pods if pod.is_lasting and pod.workload.kind != "Pod"}
     movable = lasting - {pod.workload for pod in stranded}
@@ -42,7 +51,7 @@ def _without_place(context: UpgradeContext, pods: Sequence[Replica]) -> Finding:
         "no other Node can take the pods of these workloads, so they are down during the work on"
         f" {shortened(sorted({pod.node for pod in pods}))}: {_describe(context, pods)}"
     )
-    work = {pod.replica.workload: pod.paused_work for pod in context.moving if pod.paused_work}
+    work = {pod.workload: pod.paused_work for pod in context.moving if pod.paused_work}
     controllers = [pod for pod in pods if pod.workload in work]
     hint = f"add a {'control plane' if len(controllers) == len(pods) else 'Node'} that can run these pods"
     hint += ", or plan for the outage"
@@ -73,7 +82,7 @@ def undrained_reboots(context: UpgradeContext) -> Iterator[Finding]:
     """Check for Nodes that reboot with their pods and volumes."""
     if not context.undrained:
         return
-    pods = (pod.replica for pod in context.pods if pod.replica.node in context.undrained)
+    pods = (pod for pod in context.pods if pod.node in context.undrained)
     lost = [pod for pod in pods if pod.is_ready and pod.is_lasting and not pod.workload.is_daemon_set]
     workloads = f": {_describe(context, lost)}" if lost else ""
     yield Finding(
@@ -81,8 +90,9 @@ def undrained_reboots(context: UpgradeContext) -> Iterator[Finding]:
         f"all pods of {shortened(sorted(context.undrained))} are unavailable during a reboot{workloads}",
         "plan for the outage; only a drain to another Node avoids it", "warning",
     )  # fmt: skip
-    listed = context.api.list("storage.k8s.io/v1", "VolumeAttachment", keep=volumes.read_attachment)
-    if nodes := sorted(context.undrained.intersection(node for node, _, _ in listed)):
+    if nodes := sorted(
+        context.undrained.intersection(each.node for each in volumes.read_attachments(context.api))
+    ):
         yield Finding(
             "AttachedVolumes",
             f"{shortened(nodes)} will reboot with attached volumes, which can hang the shutdown, and which "

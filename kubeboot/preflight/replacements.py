@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Literal, NamedTuple
 
 from kubeboot import unknown
+from kubeboot.components.node import placement
 from kubeboot.components.workloads import replicas
 from kubeboot.components.workloads.places import Places
 from kubeboot.components.workloads.replicas import Replica, Workload
@@ -73,11 +74,16 @@ def find_homeless(places: Places, pods: Iterable[Replica]) -> Iterator[Finding]:
     for pod in pods:
         if pod.workload not in found and _is_replaced(pod) and (why := places.why_homeless(pod)):
             found[pod.workload] = pod, _Obstacle("start", f"{why}, and no other Node fits")
-    return _findings(found.values())
+    return _findings(each for each in found.values() if not _is_exempt(places.api, each[0]))
+
+
+def _is_exempt(api: ApiView, pod: Replica) -> bool:
+    obj = unknown.attempt(lambda: pod.workload.get(api), ApiError, ApiAccessDenied)
+    return not isinstance(obj, unknown.Unknown) and obj is not None and placement.is_exempt(obj)
 
 
 def _is_replaced(pod: Replica) -> bool:
-    return pod.is_ready and pod.is_lasting and pod.controller.kind != "Pod"
+    return pod.is_ready and pod.is_lasting and pod.is_owned
 
 
 def _findings(found: Iterable[tuple[Replica, _Obstacle | None]]) -> Iterator[Finding]:
@@ -118,6 +124,8 @@ class _Trial:
             admitted = unknown.attempt(lambda: self._api.dry_run(new), ApiError, ApiAccessDenied)
         if isinstance(admitted, unknown.Unknown):
             if denial := _read_denial(admitted.why, new):
+                if _is_exempt(self._api, pod):
+                    return None
                 self._is_webhook_down |= denial.kind == "webhook"
                 return denial
             admitted = new
@@ -127,7 +135,7 @@ class _Trial:
             each for each in self._missing(namespace, new["spec"]) if each in self._missing(namespace, spec)
         )
         problem = next(itertools.chain(missing, self._broken_siblings(pod, controller)), None)
-        return _Obstacle("start", problem) if problem else None
+        return _Obstacle("start", problem) if problem and not _is_exempt(self._api, pod) else None
 
     def _missing(self, namespace: str, spec: Mapping[str, Any]) -> Iterator[str]:
         containers = (*(spec.get("initContainers") or ()), *(spec.get("containers") or ()))
@@ -162,8 +170,9 @@ class _Trial:
         if pod.controller.kind != "StatefulSet" or status.get("readyReplicas", 0) >= spec.get("replicas", 1):
             return
         is_rolling = status.get("currentRevision") != status.get("updateRevision") and not _partition(spec)
-        state = replicas.read(self._api, pod.workload, pod.node, pod.owner_label)
-        ordered = sorted(state.pods if state else (), key=_ordinal)
+        labels = ",".join(map("=".join, (spec.get("selector", {}).get("matchLabels") or {}).items()))
+        listed = self._api.list("v1", "Pod", pod.namespace, labels, keep=replicas.replica_of)
+        ordered = sorted((each for each in listed if each.controller == pod.controller), key=_ordinal)
         for other in (each for each in ordered if _BROKEN.search(each.problem)):
             if spec.get("podManagementPolicy") == "OrderedReady" and _ordinal(other) < _ordinal(pod):
                 yield f"it is created only once {other.name} is ready: {other.problem}"

@@ -176,7 +176,7 @@ def _selinux_volumes(context: UpgradeContext) -> Iterator[Finding]:
         return
     labels: dict[str, set[str]] = defaultdict(set)
     for pod in context.moving:
-        for claim in pod.replica.constraints.claims:
+        for claim in pod.constraints.claims:
             labels[claim].add(pod.selinux)
     if shared := [claim for claim, found in labels.items() if len(found) > 1]:
         yield Finding(

@@ -1,7 +1,4 @@
-"""The cluster state that the pre-upgrade checks use.
-
-Each list is read once for all checks, and only the required fields are kept, as there may be 30,000 pods.
-"""
+"""The cluster state that the pre-upgrade checks use. Each list is read once for all checks."""
 
 from __future__ import annotations
 
@@ -9,21 +6,18 @@ import dataclasses
 import functools
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from types import MappingProxyType
-from typing import Any
 
 from kubeboot import timeouts
-from kubeboot.components.node import drain, placement
+from kubeboot.components.node import placement
 from kubeboot.components.node.placement import NodeState
-from kubeboot.components.workloads import pauses, replicas
+from kubeboot.components.workloads import replicas
 from kubeboot.components.workloads.places import Places
 from kubeboot.components.workloads.replicas import Replica, Workload
+from kubeboot.components.workloads.view import ClusterView
 from kubeboot.config import versions
-from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.clients.api import Api, Object
 from kubeboot.kube.etcd.etcd_api import EtcdView
 from kubeboot.kube.objects.endpoint_slices import ready_endpoints
-
-_NO_LABELS: Mapping[str, str] = MappingProxyType({})
 
 
 @dataclasses.dataclass(frozen=True)
@@ -42,42 +36,11 @@ class Correction:
         return f"{run}, then run this command again"
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
-class PodState:
-    """A pod, and what an upgrade does to it."""
-
-    replica: Replica
-    labels: Mapping[str, str]
-    moves: bool
-    """Whether the pod is evicted."""
-    is_owned: bool = True
-    has_budget: bool = True
-    """Whether PodDisruptionBudgets apply to the pod. They do not while it is pending or terminating."""
-    has_local_data: bool = False
-    grace: int = 0
-    """The termination grace period, in seconds."""
-    selinux: str = ""
-    """The SELinux label, as far as the pod specifies it."""
-    paused_work: str = ""
-    """What pauses without this pod, if it is a built-in addon's controller on a control plane."""
-    addon_work: str = ""
-    """What the controllers of its addon do. This is also set for a pod that stays."""
-
-    @property
-    def namespace(self) -> str:
-        return self.replica.workload.namespace
-
-    @property
-    def full_name(self) -> str:
-        """namespace/name."""
-        return f"{self.namespace}/{self.replica.name}"
-
-
 @dataclasses.dataclass(frozen=True)
 class UpgradeContext:
     """A cluster before an upgrade or a rollback."""
 
-    api: ApiView
+    api: Api
     source: str
     """The running version."""
     target: str
@@ -94,17 +57,25 @@ class UpgradeContext:
     correction: Correction = Correction()
     undrained: frozenset[str] = frozenset()
     """The Nodes that reboot without a drain."""
+    view: ClusterView | None = None
+    """The run's view, if it has one."""
+
+    @functools.cached_property
+    def _view(self) -> ClusterView:
+        view = self.view or ClusterView(self.api)
+        with view.current():
+            return view
 
     @functools.cached_property
     def nodes(self) -> tuple[NodeState, ...]:
         """All Nodes. Workers that an interrupted upgrade has cordoned return to service before the others."""
+        with self._view.last():
+            nodes = tuple(self._view.nodes.values())
         return tuple(
-            dataclasses.replace(
-                node, is_schedulable=True, taints=node.taints - {"node.kubernetes.io/unschedulable"}
-            )
+            dataclasses.replace(node, is_schedulable=True, taints=node.taints - {placement.CORDON})
             if node.is_upgrading and node.name in self.machines and not node.is_control_plane
             else node
-            for node in placement.read_nodes(self.api)
+            for node in nodes
         )
 
     @functools.cached_property
@@ -126,23 +97,24 @@ class UpgradeContext:
         )
 
     @functools.cached_property
-    def pods(self) -> Sequence[PodState]:
+    def pods(self) -> Sequence[Replica]:
         """All pods."""
-        return self.api.list("v1", "Pod", keep=functools.partial(_read_pod, drained=self.drained))
+        with self._view.last():
+            return self._view.pods
 
     @functools.cached_property
-    def moving(self) -> tuple[PodState, ...]:
+    def moving(self) -> tuple[Replica, ...]:
         """The pods that will be evicted."""
-        return tuple(pod for pod in self.pods if pod.moves)
+        return tuple(pod for pod in self.pods if pod.node in self.drained and not pod.stays)
 
     @functools.cached_property
     def workloads(self) -> Mapping[Workload, Sequence[Replica]]:
         """The pods of each workload."""
-        return replicas.by_workload(pod.replica for pod in self.pods)
+        return replicas.by_workload(self.pods)
 
     @functools.cached_property
     def places(self) -> Places:
-        return Places(self.api, self.nodes, lambda pod: self.workloads[pod.workload])
+        return self._view.places_among(self.nodes)
 
     @functools.cached_property
     def backends(self) -> Counter[str]:
@@ -152,38 +124,6 @@ class UpgradeContext:
             count[name] += ready
         del count[""]
         return count
-
-
-def _read_pod(pod: Object, drained: frozenset[str]) -> PodState:
-    meta, spec, status = pod["metadata"], pod["spec"], pod.get("status") or {}
-    if spec.get("nodeName") not in drained or drain.stays(pod):
-        return PodState(
-            replicas.replica_of(pod), _NO_LABELS, moves=False, addon_work=pauses.work_of_addon(pod)
-        )
-    return PodState(
-        replicas.replica_of(pod),
-        dict(meta.get("labels") or {}),
-        moves=True,
-        is_owned=bool(meta.get("ownerReferences")),
-        has_budget=status.get("phase") != "Pending" and "deletionTimestamp" not in meta,
-        has_local_data=any("emptyDir" in volume for volume in spec.get("volumes") or ()),
-        grace=int(spec.get("terminationGracePeriodSeconds") or 0),
-        selinux=_selinux_label(spec),
-        paused_work=pauses.work_of(pod),
-        addon_work=pauses.work_of_addon(pod),
-    )
-
-
-def _selinux_label(spec: Mapping[str, Any]) -> str:
-    """Return the pod's SELinux label, or "" if the runtime chooses it or files are relabelled recursively."""
-    context = spec.get("securityContext") or {}
-    if context.get("seLinuxChangePolicy") == "Recursive":
-        return ""
-    contexts = (*(each.get("securityContext") or {} for each in spec.get("containers") or ()), context)
-    options: Mapping[str, Any] = next(
-        (each["seLinuxOptions"] for each in contexts if each.get("seLinuxOptions")), {}
-    )
-    return ":".join(str(options.get(part, "")) for part in ("user", "role", "type", "level")).strip(":")
 
 
 def _read_slice(endpoint_slice: Object) -> tuple[str, int]:

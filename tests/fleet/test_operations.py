@@ -178,7 +178,10 @@ def test_a_drain_names_the_pods_that_no_other_node_can_take() -> None:
     api = FakeApi(node("cp-1", taint="cp"), node("w-1"), pod("web"), dns)
     result = drain.steps("remove", "w-1", 1.0)[1].check(View(FakeHost("cp-1"), api), Values())
     assert isinstance(result, Drift) and result.warning == result.outage
-    assert result.outage == "no other Node can take the pods that w-1 runs for ReplicaSet default/x"
+    assert result.outage.split("; ") == [
+        "no other Node can take the pods that w-1 runs for ReplicaSet default/x",
+        "these have no other ready pod meanwhile: StatefulSet default/x",
+    ]
 
 
 @pytest.mark.slow

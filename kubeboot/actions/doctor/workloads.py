@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from kubeboot import read_only, unknown
 from kubeboot.actions.doctor import registrations
 from kubeboot.components.node import placement
-from kubeboot.components.workloads import recovery, replicas
+from kubeboot.components.workloads import ledger, replicas
 from kubeboot.components.workloads.places import Places
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
 from kubeboot.preflight import replacements
@@ -27,7 +27,7 @@ def workloads(api: ApiView, ranges: Mapping[str, Sequence[str]]) -> Iterator[Fin
         return
     placed = ((pod.node, f"{pod.workload.namespace}/{pod.name}", address) for pod, address in pods if address)
     yield from registrations.foreign_addresses(ranges, placed)
-    groups = replicas.by_workload(pod for pod, _ in pods if pod.workload not in recovery.own_workloads())
+    groups = replicas.by_workload(pod for pod, _ in pods if pod.workload not in ledger.own_workloads())
     places = Places(api, placement.read_nodes(api), lambda pod: groups[pod.workload])
     tried = itertools.chain.from_iterable(itertools.islice(groups.values(), _MOST_TRIED))
     scheduled = (pod for each, listed in groups.items() if not each.is_daemon_set for pod in listed)

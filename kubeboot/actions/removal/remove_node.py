@@ -17,7 +17,7 @@ from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.etcd import external_etcd, local_member
 from kubeboot.components.node.local_volumes import claims_on
 from kubeboot.components.node.server_clients import CheckedClients
-from kubeboot.components.workloads.recovery import Recovery
+from kubeboot.components.workloads.turns import Turn
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import View
@@ -56,9 +56,10 @@ def remove(options: NodeRemoveOptions, emit: Emit) -> NodeRemoveResult:
     if removed.node is not None:
         guard.begin({removed.name})
         guard.before({removed.name: removed.name}, leaves=True)
-        plan = _plan(options, cluster, removed, guard.recovery)
-    is_repair = removed.exists and guard.recovery is None
-    outcome = run_plan(plan, LocalHost(host.name), api, emit, cluster=access)
+    with guard.turn(removed.name) as turn:
+        plan = _plan(options, cluster, removed, turn) if removed.node is not None else plan
+        outcome = run_plan(plan, LocalHost(host.name), api, emit, cluster=access)
+    is_repair = removed.exists and turn is None
     if outcome.changed:
         kubeboot_version.record(api)
     voters = member.warn_if_even(etcd, emit) if cluster.stacked else 0
@@ -142,7 +143,7 @@ def _require_another(removed: RemovedNode, cluster: _Cluster) -> None:
 
 
 def _plan(
-    options: NodeRemoveOptions, cluster: _Cluster, removed: RemovedNode, recovery: Recovery | None = None
+    options: NodeRemoveOptions, cluster: _Cluster, removed: RemovedNode, turn: Turn | None = None
 ) -> Plan:
     own = cluster.own_addresses
     successor = next((address for address in cluster.control_planes if address in own), own[0])
@@ -152,7 +153,7 @@ def _plan(
     leaving = leave.LeavingMachine(
         removed.name, removed.identity, successor, cluster.authority, cluster.stacked, clients, is_server
     )
-    draining = leave.Draining(options.drain_timeout.total_seconds(), options.ignore_preflight, recovery)
+    draining = leave.Draining(options.drain_timeout.total_seconds(), options.ignore_preflight, turn)
     title = f"{removed.name}: remove it from {affiliation.describe(cluster_spec(cluster.api))}"
     plan = leave.plan_removal(cluster.host.name, leaving, None if options.force else draining)
     return dataclasses.replace(plan, title=title)

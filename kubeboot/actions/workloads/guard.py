@@ -1,30 +1,28 @@
-"""The rule of all commands that disrupt machines: what was ready before is ready again before they go on."""
+"""Protects the applications of a cluster while a command disrupts its machines, batch by batch."""
 
 from __future__ import annotations
 
-import dataclasses
-from collections.abc import Callable, Collection, Mapping, Sequence
+import contextlib
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
-from kubeboot import errors, unknown, waiting
+from kubeboot import errors, unknown
 from kubeboot.actions.options import WorkloadOptions
 from kubeboot.actions.workloads import health_check
 from kubeboot.components.node import placement
 from kubeboot.components.node.placement import NodeState
-from kubeboot.components.workloads import record
-from kubeboot.components.workloads.recovery import Recovery
-from kubeboot.components.workloads.replicas import Workload
-from kubeboot.components.workloads.shortfalls import Expectation, NotRecovered
+from kubeboot.components.workloads import batches, record
+from kubeboot.components.workloads.ledger import Ledger
+from kubeboot.components.workloads.replicas import Replica, Workload
+from kubeboot.components.workloads.shares import Standing
+from kubeboot.components.workloads.shortfalls import NotRecovered
+from kubeboot.components.workloads.turns import Batch, Turn
+from kubeboot.components.workloads.view import ClusterView
+from kubeboot.components.workloads.wait import Wait
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.kube.clients.api import Api
 
-
-@dataclasses.dataclass(frozen=True)
-class _Batch:
-    """The Nodes that are being disrupted. `is_resumed`: an earlier run has stopped at one of them."""
-
-    nodes: frozenset[str]
-    workloads: Sequence[Expectation]
-    is_resumed: bool
+_LARGEST_BATCH = 100
+"""The limit of commands that have no --max-unavailable."""
 
 
 class WorkloadGuard:
@@ -36,131 +34,173 @@ class WorkloadGuard:
 
     def __init__(self, api: Api, command: str, options: WorkloadOptions, emit: Emit) -> None:
         self._api, self._command, self._options, self._emit = api, command, options, emit
-        self._recovery = Recovery(api, options.seconds, self._tell, self._find_lost)
-        self._start = waiting.CLOCK.now()
+        self._view = ClusterView(api)
+        self._ledger = Ledger(self._view, options.seconds, _LARGEST_BATCH)
+        self._attendance = self._ledger.attendance
         self._has_begun = self._is_recorded = False
-        self._nodes: Mapping[str, NodeState] = {}
-        self._ready: set[str] = set()
-        self._silent: set[str] = set()
-        """The Nodes that were lost shortly before the run, and still look Ready."""
-        self._ready_earlier: frozenset[str] = frozenset()
-        """The Nodes that were Ready in the run that this one resumes, so that their loss is its failure."""
-        self._awaited: dict[tuple[Workload, str], Expectation] = {}
+        self._drained: Collection[str] = ()
         self._disrupted: set[str] = set()
+        """The Nodes whose workloads have not been seen to recover."""
+        self._awaited: dict[Workload, None] = {}
         self._unfinished: set[str] = set()
-        self._batch: _Batch | None = None
+        self._batch: Batch | None = None
 
     @property
-    def recovery(self) -> Recovery | None:
-        """What a drain needs to evict replicas in turn, unless the current batch waits for nothing."""
-        return self._recovery if self._batch else None
+    def view(self) -> ClusterView:
+        """The view for a plan. A run that waits for nothing gets a new one, which needs no watch."""
+        return self._view if self._options.waits else ClusterView(self._api)
 
-    def begin(self, upcoming: Collection[str]) -> None:
-        """Read what an earlier run has left, and which Nodes are Ready. This run will disrupt `upcoming`."""
-        if not self._has_begun:
-            self._has_begun, earlier = True, record.read(self._api, self._command)
-            self._is_recorded = earlier is not None
-            if earlier and self._options.waits and self._options.stops:
-                self._recovery.remember(earlier.workloads)
-                self._awaited = {each.key: each for each in earlier.workloads}
-                self._disrupted, self._ready = {*earlier.disrupted}, {*earlier.ready}
-                self._leave_out(self._disrupted.difference(upcoming))
-                self._ready_earlier = frozenset(self._ready)
-            else:
-                self._forget()
+    def read_nodes(self) -> Sequence[NodeState]:
+        view = self.view
+        with view.current():
+            return list(view.nodes.values())
+
+    def begin(
+        self, upcoming: Collection[str], drained: Collection[str] = (), limit: int | None = None
+    ) -> None:
+        """Announce that the run will disrupt the `upcoming` Nodes, at most `limit` of them at once."""
+        if upcoming:
+            self._drained, self._ledger.max_unavailable = drained, limit or _LARGEST_BATCH
+        earlier = None if self._has_begun else self._read_record()
+        if earlier or (upcoming and self._options.waits):
+            with self._view.last():
+                self._view.begin()
+                if earlier:
+                    self._resume(earlier, upcoming)
+                self._attendance.update()
         self._unfinished |= self._disrupted.intersection(upcoming)
-        if upcoming and self._options.waits:
-            self._read_nodes()
 
-    def _leave_out(self, nodes: set[str]) -> None:
-        """Stop waiting for those of these Nodes that never came back, because the user has excluded them."""
-        lost = nodes.intersection(node.name for node in placement.read_nodes(self._api) if node.problem)
-        self._ready -= lost
-        self._awaited = {key: each for key, each in self._awaited.items() if key[1] not in lost}
+    def _read_record(self) -> record.Awaited | None:
+        self._has_begun, earlier = True, record.read(self._api, self._command)
+        self._is_recorded = earlier is not None
+        if self._options.waits and self._options.stops:
+            return earlier
+        self._forget()
+        return None
+
+    def _resume(self, earlier: record.Awaited, upcoming: Collection[str]) -> None:
+        """A Node that never came back is not waited for if the user has excluded it."""
+        self._ledger.restore(earlier.workloads)
+        self._disrupted, self._awaited = {*earlier.disrupted}, dict.fromkeys(self._ledger.workloads)
+        self._attendance.expect(earlier.ready)
+        self._attendance.dismiss([*filter(self._attendance.is_down, self._disrupted.difference(upcoming))])
 
     def is_unfinished(self, node: str) -> bool:
         """Return whether an earlier run has stopped at this Node, which must therefore come first."""
         return node in self._unfinished
 
-    def choose_batch(self, nodes: Sequence[str]) -> Sequence[str]:
-        """Return the first of these Nodes, and the others that can be disrupted together with it."""
-        return self._recovery.find_independent(nodes) if self._options.waits and len(nodes) > 1 else nodes
+    def choose_batch(self, nodes: Sequence[str], size: int | None = None) -> Sequence[str]:
+        """Return the first of these Nodes, and others that can be disrupted together with it."""
+        size = size or self._ledger.max_unavailable
+        if not self._options.waits or min(size, len(nodes)) == 1:
+            return nodes[:size]
+        unfinished = [node for node in nodes if node in self._unfinished]
+        with self._ledger.current():
+            return batches.choose(self._ledger, unfinished or nodes, self._drained, size)
 
-    def before(self, machines: Mapping[str, str], *, leaves: bool = False) -> None:
-        """Wait until these machines may be disrupted, and record what must be ready afterwards.
+    def before(self, machines: Mapping[str, str], *, leaves: bool = False, stops_pods: bool = True) -> None:
+        """Wait until the work on these machines may begin, and record what must be ready afterwards.
 
         `machines` has the Node of each machine, or "" if it has none. `leaves`: they are being removed.
         """
-        nodes, self._batch = frozenset(filter(None, machines.values())), None
+        nodes, self._batch = [*filter(None, machines.values())], None
         if not (self._options.waits or self._options.health_check):
             return
         self.begin(())
-        self._read_nodes()
-        resumed, self._unfinished = self._unfinished & nodes, self._unfinished - nodes
+        resumed, self._unfinished = self._unfinished.intersection(nodes), self._unfinished.difference(nodes)
         if leaves:
-            self._ready -= nodes
-        if nodes and not any(node in self._nodes and self._nodes[node].problem is None for node in nodes):
+            self._attendance.dismiss(nodes)
+        if nodes and not any(node and node.problem is None for node in map(self._read_node, nodes)):
             return
-        if not resumed:
-            self._catch_up(except_for=nodes)
-        if command := self._options.health_check:
-            for machine, node in machines.items():
-                if node not in self._nodes or not self._nodes[node].is_in_maintenance:
-                    health_check.require(command, machine, self._options.seconds, self._tell)
-            self._read_nodes()
         if self._options.waits:
-            lost = self._silent - nodes
-            known = (
-                dataclasses.replace(n, problem="silent") if n.name in lost else n
-                for n in self._nodes.values()
+            with self._view.last():
+                self._view.begin()
+            self._attendance.expect(
+                () if leaves else (each for each in nodes if each in self._attendance.expected)
             )
-            found = self._recovery.expect(nodes & self._nodes.keys(), known, leaves=leaves)
-            self._batch = _Batch(nodes, found, bool(resumed))
-            self._awaited |= {each.key: each for each in found}
-            self._disrupted |= nodes
-            if found:
-                self._save()
-            if misplaced := list(filter(self._recovery.has_misplaced_pod, found)):
-                self._wait(misplaced, ())
+        batch = Batch(self._ledger, self._tell, nodes, resumed, leaves=leaves)
+        is_gated = stops_pods and self._options.stops
+        if self._options.health_check:
+            if self._options.waits:
+                self._wait_for_start(batch, is_resumed=bool(resumed), is_gated=is_gated)
+            self._check_health(machines)
+        if self._options.waits:
+            self._wait_for_start(batch, is_resumed=bool(resumed), is_gated=is_gated)
+            with self._view.last():
+                homeless = [pod for pod in batch.begin() if leaves or pod.node in self._drained]
+            self._batch, self._disrupted = batch, {*self._disrupted, *nodes}
+            if batch.workloads:
+                self._save(homeless)
 
-    def before_reboot(self, node: str) -> None:
-        """Note that a machine of the batch is about to reboot."""
-        if self._batch and node in self._batch.nodes:
-            self._recovery.doubt_reports(node)
+    def _read_node(self, name: str) -> NodeState | None:
+        """A repair must not depend on the view."""
+        found = self._api.get("v1", "Node", name)
+        return placement.node_of(found) if found else None
+
+    def _wait_for_start(self, batch: Batch, *, is_resumed: bool, is_gated: bool) -> None:
+        drained = batch.turns if batch.leaves else self._drained
+        earlier = () if is_resumed or self._unfinished else self._awaited
+        away = {*batch.turns, *self._unfinished}
+
+        def find_lacking() -> Sequence[Standing]:
+            return self._find_owing(earlier) or (batch.find_conflicts(drained) if is_gated else ())
+
+        self._wait(find_lacking, lambda: () if is_resumed else self._attendance.describe_failed(away))
+
+    def _check_health(self, machines: Mapping[str, str]) -> None:
+        for machine, name in machines.items():
+            node = self._read_node(name) if name else None
+            if not (node and node.is_in_maintenance):
+                health_check.require(self._options.health_check, machine, self._options.seconds, self._tell)
+
+    @contextlib.contextmanager
+    def turn(self, node: str) -> Iterator[Turn | None]:
+        """Yield what the work on a machine of the batch needs to take turns, unless it waits for nothing."""
+        turn = self._batch.turns.get(node) if self._batch else None
+        with turn.working() if turn else contextlib.nullcontext():
+            yield turn
+
+    def following(self) -> contextlib.AbstractContextManager[None]:
+        """Keep the view current during long work that does not interrupt the API."""
+        return self._view.followed() if self._batch else contextlib.nullcontext()
 
     def after(self) -> None:
         """Wait until the workloads of the batch have recovered, and all Nodes are Ready that were."""
         batch, self._batch = self._batch, None
         if batch is None:
             return
-        self._recovery.note_restarts(self._nodes)
-        if not self._unfinished:
-            self._wait_for_all()
-        elif not batch.is_resumed:
-            self._wait(batch.workloads, self._ready - self._unfinished)
+        batch.end()
+        self._awaited |= batch.workloads
+        if self._unfinished:  # Their cordons may leave no room for the replacements.
+            return
+
+        def find_lacking() -> Sequence[Standing]:
+            lacking = self._find_owing(self._awaited)
+            self._awaited = dict.fromkeys(each.workload for each in lacking)
+            return lacking
+
+        self._wait(find_lacking, self._attendance.describe_failed)
+        self._awaited, self._disrupted = {}, set()
+        if self._ledger.workloads:
+            self._save()
 
     def finish(self) -> None:
-        """Wait for whatever is left, before the command reports success."""
+        """Wait until all disrupted workloads are ready, before the command reports success."""
         self.begin(())
-        if self._awaited or self._is_recorded:
-            self._wait_for_all()
+        if self._is_recorded or self._ledger.workloads:
+            self._wait(lambda: self._find_owing(self._ledger.workloads), self._attendance.describe_failed)
+            self._ledger.clear()
+            self._awaited, self._disrupted = {}, set()
+            self._forget()
 
-    def _catch_up(self, except_for: Collection[str]) -> None:
-        """Wait for what an earlier run has left, and for Nodes that have failed since the last batch."""
-        others = self._ready.difference(except_for, self._unfinished)
-        pending = () if self._unfinished else tuple(self._awaited.values())
-        if pending or any(self._nodes[name].problem for name in others & self._nodes.keys()):
-            self._wait(pending, others)
-            self._read_nodes()
+    def _find_owing(self, workloads: Iterable[Workload]) -> list[Standing]:
+        return [each for each in self._ledger.standings(workloads) if each.owed]
 
-    def _wait_for_all(self) -> None:
-        self._wait(tuple(self._awaited.values()), self._ready)
-        self._awaited, self._disrupted = {}, set()
-        self._forget()
-
-    def _wait(self, workloads: Sequence[Expectation], nodes: Collection[str]) -> None:
+    def _wait(
+        self, find_lacking: Callable[[], Sequence[Standing]], find_failed: Callable[[], Sequence[str]]
+    ) -> None:
         try:
-            self._recovery.wait(workloads, nodes)
+            Wait(self._ledger, self._tell).until(find_lacking, find_failed)
         except errors.TimedOut as error:
             if self._options.stops:
                 self._save()
@@ -168,24 +208,10 @@ class WorkloadGuard:
             state = error.state if isinstance(error, NotRecovered) else error.message
             self._emit(Notice("warning", f"continuing although {state}"))
 
-    def _read_nodes(self) -> None:
-        self._nodes = {node.name: node for node in placement.read_nodes(self._api)}
-        new = {name for name, node in self._nodes.items() if node.problem is None} - self._ready
-        if new and self._options.waits:
-            self._silent = new & placement.find_silent(self._api)
-            self._ready |= new - self._silent
-        self._silent -= self._ready
-
-    def _find_lost(self) -> set[str]:
-        """Return the Nodes that were lost before the run. Just after an outage, that is not evident yet."""
-        lost = placement.find_silent(self._api, waiting.CLOCK.now() - self._start) - self._ready_earlier
-        self._ready -= lost
-        return lost
-
-    def _save(self) -> None:
+    def _save(self, homeless: Iterable[Replica] = ()) -> None:
         if self._options.stops:
-            awaited = record.Awaited(sorted(self._disrupted), [*self._awaited.values()], sorted(self._ready))
-            self._is_recorded = True
+            rows, ready = [*self._ledger.rows(homeless)], sorted(self._attendance.expected)
+            awaited, self._is_recorded = record.Awaited(sorted(self._disrupted), rows, ready), True
             self._write("stored", lambda: record.write(self._api, self._command, awaited))
 
     def _forget(self) -> None:

@@ -2,29 +2,25 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import ClassVar
 
-from kubeboot import errors, timeouts, unknown, waiting
-from kubeboot.components.node import placement
-from kubeboot.components.workloads import pauses, replicas
+from kubeboot import errors, unknown, waiting
+from kubeboot.components.node import evictions, placement
+from kubeboot.components.node.evictions import Evictions
+from kubeboot.components.workloads import replicas, shortfalls, wait
 from kubeboot.components.workloads.places import Places
-from kubeboot.components.workloads.recovery import Recovery
+from kubeboot.components.workloads.replicas import Replica
+from kubeboot.components.workloads.shares import Standing
+from kubeboot.components.workloads.turns import Turn
 from kubeboot.engine.step import CLUSTER, Check, Drift, Impact, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import Api, ApiAccessDenied, ApiError, ApiView, Object
 from kubeboot.kube.objects import selectors
-from kubeboot.kube.objects.names import full_name, list_names, shortened
-from kubeboot.steps import waits
+from kubeboot.kube.objects.names import list_names, shortened
 
-_INTERVAL = 2.0
-_SCHEDULER_LAG = 60.0
-"""Seconds for which the scheduler may miss a cordon while it reconnects to a restarted API server."""
-_GRACE = 30
-"""The default termination grace period of a pod, in seconds."""
-_KILLED_WITHIN = 30.0
-"""Seconds from a pod's last signal until it is gone."""
 BY_REMOVAL = "kubeboot.io/cordoned-by-removal"
 MARKED = "true"
 """The value of the annotation that marks a cordon."""
@@ -39,7 +35,8 @@ def steps(
     mark: str = BY_REMOVAL,
     bypass: str = _FORCE,
     requires: frozenset[StepRef] = frozenset(),
-    recovery: Recovery | None = None,
+    turn: Turn | None = None,
+    warns: bool = True,
 ) -> tuple[Step, Step]:
     """Return the steps that cordon and drain a Node. `Drain` describes the arguments."""
     first = Cordon(
@@ -54,7 +51,8 @@ def steps(
         within=seconds,
         mark=mark,
         bypass=bypass,
-        recovery=recovery,
+        turn=turn,
+        warns=warns,
     )
 
 
@@ -106,118 +104,112 @@ class Drain(Step):
     """How the user can continue without draining."""
     leaving: frozenset[str] = frozenset()
     """Other Nodes that the same run removes."""
-    recovery: Recovery | None = dataclasses.field(default=None, repr=False, compare=False)
-    """If set, replicas of one workload are evicted in turn, each after the previous one's replacement."""
+    turn: Turn | None = dataclasses.field(default=None, repr=False, compare=False)
+    """If set, the pods come from the run's view, and leave only as the shares of their workloads allow."""
+    warns: bool = True
+    """Whether it names the workloads that become unavailable. Without a turn, that lists all Nodes."""
     impact: Impact = Impact.DRAIN
     converges: ClassVar[bool] = False
 
     def check(self, view: View, values: Values) -> Check:
-        pods = evictable(view.api, self.node) if kubelet_reports(view.api, self.node) else []
+        with self._reading(view.api) as pods:
+            outage = self._outage(view.api, pods) if pods and self.warns else ""
         if not pods:
             return Ok()
-        unmanaged = [full_name(pod) for pod in pods if not pod["metadata"].get("ownerReferences")]
-        unmanaged_note = (
-            f"; these have no controller to recreate them: {shortened(unmanaged)}" if unmanaged else ""
-        )
-        with_local_data = [full_name(pod) for pod in pods if _has_local_data(pod)]
-        data_note = (
-            f"; these lose the data in their emptyDir volumes: {shortened(with_local_data)}"
-            if with_local_data
-            else ""
-        )
-        slow = describe_slow_pods(pods, self.within)
-        summary = f"evict {list_names(pods)}{unmanaged_note}{data_note}{f'; {slow}' if slow else ''}"
-        outage = self._outage(view.api, pods)
-        return Drift(summary, "remove", warning=outage, outage=outage)
+        unmanaged = _note("these have no controller to recreate them", (p for p in pods if not p.is_owned))
+        data = _note("these lose the data in their emptyDir volumes", (p for p in pods if p.has_local_data))
+        summary = _joined(f"evict {_names(pods)}", unmanaged, data, describe_slow_pods(pods, self.within))
+        warning = _joined(outage, unmanaged and f"the drain of {self.node} evicts pods for good; {unmanaged}")
+        return Drift(summary, "remove", warning=warning, outage=outage)
 
-    def _outage(self, api: ApiView, pods: Iterable[Object]) -> str:
-        listed = unknown.attempt(lambda: placement.read_nodes(api), ApiAccessDenied)
-        if isinstance(listed, unknown.Unknown):  # a kubelet may read only its own Node
+    @contextlib.contextmanager
+    def _reading(self, api: ApiView) -> Iterator[Sequence[Replica]]:
+        """Yield the pods that must leave. Within the block, the run's view is current."""
+        if self.turn is None:
+            yield evictable(api, self.node) if kubelet_reports(api, self.node) else ()
+            return
+        with self.turn.view.current():
+            node = self.turn.view.nodes.get(self.node)
+            yield [pod for pod in self.turn.view.on(self.node) if not pod.stays and node and node.reports]
+
+    def _outage(self, api: ApiView, pods: Sequence[Replica]) -> str:
+        places = unknown.attempt(
+            lambda: self.turn.view.places if self.turn else Places(api, placement.read_nodes(api)),
+            ApiAccessDenied,
+        )
+        if isinstance(places, unknown.Unknown):  # a kubelet may read only its own Node
             return f"the other Nodes cannot be listed, so the pods of {self.node} may have nowhere to run"
-        places, evicted = Places(api, listed), [replicas.replica_of(pod) for pod in pods]
-        stranded = {pod.workload for pod in evicted if not places.can_move(pod, self.leaving)}
-        others = [pod for pod in evicted if pod.workload not in stranded and self.mark == BY_REMOVAL]
+        stuck = [pod for pod in pods if not places.can_move(pod, self.leaving)]
+        together = {pod.workload for pod in stuck if places.moves_with_others(pod)}
+        stranded = {pod.workload for pod in stuck} - together
+        others = [pod for pod in pods if pod.workload not in stranded and self.mark == BY_REMOVAL]
         outages = {
             f"no other Node can take the pods that {self.node} runs for": stranded,
-            "these have no other ready pod meanwhile:": {
-                pod.workload for pod in others if _is_alone(api, pod)
-            },
-        }  # Upgrades and OS updates name single replicas in their plans.
+            "the replicas of these must stay together, and move at once:": together,
+            "these have no other ready pod meanwhile:": {p.workload for p in others if _is_alone(places, p)},
+        }
         return "; ".join(
             f"{text} {', '.join(map(str, sorted(named)))}" for text, named in outages.items() if named
         )
 
     def apply(self, target: Target, values: Values) -> None:
-        def read_pods() -> list[Object]:
-            return evictable(target.api, self.node) if kubelet_reports(target.api, self.node) else []
-
         try:
-            for pods in self.recovery.turns(read_pods) if self.recovery else ():
-                self._move_pods(target, pods, with_arrivals=False)
-            pods = evictable(target.api, self.node)
-            if any(map(pauses.work_of, pods)):  # Envoy learns from Contour which pods have gone.
-                self._move_pods(target, [pod for pod in pods if not pauses.work_of(pod)], with_arrivals=False)
-            self._move_pods(target, pods, with_arrivals=True)
+            while not self._move_pods(target.api) and self.turn:
+                was_cordoned = self._undo_cordon(target.api)
+                self.turn.step_aside()
+                if was_cordoned:
+                    cordon(target.api, self.node, self.mark)
         except errors.KubebootError:
             unknown.attempt(lambda: self._undo_cordon(target.api))
             raise
 
-    def _undo_cordon(self, api: Api) -> None:
+    def _undo_cordon(self, api: Api) -> bool:
         node = api.get("v1", "Node", self.node) or {"metadata": {}}
-        if (node["metadata"].get("annotations") or {}).get(self.mark) == MARKED:
+        if is_own := (node["metadata"].get("annotations") or {}).get(self.mark) == MARKED:
             uncordon(api, self.node, self.mark)
+        return is_own
 
-    def _move_pods(self, target: Target, chosen: Iterable[Object], *, with_arrivals: bool) -> None:
-        api, deadline = target.api, waiting.Deadline(self.within, is_exact=True)
-        leaving = {_uid(pod) for pod in chosen}
-        limits: dict[str, float] = {}
-        pods: list[Object] = []
-        blocked: dict[str, str] = {}
+    def _move_pods(self, api: Api) -> bool:
+        """Return False if the Node must first give its room to the other drains of its batch."""
+        deadline, progress = waiting.Deadline(self.within, is_exact=True), Evictions()
+        pods: Sequence[Replica] = ()
 
-        def probe() -> waiting.NotYet | None:
-            nonlocal pods, blocked
-            observed = deadline.elapsed
-            present = evictable(api, self.node) if kubelet_reports(api, self.node) else []
-            if with_arrivals and observed < _SCHEDULER_LAG:
-                arrived = [pod for pod in present if _uid(pod) not in leaving]
-                leaving.update(_uid(pod) for pod in arrived if _obeys_cordon(api, pod))
-            pods = [pod for pod in present if _uid(pod) in leaving]
-            if not pods:
-                return None
-            blocked, now = self._evict(target, pods), deadline.elapsed
-            for pod in pods:
-                if full_name(pod) not in blocked:
-                    limits.setdefault(
-                        _uid(pod), now + _grace_seconds(pod) + timeouts.extended(_KILLED_WITHIN)
-                    )
+        def probe() -> bool | waiting.NotYet:
+            nonlocal pods
+            with self._reading(api) as present:
+                observed = deadline.elapsed
+                pods = progress.follow(api, present, observed)
+                offered = progress.offer(pods, observed)
+                chosen = self.turn.choose(offered) if self.turn else offered
+                if not pods or (self.turn and not chosen and self.turn.must_step_aside):
+                    return not pods
+            if held := self.turn.held_by_budgets(self.within) if self.turn else ():
+                raise self._timed_out(api, pods, progress.refusals, observed, held)
+            for pod in chosen:
+                progress.note(pod, self._evict(api, pod), deadline.elapsed)
             # Slow responses do not count: only a pod that was seen after its limit fails the drain.
-            earliest = min(max(limits.get(_uid(pod), 0.0), self.within) for pod in pods)
-            deadline.seconds = earliest + now - observed
-            return waiting.NotYet(list_names(pods))
+            deadline.seconds = progress.limit(pods, self.within, observed) + deadline.elapsed - observed
+            return waiting.NotYet(_names(pods))
 
-        what = f"{self.node} to be drained"
-        expired = waiting.poll(probe, what, deadline, interval=_INTERVAL, report=waiting.silently)
-        if expired is not None:
-            raise expired.error or self._timed_out(api, pods, blocked, expired.waited)
+        what, interval = f"{self.node} to be drained", wait.INTERVAL if self.turn else evictions.INTERVAL
+        result = waiting.poll(probe, what, deadline, interval=interval, report=waiting.silently)
+        if isinstance(result, waiting.Expired):
+            raise result.error or self._timed_out(api, pods, progress.refusals, result.waited)
+        return result
 
-    def _evict(self, target: Target, pods: Iterable[Object]) -> dict[str, str]:
-        """Evict the pods. Return those that cannot be evicted now, with the reason."""
-        staying = {}
-        for pod in pods:
-            meta = pod["metadata"]
-            if "deletionTimestamp" in meta:
-                continue
-            try:
-                refusal = target.api.evict(meta["name"], meta["namespace"], meta.get("uid", ""))
-            except ApiError as error:
-                raise self._refused(target.api, pod, error) from error
-            if refusal is not None:
-                staying[full_name(pod)] = refusal
-        return staying
+    def _evict(self, api: Api, pod: Replica) -> str | None:
+        """Evict a pod. Return the reason if that is not allowed now."""
+        try:
+            refusal = api.evict(pod.name, pod.namespace, pod.uid)
+        except ApiError as error:
+            raise self._refused(api, pod, error) from error
+        if self.turn:
+            self.turn.note_eviction(pod, is_accepted=refusal is None)
+        return refusal
 
-    def _refused(self, api: ApiView, pod: Object, error: ApiError) -> errors.KubebootError:
+    def _refused(self, api: ApiView, pod: Replica, error: ApiError) -> errors.KubebootError:
         """Return the error for a pod that cannot be evicted, however long the drain waits."""
-        namespace = pod["metadata"]["namespace"]
+        namespace = pod.namespace
         listed = unknown.attempt(lambda: _budgets_of(api, pod))
         found = () if isinstance(listed, unknown.Unknown) else listed
         budgets = [str(budget["metadata"]["name"]) for budget in found]
@@ -230,17 +222,30 @@ class Drain(Step):
             message = error.message
             hint = f"`kubectl -n {namespace} describe pod,pdb` shows what protects it"
         return errors.KubebootError(
-            f"{full_name(pod)} cannot be evicted: {message}",
+            f"{pod.full_name} cannot be evicted: {message}",
             hint=f"{hint}; or {self.bypass}",
             reason="KB_DRAIN",
         )
 
     def _timed_out(
-        self, api: ApiView, pods: Sequence[Object], blocked: dict[str, str], seconds: float
+        self,
+        api: ApiView,
+        pods: Sequence[Replica],
+        refusals: Mapping[str, str],
+        seconds: float,
+        lacking: Sequence[Standing] = (),
     ) -> errors.TimedOut:
-        held = [pod for pod in pods if full_name(pod) in blocked]
+        """`lacking` are workloads whose budgets are closed because their replacements have not started."""
+        closed = {each.workload: shortfalls.describe_cause(api, each) for each in lacking}
+        reasons = {
+            pod.uid: f"its budget allows no eviction: {closed[pod.workload]}"
+            for pod in pods
+            if pod.workload in closed
+        }
+        reasons |= refusals
+        held = [pod for pod in pods if pod.uid in reasons and not pod.is_terminating]
         is_operated = unknown.attempt(
-            lambda: any(replicas.is_operated(api, replicas.replica_of(p), _budgets_of(api, p)) for p in held)
+            lambda: any(replicas.is_operated(api, p, _budgets_of(api, p)) for p in held)
         )
         hint = (
             "the operator of these pods holds them until it is safe to evict them: check its status, and run "
@@ -249,20 +254,14 @@ class Drain(Step):
             else "free up capacity on other Nodes or resolve what blocks the evictions, and run the same "
             f"command again; or allow more time with --drain-timeout; or {self.bypass}"
         )
-        cause = f"; {full_name(held[0])}: {blocked[full_name(held[0])]}" if held else ""
-        unready = unknown.attempt(lambda: self.recovery.explain_budgets(held) if self.recovery else [])
-        cause += "" if isinstance(unready, unknown.Unknown) else "".join(f"; {each}" for each in unready)
-        ending = [
-            f"{full_name(pod)}: is still terminating{_finalizers(pod)}"
-            for pod in pods
-            if full_name(pod) not in blocked
-        ]
+        blocked = [f"{pod.full_name}: {reasons[pod.uid]}" for pod in held]
+        ending = [f"{p.full_name}: is still terminating{_finalizers(p)}" for p in pods if p.is_terminating]
         return errors.TimedOut(
-            f"{self.node} is not drained after {seconds:.0f}s: {list_names(pods)}{cause}",
+            _joined(f"{self.node} is not drained after {seconds:.0f}s: {_names(pods)}", *blocked[:1]),
             hint=hint,
             reason="KB_DRAIN",
             symptoms=() if held else (errors.Symptom("node", (self.node,)),),
-            output="\n".join((*(f"{pod_name}: {reason}" for pod_name, reason in blocked.items()), *ending)),
+            output="\n".join((*blocked, *ending)),
         )
 
 
@@ -296,38 +295,22 @@ def pods_on_node(api: ApiView, node: str) -> list[Object]:
     return list(api.list("v1", "Pod", fields=f"spec.nodeName={node}"))
 
 
-def evictable(api: ApiView, node: str) -> list[Object]:
+def evictable(api: ApiView, node: str) -> list[Replica]:
     """Return the pods on a Node that a drain evicts."""
-    return [pod for pod in pods_on_node(api, node) if not stays(pod)]
+    pods = api.list("v1", "Pod", fields=f"spec.nodeName={node}", keep=replicas.replica_of)
+    return [pod for pod in pods if not pod.stays]
 
 
-def _is_alone(api: ApiView, pod: replicas.Replica) -> bool:
+def _is_alone(places: Places, pod: Replica) -> bool:
     """Return whether this is the only ready pod of a workload that keeps running."""
-    is_replaced = pod.is_ready and pod.is_lasting and pod.workload.kind != "Pod"
-    state = replicas.read(api, pod.workload, pod.node, pod.owner_label) if is_replaced else None
-    return state is not None and state.ready == 1
+    is_replaced = pod.is_ready and pod.is_lasting and pod.is_owned
+    return is_replaced and sum(each.is_ready for each in places.siblings(pod)) == 1
 
 
-def _budgets_of(api: ApiView, pod: Object) -> list[Object]:
-    return selectors.budgets_of(
-        pod, api.list("policy/v1", "PodDisruptionBudget", pod["metadata"]["namespace"])
-    )
-
-
-def stays(pod: Object) -> bool:
-    """Return whether a drain leaves the pod alone: a static, DaemonSet or terminated pod."""
-    meta = pod["metadata"]
-    owners = meta.get("ownerReferences") or ()
-    of_daemon = any(owner.get("kind") == "DaemonSet" and owner.get("controller") for owner in owners)
-    mirror = replicas.MIRROR in (meta.get("annotations") or {})
-    return mirror or of_daemon or waits.has_ended(pod)
-
-
-def _obeys_cordon(api: ApiView, pod: Object) -> bool:
-    """Return whether the scheduler placed the pod, and would not have if it had known of the cordon."""
-    if {"", placement.CORDON_TAINT}.intersection(placement.Constraints.of(pod).tolerated):
-        return False
-    return placement.is_pinned(api, pod["metadata"]["namespace"], pod["metadata"]["name"]) is False
+def _budgets_of(api: ApiView, pod: Replica) -> list[Object]:
+    """Return the PodDisruptionBudgets of a pod. Kubernetes evicts no pod that has more than one."""
+    budgets = api.list("policy/v1", "PodDisruptionBudget", pod.namespace)
+    return [each for each in budgets if selectors.selects_labels(each["spec"].get("selector"), pod.labels)]
 
 
 def _is_deleted(pod: Object) -> bool:
@@ -336,29 +319,24 @@ def _is_deleted(pod: Object) -> bool:
     return "deletionTimestamp" in meta and meta.get("deletionGracePeriodSeconds") == 0
 
 
-def describe_slow_pods(pods: Iterable[Object], within: float) -> str:
+def describe_slow_pods(pods: Iterable[Replica], within: float) -> str:
     """Describe the pods whose grace period exceeds both `within` and Kubernetes' default, if any."""
-    seconds = {full_name(pod): _grace_seconds(pod) for pod in pods}
-    slow = [name for name, own in seconds.items() if own > max(within, _GRACE)]
-    return f"these may take {max(seconds.values()):.0f} s to terminate: {shortened(slow)}" if slow else ""
+    slow = [pod for pod in pods if pod.grace > max(within, replicas.GRACE)]
+    return _note(f"these may take {max((pod.grace for pod in slow), default=0)} s to terminate", slow)
 
 
-def _grace_seconds(pod: Object) -> float:
-    """Return how long the pod may take to terminate after its eviction."""
-    own = pod["metadata"].get("deletionGracePeriodSeconds")
-    own = pod["spec"].get("terminationGracePeriodSeconds") if own is None else own
-    return float(_GRACE if own is None else own)
+def _names(pods: Iterable[Replica]) -> str:
+    return shortened(pod.full_name for pod in pods)
 
 
-def _uid(pod: Object) -> str:
-    return str(pod["metadata"].get("uid", ""))
+def _note(text: str, pods: Iterable[Replica]) -> str:
+    return (names := _names(pods)) and f"{text}: {names}"
 
 
-def _has_local_data(pod: Object) -> bool:
-    return any("emptyDir" in volume for volume in pod["spec"].get("volumes") or ())
+def _joined(*parts: str) -> str:
+    return "; ".join(filter(None, parts))
 
 
-def _finalizers(pod: Object) -> str:
+def _finalizers(pod: Replica) -> str:
     """Describe the finalizers that a pod is waiting for."""
-    finalizers = pod["metadata"].get("finalizers")
-    return f", waiting for the finalizers {', '.join(finalizers)}" if finalizers else ""
+    return f", waiting for the finalizers {', '.join(pod.finalizers)}" if pod.finalizers else ""

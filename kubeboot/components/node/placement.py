@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import dataclasses
-import datetime
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, kubelet_version
@@ -16,15 +15,24 @@ from kubeboot.steps import waits
 Terms = Sequence[Mapping[str, Any]]
 """The terms of a required node affinity."""
 
-CORDON_TAINT = "node.kubernetes.io/unschedulable"
+SKIP_WAIT = "kubeboot.io/skip-wait"
+"""The annotation with which the user exempts a workload or a Node."""
 _HOSTNAME = "kubernetes.io/hostname"
 _OWN_CORDONS = "kubeboot.io/cordoned-by-"
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
-_TWO_RENEWALS = datetime.timedelta(seconds=20)
 _SOFT = "PreferNoSchedule"
 _WHILE_AWAY = frozenset(
     f"node.kubernetes.io/{name}" for name in ("not-ready", "unreachable", "unschedulable")
 )
+
+
+class Taint(NamedTuple):
+    key: str
+    value: str = ""
+    effect: str = "NoSchedule"
+
+
+CORDON = Taint("node.kubernetes.io/unschedulable")
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -36,8 +44,8 @@ class NodeState:
     problem: str | None
     version: str
     is_schedulable: bool
-    taints: frozenset[str]
-    """The keys of the taints that prevent pods from being scheduled."""
+    taints: frozenset[Taint]
+    """The taints that prevent pods from being scheduled."""
     labels: Mapping[str, str]
     reports: bool
     """Whether the kubelet reports its status. Otherwise it cannot terminate evicted pods."""
@@ -45,14 +53,16 @@ class NodeState:
     """Whether an upgrade has cordoned the Node."""
     is_in_maintenance: bool = False
     """Whether any of kubeboot's commands has cordoned it."""
+    is_exempt: bool = False
 
     def back_in_service(self) -> NodeState:
         """Return the state of the Node once it is Ready and uncordoned."""
-        return dataclasses.replace(self, problem=None, is_schedulable=True, taints=self.taints - _WHILE_AWAY)
+        taints = frozenset(taint for taint in self.taints if taint.key not in _WHILE_AWAY)
+        return dataclasses.replace(self, problem=None, is_schedulable=True, taints=taints)
 
     def after_maintenance(self) -> NodeState:
         """Return the state once it works again. A cordon or a taint that the user has set stays."""
-        taints = frozenset(key for key in self.taints if not key.startswith("node.kubernetes.io/"))
+        taints = frozenset(taint for taint in self.taints if not taint.key.startswith("node.kubernetes.io/"))
         is_schedulable = self.is_schedulable or self.is_in_maintenance
         return dataclasses.replace(self, problem=None, is_schedulable=is_schedulable, taints=taints)
 
@@ -69,12 +79,14 @@ class NodeState:
 class Constraints:
     """What a pod requires of its Node."""
 
-    tolerated: tuple[str, ...]
-    """The keys of taints; an empty key stands for all."""
+    tolerations: tuple[tuple[str, str | None, str], ...]
+    """The key, value and effect of each. An empty key or effect, and the value None, stand for all."""
     labels: Mapping[str, str] | None
     terms: Terms
     apart_by: tuple[str, ...]
     """The topology keys by which the pod must keep away from the other replicas, also for a host port."""
+    together_by: tuple[str, ...]
+    """The topology keys by which the pod must stay close to another replica."""
     spread: tuple[tuple[str, int], ...]
     """The topology key and maxSkew of each required spread in which a cordoned Node still counts."""
     claims: tuple[str, ...]
@@ -84,32 +96,53 @@ class Constraints:
     def of(cls, pod: Object) -> Constraints:
         meta, spec = pod["metadata"], pod["spec"]
         affinity, labels = spec.get("affinity") or {}, meta.get("labels") or {}
-        avoided = (affinity.get("podAntiAffinity") or {}).get(_REQUIRED) or ()
-        apart = (term["topologyKey"] for term in avoided if selects_labels(term.get("labelSelector"), labels))
-        ports = (port for each in spec.get("containers") or () for port in each.get("ports") or ())
+        sidecars = (
+            each for each in spec.get("initContainers") or () if each.get("restartPolicy") == "Always"
+        )
+        ports = (
+            port for each in (*(spec.get("containers") or ()), *sidecars) for port in each.get("ports") or ()
+        )
         spread = (
             (each["topologyKey"], each["maxSkew"])
             for each in spec.get("topologySpreadConstraints") or ()
             if each["whenUnsatisfiable"] == "DoNotSchedule" and each.get("nodeTaintsPolicy") != "Honor"
             if selects_labels(each.get("labelSelector"), labels)
         )
+
+        def keys_of(rule: str) -> Iterator[str]:
+            terms = (affinity.get(rule) or {}).get(_REQUIRED) or ()
+            return (
+                each["topologyKey"] for each in terms if selects_labels(each.get("labelSelector"), labels)
+            )
+
         return cls(
-            tuple(each.get("key", "") for each in spec.get("tolerations") or () if _affects_scheduling(each)),
+            tuple(
+                _read_toleration(each) for each in spec.get("tolerations") or () if _affects_scheduling(each)
+            ),
             spec.get("nodeSelector"),
             ((affinity.get("nodeAffinity") or {}).get(_REQUIRED) or {}).get("nodeSelectorTerms") or (),
-            (*apart, *([_HOSTNAME] if any(port.get("hostPort") for port in ports) else ())),
+            (
+                *keys_of("podAntiAffinity"),
+                *([_HOSTNAME] if any(port.get("hostPort") for port in ports) else ()),
+            ),
+            tuple(keys_of("podAffinity")),
             tuple(spread),
             tuple(f"{meta['namespace']}/{name}" for name in claim_names(pod)),
         )
 
     def obstacle_on(self, node: NodeState) -> str:
         """Return why the scheduler would not choose this Node, or "" if it may."""
-        if "" not in self.tolerated:
-            if not node.is_schedulable and CORDON_TAINT not in self.tolerated:
-                return f"{node.name} is cordoned"
-            if taints := node.taints.difference(self.tolerated):
-                return f"{node.name} has the taint {min(taints)}"
+        if not node.is_schedulable and not self.tolerates(CORDON):
+            return f"{node.name} is cordoned"
+        if taints := [taint.key for taint in node.taints if not self.tolerates(taint)]:
+            return f"{node.name} has the taint {min(taints)}"
         return self.mismatch_of(node)
+
+    def tolerates(self, taint: Taint) -> bool:
+        return any(
+            key in ("", taint.key) and value in (None, taint.value) and effect in ("", taint.effect)
+            for key, value, effect in self.tolerations
+        )
 
     def mismatch_of(self, node: NodeState) -> str:
         """The same for the node selector and the node affinity alone."""
@@ -119,17 +152,22 @@ class Constraints:
 
 
 def _affects_scheduling(toleration: Mapping[str, Any]) -> bool:
-    """Leave out those that only let a pod stay, such as the two that the API server gives to every pod."""
-    is_general = not toleration.get("key") or toleration["key"] in _WHILE_AWAY
-    return not (is_general and toleration.get("effect") in ("NoExecute", _SOFT))
+    """Leave out the two that the API server gives to every pod, which only let it stay on a lost Node."""
+    return not (toleration.get("key") in _WHILE_AWAY and toleration.get("effect") == "NoExecute")
 
 
-def is_pinned(api: ApiView, namespace: str, name: str) -> bool | None:
+def _read_toleration(toleration: Mapping[str, Any]) -> tuple[str, str | None, str]:
+    is_equal = (toleration.get("operator") or "Equal") == "Equal"
+    value = toleration.get("value") or "" if is_equal else None
+    return toleration.get("key") or "", value, toleration.get("effect") or ""
+
+
+def is_pinned(pod: Object) -> bool | None:
     """Return whether a pod's creator has named its Node, or None if that is not recorded.
 
     Such a nodeName has a field manager, but one from the scheduler's binding has none.
     """
-    entries = (api.get("v1", "Pod", name, namespace) or {"metadata": {}})["metadata"].get("managedFields")
+    entries = pod["metadata"].get("managedFields")
     specs = [(entry.get("fieldsV1") or {}).get("f:spec", {}) for entry in entries or ()]
     return any("f:nodeName" in spec for spec in specs) if specs else None
 
@@ -142,23 +180,7 @@ def claim_names(pod: Object) -> Iterator[str]:
 
 def read_nodes(api: ApiView) -> tuple[NodeState, ...]:
     """Return the state of all Nodes."""
-    return tuple(api.list("v1", "Node", keep=_read_node))
-
-
-def find_silent(api: ApiView, seconds_ago: float = 0.0) -> set[str]:
-    """Return the Nodes that had stopped renewing their Leases by then. They stay Ready for up to a minute.
-
-    The newest Lease serves as the clock, so after an outage none is found until a kubelet has reconnected.
-    """
-    leases = api.list("coordination.k8s.io/v1", "Lease", "kube-node-lease", keep=_read_lease)
-    renewed = {name: datetime.datetime.fromisoformat(time) for name, time in leases if time}
-    newest = max(renewed.values(), default=None)
-    silence = _TWO_RENEWALS + datetime.timedelta(seconds=seconds_ago)
-    return {name for name, time in renewed.items() if newest and newest - time > silence}
-
-
-def _read_lease(lease: Object) -> tuple[str, str | None]:
-    return lease["metadata"]["name"], lease.get("spec", {}).get("renewTime")
+    return tuple(api.list("v1", "Node", keep=node_of))
 
 
 def can_move_pods(node: NodeState, nodes: Iterable[NodeState]) -> bool:
@@ -171,7 +193,14 @@ def reports(node: Object) -> bool:
     return waits.condition_status(node, "Ready") in ("True", "False")
 
 
-def _read_node(node: Object) -> NodeState:
+def is_exempt(obj: Object) -> bool:
+    """Return whether the user has asked not to wait for this workload or Node."""
+    return (obj["metadata"].get("annotations") or {}).get(SKIP_WAIT) == "true"
+
+
+def node_of(node: Object) -> NodeState:
+    """Return the state of a Node."""
+    taints = (node.get("spec") or {}).get("taints") or ()
     spec, labels = node.get("spec") or {}, node["metadata"].get("labels") or {}
     annotations = node["metadata"].get("annotations") or {}
     problem = waits.condition_message(node, "Ready") or "the kubelet has not reported its status"
@@ -181,9 +210,10 @@ def _read_node(node: Object) -> NodeState:
         None if waits.is_ready(node) else problem,
         kubelet_version(node),
         not spec.get("unschedulable"),
-        frozenset(taint["key"] for taint in spec.get("taints") or () if taint["effect"] != _SOFT),
+        frozenset(Taint(t["key"], t.get("value") or "", t["effect"]) for t in taints if t["effect"] != _SOFT),
         labels,
         reports(node),
         CORDONED in annotations,
         bool(spec.get("unschedulable")) and any(key.startswith(_OWN_CORDONS) for key in annotations),
+        is_exempt(node),
     )

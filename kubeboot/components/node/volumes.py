@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Sequence
 
 from kubeboot.components.kubelet import serving
 from kubeboot.components.node import drain, placement
+from kubeboot.components.workloads import replicas
+from kubeboot.components.workloads.view import Attachment, ClusterView, attachment_of
 from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
@@ -32,7 +34,7 @@ class DetachVolumes(Step):
     """Where the machine responds if it is running. Empty if its containers are known to be stopped."""
 
     def check(self, view: View, values: Values) -> Check:
-        count = len(attachments(view.api, self.node))
+        count = len(attachments(view.api, self.node, read_attachments(view.api)))
         if not count:
             return Ok()
         if needs_force(view.api, self.node) and (address := self._responding_address(view.host)):
@@ -79,14 +81,22 @@ class VolumesDetached:
     node: str
     bypass: str = "run `kubeboot node remove` with --force to skip detaching"
     deadline: float = 120.0
+    cluster: ClusterView | None = dataclasses.field(default=None, repr=False, compare=False)
+    """The run's view, if it has one."""
 
     @property
     def sentence(self) -> str:
         return f"the volumes of {self.node} to be detached"
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        attached = attachments(view.api, self.node, is_drained=True)
+        attached = attachments(view.api, self.node, self._list(view.api), is_drained=True)
         return f"still attached: {shortened(attached)}" if attached else None
+
+    def _list(self, api: ApiView) -> Iterable[Attachment]:
+        if self.cluster is None:
+            return read_attachments(api)
+        with self.cluster.current():
+            return self.cluster.attachments
 
     def explain(self, view: View) -> str:
         return (
@@ -103,28 +113,27 @@ class VolumesReleased(VolumesDetached):
         return super().unmet_reason(view, values) if drain.kubelet_reports(view.api, self.node) else None
 
 
-def attachments(api: ApiView, node: str, *, is_drained: bool = False) -> list[str]:
+def attachments(
+    api: ApiView, node: str, listed: Iterable[Attachment], *, is_drained: bool = False
+) -> list[str]:
     """Return the Node's VolumeAttachments, except those of pods that a drain leaves, or has left."""
-    if api.get("v1", "Node", node) is None:
-        return []
-    listed = api.list("storage.k8s.io/v1", "VolumeAttachment", keep=read_attachment)
     found = [(name, volume) for on, name, volume in listed if on == node]
-    kept = _kept_volumes(api, node, is_drained) if found and drain.kubelet_reports(api, node) else ()
+    if not found or api.get("v1", "Node", node) is None:
+        return []
+    kept = _kept_volumes(api, node, is_drained) if drain.kubelet_reports(api, node) else ()
     return [name for name, volume in found if volume not in kept]
 
 
-def read_attachment(attachment: Object) -> tuple[str, str, str]:
-    """Return the names of the Node, the VolumeAttachment and the PersistentVolume."""
-    spec = attachment["spec"]
-    volume = spec.get("source", {}).get("persistentVolumeName") or ""
-    return spec["nodeName"], attachment["metadata"]["name"], volume
+def read_attachments(api: ApiView) -> Sequence[Attachment]:
+    """Return all VolumeAttachments."""
+    return api.list("storage.k8s.io/v1", "VolumeAttachment", keep=attachment_of)
 
 
 def _kept_volumes(api: ApiView, node: str, is_drained: bool) -> frozenset[str]:
     claims = (
         api.get("v1", "PersistentVolumeClaim", claim, pod["metadata"]["namespace"])
         for pod in drain.pods_on_node(api, node)
-        if drain.stays(pod) or (is_drained and "deletionTimestamp" not in pod["metadata"])
+        if replicas.replica_of(pod).stays or (is_drained and "deletionTimestamp" not in pod["metadata"])
         if not waits.has_ended(pod)
         for claim in _claims(pod)
     )

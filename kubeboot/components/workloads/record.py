@@ -10,7 +10,6 @@ import zlib
 from collections.abc import Sequence
 
 from kubeboot.components.workloads.replicas import Workload
-from kubeboot.components.workloads.shortfalls import Expectation
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import Api, ApiView
 
@@ -20,11 +19,21 @@ _KEY = "awaited.json.gz"
 
 
 @dataclasses.dataclass(frozen=True)
+class Row:
+    """A workload that must have `ready` ready pods again. A DaemonSet has a row for each `node`."""
+
+    workload: Workload
+    node: str
+    ready: int
+    generation: int
+
+
+@dataclasses.dataclass(frozen=True)
 class Awaited:
-    """The Nodes that were `disrupted`, their workloads, and all Nodes that were `ready` during the run."""
+    """The Nodes that are being `disrupted`, all disrupted workloads, and the Nodes that were `ready`."""
 
     disrupted: Sequence[str] = ()
-    workloads: Sequence[Expectation] = ()
+    workloads: Sequence[Row] = ()
     ready: Sequence[str] = ()
 
 
@@ -35,8 +44,10 @@ def read(api: ApiView, command: str) -> Awaited | None:
         return None
     try:
         data = json.loads(gzip.decompress(base64.b64decode(stored["binaryData"][_KEY])))
-        rows = ({**row, "workload": Workload(**row["workload"])} for row in data["workloads"])
-        return Awaited(data["disrupted"], [Expectation(**row) for row in rows], data["ready"])
+        rows = [
+            Row(Workload(**r["workload"]), r["node"], r["ready"], r["generation"]) for r in data["workloads"]
+        ]
+        return Awaited(data["disrupted"], rows, data["ready"])
     except (EOFError, KeyError, OSError, TypeError, ValueError, zlib.error):
         return Awaited()
 

@@ -1,4 +1,4 @@
-"""The workload to which a pod belongs, and the current replicas of a workload."""
+"""The small records that are kept of pods and their controllers, because a cluster may have 30,000 pods."""
 
 from __future__ import annotations
 
@@ -6,20 +6,21 @@ import dataclasses
 import datetime
 import functools
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
+from kubeboot.components.node import placement
 from kubeboot.components.node.placement import Constraints
+from kubeboot.components.workloads import pauses
 from kubeboot.kube.clients import built_in_kinds
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.steps import waits
 
-SKIP_WAIT = "kubeboot.io/skip-wait"
-"""The annotation with which the user exempts a workload or a Node."""
 MIRROR = "kubernetes.io/config.mirror"
-_LISTED = 200
-"""The pods of a workload with more replicas are not listed. Its status has their number, with a delay."""
-_SHORT_RUN = datetime.timedelta(minutes=1)
 TERMINATING, UNSCHEDULABLE = "Terminating", "Unschedulable"
+GRACE = 30
+"""The default termination grace period of a pod, in seconds."""
+CRASH_LOOP = 600.0
+"""A container that has run for this many seconds is in no crash loop. The kubelet then resets its backoff."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True, order=True)
@@ -48,105 +49,184 @@ class Workload:
         return api.get(self.api_version, self.kind, self.name, self.namespace)
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
+class Crash(NamedTuple):
+    """A container's previous run, which has lasted for `seconds`. `restarted` is by its Node's clock."""
+
+    seconds: float
+    restarted: float | None
+
+
+@dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
 class Replica:
-    """The few facts about a pod that are kept, because a cluster may have 30,000 of them."""
+    """A pod."""
 
     name: str
     uid: str
     node: str
+    labels: Mapping[str, str]
     controller: Workload
+    """A pod without a controller is its own."""
     workload: Workload
-    """The Deployment of a ReplicaSet, and otherwise the controller."""
-    owner_label: str
-    """A label that has the controller's name as its value, by which an operator's pods can be listed."""
+    """The owner of a ReplicaSet, and otherwise the controller."""
+    constraints: Constraints
     is_lasting: bool
     """Whether the pod is meant to keep running, unlike that of a Job. Static pods do not count."""
+    stays: bool
+    """Whether a drain leaves it alone."""
+    is_pinned: bool
+    """Whether it is known that its creator has chosen its Node."""
+    is_exempt: bool
+    has_custom_owner: bool
+
     reason: str
     """Why the pod is not ready, in one word of Kubernetes. It is empty for a ready pod."""
     details: str
     """The text that follows the reason."""
     report: int
     """Identifies the kubelet's report. It changes when a container restarts or the readiness changes."""
+    since: float
+    """When the pod was created, or deleted if it is terminating, by the API server's clock."""
+    is_pending: bool
     is_probed: bool
-    has_crashed: bool
+    restarts: int
+    crash: Crash | None
     has_ended: bool
-    has_custom_owner: bool
-    constraints: Constraints
+
+    grace: int
+    """The termination grace period, in seconds."""
+    finalizers: Sequence[str]
+    has_local_data: bool
+    selinux: str
+    """The SELinux label, as far as the pod specifies it."""
+    paused_work: str
+    """What pauses without this pod, if it is a built-in addon's controller on a control plane."""
+    addon_work: str
+    """What the controllers of its addon do, wherever they run."""
+
+    @property
+    def namespace(self) -> str:
+        return self.workload.namespace
+
+    @property
+    def full_name(self) -> str:
+        return f"{self.namespace}/{self.name}"
+
+    @property
+    def is_owned(self) -> bool:
+        return self.controller.kind != "Pod"
 
     @property
     def is_ready(self) -> bool:
         return not self.reason
 
     @property
+    def is_terminating(self) -> bool:
+        return self.reason == TERMINATING
+
+    @property
     def problem(self) -> str:
         return self.reason + self.details
 
 
-@dataclasses.dataclass(frozen=True)
-class State:
-    """A workload's object and its pods. `unlisted` is the number of ready pods that were not listed."""
+@dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
+class Controller:
+    """The object of a workload."""
 
-    obj: Object
-    pods: Sequence[Replica] = ()
-    wanted: int | None = None
-    """The number of pods that the workload wants, which is unknown for a custom kind."""
-    unlisted: int = 0
-
-    @property
-    def ready(self) -> int:
-        return self.unlisted + sum(pod.is_ready for pod in self.pods)
-
-    @property
-    def size(self) -> int:
-        return len(self.pods) if self.wanted is None else self.wanted
-
-    @property
-    def generation(self) -> int:
-        return int(self.obj["metadata"].get("generation", 0))
-
-    @property
-    def spec(self) -> Mapping[str, Any]:
-        return self.obj.get("spec") or {}
+    workload: Workload
+    uid: str = ""
+    generation: int = 0
+    wanted: int | None = 1
+    """The number of pods that it asks for. For a custom kind, this is a guess or unknown."""
+    unplaced: int = 0
+    """The number of Nodes for which a DaemonSet has yet to create a pod."""
+    min_ready: int = 0
+    is_exempt: bool = False
+    refusal: str = ""
+    """Why it cannot create pods."""
 
 
 _shared = functools.lru_cache(maxsize=256)(Workload)
 """A list has the pods of a workload next to each other, so they can share one value."""
 
 
+def workload_of(obj: Object) -> Workload:
+    """Return the controller that owns an object, or else the object itself."""
+    meta = obj["metadata"]
+    owner = next((each for each in meta.get("ownerReferences") or () if each.get("controller")), None)
+    if owner is None:
+        return Workload(meta["namespace"], meta["name"], obj.get("kind", "Pod"), obj.get("apiVersion", "v1"))
+    return _shared(meta["namespace"], owner["name"], owner["kind"], owner["apiVersion"])
+
+
 def replica_of(pod: Object) -> Replica:
-    """Return the facts about a pod."""
+    """Return the record of a pod."""
     meta, spec, status = pod["metadata"], pod["spec"], pod.get("status") or {}
-    labels, owners = meta.get("labels") or {}, meta.get("ownerReferences") or ()
-    itself = {"name": meta["name"], "kind": "Pod", "apiVersion": "v1"}
-    owner = next((each for each in owners if each.get("controller")), itself)
-    controller = _shared(meta["namespace"], owner["name"], owner["kind"], owner["apiVersion"])
-    workload, suffix = controller, f"-{labels.get('pod-template-hash')}"
+    labels, containers = meta.get("labels") or {}, status.get("containerStatuses") or ()
+    workload = controller = workload_of(pod)
+    suffix = f"-{labels.get('pod-template-hash')}"
     if controller.kind == "ReplicaSet" and controller.name.endswith(suffix):
         workload = _shared(meta["namespace"], controller.name.removesuffix(suffix), "Deployment", "apps/v1")
-    containers = status.get("containerStatuses") or ()
-    since = [
-        each.get("lastTransitionTime") for each in status.get("conditions") or () if each["type"] == "Ready"
-    ]
-    is_ready = waits.is_ready(pod) and "deletionTimestamp" not in meta
-    reason, details = ("", "") if is_ready else next(_problems(pod))
+    changes = (c.get("lastTransitionTime") for c in status.get("conditions") or () if c["type"] == "Ready")
+    is_deleted, is_static = "deletionTimestamp" in meta, MIRROR in (meta.get("annotations") or {})
+    reason, details = ("", "") if waits.is_ready(pod) and not is_deleted else next(_problems(pod))
+    periods = (meta.get("deletionGracePeriodSeconds"), spec.get("terminationGracePeriodSeconds"), GRACE)
+    grace = next(int(each) for each in periods if each is not None)
+    stamp = meta.get("deletionTimestamp") or meta.get("creationTimestamp")
+    crashes = filter(None, map(_read_crash, (*(status.get("initContainerStatuses") or ()), *containers)))
     return Replica(
-        meta["name"],
-        meta.get("uid", ""),
-        spec.get("nodeName") or "",
-        controller,
-        workload,
-        next((f"{key}={value}" for key, value in labels.items() if value == controller.name), ""),
-        spec.get("restartPolicy", "Always") == "Always" and MIRROR not in (meta.get("annotations") or {}),
-        reason,
-        details,
-        hash((meta.get("uid"), *since, *(each.get("containerID") for each in containers))),
-        any("readinessProbe" in each for each in spec.get("containers") or ()),
-        any(map(_has_crashed, containers)),
-        waits.has_ended(pod),
-        has_custom_owner(pod),
-        Constraints.of(pod),
+        name=meta["name"],
+        uid=meta.get("uid", ""),
+        node=spec.get("nodeName") or "",
+        labels=labels,
+        controller=controller,
+        workload=workload,
+        constraints=Constraints.of(pod),
+        is_lasting=spec.get("restartPolicy", "Always") == "Always" and not is_static,
+        stays=is_static or controller.is_daemon_set or waits.has_ended(pod),
+        is_pinned=bool(placement.is_pinned(pod)),
+        is_exempt=placement.is_exempt(pod),
+        has_custom_owner=has_custom_owner(pod),
+        reason=reason,
+        details=details,
+        report=hash((reason == "", *changes, *(each.get("containerID") for each in containers))),
+        since=seconds_of(stamp) - grace * is_deleted if stamp else 0.0,
+        is_pending=status.get("phase") == "Pending",
+        is_probed=any("readinessProbe" in each for each in spec.get("containers") or ()),
+        restarts=max((each.get("restartCount", 0) for each in containers), default=0),
+        crash=max(crashes, key=lambda each: each.restarted or float("inf"), default=None),
+        has_ended=waits.has_ended(pod),
+        grace=grace,
+        finalizers=meta.get("finalizers") or (),
+        has_local_data=any("emptyDir" in volume for volume in spec.get("volumes") or ()),
+        selinux=_selinux_label(spec),
+        paused_work=pauses.work_of(pod),
+        addon_work=pauses.work_of_addon(pod),
     )
+
+
+def controller_of(workload: Workload, obj: Object | None) -> Controller | None:
+    """Return the record of a workload's object, or None if that has been deleted."""
+    if obj is None or "deletionTimestamp" in obj["metadata"]:
+        return None
+    spec, status = obj.get("spec") or {}, obj.get("status") or {}
+    desired = status.get("desiredNumberScheduled", 0) if workload.is_daemon_set else None
+    default = None if built_in_kinds.is_custom(workload.api_version) else 1
+    counts = (desired, spec.get("replicas"), spec.get("instances"))
+    return Controller(
+        workload=workload,
+        uid=obj["metadata"].get("uid", ""),
+        generation=int(obj["metadata"].get("generation", 0)),
+        wanted=next((each for each in counts if isinstance(each, int)), default),
+        unplaced=max(desired - status.get("currentNumberScheduled", 0), 0) if desired else 0,
+        min_ready=seconds if isinstance(seconds := spec.get("minReadySeconds"), int) else 0,
+        is_exempt=placement.is_exempt(obj),
+        refusal=waits.condition_message(obj, "ReplicaFailure") or "" if default else "",
+    )
+
+
+def seconds_of(timestamp: str) -> float:
+    """Return one of Kubernetes' timestamps as seconds since the epoch."""
+    return datetime.datetime.fromisoformat(timestamp).timestamp()
 
 
 def _problems(pod: Object) -> Iterator[tuple[str, str]]:
@@ -175,13 +255,29 @@ def _reason(state: Mapping[str, Any], note: str = "") -> tuple[str, str]:
     return state.get("reason") or "Waiting", f": {message}{note}" if message else note
 
 
-def _has_crashed(container: Mapping[str, Any]) -> bool:
-    """Return whether the container's previous run ended soon. After a reboot, the reason is Unknown."""
-    last = (container.get("lastState") or {}).get("terminated") or {}
-    if not (last.get("startedAt") and last.get("finishedAt")) or last.get("reason") == "Unknown":
-        return False
-    started, finished = (datetime.datetime.fromisoformat(last[key]) for key in ("startedAt", "finishedAt"))
-    return finished - started < _SHORT_RUN
+def _read_crash(container: Mapping[str, Any]) -> Crash | None:
+    """After a reboot, the reason is Unknown. An init container that has completed does not count."""
+    state = container.get("state") or {}
+    last = state.get("terminated") or (container.get("lastState") or {}).get("terminated") or {}
+    is_done = (state.get("terminated") or {}).get("exitCode") == 0
+    if is_done or not (last.get("startedAt") and last.get("finishedAt")) or last.get("reason") == "Unknown":
+        return None
+    has_run = last.get("reason") != "StartError"
+    seconds = seconds_of(last["finishedAt"]) - seconds_of(last["startedAt"]) if has_run else 0.0
+    restarted = (state.get("running") or {}).get("startedAt")
+    return Crash(seconds, seconds_of(restarted) if restarted else None) if seconds < CRASH_LOOP else None
+
+
+def _selinux_label(spec: Mapping[str, Any]) -> str:
+    """Return the pod's SELinux label, or "" if the runtime chooses it or files are relabelled recursively."""
+    context = spec.get("securityContext") or {}
+    if context.get("seLinuxChangePolicy") == "Recursive":
+        return ""
+    contexts = (*(each.get("securityContext") or {} for each in spec.get("containers") or ()), context)
+    options: Mapping[str, Any] = next(
+        (each["seLinuxOptions"] for each in contexts if each.get("seLinuxOptions")), {}
+    )
+    return ":".join(str(options.get(part, "")) for part in ("user", "role", "type", "level")).strip(":")
 
 
 def by_workload(pods: Iterable[Replica]) -> Mapping[Workload, Sequence[Replica]]:
@@ -190,42 +286,6 @@ def by_workload(pods: Iterable[Replica]) -> Mapping[Workload, Sequence[Replica]]
     for pod in pods:
         groups.setdefault(pod.workload, []).append(pod)
     return groups
-
-
-def on_node(api: ApiView, node: str) -> Sequence[Replica]:
-    """Return the ready pods on a Node that are meant to keep running."""
-    pods = api.list("v1", "Pod", fields=f"spec.nodeName={node}", keep=replica_of)
-    return [pod for pod in pods if pod.is_lasting and pod.is_ready]
-
-
-def read(api: ApiView, workload: Workload, node: str, label: str, *, whole: bool = False) -> State | None:
-    """Return a workload's state, or None if it has been deleted. A DaemonSet is read only on `node`.
-
-    `label` is the `owner_label` of one of its pods. With `whole`, even a large workload's pods are listed.
-    """
-    obj = workload.get(api)
-    if obj is None or "deletionTimestamp" in obj["metadata"]:
-        return None
-    if workload.kind == "Pod":
-        return None if waits.has_ended(obj) else State(obj, (replica_of(obj),), 1)
-    spec, status, wanted = obj.get("spec") or {}, obj.get("status") or {}, None
-    if not built_in_kinds.is_custom(workload.api_version):
-        selected = (spec.get("selector") or {}).get("matchLabels") or {}
-        label, wanted = ",".join(f"{key}={value}" for key, value in selected.items()), spec.get("replicas", 1)
-        if wanted > _LISTED and not whole:
-            return State(obj, wanted=wanted, unlisted=status.get("readyReplicas", 0))
-    fields = f"spec.nodeName={node}" if workload.is_daemon_set else None
-    listed = api.list("v1", "Pod", workload.namespace, label, fields, keep=replica_of)
-    pods = [pod for pod in listed if pod.is_lasting and workload in (pod.workload, pod.controller)]
-    is_complete = status.get("currentNumberScheduled", 0) >= status.get("desiredNumberScheduled", 0)
-    if workload.is_daemon_set and not pods and is_complete:
-        wanted = 0
-    return State(obj, pods, wanted)
-
-
-def is_exempt(obj: Object) -> bool:
-    """Return whether the user has asked not to wait for this workload or Node."""
-    return (obj["metadata"].get("annotations") or {}).get(SKIP_WAIT) == "true"
 
 
 def has_custom_owner(obj: Object) -> bool:

@@ -1,98 +1,20 @@
-"""What is expected of a workload, and how to describe a workload or a Node that falls short."""
+"""Tells the user what a run is waiting for, and why it has stopped."""
 
 from __future__ import annotations
 
-import dataclasses
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 
-from kubeboot import errors, unknown, waiting
+from kubeboot import errors, unknown
+from kubeboot.components.node.placement import SKIP_WAIT
 from kubeboot.components.workloads import replicas
-from kubeboot.components.workloads.replicas import SKIP_WAIT, Replica, State, Workload
-from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.components.workloads.replicas import Replica
+from kubeboot.components.workloads.shares import Standing
+from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects.names import shortened
-from kubeboot.steps import waits
 
 REASON = "KB_WORKLOAD"
 _EXPLAINED = 3
-
-
-def key_of(workload: Workload, node: str) -> tuple[Workload, str]:
-    """Identify an expectation. A DaemonSet has one for each Node."""
-    return workload, node if workload.is_daemon_set else ""
-
-
-@dataclasses.dataclass(frozen=True, slots=True)
-class Expectation:
-    """A workload that had a pod on the disrupted `node`, and must have `ready` ready pods again."""
-
-    workload: Workload
-    node: str
-    ready: int
-    generation: int
-    owner_label: str
-    at_once: int = 0
-    """How many of its pods a drain may evict together; 0 if there is no limit."""
-
-    @property
-    def key(self) -> tuple[Workload, str]:
-        return key_of(self.workload, self.node)
-
-    def read(self, api: ApiView, *, whole: bool = False) -> State | None:
-        return replicas.read(api, self.workload, self.node, self.owner_label, whole=whole)
-
-    def target(self, state: State) -> int:
-        """Return how many pods must be ready now. An operator may have scaled down after an edit."""
-        is_unchanged = state.wanted is None and state.generation == self.generation
-        return self.ready if is_unchanged else min(self.ready, state.size)
-
-
-@dataclasses.dataclass(frozen=True)
-class Shortfall:
-    """A workload that has not recovered yet."""
-
-    expectation: Expectation
-    ready: int
-    target: int
-    pod: Replica | None
-    """A pod that is not ready, preferably one that is still trying to start."""
-
-    @classmethod
-    def of(cls, expectation: Expectation, state: State) -> Shortfall:
-        unready = (pod for pod in state.pods if not pod.is_ready)
-        pod = min(
-            unready, key=lambda each: (each.has_ended, each.reason == replicas.TERMINATING), default=None
-        )
-        return cls(expectation, state.ready, expectation.target(state), pod)
-
-    def __str__(self) -> str:
-        workload = self.expectation.workload
-        subject = f"{workload} on {self.expectation.node}" if workload.is_daemon_set else str(workload)
-        if self.ready >= self.target:
-            return f"{subject} has a pod that has yet to stay ready"
-        return f"{subject} has {self.ready} of {self.target} ready pods"
-
-
-def find_failed_nodes(api: ApiView, names: Collection[str]) -> list[str]:
-    """Describe those of these Nodes that still exist and are not Ready."""
-
-    def describe(node: Object) -> str:
-        name = node["metadata"]["name"]
-        if name not in names or waits.is_ready(node) or replicas.is_exempt(node):
-            return ""
-        return f"Node {name} is no longer Ready: {waits.condition_message(node, 'Ready')}"
-
-    return list(filter(None, api.list("v1", "Node", keep=describe))) if names else []
-
-
-def summarize(found: Sequence[Shortfall | str]) -> str:
-    """Return the progress line of a wait. It has only the reason of each pod, which rarely changes."""
-
-    def describe(each: Shortfall | str) -> str:
-        if isinstance(each, str) or each.pod is None:
-            return str(each)
-        return f"{each} ({each.pod.reason})"
-
-    return shortened(map(describe, found), _EXPLAINED)
+_MAKE_ROOM = "make room for its pod, for example with another Node"
 
 
 class NotRecovered(errors.TimedOut):
@@ -105,66 +27,100 @@ class NotRecovered(errors.TimedOut):
         self.state = state
 
 
-def explain(
-    api: ApiView, lacking: Sequence[Shortfall], nodes: Collection[str], expired: waiting.Expired
-) -> NotRecovered:
+def summarize(lacking: Sequence[Standing], failed: Sequence[str]) -> str:
+    """Return the progress line of a wait. It has only the reason of each pod, which rarely changes."""
+
+    def describe(standing: Standing) -> str:
+        pod = _culprit(standing)
+        return _describe(standing) + (f" ({pod.reason})" if pod else "")
+
+    text = shortened(map(describe, lacking) if lacking else failed, _EXPLAINED)
+    if full := next((each for each in lacking if lacks_room(each)), None):
+        return f"{text}; {_MAKE_ROOM}, or {_skip(full.workload.kubectl('annotate'))}"
+    return text
+
+
+def lacks_room(standing: Standing) -> bool:
+    """Return whether the scheduler has found no Node for one of the workload's pods."""
+    return any(pod.reason == replicas.UNSCHEDULABLE for pod in standing.unready)
+
+
+def is_settling(standing: Standing) -> bool:
+    """Return whether enough pods are ready, and only have to stay so."""
+    return _count_ready(standing) >= standing.expected
+
+
+def explain(api: ApiView, lacking: Sequence[Standing], failed: Sequence[str], waited: float) -> NotRecovered:
     """Return the error of a wait that has expired, with the reasons that Kubernetes gives."""
-
-    def describe() -> str:
-        others = shortened(str(each.expectation.workload) for each in lacking[_EXPLAINED:])
-        causes = (describe_cause(api, each) for each in lacking[:_EXPLAINED])
-        failed = shortened(find_failed_nodes(api, nodes), _EXPLAINED)
-        return "; ".join(filter(None, (failed, *causes, others and f"also not recovered: {others}")))
-
-    text = unknown.attempt(describe)
-    state = expired.state if isinstance(text, unknown.Unknown) else text or expired.state
+    others = shortened(str(each.workload) for each in lacking[_EXPLAINED:])
+    causes = (describe_cause(api, each) for each in lacking[:_EXPLAINED])
+    parts = (shortened(failed, _EXPLAINED), *causes, others and f"also not recovered: {others}")
     if lacking:
-        workload, pod = lacking[0].expectation.workload, lacking[0].pod
-        repair, annotate = f"repair it (see `{workload.kubectl('describe')}`)", workload.kubectl("annotate")
-        if pod and pod.reason == replicas.UNSCHEDULABLE:
-            repair = "make room for its pod, for example with another Node"
+        workload = lacking[0].workload
+        repair = _MAKE_ROOM if lacks_room(lacking[0]) else f"repair it (see `{workload.kubectl('describe')}`)"
+        annotate = workload.kubectl("annotate")
     else:
         repair, annotate = "repair or remove that Node", "kubectl annotate node NAME"
     return NotRecovered(
-        state,
-        expired.waited,
+        "; ".join(filter(None, parts)),
+        waited,
         hint=f"{repair}, and run the same command again, which resumes this wait; or allow more time with "
-        f"--workload-timeout; or continue without it after `{annotate} {SKIP_WAIT}=true`",
+        f"--workload-timeout; or {_skip(annotate)}",
         # A pod without a container may be waiting for something on its Node.
-        nodes=[each.pod.node for each in lacking if each.pod and each.pod.reason == "ContainerCreating"],
+        nodes=[pod.node for pod in map(_culprit, lacking) if pod and pod.reason == "ContainerCreating"],
     )
 
 
-def describe_cause(api: ApiView, shortfall: Shortfall) -> str:
-    """Describe a shortfall with the reason that Kubernetes gives."""
-    return f"{shortfall}: {_find_cause(api, shortfall)}"
+def describe_cause(api: ApiView, standing: Standing) -> str:
+    """Describe a workload that falls short, with the reason that Kubernetes gives."""
+    return f"{_describe(standing)}: {standing.controller.refusal or _find_cause(api, standing)}"
 
 
-def _find_cause(api: ApiView, shortfall: Shortfall) -> str:
-    expectation = shortfall.expectation
-    workload, state = expectation.workload, expectation.read(api, whole=True)
-    if state is None:
-        return "it has just been deleted"
-    pod, refusal = Shortfall.of(expectation, state).pod, waits.condition_message(state.obj, "ReplicaFailure")
-    if refusal:
-        return refusal
-    if pod is None and state.ready >= shortfall.target:
-        crashed = next((each for each in state.pods if each.has_crashed), None)
-        return f"pod {crashed.name} has crashed and was restarted" if crashed else "it became ready only now"
+def _skip(annotate: str) -> str:
+    return f"continue without it after `{annotate} {SKIP_WAIT}=true`"
+
+
+def _describe(standing: Standing) -> str:
+    if is_settling(standing):
+        return f"{standing.workload} has a pod that has yet to stay ready"
+    return f"{standing.workload} has {_count_ready(standing)} of {standing.expected} ready pods"
+
+
+def _count_ready(standing: Standing) -> int:
+    return len(standing.ready) + len(standing.settling)
+
+
+def _culprit(standing: Standing) -> Replica | None:
+    """Return a pod that is not ready, preferably the newest one that is still trying to start."""
+    unready = (pod for pod in standing.unready if not pod.is_ready)
+    return min(unready, key=lambda pod: (pod.is_terminating, -pod.since), default=None)
+
+
+def _find_cause(api: ApiView, standing: Standing) -> str:
+    pod, namespace = _culprit(standing), standing.workload.namespace
+    crashed = next((each for each in standing.unready if each.crash), None)
+    if pod is None and crashed:
+        return f"pod {crashed.name} has crashed and was restarted"
+    if pod is None and is_settling(standing):
+        return "it became ready only now"
+    if pod is None and (lost := next((each for each in standing.unready if each.node), None)):
+        return f"the kubelet of {lost.node} has not reported on pod {lost.name}"
     if pod is None:
         return (
-            _last_warning(api, workload, state.obj["metadata"]["uid"])
-            or "its controller has created no new pod"
+            _last_warning(api, namespace, standing.controller.uid) or "its controller has created no new pod"
         )
-    event, where = _last_warning(api, workload, pod.uid), f" on {pod.node}" if pod.node else ""
+    event, where = _last_warning(api, namespace, pod.uid), f" on {pod.node}" if pod.node else ""
     is_new = event[-30:] not in pod.problem  # A status and an Event may quote the same error.
     return f"pod {pod.name}{where}: {pod.problem}{f'; {event}' if is_new else ''}"
 
 
-def _last_warning(api: ApiView, workload: Workload, uid: str) -> str:
+def _last_warning(api: ApiView, namespace: str, uid: str) -> str:
     """Return the object's last warning. Only Events show a failed mount or probe, or a refused pod."""
-    events = api.list("v1", "Event", workload.namespace, fields=f"involvedObject.uid={uid},type=Warning")
+    fields = f"involvedObject.uid={uid},type=Warning"
+    events = unknown.attempt(lambda: api.list("v1", "Event", namespace, fields=fields))
     last = max(
-        events, key=lambda each: each.get("lastTimestamp") or each.get("eventTime") or "", default=None
+        () if isinstance(events, unknown.Unknown) else events,
+        key=lambda each: each.get("lastTimestamp") or each.get("eventTime") or "",
+        default=None,
     )
     return f"{last.get('reason')}: {last.get('message', '').strip()}" if last else ""

@@ -107,6 +107,7 @@ class ClusterIpv6(StagedRun):
 
     def finish(self) -> None:
         """Record that the change has finished."""
+        self._require_recovered()
         self._run_on_lead(plans.plan_record(self._lead, self._record.ended()), "recording")
         message = "new pods get both IPv4 and IPv6 addresses; restart existing pods when convenient"
         self._run.runner.emit(Notice("info", message))

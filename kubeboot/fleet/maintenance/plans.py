@@ -9,7 +9,7 @@ from kubeboot.components.control_plane import availability, control_plane_pods
 from kubeboot.components.etcd import etcd_version
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.node import drain, volumes
-from kubeboot.components.workloads.recovery import Recovery
+from kubeboot.components.workloads.turns import Turn
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
@@ -31,20 +31,23 @@ def plan_record(host: str, record: Maintenance) -> Plan:
     return Plan(PHASE, record.sentence, (step,), {host: "control_plane"})
 
 
-def plan_request(node: NodeSettings, *, is_drained: bool = False) -> Plan:
+def plan_request(node: NodeSettings, turn: Turn | None = None, *, is_drained: bool = False) -> Plan:
     """Record on the machine that it needs a reboot. A drained one first waits for its volumes to detach."""
     step = os_update_steps.RequestReboot(id="os/request", title="Request a reboot", on=node.name)
-    released = volumes.VolumesReleased(node.name, "use --no-drain to reboot with them attached")
+    bypass = "use --no-drain to reboot with them attached"
+    released = volumes.VolumesReleased(node.name, bypass, cluster=turn.view if turn else None)
     wait = waits.Await(
         id="os/volumes", title="Wait for the volumes to detach", on=node.name, condition=released
     )
     return _in_order(node, "request a reboot", *((wait, step) if is_drained else (step,)))
 
 
-def plan_drain(node: NodeSettings, seconds: float, recovery: Recovery | None) -> Plan:
+def plan_drain(node: NodeSettings, seconds: float, turn: Turn | None) -> Plan:
     """Cordon the Node, and move its pods."""
     bypass = "use --no-drain to update and reboot machines without evicting their pods"
-    steps = drain.steps(PHASE, node.name, seconds, mark=CORDONED, bypass=bypass, recovery=recovery)
+    steps = drain.steps(
+        PHASE, node.name, seconds, mark=CORDONED, bypass=bypass, turn=turn, warns=turn is not None
+    )
     return _in_order(node, "drain it", *steps)
 
 

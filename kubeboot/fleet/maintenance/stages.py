@@ -7,6 +7,7 @@ import functools
 from collections.abc import Iterator, Mapping, Sequence
 
 from kubeboot import errors
+from kubeboot.components.workloads.turns import Turn
 from kubeboot.config.node import Role
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access import connect
@@ -32,12 +33,10 @@ class ClusterMaintenance(StagedRun):
         """Return the stages in order, or none if there is no work and no unfinished earlier run."""
         interrupted = [each.task for each in self._needs.values() if each.is_interrupted]
         workers = self._waiting("worker")
-        size = self._options.batch_size(len(self._run.options.inventory.with_role("worker")))
-        in_batches = functools.partial(self._change_in_batches, size=size)
         table = (
             ("finish the machines of the interrupted run", self._change_in_turn, interrupted),
             ("one worker as a canary", self._change_together, workers[:1]),
-            (f"the other workers, {size} at a time", in_batches, workers[1:]),
+            (f"the other workers, {_at_a_time(self._batch_size)}", self._change_in_batches, workers[1:]),
             ("load balancers, one at a time", self._change_in_turn, self._waiting("load_balancer")),
             ("control planes and etcd, one at a time, the leader last", self._change_in_turn,
              sorted(self._waiting("control_plane", "etcd"), key=self._is_leader)),
@@ -54,7 +53,9 @@ class ClusterMaintenance(StagedRun):
         record, stored = self._record, survey.read_record(self._run)
         if (stored.machines, stored.current) != (record.machines, record.current):
             raise RunStopped("another run has changed machines since the plan was made")
-        self._run.disruptions.begin(each.task for each in self._needs.values() if each.has_work)
+        work = [each for each in self._needs.values() if each.has_work]
+        drained = {each.task.on for each in work if each.drains}
+        self._run.disruptions.begin((each.task for each in work), drained, self._batch_size)
         requested = {*record.requested}
         if self._options.reboot == "always":
             new = (task for task in self._tasks.values() if task.name not in requested)
@@ -95,8 +96,12 @@ class ClusterMaintenance(StagedRun):
     def _is_leader(self, task: Task) -> bool:
         return plans.runs_etcd(self._cluster.facts.spec, node_of(task)) and self._leads_etcd(task)
 
-    def _change_in_batches(self, tasks: Sequence[Task], size: int) -> None:
-        for batch in self._run.disruptions.split(tasks, size):
+    @property
+    def _batch_size(self) -> int:
+        return self._options.batch_size(len(self._run.options.inventory.with_role("worker")))
+
+    def _change_in_batches(self, tasks: Sequence[Task]) -> None:
+        for batch in self._run.disruptions.split(tasks, self._batch_size):
             self._change_together(batch)
 
     def _change_in_turn(self, tasks: Sequence[Task]) -> None:
@@ -111,21 +116,23 @@ class ClusterMaintenance(StagedRun):
         needs = {task.name: self._needs[task.name] for task in batch}
         with self._disrupting(batch):
             self._save(dataclasses.replace(self._record, current=sorted({*self._record.current, *needs})))
-            self._run.results.on_each(needs, self._change)
+            self._run.disruptions.run_together(batch, self._change)
         self._save(dataclasses.replace(self._record, current=sorted({*self._record.current} - needs.keys())))
 
-    def _change(self, needs: Needs) -> None:
-        for stage, plan in self._list_work(needs):
+    def _change(self, task: Task, turn: Turn | None) -> None:
+        needs = self._needs[task.name]
+        for stage, plan in self._list_work(needs, turn):
             self._run_plan(needs.task, plan, stage)
             if not self._run.results.is_good(needs.task.name) or self._run.runner.stop.is_set():
                 return
 
-    def _list_work(self, needs: Needs) -> Iterator[tuple[str, Plan]]:
+    def _list_work(self, needs: Needs, turn: Turn | None) -> Iterator[tuple[str, Plan]]:
         """Yield the plans one by one, because only the updates show whether a reboot is needed."""
         machine, node, spec = needs.task.machine, node_of(needs.task), self._cluster.facts.spec
         run, options, updates = self._run, self._options, needs.updates.names
-        guard, seconds = run.disruptions.guard, run.options.drain_seconds
-        drain = [("draining", plans.plan_drain(node, seconds, guard.recovery))] if needs.drains else []
+        drain = (
+            [("draining", plans.plan_drain(node, run.options.drain_seconds, turn))] if needs.drains else []
+        )
         drains_first = bool(updates) and needs.can_move_pods
         if drains_first:
             yield from drain
@@ -137,8 +144,9 @@ class ClusterMaintenance(StagedRun):
             if node.role != "worker":  # the drain and the updates may have taken a long time
                 self._require_healthy(except_for={node.name})
             self._require_unmanaged_etcd()
-            yield "requesting a reboot", plans.plan_request(node, is_drained=needs.drains)
-            guard.before_reboot(node.name)
+            yield "requesting a reboot", plans.plan_request(node, turn, is_drained=needs.drains)
+            if turn:
+                turn.stop_pods(reboots=True)
             has_peers = node.role != "worker" and len(run.options.inventory.with_role(node.role)) > 1
             yield "rebooting", plans.plan_reboot(spec, node, shares_virtual_ip=has_peers)
             connect.disconnect(machine.host)
@@ -154,3 +162,7 @@ class ClusterMaintenance(StagedRun):
                 hint="repair that member, and run the same command again",
                 reason="KB_ETCD_QUORUM",
             )
+
+
+def _at_a_time(size: int) -> str:
+    return f"up to {size} at a time" if size > 1 else "1 at a time"

@@ -252,7 +252,16 @@ def _find_drain_problems(run: FleetRun, options: MaintenanceOptions, work: list[
     if not (drained or undrained):
         return
     api, seconds = require_cluster(run).api, run.options.drain_seconds
-    context = _DrainContext(api, "", "", None, machines=drained, drain_seconds=seconds, undrained=undrained)
+    context = _DrainContext(
+        api,
+        "",
+        "",
+        None,
+        machines=drained,
+        drain_seconds=seconds,
+        undrained=undrained,
+        view=run.disruptions.guard.view,
+    )
     yield from checks.find_drain_problems(context)
     if silent := [node.name for node in context.nodes if node.name in drained and not node.reports]:
         message = f"{shortened(silent)} cannot be drained while the kubelet does not report its status"

@@ -61,7 +61,7 @@ class ClusterSwitch(StagedRun):
         """Make every Node ready to carry traffic through both backends."""
         nodes = tuple(self._tasks.values())
         self._run.disruptions.begin(nodes)
-        stop_for(self._run.disruptions.before(nodes))
+        stop_for(self._run.disruptions.before(nodes, stops_pods=False))
         self._run_on_nodes("preparing", functools.partial(plans.plan_rules, self._spec))
         self._prepare_all(lambda task: plans.plan_machine(task.plan, self._backend))
         self._update_firewalls(both_backends=True)
@@ -90,6 +90,7 @@ class ClusterSwitch(StagedRun):
 
     def finish(self) -> None:
         """Record that the switch has finished."""
+        self._require_recovered()
         self._run_on_lead(plans.plan_record(self._lead, self._record.ended()), "recording")
 
     def _run_on_nodes(self, stage: str, make: Callable[[NodeSettings, Handover], Plan]) -> None:

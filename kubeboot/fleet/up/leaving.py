@@ -12,7 +12,7 @@ from kubeboot.components.node import volumes
 from kubeboot.components.node.server_clients import CheckedClients
 from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.components.other_software.scope import ResetScope
-from kubeboot.components.workloads.recovery import Recovery
+from kubeboot.components.workloads.turns import Turn
 from kubeboot.config.node import NODE_ROLES, Role
 from kubeboot.engine.events import Emit, Event, HostFinished, HostStage, Notice
 from kubeboot.engine.step import View
@@ -90,7 +90,10 @@ def remove_machine(
     results = MachineResults(lambda event: None)
     results.add(HostFinished(machine.name, "changed"))
     try:
-        with locks.locked(reached, "up") if reached else contextlib.nullcontext():
+        with (
+            locks.locked(reached, "up") if reached else contextlib.nullcontext(),
+            contextlib.ExitStack() as held,
+        ):
             clients = release()
             tasks = leave_tasks(run, cluster, departure, clients)
             for task in tasks:
@@ -99,7 +102,7 @@ def remove_machine(
                 node = departure.find_node(cluster).name if departure.role in NODE_ROLES else ""
                 guard.begin({node})
                 guard.before({machine.name: node}, leaves=True)
-                tasks = leave_tasks(run, cluster, departure, clients, guard.recovery)
+                tasks = leave_tasks(run, cluster, departure, clients, held.enter_context(guard.turn(node)))
             stages = [(task, task.plan.title) for task in tasks]
             if reached is not None:
                 stages.append(
@@ -124,7 +127,7 @@ def leave_tasks(
     cluster: Cluster,
     departure: Departure,
     clients: CheckedClients | None = None,
-    recovery: Recovery | None = None,
+    turn: Turn | None = None,
 ) -> tuple[Task, ...]:
     """Return the tasks that precede the machine's reset."""
     if departure.role == "load_balancer":
@@ -133,7 +136,7 @@ def leave_tasks(
         return (_leave_etcd(run.etcd, departure.machine, departure.reached),)
     stop = _stop_pods(cluster, departure)
     may_be_running = departure.is_silent or (departure.reached is not None and not stop)
-    draining = leave.Draining(run.options.drain_seconds, run.factory.ignored, recovery, may_be_running)
+    draining = leave.Draining(run.options.drain_seconds, run.factory.ignored, turn, may_be_running)
     return (*stop, _leave_cluster(cluster, departure, clients, draining))
 
 
@@ -142,7 +145,10 @@ def _stop_pods(cluster: Cluster, departure: Departure) -> tuple[Task, ...]:
     reached, node, api = departure.reached, departure.find_node(cluster), cluster.api
     if reached is None or node.control_plane:
         return ()
-    if not (volumes.needs_force(api, node.name) and volumes.attachments(api, node.name)):
+    if not (
+        volumes.needs_force(api, node.name)
+        and volumes.attachments(api, node.name, volumes.read_attachments(api))
+    ):
         return ()
     plan = leave.plan_stop(reached.host.name, reached.host.cri_socket() or "")
     return (Task(reached, reached.host.name, plan, NoApi()),)

@@ -96,6 +96,7 @@ def find_problems(
         run.options.drain_seconds,
         any(task.machine.facts.selinux == "enforcing" for task in tasks),
         correction,
+        view=run.disruptions.guard.view,
     )
     read_only.ahead(
         *(functools.partial(cluster.api.get, *object_key(step.obj)) for step in _editable(tasks, cluster)),

@@ -7,15 +7,16 @@ there, because each stage checks the state of the machines.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NoReturn
 
 from kubeboot import waiting
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.etcd import etcd_version, raft_snapshot, stacked_etcd, v2_store
 from kubeboot.components.kubelet import version_change
-from kubeboot.components.node import drain, placement
+from kubeboot.components.node import drain
 from kubeboot.components.upgrade import upgrade_steps
+from kubeboot.components.workloads.turns import Turn
 from kubeboot.config import endpoint, etcd_flags, versions
 from kubeboot.config.node import NODE_ROLES
 from kubeboot.engine.events import Notice
@@ -117,9 +118,12 @@ class ClusterUpgrade(StagedRun):
     def prepare_machines(self) -> None:
         """Copy the images and executables to all machines."""
         self._announce("copying images and executables to all machines; nothing is restarted")
-        nodes, version = placement.read_nodes(self._cluster.api), self._record.destination
-        behind = {node.name for node in nodes if node.version != version or node.is_upgrading}
-        self._run.disruptions.begin(task for task in self._tasks.values() if task.on in behind)
+        version, size = self._record.destination, self._options.batch_size(len(self._with_role("worker")))
+        context = self._read_nodes(self._tasks.values(), version)
+        behind = {node.name for node in context.nodes if node.version != version or node.is_upgrading}
+        self._run.disruptions.begin(
+            (t for t in self._tasks.values() if t.on in behind), context.drained, size
+        )
         self._prepare_all(self._plan_preparation)
 
     def _plan_preparation(self, task: Task) -> Plan:
@@ -206,7 +210,7 @@ class ClusterUpgrade(StagedRun):
         self._announce("replacing kubelets and containerd, draining Nodes first where needed")
         self.reconnect_workers()
         # Workers that an interrupted run has cordoned come first, so that they can take the others' pods.
-        cordoned = {node.name for node in placement.read_nodes(self._cluster.api) if node.is_upgrading}
+        cordoned = {node.name for node in self._run.disruptions.guard.read_nodes() if node.is_upgrading}
         workers = sorted(self._with_role("worker"), key=lambda task: task.on not in cordoned)
         for task in self._with_role("load_balancer"):
             self._replace_together([task])
@@ -219,7 +223,7 @@ class ClusterUpgrade(StagedRun):
         """Reconnect the kubelets that need a drain, but whose Nodes do not show their current state."""
         if not self._options.drains:
             return
-        nodes = {node.name: node for node in placement.read_nodes(self._cluster.api)}
+        nodes = {node.name: node for node in self._run.disruptions.guard.read_nodes()}
 
         def reconnect(task: Task) -> None:
             running, node = version_change.other_minor(task.plan, task.machine.host), nodes.get(task.on)
@@ -317,8 +321,11 @@ class ClusterUpgrade(StagedRun):
         self._stop_at_failure()
         is_unfinished = self._run.disruptions.guard.is_unfinished
         with self._disrupting([task for task in batch if changes[task.name] or is_unfinished(task.on)]):
-            self._run.results.on_each(
-                tasks, lambda task: self._replace_kubelet(task, task.name in draining, changes[task.name])
+            self._run.disruptions.run_together(
+                batch,
+                lambda task, turn: self._replace_kubelet(
+                    task, turn, task.name in draining, changes[task.name]
+                ),
             )
 
     def _wait_for_proxies(self) -> None:
@@ -335,14 +342,16 @@ class ClusterUpgrade(StagedRun):
         version, restarts = self._run.factory.spec.kubernetes_version, self._restarts_pods
         return plans.plan_machine(task.plan, node_of(task), version, self._port, restarts_pods=restarts)
 
-    def _replace_kubelet(self, task: Task, drains: bool, has_changes: bool) -> None:
+    def _replace_kubelet(self, task: Task, turn: Turn | None, drains: bool, has_changes: bool) -> None:
         """Replace everything on one machine."""
         run, name = self._run, node_of(task).name
         if drains:
-            self._report_slow_pods(task)
-            plan = plans.plan_drain(task.on, name, run.options.drain_seconds, run.disruptions.guard.recovery)
+            self._report_slow_pods(task, turn)
+            plan = plans.plan_drain(task.on, name, run.options.drain_seconds, turn, warns=turn is not None)
             self._run_plan(task, plan, "draining")
         if has_changes and run.results.is_good(task.name):
+            if turn:
+                turn.stop_pods(reboots=False)
             self._run_plan(task, self._plan_machine(task), "replacing the kubelet")
             if not self._run.results.is_good(task.name):
                 return  # a Node whose kubelet failed keeps its cordon, and gets no pods
@@ -356,23 +365,29 @@ class ClusterUpgrade(StagedRun):
             self._run.results.add(result)
 
     def _find_draining(self, batch: Sequence[Task]) -> frozenset[str]:
-        """Return the machines to drain first. The Nodes are read once for the whole batch."""
-        kubelets = [task for task in batch if task.machine.role in NODE_ROLES]
-        names = {node_of(task).name: task.name for task in kubelets if self._options.drains}
-        if not names:
+        """Return the machines to drain first."""
+        names = {task.on: task.name for task in batch if task.machine.role in NODE_ROLES}
+        if not (names and self._options.drains):
             return frozenset()
-        record, target = self._record, self._run.factory.spec.kubernetes_version
-        context = UpgradeContext(self._cluster.api, record.source, target, None, machines=frozenset(names))
-        return frozenset(names[node] for node in context.drained)
+        context = self._read_nodes(batch, self._run.factory.spec.kubernetes_version)
+        return frozenset(names[node] for node in context.drained & names.keys())
 
     def list_drained(self, version: str) -> tuple[str, ...]:
         """Return the Nodes that are drained on the way to this version."""
-        nodes = frozenset(task.on for task in self._tasks.values() if self._options.drains)
-        context = UpgradeContext(self._cluster.api, self._record.source, version, None, machines=nodes)
-        return tuple(sorted(context.drained))
+        return tuple(sorted(self._read_nodes(self._tasks.values(), version).drained))
 
-    def _report_slow_pods(self, task: Task) -> None:
-        pods = drain.evictable(self._cluster.api, node_of(task).name)
+    def _read_nodes(self, tasks: Iterable[Task], version: str) -> UpgradeContext:
+        """Return the Nodes, and which of these machines are drained on the way to this version."""
+        nodes, view = (
+            frozenset(task.on for task in tasks if self._options.drains),
+            self._run.disruptions.guard.view,
+        )
+        return UpgradeContext(
+            self._cluster.api, self._record.source, version, None, machines=nodes, view=view
+        )
+
+    def _report_slow_pods(self, task: Task, turn: Turn | None) -> None:
+        pods = turn.evictable() if turn else drain.evictable(self._cluster.api, task.on)
         if text := drain.describe_slow_pods(pods, self._run.options.drain_seconds):
             self._run.runner.emit(Notice("info", f"waiting for pods to terminate: {text}", task.name))
 
@@ -426,7 +441,7 @@ class ClusterUpgrade(StagedRun):
         reached = {task.on for task in self._tasks.values()}
         newer = [
             node.name
-            for node in placement.read_nodes(self._cluster.api)
+            for node in self._run.disruptions.guard.read_nodes()
             if node.reports and not node.is_control_plane and node.name not in reached
             if (version := versions.parse(node.version)) and version.minor > minor
         ]

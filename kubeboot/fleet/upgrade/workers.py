@@ -72,7 +72,15 @@ class _WorkerUpgrade(ClusterUpgrade):
         version = self._record.target
         nodes = frozenset(task.on for task in self._tasks.values() if self._options.drains)
         api, seconds = self._cluster.api, self._run.options.drain_seconds
-        context = UpgradeContext(api, version, version, None, machines=nodes, drain_seconds=seconds)
+        context = UpgradeContext(
+            api,
+            version,
+            version,
+            None,
+            machines=nodes,
+            drain_seconds=seconds,
+            view=self._run.disruptions.guard.view,
+        )
         ignored = self._run.factory.ignored | warnings
         found = (with_level(finding, ignored) for finding in checks.find_drain_problems(context))
         try:

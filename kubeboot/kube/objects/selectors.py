@@ -50,13 +50,3 @@ def _matches(expression: Mapping[str, Any], labels: Mapping[str, str]) -> bool:
         case "DoesNotExist":
             return key not in labels
     return True
-
-
-def budgets_of(pod: Object, budgets: Iterable[Object]) -> list[Object]:
-    """Return the PodDisruptionBudgets of a pod. Kubernetes evicts no pod that has more than one."""
-    namespace = pod["metadata"]["namespace"]
-    return [
-        budget
-        for budget in budgets
-        if budget["metadata"]["namespace"] == namespace and selects(budget["spec"].get("selector"), pod)
-    ]

@@ -45,6 +45,8 @@ def places(*objects: Any) -> Places:
 
 TAINTED = worker("w-2", taint="db")
 SIBLING = pod("b", nodeName="w-2")
+FOR_GPUS = edited(TAINTED, spec={"taints": [{"key": "dedicated", "value": "gpu", "effect": "NoSchedule"}]})
+WITH_PORT = {"ports": [{"hostPort": 80}]}
 
 
 @pytest.mark.parametrize(
@@ -58,6 +60,12 @@ SIBLING = pod("b", nodeName="w-2")
         ({"tolerations": [{"key": "db", "operator": "Exists"}]}, (TAINTED,), True),
         ({"tolerations": [{"operator": "Exists"}]}, (TAINTED,), True),
         ({"tolerations": [{"operator": "Exists", "effect": "NoExecute"}]}, (TAINTED,), False),
+        ({"tolerations": [{"key": "dedicated", "value": "gpu"}]}, (FOR_GPUS,), True),
+        ({"tolerations": [{"key": "dedicated", "value": "web"}]}, (FOR_GPUS,), False),
+        ({"tolerations": [{"key": "dedicated"}]}, (FOR_GPUS,), False),
+        ({"tolerations": [{"key": "dedicated", "value": "gpu", "effect": "NoExecute"}]}, (FOR_GPUS,), False),
+        ({"initContainers": [{**WITH_PORT, "restartPolicy": "Always"}]}, (SIBLING,), False),
+        ({"initContainers": [WITH_PORT]}, (SIBLING,), True),
         ({"nodeSelector": {HOST: "w-1"}}, (), False),
         ({"nodeSelector": {ZONE: "a"}}, (), True),
         ({"volumes": claiming("db")}, (local_volume("db", "w-1"),), False),
@@ -77,6 +85,36 @@ def test_a_pod_moves_only_where_the_scheduler_may_put_it(spec: Any, objects: Any
     assert places(*objects).can_move(replica_of(pod("a", **spec))) is can_move
 
 
+def near(key: str) -> dict[str, Any]:
+    return {"affinity": {"podAffinity": apart(key)["affinity"]["podAntiAffinity"]}}
+
+
+def claim(mode: str) -> Any:
+    meta = {"name": "db", "namespace": "default"}
+    return {
+        "apiVersion": "v1",
+        "kind": "PersistentVolumeClaim",
+        "metadata": meta,
+        "spec": {"accessModes": [mode]},
+    }
+
+
+@pytest.mark.parametrize(
+    ("spec", "objects", "is_together"),
+    [
+        (near(HOST), (), True),
+        (near(ZONE), (), False),
+        (near(HOST), (pod("c", nodeName="w-2"),), False),
+        ({"volumes": claiming("db")}, (claim("ReadWriteOnce"),), True),
+        ({"volumes": claiming("db")}, (claim("ReadWriteMany"),), False),
+    ],
+)
+def test_some_replicas_can_move_only_together(spec: Any, objects: Any, is_together: bool) -> None:
+    found, evicted = places(pod("b", **spec), *objects), replica_of(pod("a", **spec))
+    assert (found.moves_with_others(evicted), found.can_move(evicted)) == (is_together, not is_together)
+    assert places(*objects).can_move(evicted)
+
+
 @pytest.mark.parametrize(
     ("rule", "others", "is_removed", "can_move"),
     [
@@ -94,12 +132,13 @@ def test_a_cordoned_node_still_counts_in_a_spread(
     rule: Any, others: str, is_removed: bool, can_move: bool
 ) -> None:
     found = places(worker("w-3"), *(pod(f"p-{n}", nodeName=on) for n, on in enumerate(others.split())))
-    assert found.can_move(replica_of(pod("a", **spread(**rule))), is_removed=is_removed) is can_move
+    ask = found.survives_removal if is_removed else found.can_move
+    assert ask(replica_of(pod("a", **spread(**rule)))) is can_move
 
 
 def test_a_tainted_node_limits_a_spread_even_after_a_removal() -> None:
     found = places(worker("cp-1", taint="control-plane"), SIBLING)
-    assert not found.can_move(replica_of(pod("a", **spread())), is_removed=True)
+    assert not found.survives_removal(replica_of(pod("a", **spread())))
 
 
 def test_a_node_without_the_topology_key_takes_no_pod_of_a_spread() -> None:

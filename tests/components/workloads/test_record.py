@@ -11,7 +11,6 @@ import pytest
 
 from kubeboot.components.workloads import record
 from kubeboot.components.workloads.replicas import Workload
-from kubeboot.components.workloads.shortfalls import Expectation
 from tests.fakes.api import FakeApi
 
 
@@ -20,9 +19,9 @@ def awaited(workloads: int) -> record.Awaited:
     nodes = [f"worker-{number}.example.org" for number in range(1000)]
     names = (f"app-{draw.getrandbits(64):x}" for _ in range(workloads))
     expected = [
-        Expectation(
+        record.Row(
             Workload(f"team-{draw.randrange(500)}", name, "Deployment", "apps/v1"),
-            draw.choice(nodes), draw.randrange(20), draw.randrange(99), f"app={name}", draw.randrange(3),
+            draw.choice(nodes), draw.randrange(20), draw.randrange(99),
         )
         for name in names
     ]  # fmt: skip

@@ -1,4 +1,4 @@
-"""The workload of a pod, why a pod is not ready, and how a workload's ready pods are counted."""
+"""The workload of a pod, why a pod is not ready, and how many pods a controller wants."""
 
 from __future__ import annotations
 
@@ -7,8 +7,7 @@ from typing import Any
 import pytest
 
 from kubeboot.components.workloads import replicas
-from kubeboot.components.workloads.replicas import State, replica_of
-from tests.fakes.api import FakeApi
+from kubeboot.components.workloads.replicas import replica_of
 from tests.preflight.cluster import controller, edited, owned_by, pod
 
 NOON = "2026-11-20T12:00:00Z"
@@ -21,12 +20,6 @@ def of(kind: str, owner: str, name: str = "a", **labels: str) -> Any:
 
 def of_deployment(deployment: str, revision: str, name: str = "a") -> Any:
     return of("ReplicaSet", f"{deployment}-{revision}", name, **{"pod-template-hash": revision})
-
-
-def read(first: Any, *others: Any, **options: bool) -> State | None:
-    """Return the state of the first pod's workload. That pod is in the cluster only if `others` has it."""
-    own = replica_of(first)
-    return replicas.read(FakeApi(*others), own.workload, own.node, own.owner_label, **options)
 
 
 @pytest.mark.parametrize(
@@ -51,16 +44,20 @@ def test_kubectl_is_given_the_group_of_a_custom_kind() -> None:
     assert built_in.workload.kubectl("get") == "kubectl -n default get statefulset db"
 
 
-def test_only_ready_pods_that_are_meant_to_last_are_found_on_a_node() -> None:
-    api = FakeApi(
-        pod("web"),
-        pod("job", owner="Job", restartPolicy="OnFailure"),
-        pod("broken", ready=False),
-        pod("far", nodeName="w-2"),
-        edited(pod("ending"), metadata=DELETED),
-        edited(pod("etcd", owner="Node"), metadata={"annotations": {"kubernetes.io/config.mirror": "x"}}),
-    )
-    assert [each.name for each in replicas.on_node(api, "w-1")] == ["web"]
+@pytest.mark.parametrize(
+    ("found", "is_lasting", "stays"),
+    [
+        (pod("web"), True, False),
+        (pod("agent", owner="DaemonSet"), True, True),
+        (pod("job", owner="Job", restartPolicy="OnFailure"), False, False),
+        (edited(pod("done"), status={"phase": "Succeeded"}), True, True),
+        (edited(pod("etcd", owner="Node"), metadata={"annotations": {replicas.MIRROR: "x"}}), False, True),
+    ],
+)
+def test_which_pods_are_waited_for_and_which_a_drain_leaves(
+    found: Any, is_lasting: bool, stays: bool
+) -> None:
+    assert (replica_of(found).is_lasting, replica_of(found).stays) == (is_lasting, stays)
 
 
 def main(state: Any, **more: Any) -> Any:
@@ -105,7 +102,7 @@ def test_the_most_specific_reason_explains_an_unready_pod(status: Any, problem: 
 )
 def test_only_a_short_run_is_a_crash(last: Any, has_crashed: bool) -> None:
     status = main({"running": {}}, lastState={"terminated": {"exitCode": 1, "finishedAt": NOON, **last}})
-    assert replica_of(edited(pod("a"), status=status)).has_crashed is has_crashed
+    assert (replica_of(edited(pod("a"), status=status)).crash is not None) is has_crashed
 
 
 def test_a_report_is_new_only_after_a_restart_or_a_change_of_readiness() -> None:
@@ -113,46 +110,24 @@ def test_a_report_is_new_only_after_a_restart_or_a_change_of_readiness() -> None
     changes = [
         {"status": main({"running": {}}, containerID="containerd://2")},
         {"status": {"conditions": ready}},
-        {"metadata": {"uid": "another"}},
     ]
-    assert len({replica_of(edited(pod("a"), **change)).report for change in (*changes, {})}) == 4
+    assert len({replica_of(edited(pod("a"), **change)).report for change in (*changes, {})}) == 3
     relabelled = edited(pod("a"), metadata={"labels": {"role": "primary"}})
     assert replica_of(relabelled).report == replica_of(pod("a")).report
 
 
-@pytest.mark.parametrize("selector", [{"matchLabels": {"app": "web"}}, {"matchExpressions": []}])
-def test_a_deployment_counts_all_its_revisions_but_no_stranger_with_its_labels(selector: Any) -> None:
-    own = (of_deployment("x", "1", "old"), of_deployment("x", "2", "new"))
-    others = (of_deployment("y", "1", "stranger"), edited(of_deployment("x", "1"), metadata=DELETED))
-    state = read(own[0], controller("Deployment", replicas=3, selector=selector), *own, *others)
-    assert state is not None and (state.ready, state.size) == (2, 3)
-
-
-@pytest.mark.parametrize("labels", [{}, {"example.org/cluster": "pg"}])
-def test_a_custom_kind_has_the_size_of_its_own_pods(labels: dict[str, str]) -> None:
-    """Its fields mean whatever its operator has chosen."""
-    pods = [of("Cluster", owner, name, **labels) for name, owner in (("a", "pg"), ("b", "pg"), ("c", "y"))]
-    state = read(pods[0], controller("Cluster", "pg", replicas="auto", selector="a=b"), *pods)
-    assert state is not None and (state.ready, state.size) == (2, 2)
-
-
-@pytest.mark.parametrize(("scheduled", "size"), [(1, 1), (2, 0)])
-def test_a_daemon_set_lacks_a_pod_on_a_node_only_while_it_wants_more(scheduled: int, size: int) -> None:
-    status = {"currentNumberScheduled": scheduled, "desiredNumberScheduled": 2}
-    far = pod("b", owner="DaemonSet", nodeName="w-2")
-    state = read(pod("a", owner="DaemonSet"), edited(controller("DaemonSet"), status=status), far)
-    assert state is not None and (state.ready, state.size) == (0, size)
-
-
-@pytest.mark.parametrize(("whole", "ready"), [(False, 999), (True, 1)])
-def test_a_large_workload_is_counted_from_its_status(whole: bool, ready: int) -> None:
-    large = edited(controller("ReplicaSet", replicas=1000), status={"readyReplicas": 999})
-    state = read(pod("a"), large, pod("a"), whole=whole)
-    assert state is not None and state.ready == ready
-
-
-def test_a_workload_that_is_deleted_or_has_ended_has_no_state() -> None:
-    assert read(pod("a"), pod("a")) is None
-    assert read(pod("a"), pod("a"), edited(controller("ReplicaSet"), metadata=DELETED)) is None
-    ended = edited(pod("a", owner=""), status={"phase": "Failed"})
-    assert read(ended, ended) is None
+@pytest.mark.parametrize(
+    ("found", "wanted"),
+    [
+        (controller("Deployment"), 1),
+        (controller("StatefulSet", replicas=0), 0),
+        (edited(controller("DaemonSet"), status={"desiredNumberScheduled": 4}), 4),
+        (controller("Cluster", instances=3), 3),
+        (controller("Cluster", replicas="auto"), None),
+    ],
+)
+def test_each_kind_states_its_size_in_its_own_way(found: Any, wanted: int | None) -> None:
+    workload = replicas.workload_of(found)
+    read = replicas.controller_of(workload, found)
+    assert read is not None and read.wanted == wanted
+    assert replicas.controller_of(workload, edited(found, metadata=DELETED)) is None

@@ -1,4 +1,4 @@
-"""Which pods a label selector matches, and which PodDisruptionBudgets cover a pod."""
+"""Which pods a label selector matches."""
 
 from __future__ import annotations
 
@@ -31,11 +31,3 @@ def expression(key: str, operator: str, *values: str) -> dict[str, Any]:
 )
 def test_a_selector_is_read_as_kubernetes_reads_it(selector: dict[str, Any] | None, selects: bool) -> None:
     assert selectors.selects(selector, POD) is selects
-
-
-def test_budgets_protect_pods_of_their_own_namespace() -> None:
-    budgets = [
-        {"metadata": {"name": name, "namespace": namespace}, "spec": {"selector": selector}}
-        for name, namespace, selector in (("web", "shop", {}), ("all", "shop", {}), ("web", "bank", {}))
-    ]
-    assert selectors.budgets_of(POD, budgets) == budgets[:2]

@@ -1,0 +1,270 @@
+"""Lets the machines of one batch take turns: each eviction and each reboot needs a free share."""
+
+from __future__ import annotations
+
+import contextlib
+import enum
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Sequence
+
+from kubeboot import timeouts
+from kubeboot.components.workloads import batches, replicas, shortfalls
+from kubeboot.components.workloads.batches import Load
+from kubeboot.components.workloads.ledger import DOUBTFUL, STEADY, Ledger
+from kubeboot.components.workloads.replicas import Replica, Workload
+from kubeboot.components.workloads.shares import Standing
+from kubeboot.components.workloads.wait import Wait
+from kubeboot.config import versions
+
+_VERDICT = 10.0
+"""Seconds for which a pod must stay unschedulable, because the scheduler may be making room for it."""
+
+
+class _State(enum.Enum):
+    IDLE = enum.auto()
+    WORKING = enum.auto()
+    WAITING = enum.auto()
+    ASIDE = enum.auto()
+
+
+class Batch:
+    """The Nodes that are disrupted together. Their waits expire only while none of them makes progress.
+
+    `leaves`: the Nodes are being removed. `resumed` are those at which an earlier run has stopped.
+    """
+
+    def __init__(
+        self,
+        ledger: Ledger,
+        tell: Callable[[str], None],
+        nodes: Sequence[str],
+        resumed: Collection[str] = (),
+        *,
+        leaves: bool = False,
+    ) -> None:
+        self.ledger, self.wait, self.leaves = ledger, Wait(ledger, tell), leaves
+        self.turns = {node: Turn(self, node, is_resumed=node in resumed) for node in nodes}
+        self.workloads: dict[Workload, None] = {}
+        """Those that have had a serving pod on these Nodes."""
+
+    def find_conflicts(self, drained: Collection[str]) -> list[Standing]:
+        """Return the workloads because of which the work cannot begin. Call it while the view is read."""
+        loads = [Load.of(self.ledger, node, is_drained=node in drained) for node in self.turns]
+        found = batches.find_conflicts(
+            self.ledger, loads, lambda standing: sum(each.count_own(standing) for each in self.turns.values())
+        )
+        return [each for each in found if not (self.leaves and each.workload.is_daemon_set)]
+
+    def begin(self) -> Sequence[Replica]:
+        """Expect the serving pods again, and return those that will have no place. The view is being read."""
+        pods = [pod for turn in self.turns.values() for pod in turn.note_pods()]
+        return [pod for pod in pods if self.is_homeless(pod)]
+
+    def is_homeless(self, pod: Replica) -> bool:
+        places = self.ledger.view.places
+        if pod.stays:
+            return False
+        return not places.survives_removal(pod) if self.leaves else bool(places.why_homeless(pod))
+
+    def end(self) -> None:
+        """Note that the work on all Nodes has ended."""
+        for turn in self.turns.values():
+            turn.end()
+
+
+class Turn:
+    """One Node's part in a batch.
+
+    Pods that can move leave first, as their shares allow. The others stay until the end, because the
+    replacements may depend on them, and then go together.
+    """
+
+    def __init__(self, batch: Batch, node: str, *, is_resumed: bool) -> None:
+        self._batch, self._ledger, self.node, self._is_resumed = batch, batch.ledger, node, is_resumed
+        self.view = batch.ledger.view
+        self._state = _State.IDLE
+        self._blocked: Sequence[Standing] = ()
+        self._evicted, self._evicted_together = Counter[Workload](), Counter[Workload]()
+        self._together: set[str] = set()
+        self._refused: set[str] = set()
+        self._doubts: dict[str, tuple[Replica, float]] = {}
+        """The pods whose kubelet restarts, and for how long their reports are doubted afterwards."""
+
+    @contextlib.contextmanager
+    def working(self) -> Iterator[None]:
+        """Declare that the block works on the machine."""
+        self._state = _State.WORKING
+        try:
+            yield
+        finally:
+            self.end()
+
+    def end(self) -> None:
+        with self.view.last():
+            for pod, seconds in self._doubts.values():
+                self._ledger.doubt(pod, seconds)
+            self._state, self._doubts = _State.IDLE, {}
+
+    def note_pods(self, *, reboots: bool = False) -> Sequence[Replica]:
+        """Expect the Node's serving pods again, and return them."""
+        pods = self._ledger.serving(self.view.on(self.node))
+        pods = [pod for pod in pods if not (self._batch.leaves and pod.workload.is_daemon_set)]
+        self._ledger.expect(pods)
+        self._batch.workloads |= dict.fromkeys(pod.workload for pod in pods)
+        for pod in pods:
+            is_reset = pod.is_probed and versions.resets_readiness(self.view.nodes[self.node].version)
+            self._doubts[pod.uid] = pod, DOUBTFUL if reboots or is_reset else STEADY
+        return pods
+
+    def stop_pods(self, *, reboots: bool) -> None:
+        """Wait until the pods that are still on the Node may go down, and count them as missing."""
+
+        def take() -> Sequence[Standing]:
+            blocked = self._find_blocked(self._ledger.serving(self.view.on(self.node)))
+            self._hold(blocked)
+            for pod in () if blocked else self.note_pods(reboots=reboots):
+                self._ledger.doubt(pod, reboots=reboots)
+            return blocked
+
+        self._batch.wait.until(take)
+
+    # For the drain.
+
+    def evictable(self) -> Sequence[Replica]:
+        """Return the pods that a drain would have evicted at the view's last update."""
+        with self.view.last():
+            return [pod for pod in self.view.on(self.node) if not pod.stays]
+
+    def choose(self, offered: Sequence[Replica]) -> Sequence[Replica]:
+        """Return the pods that may be evicted now. Report the result of each with `note_eviction`.
+
+        Call it while the current view is read. Raise NotRecovered if the batch has waited too long.
+        """
+        for pod in offered:  # An earlier request may have failed.
+            self._ledger.give_back(pod)
+        self._ledger.attendance.update()
+        serving = self._ledger.serving(offered)
+        self._ledger.expect(serving)
+        self._batch.workloads |= dict.fromkeys(pod.workload for pod in serving)
+        moving = [pod for pod in serving if self._can_move(pod)]
+        chosen, blocked = self._choose_moving(moving)
+        if all(pod.uid in self._refused for pod in moving):  # Their operator may be waiting for the others.
+            uids = {pod.uid for pod in moving}
+            staying = [pod for pod in serving if pod.uid not in uids]
+            blocked += (conflicts := self._find_blocked(staying))
+            chosen += [] if conflicts else [pod for pod in offered if pod.uid not in uids]
+            for pod in () if conflicts else staying:
+                self._together.add(pod.uid)
+                self._ledger.take(pod)
+        self._hold(blocked)
+        if blocked and not chosen:
+            if self._batch.wait.has_expired:
+                raise self._batch.wait.error(blocked)
+            self._batch.wait.report(blocked)
+        return chosen
+
+    def note_eviction(self, pod: Replica, *, is_accepted: bool) -> None:
+        with self.view.last():
+            if not is_accepted:
+                self._refused.add(pod.uid)
+                self._ledger.give_back(pod)
+                return
+            self._batch.wait.restart()
+            self._evicted[pod.workload] += 1
+            self._evicted_together[pod.workload] += pod.uid in self._together
+            if pod.uid in self._together and self._batch.is_homeless(pod):
+                self._ledger.write_off(pod)
+
+    def held_by_budgets(self, seconds: float) -> Sequence[Standing]:
+        """Return the workloads whose budgets have been closed for this long by the drain's own evictions."""
+        blocked = self._blocked if self._batch.wait.seconds > seconds else ()
+        return [
+            each for each in blocked if each.budget and each.budget.is_closed and self._evicted[each.workload]
+        ]
+
+    @property
+    def must_step_aside(self) -> bool:
+        """Whether the batch waits for room that its own cordons withhold. Only its first drain goes on."""
+        active = self._active()
+        is_stuck = all(each._state is _State.WAITING for each in active) and self._has_waited_for_verdict()
+        lacks_room = any(shortfalls.lacks_room(standing) for each in active for standing in each._blocked)
+        return is_stuck and lacks_room and self in active[1:]
+
+    def step_aside(self) -> None:
+        """Wait until the work on the other Nodes has ended."""
+        with self.view.last():
+            self._state, blocked = _State.ASIDE, self._blocked
+            self._batch.wait.restart()
+
+        def resume() -> Sequence[Standing]:
+            if any(each._state is _State.WORKING for each in self._active()):
+                self._batch.wait.restart()
+            if self._active():
+                return blocked
+            self._state = _State.WORKING
+            return ()
+
+        self._batch.wait.until(resume, is_quiet=True)
+
+    def count_own(self, standing: Standing) -> int:
+        """Return how many missing replicas cannot be ready before the work on this Node has ended."""
+        own = self._evicted_together[standing.workload]
+        if not (self._is_resumed and standing.unready):
+            return own
+        nodes = self.view.nodes
+        restored = self.view.places_among({**nodes, self.node: nodes[self.node].back_in_service()}.values())
+
+        def is_tied(pod: Replica) -> bool:
+            if pod.node:
+                return not pod.is_terminating and (pod.node == self.node or restored.shares_volume(pod))
+            return not self.view.places.can_move(pod) and restored.can_move(pod)
+
+        return max(own, sum(map(is_tied, standing.unready)))
+
+    def _can_move(self, pod: Replica) -> bool:
+        away = {each.node for each in self._active()}
+        return pod.uid not in self._together and self.view.places.can_move(pod, away)
+
+    def _choose_moving(self, pods: Sequence[Replica]) -> tuple[list[Replica], list[Standing]]:
+        chosen: list[Replica] = []
+        blocked: list[Standing] = []
+        groups = replicas.by_workload(pods)
+        for standing in self._ledger.standings(groups):
+            group, ready = groups[standing.workload], {pod.uid for pod in standing.ready}
+            order = sorted(
+                (pod for pod in group if pod.uid in ready), key=lambda pod: pod.uid in self._refused
+            )
+            free = group if self._has_no_room(standing) else order[: standing.spare]
+            chosen += free
+            blocked += [] if free else [standing]
+        for pod in chosen:
+            self._ledger.take(pod)
+        return chosen, blocked
+
+    def _has_no_room(self, standing: Standing) -> bool:
+        """Return whether a Deployment's replacements fit nowhere else, and it serves from another Node."""
+        is_own = self._is_resumed or self._evicted[standing.workload]
+        if not (standing.workload.kind == "Deployment" and is_own and self._active() == [self]):
+            return False
+        unplaced = sum(pod.reason == replicas.UNSCHEDULABLE for pod in standing.unready)
+        is_full = 0 < standing.missing <= unplaced and self._state is _State.WAITING
+        return is_full and self._has_waited_for_verdict() and any(p.node != self.node for p in standing.ready)
+
+    def _has_waited_for_verdict(self) -> bool:
+        return self._batch.wait.seconds >= timeouts.scaled(_VERDICT)
+
+    def _find_blocked(self, pods: Sequence[Replica]) -> list[Standing]:
+        """Return the workloads that cannot spare these pods all at once."""
+        counts = Counter(pod.workload for pod in pods)
+        standings = self._ledger.standings(counts)
+        return [s for s in standings if not s.allows_together(counts[s.workload], self.count_own(s))]
+
+    def _hold(self, blocked: Sequence[Standing]) -> None:
+        if any(each._state is _State.WORKING for each in self._active()):
+            self._batch.wait.restart()
+        self._state, self._blocked = _State.WAITING if blocked else _State.WORKING, blocked
+
+    def _active(self) -> list[Turn]:
+        return [
+            each for each in self._batch.turns.values() if each._state in (_State.WORKING, _State.WAITING)
+        ]
