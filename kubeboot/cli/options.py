@@ -243,7 +243,7 @@ workload_options = combine(
         default=f"{timeouts.WORKLOAD_SECONDS / 60:g}m",
         show_default=True,
         metavar="DURATION",
-        help="how long to wait for workloads to recover after a machine, and for --health-check",
+        help="how long to wait for starting pods, for workloads to recover, and for --health-check",
     ),
     click.option(
         "--no-workload-wait", is_flag=True, help="do not wait for workloads to recover after a machine"

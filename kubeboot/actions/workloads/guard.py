@@ -63,8 +63,8 @@ class WorkloadGuard:
             self._drained, self._ledger.max_unavailable = drained, limit or _LARGEST_BATCH
         earlier = None if self._has_begun else self._read_record()
         if earlier or (upcoming and self._options.waits):
+            self._view.begin()
             with self._view.last():
-                self._view.begin()
                 if earlier:
                     self._resume(earlier, upcoming)
                 self._attendance.update()
@@ -112,12 +112,7 @@ class WorkloadGuard:
             self._attendance.dismiss(nodes)
         if nodes and not any(node and node.problem is None for node in map(self._read_node, nodes)):
             return
-        if self._options.waits:
-            with self._view.last():
-                self._view.begin()
-            self._attendance.expect(
-                () if leaves else (each for each in nodes if each in self._attendance.expected)
-            )
+        self._attendance.expect(self._attendance.expected.intersection(nodes))
         batch = Batch(self._ledger, self._tell, nodes, resumed, leaves=leaves)
         is_gated = stops_pods and self._options.stops
         if self._options.health_check:

@@ -73,6 +73,7 @@ class Ledger:
     @contextlib.contextmanager
     def current(self) -> Iterator[None]:
         """Read the current view within the block."""
+        self.view.begin(with_pods=True)
         with self.view.current():
             self.attendance.update()
             yield
@@ -182,7 +183,7 @@ class Ledger:
             controller=controller,
             ready=groups[Health.READY],
             unready=[pod for health, group in groups.items() if health is not Health.READY for pod in group],
-            settling=[pod for pod in groups[Health.STARTING] if pod.is_ready],
+            starting=groups[Health.STARTING],
             expected=expected,
             owed=owed,
             has_crashed=has_crashed,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Sequence
 
-from kubeboot.components.workloads.replicas import Controller, Replica, Workload
+from kubeboot.components.workloads.replicas import UNSCHEDULABLE, Controller, Replica, Workload
 from kubeboot.components.workloads.view import Budget
 
 SMALL = 10
@@ -20,8 +20,8 @@ class Standing:
     ready: Sequence[Replica]
     unready: Sequence[Replica]
     """All other pods that have not ended."""
-    settling: Sequence[Replica]
-    """Those of the others that are ready, and have yet to stay so."""
+    starting: Sequence[Replica]
+    """Those of the others that may still become ready, or that have yet to stay so."""
     expected: int
     """Includes the replicas that are starting or missing, but not those that were already failing."""
     owed: int
@@ -38,6 +38,13 @@ class Standing:
     @property
     def missing(self) -> int:
         return max(self.expected - len(self.ready), 0)
+
+    @property
+    def lacks_room(self) -> bool:
+        """Whether replicas are missing only because the scheduler has found no Node for them."""
+        unplaced = sum(pod.reason == UNSCHEDULABLE for pod in self.unready)
+        is_starting = any(pod.node for pod in self.starting)
+        return 0 < self.missing <= unplaced and not (is_starting or self.has_crashed)
 
     @property
     def share(self) -> int:

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 
 from kubeboot import errors, unknown
 from kubeboot.components.node.placement import SKIP_WAIT
-from kubeboot.components.workloads import replicas
 from kubeboot.components.workloads.replicas import Replica
 from kubeboot.components.workloads.shares import Standing
 from kubeboot.kube.clients.api import ApiView
@@ -35,14 +34,9 @@ def summarize(lacking: Sequence[Standing], failed: Sequence[str]) -> str:
         return _describe(standing) + (f" ({pod.reason})" if pod else "")
 
     text = shortened(map(describe, lacking) if lacking else failed, _EXPLAINED)
-    if full := next((each for each in lacking if lacks_room(each)), None):
+    if full := next((each for each in lacking if each.lacks_room), None):
         return f"{text}; {_MAKE_ROOM}, or {_skip(full.workload.kubectl('annotate'))}"
     return text
-
-
-def lacks_room(standing: Standing) -> bool:
-    """Return whether the scheduler has found no Node for one of the workload's pods."""
-    return any(pod.reason == replicas.UNSCHEDULABLE for pod in standing.unready)
 
 
 def is_settling(standing: Standing) -> bool:
@@ -57,7 +51,7 @@ def explain(api: ApiView, lacking: Sequence[Standing], failed: Sequence[str], wa
     parts = (shortened(failed, _EXPLAINED), *causes, others and f"also not recovered: {others}")
     if lacking:
         workload = lacking[0].workload
-        repair = _MAKE_ROOM if lacks_room(lacking[0]) else f"repair it (see `{workload.kubectl('describe')}`)"
+        repair = _MAKE_ROOM if lacking[0].lacks_room else f"repair it (see `{workload.kubectl('describe')}`)"
         annotate = workload.kubectl("annotate")
     else:
         repair, annotate = "repair or remove that Node", "kubectl annotate node NAME"
@@ -87,7 +81,7 @@ def _describe(standing: Standing) -> str:
 
 
 def _count_ready(standing: Standing) -> int:
-    return len(standing.ready) + len(standing.settling)
+    return len(standing.ready) + sum(pod.is_ready for pod in standing.starting)
 
 
 def _culprit(standing: Standing) -> Replica | None:

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
 
 from kubeboot import timeouts
-from kubeboot.components.workloads import batches, replicas, shortfalls
+from kubeboot.components.workloads import batches, replicas
 from kubeboot.components.workloads.batches import Load
 from kubeboot.components.workloads.ledger import DOUBTFUL, STEADY, Ledger
 from kubeboot.components.workloads.replicas import Replica, Workload
@@ -187,7 +187,7 @@ class Turn:
         """Whether the batch waits for room that its own cordons withhold. Only its first drain goes on."""
         active = self._active()
         is_stuck = all(each._state is _State.WAITING for each in active) and self._has_waited_for_verdict()
-        lacks_room = any(shortfalls.lacks_room(standing) for each in active for standing in each._blocked)
+        lacks_room = any(standing.lacks_room for each in active for standing in each._blocked)
         return is_stuck and lacks_room and self in active[1:]
 
     def step_aside(self) -> None:
@@ -208,10 +208,12 @@ class Turn:
 
     def count_own(self, standing: Standing) -> int:
         """Return how many missing replicas cannot be ready before the work on this Node has ended."""
-        own = self._evicted_together[standing.workload]
-        if not (self._is_resumed and standing.unready):
+        own, nodes = self._evicted_together[standing.workload], self.view.nodes
+        suspects = (
+            standing.unready if self._is_resumed else [pod for pod in standing.starting if not pod.node]
+        )
+        if not suspects or self.node not in nodes:
             return own
-        nodes = self.view.nodes
         restored = self.view.places_among({**nodes, self.node: nodes[self.node].back_in_service()}.values())
 
         def is_tied(pod: Replica) -> bool:
@@ -219,11 +221,11 @@ class Turn:
                 return not pod.is_terminating and (pod.node == self.node or restored.shares_volume(pod))
             return not self.view.places.can_move(pod) and restored.can_move(pod)
 
-        return max(own, sum(map(is_tied, standing.unready)))
+        return max(own, sum(map(is_tied, suspects)))
 
     def _can_move(self, pod: Replica) -> bool:
         away = {each.node for each in self._active()}
-        return pod.uid not in self._together and self.view.places.can_move(pod, away)
+        return pod.is_owned and pod.uid not in self._together and self.view.places.can_move(pod, away)
 
     def _choose_moving(self, pods: Sequence[Replica]) -> tuple[list[Replica], list[Standing]]:
         chosen: list[Replica] = []
@@ -243,12 +245,19 @@ class Turn:
 
     def _has_no_room(self, standing: Standing) -> bool:
         """Return whether a Deployment's replacements fit nowhere else, and it serves from another Node."""
-        is_own = self._is_resumed or self._evicted[standing.workload]
-        if not (standing.workload.kind == "Deployment" and is_own and self._active() == [self]):
-            return False
-        unplaced = sum(pod.reason == replicas.UNSCHEDULABLE for pod in standing.unready)
-        is_full = 0 < standing.missing <= unplaced and self._state is _State.WAITING
-        return is_full and self._has_waited_for_verdict() and any(p.node != self.node for p in standing.ready)
+        others = (each for each in self._batch.turns.values() if each is not self)
+        is_own = self._evicted[standing.workload] or not any(
+            each._evicted[standing.workload] for each in others
+        )
+        return (
+            standing.workload.kind == "Deployment"
+            and standing.lacks_room
+            and any(pod.node != self.node for pod in standing.ready)
+            and bool(is_own)
+            and self._active() == [self]
+            and self._state is _State.WAITING
+            and self._has_waited_for_verdict()
+        )
 
     def _has_waited_for_verdict(self) -> bool:
         return self._batch.wait.seconds >= timeouts.scaled(_VERDICT)

@@ -39,6 +39,7 @@ class Budget(NamedTuple):
     """A PodDisruptionBudget."""
 
     namespace: str
+    name: str
     selector: Mapping[str, Any] | None
     desired_healthy: int
     is_closed: bool
@@ -76,6 +77,7 @@ class ClusterView:
         self._heartbeats = heartbeats.Heartbeats()
         self._on_node: dict[str, dict[str, Replica]] = defaultdict(dict)
         self._of_workload: dict[Workload, dict[str, Replica]] = defaultdict(dict)
+        self._budgets_in: dict[str, dict[str, Budget]] = defaultdict(dict)
         self._seen: dict[str, Seen] = {}
         self._resized: dict[Workload, float] = {}
         self._owners: dict[Workload, Workload | None] = {}
@@ -86,7 +88,9 @@ class ClusterView:
         self._nodes = self._add(Collection("v1", "Node"), _keep_node, self._forget_places)
         self._leases = self._add(_LEASES, heartbeats.lease_of, self._heartbeats.note)
         self._volumes = self._add(Collection("v1", "PersistentVolume"), _keep_volume, self._forget_places)
-        self._budgets = self._add(Collection("policy/v1", "PodDisruptionBudget"), _keep_budget)
+        self._budgets = self._add(
+            Collection("policy/v1", "PodDisruptionBudget"), _keep_budget, self._note_budget
+        )
         self._attachments = self._add(Collection("storage.k8s.io/v1", "VolumeAttachment"), _keep_attachment)
         self._controllers = {
             kind: self._add(Collection("apps/v1", kind), _keeper_of(kind), self._note_controller)
@@ -176,10 +180,13 @@ class ClusterView:
             mirror.apply(mirror.fetch())
         return mirror.items
 
-    def begin(self) -> None:
-        """Start to follow the Nodes, whose heartbeats take a while to judge."""
-        self._read(self._nodes)
-        self._read(self._leases)
+    def begin(self, *, with_pods: bool = False) -> None:
+        """List the Nodes, whose heartbeats take a while to judge. A list of pods needs an update after it."""
+        with self._reading:
+            self._read(self._nodes)
+            self._read(self._leases)
+            if with_pods:
+                self._read_pods()
 
     # Pods.
 
@@ -288,9 +295,14 @@ class ClusterView:
 
     def budget_of(self, pods: Sequence[Replica]) -> Budget | None:
         """Return the budget that covers all these pods of one workload, if there is one."""
-        budgets = self._read(self._budgets).values() if pods else ()
-        near = (budget for budget in budgets if budget.namespace == pods[0].namespace)
+        near = self._budgets_in[pods[0].namespace].values() if pods and self._read(self._budgets) else ()
         return next((b for b in near if all(selects_labels(b.selector, pod.labels) for pod in pods)), None)
+
+    def _note_budget(self, old: Budget | None, new: Budget | None) -> None:
+        if new is not None:
+            self._budgets_in[new.namespace][new.name] = new
+        elif old is not None:
+            del self._budgets_in[old.namespace][old.name]
 
     # Nodes and volumes.
 
@@ -362,5 +374,11 @@ def _keep_budget(obj: Object) -> tuple[str, Budget | None]:
     """A budget that has not counted its pods yet says nothing."""
     status, namespace = obj.get("status") or {}, obj["metadata"]["namespace"]
     is_closed = not status.get("disruptionsAllowed")
-    budget = Budget(namespace, obj["spec"].get("selector"), status.get("desiredHealthy", 0), is_closed)
+    budget = Budget(
+        namespace,
+        obj["metadata"]["name"],
+        obj["spec"].get("selector"),
+        status.get("desiredHealthy", 0),
+        is_closed,
+    )
     return full_name(obj), budget if status.get("expectedPods") else None
