@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import dataclasses
 import functools
 import json
 import re
 import socket
+import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, TypeVar
@@ -59,7 +61,7 @@ ADMISSION = 40.0
 DEFINITION = 40.0
 """Seconds to apply a CustomResourceDefinition: the server first compiles all of its validation rules."""
 MAX_REUSED = 1 << 20
-"""Bytes."""
+"""Bytes from which a response is kept in compressed form."""
 PAGE = 500
 """Objects per page of a list, as in kubectl. The page size is reduced if the objects are large."""
 _SHORT_WATCH = {"watch": "true", "timeoutSeconds": "1", "allowWatchBookmarks": "true"}
@@ -436,9 +438,10 @@ class Client:
         headers = {name: value for name, value in named.items() if value}
         timeout = retries.attempt_timeout(self._session.route, timeout)
         send = functools.partial(self._session.request, method, target, body, headers, timeout)
-        if method != "GET":
+        if method != "GET" or not read_only.is_active():
             return send()
-        return read_only.once((self._session.identity, target, accept), send, _is_reusable)
+        key = (self._session.identity, target, accept)
+        return read_only.once(key, lambda: _Kept.of(send()), _Kept.is_reusable).response()
 
     def _decode(self, answer: Response) -> dict[str, Any]:
         if answer.status == 401 and self._session.endpoint.plugin:
@@ -483,9 +486,27 @@ def _postpones_eviction(answer: Response) -> bool:
     return is_denied or answer.status in (409, 429)
 
 
-def _is_reusable(answer: Response) -> bool:
-    """A failure may be retried, and the pages of a large cluster's lists would fill the memory."""
-    return answer.status in (200, 403, 404) and len(answer.body) < MAX_REUSED
+@dataclasses.dataclass(frozen=True)
+class _Kept:
+    """A response for later reads. Uncompressed, the lists of a large cluster would fill the memory."""
+
+    answer: Response
+    is_compressed: bool
+
+    @classmethod
+    def of(cls, answer: Response) -> _Kept:
+        if len(answer.body) < MAX_REUSED:
+            return cls(answer, is_compressed=False)
+        return cls(dataclasses.replace(answer, body=zlib.compress(answer.body, 1)), is_compressed=True)
+
+    def is_reusable(self) -> bool:
+        """A failure may be retried."""
+        return self.answer.status in (200, 403, 404)
+
+    def response(self) -> Response:
+        if not self.is_compressed:
+            return self.answer
+        return dataclasses.replace(self.answer, body=zlib.decompress(self.answer.body))
 
 
 def _next_page(body: Mapping[str, Any] | None) -> str:
