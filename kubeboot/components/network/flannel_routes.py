@@ -7,7 +7,7 @@ before another machine's therefore lacks that machine's IPv6 range until it is r
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterator
+from collections.abc import Mapping
 
 from kubeboot.components.network.cni_config import SUBNET_FILE
 from kubeboot.components.network.flannel import BACKEND_TYPE, PROGRAM, STOP_SIGNAL
@@ -95,6 +95,7 @@ class KnowsIpv6Ranges(FlannelCondition):
     """flannel on a machine has a route to each other Node's IPv6 range, and gives pods IPv6 addresses."""
 
     node: str
+    ranges: Mapping[str, tuple[str, ...]]
     deadline: float = 60.0
 
     @property
@@ -106,20 +107,21 @@ class KnowsIpv6Ranges(FlannelCondition):
             return "flannel has no IPv6 range for this Node yet"
         if ipv6_routes(view.host, WIREGUARD.ipv6.name):  # one route covers the ranges of all Nodes
             return None
-        ranges = [*self._other_ranges(view)]
         routes = ipv6_routes(view.host)
-        missing = [text for text in ranges if text.partition("/")[0] not in routes]
-        return f"there is no route to {', '.join(missing)}" if missing else None
+        others = (text for name, own in self.ranges.items() if name != self.node for text in own)
+        missing = [text for text in others if text.partition("/")[0] not in routes]
+        return f"there is no route to {shortened(missing)}" if missing else None
 
-    def _other_ranges(self, view: View) -> Iterator[str]:
-        def keep(node: Object) -> tuple[str, ...]:
-            meta = node["metadata"]
-            is_other = meta["name"] != self.node and _ADDRESS in (meta.get("annotations") or {})
-            parts = pod_ranges(node)
-            return tuple(part for part in parts if ":" in part) if is_other and waits.is_ready(node) else ()
 
-        for parts in view.api.list("v1", "Node", keep=keep):
-            yield from parts
+def read_ipv6_ranges(api: ApiView) -> dict[str, tuple[str, ...]]:
+    """Return the IPv6 ranges that flannel must have routes to, by the name of their Node."""
+
+    def keep(node: Object) -> tuple[str, tuple[str, ...]]:
+        meta = node["metadata"]
+        is_routed = _ADDRESS in (meta.get("annotations") or {}) and waits.is_ready(node)
+        return meta["name"], tuple(part for part in pod_ranges(node) if is_routed and ":" in part)
+
+    return dict(api.list("v1", "Node", keep=keep))
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -127,14 +129,16 @@ class LearnIpv6Ranges(Step):
     """Restarts flannel on this machine unless it knows the IPv6 ranges of all Nodes."""
 
     node: str
+    ranges: Mapping[str, tuple[str, ...]] = dataclasses.field(repr=False)
+    """From `read_ipv6_ranges`, which a run calls once for all machines."""
     impact: Impact = Impact.RESTART
     cost: float = 3.0
 
     def __post_init__(self) -> None:
-        object.__setattr__(self, "settle", KnowsIpv6Ranges(self.node))
+        object.__setattr__(self, "settle", KnowsIpv6Ranges(self.node, self.ranges))
 
     def check(self, view: View, values: Values) -> Check:
-        reason = KnowsIpv6Ranges(self.node).unmet_reason(view, values)
+        reason = KnowsIpv6Ranges(self.node, self.ranges).unmet_reason(view, values)
         return Drift(f"restart flannel: {reason}", "change") if reason else Ok()
 
     def apply(self, target: Target, values: Values) -> None:

@@ -14,7 +14,7 @@ import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from kubeboot import errors, render, waiting
+from kubeboot import errors, render, retries, waiting
 from kubeboot.components.network.flannel_routes import MANAGED
 from kubeboot.config import node_cidrs
 from kubeboot.config.node_cidrs import Network
@@ -23,7 +23,8 @@ from kubeboot.engine.step import Check, Drift, Impact, Later, Ok, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
-from kubeboot.kube.clients.api import Api, ApiError, ApiView, Object
+from kubeboot.kube.clients.api import Api, ApiError, ApiView, Collection, Object
+from kubeboot.kube.clients.watch import Mirror
 from kubeboot.kube.objects.cluster import pod_ranges
 from kubeboot.steps import files, units
 from kubeboot.steps.objects import ApiStep
@@ -86,6 +87,28 @@ class PodRanges:
         return ipaddress.IPv6Network((start, self.lengths[1]))
 
 
+class TakenRanges:
+    """The pod CIDRs of all Nodes. The steps of a run share one list, and keep it current with watches."""
+
+    def __init__(self) -> None:
+        self._mirror: Mirror[Object] | None = None
+
+    def read(self, api: Api) -> Iterable[Object]:
+        """Return the Nodes as they are now, with only their `spec`."""
+        mirror = self._mirror = self._mirror or Mirror(
+            api,
+            Collection("v1", "Node"),
+            lambda node: (node["metadata"]["name"], {"spec": node.get("spec", {})}),
+        )
+
+        def catch_up() -> waiting.NotYet | None:
+            mirror.apply(update := mirror.fetch())
+            return None if update.is_current else waiting.NotYet("the watch has not caught up", pause=0.0)
+
+        waiting.until(catch_up, "the pod CIDRs of all Nodes", retries.LONG, hint="run the same command again")
+        return mirror.items.values()
+
+
 def has_both(node: Object) -> bool:
     """Return whether the Node's pods get addresses of both IP families."""
     return len(pod_ranges(node)) > 1
@@ -116,6 +139,7 @@ class AddRange(ApiStep):
 
     node: str
     ranges: PodRanges
+    taken: TakenRanges = dataclasses.field(default_factory=TakenRanges, compare=False, repr=False)
     impact: Impact = Impact.RESTART
     cost: float = 3.0
 
@@ -167,12 +191,12 @@ class AddRange(ApiStep):
             _ENDPOINTS_RETURN,
         )
 
-    def _wanted(self, api: ApiView, node: Object | None, pending: Object | None) -> Object:
+    def _wanted(self, api: Api, node: Object | None, pending: Object | None) -> Object:
         """Return the current Node with both ranges, reusing those that an interrupted run chose."""
         current = node or pending or {}
         ranges = pod_ranges(pending or {})
         if len(ranges) < 2:
-            ranges = (*pod_ranges(current)[:1], self.ranges.choose(current, api.list("v1", "Node")))
+            ranges = (*pod_ranges(current)[:1], self.ranges.choose(current, self.taken.read(api)))
         meta = {name: value for name, value in current["metadata"].items() if name not in _OF_SERVER}
         if MANAGED in _annotations(current):
             meta["annotations"] = {**_annotations(current), MANAGED: "true"}

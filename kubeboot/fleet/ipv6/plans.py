@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Mapping
 
 from kubeboot.components.network.flannel_routes import AnnouncesIpv6, KeepWireGuardPeers, LearnIpv6Ranges
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER
-from kubeboot.fleet.ipv6.node_ranges import AddRange, PodRanges
+from kubeboot.fleet.ipv6.node_ranges import AddRange, PodRanges, TakenRanges
 from kubeboot.kube.records.ipv6_record import Ipv6Addition
 from kubeboot.plans import parts, upgrade
 from kubeboot.steps import waits
@@ -27,7 +28,7 @@ def plan_machine(plan: Plan) -> Plan:
     return plan.only(lambda step: not parts.is_cluster_object(step))
 
 
-def plan_range(host: str, node: str, ranges: PodRanges) -> Plan:
+def plan_range(host: str, node: str, ranges: PodRanges, taken: TakenRanges) -> Plan:
     """Give a Node its IPv6 range, from a control plane."""
     step = AddRange(
         id=f"ipv6/range-{node}",
@@ -35,6 +36,7 @@ def plan_range(host: str, node: str, ranges: PodRanges) -> Plan:
         on=host,
         node=node,
         ranges=ranges,
+        taken=taken,
     )
     return Plan(COMMAND, f"{node}: assign an IPv6 pod range", (step,), {host: "control_plane"})
 
@@ -58,9 +60,13 @@ def plan_cluster_objects(plan: Plan) -> Plan:
     return dataclasses.replace(changed, command=COMMAND, steps=(*changed.steps, announced))
 
 
-def plan_routes(host: str, node: str, role: str) -> Plan:
+def plan_routes(host: str, node: str, role: str, ranges: Mapping[str, tuple[str, ...]]) -> Plan:
     """Update flannel with the IPv6 ranges of all Nodes."""
     step = LearnIpv6Ranges(
-        id="ipv6/routes", title="Update flannel with the IPv6 ranges of all Nodes", on=host, node=node
+        id="ipv6/routes",
+        title="Update flannel with the IPv6 ranges of all Nodes",
+        on=host,
+        node=node,
+        ranges=ranges,
     )
     return Plan(COMMAND, f"{node}: add routes to all pods", (step,), {host: role})

@@ -9,7 +9,7 @@ import dataclasses
 import itertools
 from collections.abc import Mapping
 
-from kubeboot.components.network import wireguard
+from kubeboot.components.network import flannel_routes, wireguard
 from kubeboot.config.node import NODE_ROLES
 from kubeboot.engine.events import Notice
 from kubeboot.engine.plan import Plan
@@ -79,8 +79,8 @@ class ClusterIpv6(StagedRun):
 
     def range_plans(self, host: str) -> tuple[Plan, ...]:
         """Return a plan for each Node's pod CIDR. `host` is the primary control plane's name in them."""
-        ranges = node_ranges.PodRanges.of(self._cluster.facts.spec)
-        return tuple(plans.plan_range(host, node_of(task).name, ranges) for task in self._nodes())
+        ranges, taken = node_ranges.PodRanges.of(self._cluster.facts.spec), node_ranges.TakenRanges()
+        return tuple(plans.plan_range(host, node_of(task).name, ranges, taken) for task in self._nodes())
 
     def change_network(self) -> None:
         """Make flannel and kube-proxy use both IP families, once every Node has both."""
@@ -96,10 +96,11 @@ class ClusterIpv6(StagedRun):
 
     def learn_ranges(self) -> None:
         """Restart flannel where it started before the other Nodes had IPv6."""
+        ranges = flannel_routes.read_ipv6_ranges(self._cluster.api)
         self._run_all(
             self._nodes(),
             "learning ranges",
-            lambda task: plans.plan_routes(task.on, node_of(task).name, node_of(task).role),
+            lambda task: plans.plan_routes(task.on, node_of(task).name, node_of(task).role, ranges),
         )
 
     def _nodes(self) -> list[Task]:

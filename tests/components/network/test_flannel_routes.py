@@ -12,6 +12,7 @@ from kubeboot.components.network.flannel_routes import (
     AnnouncesIpv6,
     KeepWireGuardPeers,
     LearnIpv6Ranges,
+    read_ipv6_ranges,
 )
 from kubeboot.engine.step import Drift, Ok, Target
 from kubeboot.engine.values import Values
@@ -41,8 +42,10 @@ def route(network: str) -> str:
 
 def test_flannel_is_restarted_while_it_lacks_the_ipv6_range_of_a_node() -> None:
     host = FakeHost()
-    step = LearnIpv6Ranges(id="ipv6/routes", title="", on="w-1", node="w-1")
     target = Target(host, FakeApi(node("w-1", 1), node("w-2", 2), node("off", 3, has_ipv6=False)))
+    step = LearnIpv6Ranges(
+        id="ipv6/routes", title="", on="w-1", node="w-1", ranges=read_ipv6_ranges(target.api)
+    )
     assert step.check(target.view, Values()) == Drift(
         "restart flannel: flannel has no IPv6 range for this Node yet", "change"
     )
@@ -82,5 +85,7 @@ def test_wireguard_needs_no_route_for_each_node() -> None:
     host = FakeHost()
     host.write(SUBNET_FILE, b"FLANNEL_IPV6_SUBNET=fd00:244:0:1::1/64\n")
     host.write("/proc/net/ipv6_route", route("fd00:244::").replace("flannel-v6.1", "flannel-wg-v6").encode())
-    step = LearnIpv6Ranges(id="ipv6/routes", title="", on="w-1", node="w-1")
-    assert step.check(Target(host, FakeApi(node("w-2", 2))).view, Values()) == Ok()
+    step = LearnIpv6Ranges(
+        id="ipv6/routes", title="", on="w-1", node="w-1", ranges={"w-2": ("fd00:244:0:2::/64",)}
+    )
+    assert step.check(Target(host, FakeApi()).view, Values()) == Ok()
