@@ -123,12 +123,17 @@ class ClusterSwitch(StagedRun):
         )
 
     def _probe_from(self, task: Task, handover: Handover) -> None:
+        """Only the repetitions have a time limit, because the first round grows with the cluster."""
+
         def probe() -> waiting.NotYet | None:
-            silent = handover.silent_peers(task.machine.host)
+            peers = {cidr: name for cidr, name in handover.peers.items() if name in silent}
+            silent[:] = dataclasses.replace(handover, peers=peers).silent_peers(task.machine.host)
             return waiting.NotYet(shortened(silent)) if silent else None
 
         self._run.runner.emit(HostStage(task.name, "probing"))
         with task.machine.keep_connected():
+            if not (silent := handover.silent_peers(task.machine.host)):
+                return
             result = waiting.poll(
                 probe, "the other Nodes", PROBE_SECONDS, interval=1.0, report=waiting.silently
             )
