@@ -13,7 +13,9 @@ import pytest
 from kubeboot.engine import journal
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.host.ssh.sessions import Pool
-from tests.fakes.datacentre import boundary
+from kubeboot.kube.clients import client
+from tests.fakes.datacentre import applications, boundary, trust
+from tests.fakes.datacentre.api_server import ApiServer
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
 from tests.fakes.datacentre.clusters import NEW, OLD, WORKERS, Cluster, Report, at, created
 from tests.fakes.datacentre.machine import Machine
@@ -78,6 +80,59 @@ def test_a_staged_run_reaches_every_machine(line: str) -> None:
         assert cluster.versions() == {NEW}
         run(cluster, "upgrade abort --max-unavailable 3")
         assert cluster.versions() == {OLD}
+
+
+@pytest.mark.parametrize("line", [UPGRADE, REBOOT])
+def test_machines_that_take_turns_for_evictions_do_not_wait_for_each_others_connection(line: str) -> None:
+    cluster = created(f"{WORKERS} w-4 w-5")
+    cluster.put(applications.workload("Deployment", "web", 5))
+    cluster.centre.wait()
+    assert {*run(cluster, line).drained} >= {"w-1", "w-2", "w-3", "w-4", "w-5"}
+    assert cluster.serving("web") == 5
+
+
+def test_a_worker_stays_locked_from_its_drain_until_it_is_back() -> None:
+    cluster, lock, turns = created(WORKERS), Machine.lock, list[str]()
+
+    def counting(machine: Machine, path: str, holder: str) -> contextlib.AbstractContextManager[None]:
+        turns.append(machine.name)
+        return lock(machine, path, holder)
+
+    def listen(event: Any) -> None:
+        if event.get("stage") in ("draining", "returning to service") and event["host"] == "w-2":
+            turns.append(event["stage"])
+
+    with boundary.replacing((Machine, "lock", counting)):
+        cluster.run(REBOOT, listen=listen).require_success()
+    assert "w-2" not in turns[turns.index("draining") : turns.index("returning to service")]
+
+
+def count_lists_of_nodes(workers: int, line: str) -> int:
+    """Workers may not list Nodes, so only the requests of other clients count."""
+    cluster = before(" ".join(("cp-1", *(f"w-{n}" for n in range(1, workers + 1)))), line)
+    respond, lists = ApiServer.respond, list[str]()
+
+    def counting(server: ApiServer, request: Any) -> Any:
+        certificate = request.client.certificate
+        is_node = certificate and trust.common_name(certificate).startswith("system:node:")
+        lists.extend([request.path] if request.path == "/api/v1/nodes?limit=500" and not is_node else ())
+        return respond(server, request)
+
+    with boundary.replacing((ApiServer, "respond", counting)):
+        cluster.run(line, SETTINGS.get(line)).require_success()
+    return len(lists)
+
+
+def test_doctor_reuses_large_responses(monkeypatch: pytest.MonkeyPatch) -> None:
+    small = count_lists_of_nodes(1, "doctor")
+    monkeypatch.setattr(client, "MAX_REUSED", 1)
+    assert 0 < count_lists_of_nodes(3, "doctor") == small
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("line", [ADD_IPV6, ENCRYPT, ADOPT, f"{ROTATE} ca"])
+def test_no_command_lists_the_nodes_for_each_machine(line: str) -> None:
+    assert count_lists_of_nodes(5, line) == count_lists_of_nodes(2, line)
 
 
 def test_a_cluster_is_created_extended_changed_restored_and_removed() -> None:

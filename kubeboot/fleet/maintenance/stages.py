@@ -116,7 +116,7 @@ class ClusterMaintenance(StagedRun):
         needs = {task.name: self._needs[task.name] for task in batch}
         with self._disrupting(batch):
             self._save(dataclasses.replace(self._record, current=sorted({*self._record.current, *needs})))
-            self._run.disruptions.run_together(batch, self._change)
+            self._run_together(batch, self._change)
         self._save(dataclasses.replace(self._record, current=sorted({*self._record.current} - needs.keys())))
 
     def _change(self, task: Task, turn: Turn | None) -> None:

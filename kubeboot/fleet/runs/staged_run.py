@@ -18,6 +18,7 @@ from kubeboot.artifacts.api import Catalog
 from kubeboot.components.etcd import etcd_machine
 from kubeboot.components.network import coredns
 from kubeboot.components.upgrade import upgrade_steps
+from kubeboot.components.workloads.turns import Turn
 from kubeboot.config import existing_cluster
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.rules import feature_gates
@@ -41,6 +42,7 @@ from kubeboot.fleet.runs.start import discover_cluster
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.etcd.etcd_api import Etcd
 from kubeboot.kube.objects.machine_identity import MachineIdentity
+from kubeboot.kube.objects.names import shortened
 from kubeboot.plans import etcd_plans
 
 KEPT = ("node", "hosts", "hooks", "artifacts")
@@ -242,6 +244,15 @@ class StagedRun:
         """Wait for the workloads that an earlier run has left. Raise RunStopped if they do not recover."""
         stop_for(self._run.disruptions.finish())
 
+    def _run_together(self, batch: Sequence[Task], work: Callable[[Task, Turn | None], None]) -> None:
+        """Work on the machines of a batch at once. Each stays locked from its drain to the end."""
+
+        def run_locked(task: Task, turn: Turn | None) -> None:
+            with self._run.runner.turn(task.machine):
+                work(task, turn)
+
+        self._run.disruptions.run_together(batch, run_locked)
+
     def _run_plan(self, task: Task, plan: Plan, stage: str) -> None:
         result = self._run.runner.run(dataclasses.replace(task, plan=plan), stage)
         self._run.results.add(result, last=False)
@@ -341,7 +352,7 @@ class StagedRun:
     def _stop_at_failure(self) -> None:
         failed = [name for name in self._tasks if not self._run.results.is_good(name)]
         if failed:
-            raise RunStopped(f"the run stopped because {', '.join(failed)} failed")
+            raise RunStopped(f"the run stopped because {shortened(failed)} failed")
         if self._run.runner.stop.is_set():
             raise RunStopped("the run was interrupted")
 

@@ -321,7 +321,7 @@ class ClusterUpgrade(StagedRun):
         self._stop_at_failure()
         is_unfinished = self._run.disruptions.guard.is_unfinished
         with self._disrupting([task for task in batch if changes[task.name] or is_unfinished(task.on)]):
-            self._run.disruptions.run_together(
+            self._run_together(
                 batch,
                 lambda task, turn: self._replace_kubelet(
                     task, turn, task.name in draining, changes[task.name]
