@@ -8,6 +8,7 @@ import json
 import random
 import re
 from collections.abc import Callable, Iterator
+from typing import Any
 
 import pytest
 
@@ -62,8 +63,8 @@ def break_into(monkeypatch: pytest.MonkeyPatch) -> Break:
     def begin(layout: str, worker: str, acts: str) -> Scene:
         scene, report = Scene(layout, worker), Kubelet.report
 
-        def report_and_repeat(kubelet: Kubelet, store: Store) -> None:
-            report(kubelet, store)
+        def report_and_repeat(kubelet: Kubelet, store: Store, *more: Any) -> None:
+            report(kubelet, store, *more)
             scene.repeat(kubelet.node)
 
         monkeypatch.setattr(Kubelet, "report", report_and_repeat)
