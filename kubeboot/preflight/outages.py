@@ -23,7 +23,8 @@ def evicted_workloads(context: UpgradeContext) -> Iterator[Finding]:
             "PodOutage",
             "the replicas of these workloads share a ReadWriteOnce volume or require each other's Node, so "
             f"they move together: {_describe(context, together.values())}",
-            "plan for the outage, or let the replicas run on different Nodes", "warning",
+            "plan for the outage; replicas that share a volume need a required podAffinity to each other, "
+            "or the scheduler may separate them", "warning",
         )  # fmt: skip
     stuck = [pod for pod in stranded if pod.uid not in together]
     if local := [pod for pod in stuck if context.places.volume_terms(pod)]:
