@@ -52,11 +52,15 @@ class Evictions:
         """Note the answer to an eviction."""
         if refusal is None:
             self._gone_by.setdefault(pod.uid, now + pod.grace + timeouts.extended(_KILLED_WITHIN))
-            self._refused.pop(pod.uid, None)
-            self.refusals.pop(pod.uid, None)
+            self.forget_refusal(pod)
         else:
             self._refused[pod.uid] = self._refused.get(pod.uid, (now,))[0], now
             self.refusals[pod.uid] = refusal
+
+    def forget_refusal(self, pod: Replica) -> None:
+        """A refusal says nothing about a pod that has gone, or that has had to wait for its turn since."""
+        self._refused.pop(pod.uid, None)
+        self.refusals.pop(pod.uid, None)
 
     def limit(self, pods: Sequence[Replica], within: float, now: float) -> float:
         """Return when the first pod is overdue. One that is waiting for its turn has no limit yet."""

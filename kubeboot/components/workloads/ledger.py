@@ -48,8 +48,6 @@ class _Expectation:
     generation: int
     excused: int = 0
     """The replicas that fail although the run has taken no working one. Their replacements inherit this."""
-    most_excused: int = 0
-    """The floor never includes these again, because a flapping pod is ready now and then."""
     nodes: set[str] = dataclasses.field(default_factory=set)
     """A DaemonSet has no floor. Its pods must be ready again on these Nodes."""
 
@@ -67,6 +65,8 @@ class Ledger:
         """For a pod's UID, a report that may be out of date, and the time until which it does not count."""
         self._rebooted: dict[str, int] = {}
         """For a pod's UID, the number of restarts that the run's reboot explains."""
+        self._flaps: dict[Workload, float] = defaultdict(float)
+        """The longest run of a crashed pod. Its replacement has to outlast that before it raises a floor."""
         self._standings: dict[Workload, Standing | None] = {}
         self._round = -1
 
@@ -93,7 +93,7 @@ class Ledger:
                 del self._standings[workload]
                 self._standing(workload)  # This sets the floor.
             if workload.is_daemon_set and workload in self._expectations:
-                self._expectations[workload].nodes.update(pod.node for pod in group)
+                self._expectations[workload].nodes.update(pod.node for pod in self._proven(group))
 
     def take(self, pod: Replica) -> None:
         """Count a pod as missing from now on."""
@@ -150,8 +150,9 @@ class Ledger:
         return [
             pod
             for pod in pods
-            if pod.is_ready and pod.is_lasting and pod.workload not in own_daemon_sets()
+            if pod.is_lasting and pod.workload not in own_daemon_sets()
             if (standing := self._standing(pod.workload))
+            and pod.is_ready
             and self._judge(pod, standing.controller) in (Health.READY, Health.STARTING)
         ]
 
@@ -176,6 +177,8 @@ class Ledger:
         groups: dict[Health, list[Replica]] = defaultdict(list)
         for pod in pods:
             groups[self._judge(pod, controller)].append(pod)
+        for crash in filter(None, (pod.crash for pod in groups[Health.CRASHED])):
+            self._flaps[workload] = max(self._flaps[workload], crash.seconds, STEADY)
         expectation = self._expectations.get(workload) or _Expectation(0, controller.generation)
         count = self._count_daemons if workload.is_daemon_set else self._count_replicas
         expected, owed, has_crashed = count(controller, groups, expectation)
@@ -208,10 +211,11 @@ class Ledger:
             and self.attendance.is_given_up(pod.node)
             for pod in groups[Health.FAILING]
         )
-        floor = max(min(known.floor, wanted - max(known.excused, stuck)), 0)
-        known.floor = floor = max(floor, min(ready, wanted - known.most_excused))
+        if controller.workload.kind == "Deployment":  # When it scales down, it deletes failing pods first.
+            known.excused = min(known.excused, wanted - known.floor)
+        proven = len(self._proven(groups[Health.READY]))
+        known.floor = floor = max(min(known.floor, wanted - max(known.excused, stuck)), min(proven, wanted))
         known.excused = max(min(max(known.excused, wanted - hoped), wanted - max(floor, ready)), 0)
-        known.most_excused = max(known.most_excused, known.excused)
         # The scheduler uses a lost Node that still looks Ready. Such a pod moves five minutes later.
         misplaced = sum(
             pod.is_pending and bool(pod.node) and self.attendance.is_given_up(pod.node) for pod in present
@@ -221,6 +225,10 @@ class Ledger:
             max(floor - ready - misplaced, 0),
             hoped < floor and bool(groups[Health.CRASHED]),
         )
+
+    def _proven(self, pods: Iterable[Replica]) -> list[Replica]:
+        """Leave out the new pods that may yet crash as an earlier one of their workload did."""
+        return [pod for pod in pods if self.view.report_age(pod) >= self._flaps[pod.workload] * _OUTLASTS]
 
     def _wanted(
         self, controller: Controller, pods: Sequence[Replica], known: _Expectation, is_changing: bool
