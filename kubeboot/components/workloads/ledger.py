@@ -177,8 +177,7 @@ class Ledger:
         groups: dict[Health, list[Replica]] = defaultdict(list)
         for pod in pods:
             groups[self._judge(pod, controller)].append(pod)
-        for crash in filter(None, (pod.crash for pod in groups[Health.CRASHED])):
-            self._flaps[workload] = max(self._flaps[workload], crash.seconds, STEADY)
+        self._note_flaps(workload, groups)
         expectation = self._expectations.get(workload) or _Expectation(0, controller.generation)
         count = self._count_daemons if workload.is_daemon_set else self._count_replicas
         expected, owed, has_crashed = count(controller, groups, expectation)
@@ -225,6 +224,13 @@ class Ledger:
             max(floor - ready - misplaced, 0),
             hoped < floor and bool(groups[Health.CRASHED]),
         )
+
+    def _note_flaps(self, workload: Workload, groups: Mapping[Health, list[Replica]]) -> None:
+        """One pod that has started during the run and has lasted shows that the others can last too."""
+        if any(self.view.report_age(pod) < math.inf for pod in self._proven(groups[Health.READY])):
+            self._flaps[workload] = 0.0
+        for crash in filter(None, (pod.crash for pod in groups[Health.CRASHED])):
+            self._flaps[workload] = max(self._flaps[workload], crash.seconds, STEADY)
 
     def _proven(self, pods: Iterable[Replica]) -> list[Replica]:
         """Leave out the new pods that may yet crash as an earlier one of their workload did."""
