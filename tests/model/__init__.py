@@ -12,6 +12,8 @@
 | `applications` | Did the user's applications lose more than one replica, or stay behind? |
 | `output`, `hints` | Did it say what it should, and does its advice work? |
 | `session` | It asks these questions for each command, and lets one of its requests fail. |
+| `maintenance`, `happenings`, `timeline` | What happens to applications during one generated maintenance? |
+| `replicas`, `shares` | Which replicas really serve, and does the one rule hold at each disruption? |
 | `planted` | Would the model notice a bug? |
 
 A failure prints its commands, and how to repeat it.

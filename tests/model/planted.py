@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import math
 import pkgutil
 from collections.abc import Callable, Mapping
 from typing import Any
@@ -11,6 +12,7 @@ import pytest
 
 from kubeboot.actions.machine import affiliation
 from kubeboot.cli.cluster_sources import Choice
+from kubeboot.components.workloads.ledger import Health
 from kubeboot.steps.files import EnsureFile
 from tests.model.commands import CONTROL_PLANE, WORKER, Command, Source, Way
 from tests.model.script import Script
@@ -79,6 +81,11 @@ def _without_evictions(plan: Any, *arguments: Any, **options: Any) -> Any:
     return plan(*arguments, **options).only(lambda step: step.id != "os/drain")
 
 
+def _forgiving(judge: Any, ledger: Any, pod: Any, *more: Any) -> Health:
+    health = judge(ledger, pod, *more)
+    return Health.READY if health is Health.CRASHED and pod.is_ready else health
+
+
 def _create_from_addresses(script: Script) -> None:
     new, machines = script.estate.new_cluster(), {script.estate.install(): CONTROL_PLANE}
     script.execute(Command("up", new, (Source(Way.ADDRESSES, new, machines),), members=machines))
@@ -142,6 +149,35 @@ BUGS = {
     ),
     "nothing waits for applications": Bug(
         r"lost \d of its \d replicas at once|reported success while",
-        {"components.workloads.recovery.Recovery.wait": _nothing},
+        {"components.workloads.wait.Wait.until": _nothing},
     ),
 }
+
+_SHORT, _UNREADY, _STOPPED = (
+    "was left with|lost all its replicas",
+    "reported success",
+    "stopped without a cause",
+)
+_LEDGER, _VIEW = "components.workloads.ledger.Ledger", "components.workloads.view.ClusterView"
+MAINTENANCE_BUGS = {
+    "a starting pod is taken for a failing one": Bug(_SHORT, {f"{_VIEW}.unready_for": lambda *_: math.inf}),
+    "a pod that has crashed counts while it is ready": Bug(
+        f"had crashed|{_UNREADY}", {f"{_LEDGER}._judge": _forgiving}
+    ),
+    "nothing is checked at the end": Bug(
+        _UNREADY, {"actions.workloads.guard.WorkloadGuard.finish": _nothing}
+    ),
+    "parallel drains do not know of each other's evictions": Bug(_SHORT, {f"{_LEDGER}.take": _nothing}),
+    "pods that stay go down at any time": Bug(
+        _SHORT, {"components.workloads.shares.Standing.allows_together": lambda *_: True}
+    ),
+    "each ReplicaSet of a Rollout is a workload": Bug(_SHORT, {f"{_VIEW}.owner_of": lambda _, __, own: own}),
+    "a resumed run forgets its expectations": Bug(f"{_SHORT}|{_UNREADY}", {f"{_LEDGER}.restore": _nothing}),
+    "a drain waits for room that it withholds": Bug(
+        _STOPPED, {"components.workloads.turns.Turn._has_no_room": lambda *_: False}
+    ),
+    "every pod is taken for movable": Bug(
+        _STOPPED, {"components.workloads.places.Places.can_move": lambda *_, **__: True}
+    ),
+}
+"""The bugs that `maintenance` must find."""

@@ -7,8 +7,8 @@ import re
 
 import pytest
 
-from tests.model import sequence, sites
-from tests.model.planted import BUGS, Bug
+from tests.model import maintenance, sequence, sites
+from tests.model.planted import BUGS, MAINTENANCE_BUGS, Bug
 from tests.model.script import Script
 from tests.model.session import Violation
 
@@ -28,7 +28,7 @@ def violation(bug: Bug, seed: int) -> Violation | None:
 
 
 def test_the_functions_of_the_bugs_exist(monkeypatch: pytest.MonkeyPatch) -> None:
-    for bug in BUGS.values():
+    for bug in (*BUGS.values(), *MAINTENANCE_BUGS.values()):
         bug.plant(monkeypatch)
 
 
@@ -58,3 +58,22 @@ def test_a_planted_bug_is_found(name: str) -> None:
             )
             return
     pytest.fail(f"{LIMIT} sequences did not find it")
+
+
+@pytest.mark.chaos
+@pytest.mark.parametrize("name", MAINTENANCE_BUGS)
+def test_a_planted_bug_of_maintenance_is_found(name: str) -> None:
+    bug = MAINTENANCE_BUGS[name]
+    for seed in range(LIMIT):
+        with pytest.MonkeyPatch.context() as patch:
+            bug.plant(patch)
+            try:
+                maintenance.run(seed)
+                continue
+            except Violation as error:
+                found = str(error)
+        if re.search(bug.symptom, found):
+            maintenance.run(seed)  # it passes without the bug
+            print(f"\n{name}: found by seed {seed}: {found[:200]}", flush=True)
+            return
+    pytest.fail(f"{LIMIT} runs did not find it")

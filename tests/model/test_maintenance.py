@@ -1,0 +1,41 @@
+"""Maintenance obeys the one rule while applications roll out, scale and fail.
+
+With --chaos, KUBEBOOT_SEQUENCES (1000) consecutive seeds run, starting at KUBEBOOT_SEED (0).
+"""
+
+from __future__ import annotations
+
+import collections
+import os
+import traceback
+
+import pytest
+
+from tests.model import maintenance
+from tests.variants import long
+
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
+QUICK, MANY = range(5), range(5, 105)
+_PART = 25
+
+
+@pytest.mark.parametrize(
+    "seeds", [QUICK, *(long(MANY[n : n + _PART]) for n in range(0, len(MANY), _PART))], ids=str
+)
+def test_generated_runs_obey_the_rule(seeds: range) -> None:
+    counts = sum((maintenance.run(seed).counts for seed in seeds), collections.Counter[str]())
+    assert counts["disruption"] > 3 * len(seeds) and counts["succeeded"] > len(seeds) / 2
+
+
+@pytest.mark.chaos
+def test_many_generated_runs_obey_the_rule() -> None:
+    first, count = int(os.environ.get("KUBEBOOT_SEED", 0)), int(os.environ.get("KUBEBOOT_SEQUENCES", 1000))
+    counts, failed = collections.Counter[str](), []
+    for seed in range(first, first + count):
+        try:
+            counts += maintenance.run(seed).counts
+        except Exception as error:
+            failed.append(seed)
+            print(f"seed {seed} FAILED\n", *traceback.format_exception(error, limit=-3), flush=True)
+    print(dict(counts))
+    assert not failed
