@@ -38,7 +38,7 @@ class _Account:
     scaled: float = -NEWS
     is_disrupted: bool = False
     found_on: dict[str, int] = dataclasses.field(default_factory=dict)
-    """How many replicas served on each Node when the run first disrupted one there."""
+    """The most replicas that served on each Node, or could only start there, when one was disrupted."""
     due: int = 0
     """The evicted pods that have no replacement yet."""
     replacements: set[str] = dataclasses.field(default_factory=set)
@@ -163,7 +163,10 @@ class Referee:
         failing = max(account.excused, account.tolerated, sum(pod.has_failed for pod in app.replicas))
         needed = max(account.expected, min(len(sound) + len(coming), app.wanted - failing))
         account.expected = max(account.expected, min(needed, len(sound)))
-        here = account.found_on.setdefault(how.machine, sum(pod.node == how.machine for pod in serving))
+        is_tied = self._reader.cannot_leave(lost[0])
+        is_alone = is_tied and all(pod.node in ("", how.machine) for pod in app.replicas)
+        here = sum(pod.node == how.machine for pod in serving) + is_alone * sum(not p.node for p in coming)
+        here = account.found_on[how.machine] = max(account.found_on.get(how.machine, 0), here)
         elsewhere = sum(pod.node != how.machine for pod in serving)
         left = len(serving) - len(lost)
         crashed = self._find_crashed(app.replicas, account) if len(sound) < account.expected else ""
@@ -177,7 +180,7 @@ class Referee:
             return "lost all its replicas, which were on several Nodes"
         if needed - left <= self._share(app):
             return ""
-        if is_only_this_node and (how.op == "reboot" or self._reader.cannot_leave(lost[0])):
+        if is_only_this_node and (how.op == "reboot" or is_tied):
             self.counts["together"] += 1
             return ""
         pending = sum(pod.has_no_place for pod in app.replicas)

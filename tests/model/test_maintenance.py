@@ -8,6 +8,7 @@ from __future__ import annotations
 import collections
 import os
 import traceback
+from collections.abc import Sequence
 
 import pytest
 
@@ -17,12 +18,15 @@ from tests.variants import long
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 QUICK, MANY = range(5), range(5, 105)
 _PART = 25
+FORMER_FAULTS = (113, 137, 159, 167, 183, 540, 555)
 
 
 @pytest.mark.parametrize(
-    "seeds", [QUICK, *(long(MANY[n : n + _PART]) for n in range(0, len(MANY), _PART))], ids=str
+    "seeds",
+    [QUICK, long(FORMER_FAULTS), *(long(MANY[n : n + _PART]) for n in range(0, len(MANY), _PART))],
+    ids=str,
 )
-def test_generated_runs_obey_the_rule(seeds: range) -> None:
+def test_generated_runs_obey_the_rule(seeds: Sequence[int]) -> None:
     counts = sum((maintenance.run(seed).counts for seed in seeds), collections.Counter[str]())
     assert counts["disruption"] > 3 * len(seeds) and counts["succeeded"] > len(seeds) / 2
 
