@@ -84,7 +84,7 @@ def find_missed(costs: Costs) -> Iterator[str]:
             limits |= {"requests": REQUESTS, "bytes": BYTES}
         if (size, name) == (100, "reboot") and (quick := costs.get((size, "reboot-no-wait"))):
             limits["seconds"] = int(WAIT * quick.seconds)
-        if size == 300 and name != "reboot-no-wait" and (small := costs.get((100, name))):
+        if size == 300 and (small := costs.get((100, name))):
             limits |= {"requests": int(GROWTH * small.requests), "bytes": int(GROWTH * small.bytes)}
         for figure, limit in limits.items():
             if (value := getattr(cost, figure)) > limit:

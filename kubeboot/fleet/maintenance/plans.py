@@ -10,6 +10,7 @@ from kubeboot.components.etcd import etcd_version
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.node import drain, volumes
 from kubeboot.components.workloads.turns import Turn
+from kubeboot.components.workloads.view import ClusterView
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
@@ -31,15 +32,18 @@ def plan_record(host: str, record: Maintenance) -> Plan:
     return Plan(PHASE, record.sentence, (step,), {host: "control_plane"})
 
 
-def plan_request(node: NodeSettings, turn: Turn | None = None, *, is_drained: bool = False) -> Plan:
-    """Record on the machine that it needs a reboot. A drained one first waits for its volumes to detach."""
+def plan_request(node: NodeSettings, drained: ClusterView | None = None) -> Plan:
+    """Record on the machine that it needs a reboot.
+
+    If it was `drained`, it first waits until this view shows that its volumes are detached.
+    """
     step = os_update_steps.RequestReboot(id="os/request", title="Request a reboot", on=node.name)
     bypass = "use --no-drain to reboot with them attached"
-    released = volumes.VolumesReleased(node.name, bypass, cluster=turn.view if turn else None)
+    released = volumes.VolumesReleased(node.name, bypass, cluster=drained)
     wait = waits.Await(
         id="os/volumes", title="Wait for the volumes to detach", on=node.name, condition=released
     )
-    return _in_order(node, "request a reboot", *((wait, step) if is_drained else (step,)))
+    return _in_order(node, "request a reboot", *((wait, step) if drained else (step,)))
 
 
 def plan_drain(node: NodeSettings, seconds: float, turn: Turn | None) -> Plan:

@@ -28,6 +28,7 @@ class ClusterMaintenance(StagedRun):
     ) -> None:
         super().__init__(run, {name: each.task for name, each in needs.items()}, options.purpose.name)
         self._needs, self._record, self._options = needs, record, options
+        self._view = run.disruptions.guard.view
 
     def stages(self) -> tuple[Stage, ...]:
         """Return the stages in order, or none if there is no work and no unfinished earlier run."""
@@ -144,7 +145,7 @@ class ClusterMaintenance(StagedRun):
             if node.role != "worker":  # the drain and the updates may have taken a long time
                 self._require_healthy(except_for={node.name})
             self._require_unmanaged_etcd()
-            yield "requesting a reboot", plans.plan_request(node, turn, is_drained=needs.drains)
+            yield "requesting a reboot", plans.plan_request(node, self._view if needs.drains else None)
             if turn:
                 turn.stop_pods(reboots=True)
             has_peers = node.role != "worker" and len(run.options.inventory.with_role(node.role)) > 1
