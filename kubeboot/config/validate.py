@@ -25,6 +25,13 @@ from kubeboot.config.rules import all_rules
 from kubeboot.config.spec import ClusterSpec, Model
 
 _ROUNDS = 8
+_SKIPPED_DEFAULT = "default_factory_not_called"
+"""pydantic reports this for a default that depends on other fields, if any field before it is invalid."""
+_OTHER_CHOICES: Mapping[FieldPath, str] = {
+    ("networking", "podNetwork"): "use `none` for a pod network that you install yourself; "
+    "see docs/pod-network.md",
+}
+"""The fix for a value that resembles none of a field's choices."""
 
 
 def validate(
@@ -41,7 +48,7 @@ def validate(
         try:
             spec = ClusterSpec.model_validate(rest, by_alias=True, by_name=False)
         except pydantic.ValidationError as error:
-            details = error.errors(include_url=False)
+            details = [each for each in error.errors(include_url=False) if each["type"] != _SKIPPED_DEFAULT]
             new = [
                 detail for detail in details if not broken and detail["input"] is not yaml_document.UNREADABLE
             ]
@@ -103,7 +110,8 @@ def _explain(detail: ErrorDetails, shown: str, path: FieldPath) -> tuple[str, st
     if kind == "literal_error":
         expected = str(context.get("expected", "")).replace("'", "`")
         options = [word.strip("` ") for word in expected.replace(" or ", ",").split(",")]
-        return f"{shown} is not one of {expected}", did_you_mean(str(value), options)
+        other = _OTHER_CHOICES.get(path)
+        return f"{shown} is not one of {expected}", did_you_mean(str(value), options) or other
     if kind == "string_pattern_mismatch":
         bare = str(value).lstrip("-").partition("=")[0].lower()
         fix = f"write it without dashes and value: `{bare}`" if bare.replace("-", "").isalnum() else None
