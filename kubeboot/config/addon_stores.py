@@ -20,9 +20,9 @@ _MAX_NODE_RANGES = 4096
 def admitted_peers(spec: ClusterSpec, allowed: Iterable[object]) -> list[dict[str, Any]]:
     """Return the peers of a store's NetworkPolicy, or none if it can have no policy.
 
-    Only with flannel is it known from which addresses the API servers' proxies connect.
+    A policy must admit the API servers' proxies, which connect from the machines.
     """
-    if not spec.networking.has_flannel:
+    if not spec.networking.traits.policies_match_machines:
         return []
     namespaces = ({"kubernetes.io/metadata.name": str(name)} for name in allowed)
     return [

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Mapping
 
+from kubeboot.config import network_traits
 from kubeboot.config.node import Role
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.pki import addresses
@@ -38,9 +39,9 @@ def optional_images(spec: ClusterSpec) -> frozenset[str]:
 def unused_components(spec: ClusterSpec) -> frozenset[str]:
     """Return the default binaries and images that this cluster does not need."""
     networking = spec.networking
-    flannel = () if networking.has_flannel else ("flannel", "cni-flannel")
+    other_networks = network_traits.COMPONENTS - networking.traits.components
     dns = () if spec.dns.managed else ("coredns",)
-    return frozenset((*flannel, *dns, *(() if networking.kube_proxy else ("kube-proxy",))))
+    return frozenset((*other_networks, *dns, *(() if networking.kube_proxy else ("kube-proxy",))))
 
 
 def default_port(spec: ClusterSpec) -> int:

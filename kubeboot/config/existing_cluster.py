@@ -188,7 +188,7 @@ def with_adoption_choices(existing: ClusterSpec, requested: ClusterSpec) -> Clus
     """
     asked = merge(existing.networking, requested.networking)
     kept = {
-        **({} if asked.has_flannel else {"pod_network": "none"}),
+        **({} if asked.traits.is_managed else {"pod_network": "none"}),
         **({} if asked.kube_proxy else {"kube_proxy": False}),
     }
     return existing.model_copy(

@@ -48,7 +48,7 @@ def with_defaults(spec: ClusterSpec, skipped: Collection[str] = ()) -> ClusterSp
     for name in ("restrict_ports", "restrict_metrics"):
         if getattr(networking, name) is None:
             networking = networking.model_copy(update={name: True})
-    if not networking.has_flannel and "enforced" not in policies.model_fields_set:
+    if not networking.traits.needs_policy_enforcer and "enforced" not in policies.model_fields_set:
         policies = policies.model_copy(update={"enforced": False})
     updates = {
         "api_server": api_server,

@@ -11,6 +11,8 @@ from typing import Annotated, Any, Literal
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, PrivateAttr
 from pydantic.alias_generators import to_camel
 
+from kubeboot.config.network_traits import TRAITS, Traits
+
 
 class Model(BaseModel):
     """A section of the configuration: strict, frozen, camelCase in YAML."""
@@ -270,7 +272,8 @@ DEFAULT_POD_SUBNET = "10.244.0.0/16"
 
 def _pod_subnet(networking: dict[str, Any]) -> str:
     """Return the default pod range. A user-managed pod network gets none, as it may assign its own."""
-    return DEFAULT_POD_SUBNET if networking.get("pod_network") == "flannel" else ""
+    traits = TRAITS.get(networking.get("pod_network", ""))
+    return DEFAULT_POD_SUBNET if traits and traits.uses_node_ranges else ""
 
 
 class Networking(Model):
@@ -291,6 +294,11 @@ class Networking(Model):
     restrict_ports: bool | None = None
     restrict_metrics: bool | None = None
     trusted_ranges: tuple[str, ...] = ()
+
+    @property
+    def traits(self) -> Traits:
+        """Return what the pod network needs and allows."""
+        return TRAITS[self.pod_network]
 
     @property
     def has_flannel(self) -> bool:

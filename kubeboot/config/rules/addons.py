@@ -78,7 +78,7 @@ def _public_addresses(spec: ClusterSpec) -> Iterator[Problem]:
 def _stores(spec: ClusterSpec) -> Iterator[Problem]:
     for name in (each for each in STORES if addons.is_enabled(spec, each)):
         given = spec.addons[name]
-        if given.get(RESTRICTED) is True and not spec.networking.has_flannel:
+        if given.get(RESTRICTED) is True and not spec.networking.traits.policies_match_machines:
             message = "needs kubeboot's flannel: with another pod network, it could cut off the API servers"
             yield Problem(
                 ("addons", name, RESTRICTED), message, "remove it, and write your own NetworkPolicy"

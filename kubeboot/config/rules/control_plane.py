@@ -167,7 +167,7 @@ FLAG_CONDITIONS = (
     Rule("controllerManager", "cluster-cidr", _equals(lambda spec: spec.networking.pod_subnet),
          "the flag is derived from networking.podSubnet", "set that field instead"),
     Rule("controllerManager", "allocate-node-cidrs",
-         lambda spec, text: text.lower() in ("true", "t", "1") or not spec.networking.has_flannel,
+         lambda spec, text: text.lower() in ("true", "t", "1") or not spec.networking.traits.uses_node_ranges,
          "flannel needs a pod range for each node", "remove it"),
     Rule("controllerManager", "secure-port", _equals(lambda spec: 10257),
          "the pod's probes use the default port", "remove it"),

@@ -70,7 +70,7 @@ def managed_proxy_fields(spec: ClusterSpec) -> Owned:
     conntrack = component_schema.for_version(spec.kubernetes_version).types["KubeProxyConntrackConfiguration"]
     return {
         "mode": ("kube-proxy runs in nftables or iptables mode, without privileges", PROXY_MODES),
-        **({"clusterCIDR": pod_range} if spec.networking.has_flannel else {}),
+        **({"clusterCIDR": pod_range} if spec.networking.traits.uses_node_ranges else {}),
         "clientConnection.kubeconfig": ("kube-proxy uses its own ServiceAccount", (kubeconfig,)),
         "hostnameOverride": (f"{_SHARED}, and kube-proxy knows the name of its Node", ("",)),
         **{f"conntrack.{field}": (sysctl, ("0s", 0)) for field in sorted(conntrack)},

@@ -30,9 +30,9 @@ _RESERVED = (
 
 
 def _subnets(spec: ClusterSpec) -> tuple[tuple[FieldPath, str], ...]:
-    """Return the cluster's subnets. A pod network other than flannel may need no pod subnet."""
+    """Return the cluster's subnets. A pod network that assigns its own addresses needs no pod subnet."""
     networking = spec.networking
-    has_pods = networking.pod_subnet or networking.has_flannel
+    has_pods = networking.pod_subnet or networking.traits.uses_node_ranges
     return (*(((_POD, networking.pod_subnet),) if has_pods else ()), (_SERVICE, networking.service_subnet))
 
 
@@ -153,7 +153,7 @@ def _mtu(spec: ClusterSpec) -> Iterator[Problem]:
     networking, path = spec.networking, ("networking", "mtu")
     if networking.mtu is None:
         return
-    if not networking.has_flannel:
+    if "networking.mtu" in networking.traits.refused_settings:
         yield Problem(path, "applies only to flannel", "remove it, and set the MTU in your own pod network")
     elif ":" in networking.pod_subnet and networking.mtu < MIN_IPV6_MTU:
         yield Problem(path, f"{networking.mtu} is too small for IPv6", f"use at least {MIN_IPV6_MTU}")
@@ -169,7 +169,8 @@ def _trusted_ranges(spec: ClusterSpec) -> Iterator[Problem]:
 
 
 def _encryption(spec: ClusterSpec) -> Iterator[Problem]:
-    if spec.networking.encryption != "none" and not spec.networking.has_flannel:
+    networking = spec.networking
+    if networking.encryption != "none" and "networking.encryption" in networking.traits.refused_settings:
         fix = "remove it, and enable encryption in your own pod network"
         yield Problem(("networking", "encryption"), "applies only to flannel", fix)
 
