@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from kubeboot.artifacts.api import Source
 from kubeboot.components.network import (
-    cni_config,
     docker_forwarding,
     firewall,
     network_policies,
     packet_rules,
+    providers,
     restricted_ports,
-    wireguard,
 )
 from kubeboot.components.node import kernel
 from kubeboot.components.runtime import containerd, crictl
@@ -24,8 +23,9 @@ def steps(spec: ClusterSpec, node: NodeSettings, source: Source) -> tuple[Step, 
     """Return the steps for directories, binaries, kernel settings, firewall, containerd and images."""
     catalog = source.catalog()
     images = containerd.image_steps(spec, node, catalog, source)
-    unused: tuple[str, ...] = () if spec.networking.has_flannel else (cni_config.RUN_DIR,)
-    unused += files.CONTAINERD_DIRS if node.cri_socket else ()
+    network = providers.of(spec)
+    unused = providers.DIRECTORIES.difference(network.directories)
+    unused = unused.union(files.CONTAINERD_DIRS if node.cri_socket else ())
     directories = tuple(path for path in files.DATA_DIRS if path not in unused)
     return (
         *files.data_dir_steps(node.name, directories),
@@ -33,7 +33,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, source: Source) -> tuple[Step, 
         *artifacts.verify_steps(node, catalog, source),
         *kernel.steps(spec, node),
         *kernel.service_route_steps(spec, node),
-        *wireguard.steps(spec, node),
+        *network.machine_steps(node),
         *firewall.steps(spec, node),
         *containerd.steps(spec, node, catalog, source),
         *docker_forwarding.steps(spec, node),

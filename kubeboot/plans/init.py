@@ -22,7 +22,7 @@ from kubeboot.components.etcd import defragmentation, external_etcd, snapshots, 
 from kubeboot.components.etcd.learner import CorrectAddress
 from kubeboot.components.kubelet import config, kubelet_service
 from kubeboot.components.load_balancer import haproxy, keepalived
-from kubeboot.components.network import flannel
+from kubeboot.components.network import flannel, providers
 from kubeboot.components.node import cleanup, node_registration
 from kubeboot.components.optional_addons import enabled_addons
 from kubeboot.config import endpoint
@@ -33,7 +33,6 @@ from kubeboot.engine.step import Step, StepRef
 from kubeboot.plans import every_machine, step_order
 
 _BEFORE_NODE_READY = frozenset({control_plane_pods.SCHEDULER, "control-plane/kube-controller-manager"})
-_FLANNEL = "@cluster:network/daemonset-kube-flannel-ds"
 """Steps without which the Node cannot become Ready: if one fails, the wait is skipped, not timed out."""
 
 
@@ -171,7 +170,7 @@ def _cluster_info(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
 
 
 def _after_components(spec: ClusterSpec, steps: Iterable[Step]) -> Iterator[Step]:
-    before_ready = _BEFORE_NODE_READY | ({_FLANNEL} if spec.networking.has_flannel else set())
+    before_ready = _BEFORE_NODE_READY | providers.of(spec).before_ready
     for step in steps:
         required = before_ready if step.id == "node/ready" else frozenset()
         yield dataclasses.replace(step, requires=step.requires | required)

@@ -193,13 +193,13 @@ def test_a_ca_rotation_restarts_the_pods_of_the_other_network() -> None:
     api.put(a_daemon_set("calico-node", "calico-system", "/opt/cni/bin"))
     api.put(a_daemon_set("node-exporter", "monitoring", "/proc"))
     step = system_pods.RestartSystemPods(
-        id="r", title="Restart", on="cp-1", authority="new", has_flannel=False
+        id="r", title="Restart", on="cp-1", authority="new", manages_network=False
     )
     target = Target(FakeHost(), api)
     assert step.check(target.view, Values()) == Drift("restart the pods of calico-node", "change")
     step.apply(target, Values())
     assert step.check(target.view, Values()) == Ok()
-    assert dataclasses.replace(step, has_flannel=True, authority="2").check(target.view, Values()) == Ok()
+    assert dataclasses.replace(step, manages_network=True, authority="2").check(target.view, Values()) == Ok()
 
 
 def test_a_reset_reports_the_leftovers_of_the_other_network_without_removing_them() -> None:

@@ -15,7 +15,7 @@ from kubeboot.artifacts.api import LATER_IMAGES, Catalog
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.control_plane.control_plane_pods import READY, SCHEDULER
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
-from kubeboot.components.network import coredns, flannel, kube_proxy, network_policies
+from kubeboot.components.network import coredns, flannel, flannel_backends, kube_proxy, network_policies
 from kubeboot.components.upgrade.held_pods import ReplaceHeldPods
 from kubeboot.config import memory
 from kubeboot.config.node import NodeSettings
@@ -98,7 +98,7 @@ ADDONS = (
         image="flannel",
         template="flannel/objects.yaml.j2",
         values=flannel.values,
-        is_used=lambda spec: spec.networking.has_flannel,
+        is_used=flannel_backends.is_used,
         requires=flannel.REQUIRES,
         steps=flannel.steps,
         workload=flannel.EnsureDaemonSet,

@@ -95,7 +95,8 @@ def _defaults(spec: ClusterSpec) -> dict[str, Any]:
         },
         # If everything uses nftables, these iptables chains would be useless and remain after a reset.
         # Otherwise, Calico and kube-proxy use them to detect the iptables backend.
-        "makeIPTablesUtilChains": not spec.networking.has_flannel or kube_proxy.mode(spec) == "iptables",
+        "makeIPTablesUtilChains": not spec.networking.traits.uses_nftables
+        or kube_proxy.mode(spec) == "iptables",
         # a registry that hangs must not block the pulls of all other pods
         **({} if spec.kubelet.get("serializeImagePulls") else {"maxParallelImagePulls": 3}),
         "memorySwap": {},

@@ -111,7 +111,7 @@ def _missing_parts(spec: ClusterSpec) -> frozenset[str]:
     return frozenset(
         (
             *(() if has_cloud else (addons.UNINITIALIZED,)),
-            *(() if spec.networking.has_flannel else (_NOT_READY,)),
+            *(() if spec.networking.traits.is_managed else (_NOT_READY,)),
         )
     )
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import dataclasses
 
 from kubeboot import render
-from kubeboot.components.network.firewall import pod_links
+from kubeboot.components.network import providers
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Ok, Step, View
@@ -41,7 +41,7 @@ class AllowForwarding(units.EnsureActive):
 
 def applies(spec: ClusterSpec, node: NodeSettings) -> bool:
     """Return whether this machine gets the rules. The links of other pod networks are unknown."""
-    return spec.networking.has_flannel and node.is_node and (node.has_docker or bool(node.cri_socket))
+    return node.is_node and (node.has_docker or bool(node.cri_socket)) and bool(providers.of(spec).links())
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
@@ -53,7 +53,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         title="Install the script that allows pod traffic through Docker's firewall rules",
         on=node.name,
         path=SCRIPT,
-        data=render.template("firewall/docker-forwarding.sh.j2", links=pod_links(spec)).encode(),
+        data=render.template("firewall/docker-forwarding.sh.j2", links=providers.of(spec).links()).encode(),
         mode=0o755,
     )
     unit = files.EnsureUnitFile(
@@ -69,7 +69,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         title="Allow pod traffic through Docker's firewall rules",
         on=node.name,
         requires=frozenset({script.id, unit.id, "runtime/service"}),
-        links=pod_links(spec),
+        links=providers.of(spec).links(),
         unit=UNIT,
     )
     return (script, unit, active)

@@ -14,7 +14,7 @@ from collections.abc import Iterable
 
 from kubeboot import render
 from kubeboot.components.kubelet import kubeconfig
-from kubeboot.components.network import flannel_backends
+from kubeboot.components.network import providers
 from kubeboot.config import endpoint, removals
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -85,18 +85,7 @@ def ports(spec: ClusterSpec, node: NodeSettings) -> tuple[int, ...]:
 
 def udp_ports(spec: ClusterSpec, node: NodeSettings, *, both_backends: bool = False) -> tuple[int, ...]:
     """Return the UDP ports to open. The ports of a user-managed pod network are not included."""
-    backends = flannel_backends.BY_ENCRYPTION.values() if both_backends else (flannel_backends.of(spec),)
-    numbers = tuple(port for backend in backends for port in backend.ports(spec))
-    return numbers if spec.networking.has_flannel and node.is_node else ()
-
-
-def pod_links(spec: ClusterSpec, *, both_backends: bool = False) -> tuple[str, ...]:
-    """Return the interfaces of pod traffic: on any other, a pod's source address is forged.
-
-    VXLAN's are always included, because they carry the traffic until a switch to WireGuard is complete.
-    """
-    has_wireguard = both_backends or flannel_backends.of(spec) is flannel_backends.WIREGUARD
-    return ("cni0", *(flannel_backends.LINKS if has_wireguard else flannel_backends.VXLAN.links))
+    return providers.of(spec).udp_ports(both_backends=both_backends) if node.is_node else ()
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
@@ -196,7 +185,8 @@ def _addon_steps(node: NodeSettings) -> tuple[Step, ...]:
 def script(spec: ClusterSpec, node: NodeSettings, *, both_backends: bool = False) -> str:
     """Return the script that adds and removes the rules."""
     has_pods, networking = node.is_node, spec.networking
-    ranges = networking.pod_ranges if has_pods and networking.has_flannel else ()
+    links = providers.of(spec).links(both_backends=both_backends)
+    ranges = networking.pod_ranges if has_pods and links else ()
     return render.template(
         "firewall/firewall.sh.j2",
         tcp=ports(spec, node),
@@ -204,7 +194,7 @@ def script(spec: ClusterSpec, node: NodeSettings, *, both_backends: bool = False
         has_pods=has_pods,
         pods=tuple(("ip6" if ":" in part else "ip", part) for part in ranges),
         untouched=(*_CLUSTER_TABLES, _FIREWALLD_TABLE),
-        links=pod_links(spec, both_backends=both_backends),
+        links=links,
         ipv6=any(":" in part for part in (node.address, *networking.service_ranges)),
         vrrp=endpoint.runs_keepalived(spec, node.role),
         addons=ADDONS_STATE,

@@ -71,7 +71,7 @@ def values(spec: ClusterSpec) -> Mapping[str, object]:
 
 def lacks_policy(api: ApiView, spec: ClusterSpec) -> bool:
     """Return whether kubeboot's flannel runs without the policy, so that its token can change every Node."""
-    return spec.networking.has_flannel and any(api.get(*key) is None for key in POLICY_KEYS)
+    return flannel_backends.is_used(spec) and any(api.get(*key) is None for key in POLICY_KEYS)
 
 
 def uses_iptables(spec: ClusterSpec) -> bool:
@@ -322,8 +322,6 @@ class RestartOutdated(Step):
 
 def address_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Return the step for a Node whose kubelet has reported its address."""
-    if not spec.networking.has_flannel:
-        return ()
     step = RestartOutdated(
         id="node/flannel-address",
         title=f"Ensure that flannel uses {node.address}",
@@ -344,7 +342,7 @@ NODE_KUBECONFIG = "/etc/kubernetes/network.conf"
 
 def node_kubeconfig(spec: ClusterSpec) -> str:
     """Return the path of that kubeconfig, or "" if every machine has haproxy or nothing reads it."""
-    is_read = spec.networking.has_flannel or spec.networking.kube_proxy
+    is_read = flannel_backends.is_used(spec) or spec.networking.kube_proxy
     return NODE_KUBECONFIG if is_read and not endpoint.runs_haproxy(spec, "worker") else ""
 
 

@@ -75,6 +75,11 @@ LINKS = tuple(device.name for backend in BY_ENCRYPTION.values() for device in ba
 """The name of every link that flannel may create."""
 
 
+def is_used(spec: ClusterSpec) -> bool:
+    """Return whether the cluster has kubeboot's flannel. Only flannel's own modules may ask."""
+    return spec.networking.pod_network == "flannel"
+
+
 def of(spec: ClusterSpec) -> Backend:
     """Return the backend of a cluster with flannel."""
     return BY_ENCRYPTION[spec.networking.encryption]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+from kubeboot.components.network.interface import PodNetwork
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, NoApiServer, Object
@@ -20,9 +21,16 @@ STATE_DIRS = ("/var/lib/calico", "/var/lib/weave")
 _CNI_DIRS = ("/etc/cni/", "/opt/cni/")
 
 
+class OwnNetwork(PodNetwork):
+    """A pod network that the user installs. kubeboot knows nothing about it, and has no steps for it."""
+
+    def describe(self) -> str:
+        return "another pod network"
+
+
 def is_missing(api: ApiView, spec: ClusterSpec, node: str) -> bool:
     """Return whether a Node is waiting for a pod network that kubeboot does not install in this cluster."""
-    if spec.networking.has_flannel:
+    if spec.networking.traits.is_managed:
         return False
     try:
         found = api.get("v1", "Node", node)

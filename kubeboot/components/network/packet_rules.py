@@ -14,7 +14,13 @@ import functools
 from collections.abc import Mapping
 
 from kubeboot import render
-from kubeboot.components.network import flannel, kube_proxy, network_policies, policy_labels, restricted_ports
+from kubeboot.components.network import (
+    kube_proxy,
+    network_policies,
+    policy_labels,
+    providers,
+    restricted_ports,
+)
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Impact, Ok, Step, Target, View
@@ -42,10 +48,9 @@ def tables(spec: ClusterSpec) -> Mapping[str, str]:
     """Return the programs that write packet rules, with the name of each one's table."""
     networking = spec.networking
     has_proxy = networking.kube_proxy and kube_proxy.mode(spec) == "nftables"
-    has_flannel = networking.has_flannel and not flannel.uses_iptables(spec)
     return {
         **({"kube-proxy": "kube-proxy"} if has_proxy else {}),
-        **({flannel.PROGRAM: "flannel-ipv4"} if has_flannel else {}),
+        **providers.of(spec).nft_tables(),
         **({network_policies.PROGRAM: network_policies.TABLE[1]} if network_policies.is_used(spec) else {}),
     }
 

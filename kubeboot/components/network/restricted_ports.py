@@ -15,7 +15,7 @@ from collections.abc import Iterable
 from kubeboot import render
 from kubeboot.components.etcd import local_member
 from kubeboot.components.kubelet import kubeconfig
-from kubeboot.components.network import flannel_backends, kube_proxy, wireguard
+from kubeboot.components.network import flannel_backends, kube_proxy, providers, wireguard
 from kubeboot.components.network.flannel_backends import VXLAN
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.rules.ports import node_port_range
@@ -81,7 +81,8 @@ def ports(spec: ClusterSpec, node: NodeSettings) -> tuple[tuple[str, int], ...]:
     kube-proxy's health check stays open in a cloud, whose load balancers probe it from unknown addresses.
     """
     networking, in_cloud = spec.networking, ("cloud-provider", "external") in node.kubelet_arguments
-    udp = VXLAN.ports(spec) if networking.has_flannel else ()
+    vxlan_port = providers.of(spec).vxlan_port
+    udp = (vxlan_port,) if vxlan_port else ()
     tcp = [PROXY_HEALTH_PORT] if networking.kube_proxy and not in_cloud else []
     if networking.restrict_ports and networking.restrict_metrics:
         tcp += [PROXY_METRICS_PORT] if networking.kube_proxy else []
@@ -119,7 +120,8 @@ def cluster_steps(spec: ClusterSpec, requires: Iterable[StepRef]) -> tuple[Step,
 
 def script(spec: ClusterSpec, node: NodeSettings) -> str:
     """Return the script that writes the table and keeps it current."""
-    has_flannel, restricted = spec.networking.has_flannel, ports(spec, node)
+    network, restricted = providers.of(spec), ports(spec, node)
+    links = network.links(both_backends=True)
     watches_gateway = ("tcp", PROXY_HEALTH_PORT) in restricted
     guards_services = wireguard.is_used(spec) and spec.networking.kube_proxy
     return render.template(
@@ -127,11 +129,11 @@ def script(spec: ClusterSpec, node: NodeSettings) -> str:
         table=" ".join(TABLE),
         ports=restricted,
         trusted_ranges=spec.networking.trusted_ranges,
-        pod_links=_POD_LINKS if has_flannel else (*_POD_LINKS, *_OTHER_POD_LINKS),
-        pod_ranges=() if has_flannel else spec.networking.pod_ranges,
-        vxlan_links=VXLAN.links if has_flannel else (),
-        vxlan_port=VXLAN.ipv4.port if has_flannel else None,
-        from_pods=(*(f'iifname "{link}"' for link in _POD_LINKS), "ct status dnat"),
+        pod_links=links or (*_POD_LINKS, *_OTHER_POD_LINKS),
+        pod_ranges=() if links else spec.networking.pod_ranges,
+        vxlan_links=VXLAN.links if network.backend() else (),
+        vxlan_port=network.vxlan_port,
+        from_pods=(*(f'iifname "{link}"' for link in links or _POD_LINKS), "ct status dnat"),
         pod_dscp=POD_DSCP,
         watches_nodes=_watches_nodes(spec),
         exporter_port=EXPORTER_PORT,
@@ -151,7 +153,7 @@ def script(spec: ClusterSpec, node: NodeSettings) -> str:
 
 
 def _watches_nodes(spec: ClusterSpec) -> bool:
-    return not spec.networking.has_flannel or flannel_backends.of(spec) != VXLAN
+    return providers.of(spec).backend() is not VXLAN
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

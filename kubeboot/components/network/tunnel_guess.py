@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from kubeboot import unknown
-from kubeboot.components.network import flannel_backends
+from kubeboot.components.network import providers
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostView
 from kubeboot.kube.objects.names import shortened
@@ -13,9 +13,8 @@ from kubeboot.kube.objects.names import shortened
 
 def guess(host: HostView, spec: ClusterSpec, name: str, address: str, peers: Mapping[str, str]) -> str:
     """Return the guess for a Node and its address. `peers` has those of the Nodes that do not reply."""
-    ports = "the ports of your pod network"
-    if spec.networking.has_flannel:
-        ports = f"UDP {' and '.join(map(str, flannel_backends.of(spec).ports(spec)))}"
+    numbers = providers.of(spec).udp_ports()
+    ports = f"UDP {' and '.join(map(str, numbers))}" if numbers else "the ports of your pod network"
     blocked = f"a firewall may block {ports} between {name} and {shortened(peers)}, in either direction"
     peer, other = next(iter(peers.items()))
     source = unknown.attempt(lambda: host.route_source(other)) if address and other else None

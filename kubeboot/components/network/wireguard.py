@@ -22,7 +22,7 @@ UNIT_FILE = f"/etc/systemd/system/{UNIT}"
 
 def is_used(spec: ClusterSpec) -> bool:
     """Return whether the cluster's flannel uses WireGuard."""
-    return spec.networking.has_flannel and flannel_backends.of(spec) is flannel_backends.WIREGUARD
+    return flannel_backends.is_used(spec) and flannel_backends.of(spec) is flannel_backends.WIREGUARD
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -54,7 +54,7 @@ class RemoveWireGuard(Step):
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Return the steps for a Node with flannel. They belong to a phase that precedes the kubelet."""
-    if not spec.networking.has_flannel or not node.is_node:
+    if not node.is_node:
         return ()
     if not is_used(spec):
         title = "Check for unused WireGuard files"

@@ -9,13 +9,9 @@ from typing import Any
 from kubeboot import unknown, waiting
 from kubeboot.components.kubelet import config
 from kubeboot.components.network import (
-    cni_config,
     coredns_resolver,
-    flannel,
-    former_backend,
-    pod_addresses,
-    pod_mtu,
     pod_network,
+    providers,
 )
 from kubeboot.components.optional_addons import controllers
 from kubeboot.config.node import NodeSettings
@@ -129,14 +125,14 @@ class EnsureRegistered(waits.Await):
 
     A kubelet registers only at startup. If its Node was deleted since then, the kubelet is restarted and the
     pod network is reset. `patience` is the time in seconds that a new kubelet gets to register (0 if it has
-    already registered). `has_flannel` is true if kubeboot manages the pod network.
+    already registered). Only a pod network that `uses_bridge` is reset.
 
     A machine that was removed from the cluster is admitted again, because this run has a token or the CA key.
     """
 
     node: str
     patience: float = 60.0
-    has_flannel: bool = True
+    uses_bridge: bool = True
 
     def check(self, view: View, values: Values) -> Check:
         try:
@@ -161,7 +157,7 @@ class EnsureRegistered(waits.Await):
             removed_nodes.readmit(target.api, self.node)
         if was_removed or self._restart_reason(target.view):
             target.host.stop(restarts.KUBELET_UNIT)
-            if self.has_flannel:
+            if self.uses_bridge:
                 pod_network.reset(target.host)
             target.host.start(restarts.KUBELET_UNIT)
 
@@ -173,7 +169,7 @@ class EnsureRegistered(waits.Await):
         if isinstance(node, unknown.Unknown):  # the wait reports it, unless the permission arrives
             return None
         if node is not None:
-            used = pod_network.foreign_range(view.host, node) if self.has_flannel else None
+            used = pod_network.foreign_range(view.host, node) if self.uses_bridge else None
             return (
                 f"its pods have addresses in {used}, which is not the pod CIDR of {self.node}"
                 if used
@@ -230,7 +226,7 @@ def steps(
         mark,
         *controllers.toleration_steps(node),
         _wait_until_ready(spec, node),
-        *_pod_network_steps(spec, node),
+        *providers.of(spec).node_steps(node),
         *coredns_resolver.steps(spec, node),
     )
 
@@ -252,26 +248,9 @@ def worker_steps(
     return (
         _wait_for_registration(spec, node, requires),
         _wait_until_ready(spec, node),
-        *_pod_network_steps(spec, node),
+        *providers.of(spec).node_steps(node),
         *coredns_resolver.steps(spec, node),
     )
-
-
-def _pod_network_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    if not spec.networking.has_flannel:
-        return ()
-    return (
-        *flannel.address_steps(spec, node),
-        *former_backend.steps(spec, node),
-        *_flannel_file_steps(spec, node),
-        *cni_config.boot_steps(node),
-        pod_addresses.step(node),
-    )
-
-
-def _flannel_file_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """Return the steps for flannel's files. They precede the registration, which may remove the files."""
-    return (cni_config.file_step(node), pod_mtu.step(spec, node)) if spec.networking.has_flannel else ()
 
 
 def _role_labels(node: NodeSettings) -> tuple[tuple[str, str], ...]:
@@ -285,17 +264,18 @@ def _wait_for_registration(spec: ClusterSpec, node: NodeSettings, requires: Iter
         title=f"Wait for {node.name} to register",
         on=node.name,
         requires=frozenset(requires),
-        after=frozenset(step.id for step in _flannel_file_steps(spec, node)),
+        after=frozenset(step.id for step in providers.of(spec).file_steps(node)),
         node=node.name,
         patience=EnsureRegistered.patience * max(1.0, node.timeout_scale),
-        has_flannel=spec.networking.has_flannel,
+        uses_bridge=spec.networking.traits.uses_bridge,
         condition=waits.NodeRegistered(node.name),
         cost=2.0,
     )
 
 
 def _wait_until_ready(spec: ClusterSpec, node: NodeSettings, step: type[waits.Await] = waits.Await) -> Step:
-    condition = waits.NodeReady if spec.networking.has_flannel else waits.NodeReadyOrWithoutNetwork
+    is_managed = spec.networking.traits.is_managed
+    condition = waits.NodeReady if is_managed else waits.NodeReadyOrWithoutNetwork
     return step(
         id="node/ready",
         title=f"Wait for {node.name} to be Ready",

@@ -20,6 +20,6 @@ def speaker_changes_services(api: ApiView) -> bool:
 
 def open_stores(spec: ClusterSpec) -> tuple[str, ...]:
     """Return the stores that are open to all pods, although kubeboot could close them in this cluster."""
-    can_close = spec.networking.has_flannel and spec.network_policies.enforced
+    can_close = spec.networking.traits.policies_match_machines and spec.network_policies.enforced
     enabled = (name for name in STORES if can_close and addons.is_enabled(spec, name))
     return tuple(name for name in enabled if spec.addons[name].get(RESTRICTED) is False)

@@ -26,8 +26,8 @@ _TUNNEL_KINDS = ("wireguard", "tun", "ovpn", "ovpn-dco", "xfrm")
 _SYSCTL_DIR = "/etc/sysctl.d"
 
 
-def _has_flannel(undo_list: UndoList) -> bool:
-    """Without flannel, a CNI file of unknown origin belongs to the cluster's own pod network."""
+def _wrote_network_plugin(undo_list: UndoList) -> bool:
+    """Otherwise the pod network brings its own files, so a CNI file of unknown origin belongs to it."""
     return any(step == "runtime/cni-flannel" for step, _ in undo_list)
 
 
@@ -35,7 +35,7 @@ def with_flannel_config(undo_list: UndoList) -> UndoList:
     """flannel's pod writes its CNI file, so the journal lacks it if the directory had other files before."""
     undos = [undo for _, undo in undo_list]
     is_recorded = any(subject(undo) == subject(RemovePath(cni_config.PATH)) for undo in undos)
-    if is_recorded or _is_emptied(_CONFIG_DIR, undos) or not _has_flannel(undo_list):
+    if is_recorded or _is_emptied(_CONFIG_DIR, undos) or not _wrote_network_plugin(undo_list):
         return undo_list
     return (("network/cni-config", RemovePath(cni_config.PATH)), *undo_list)
 
@@ -45,7 +45,7 @@ def read_networks(host: HostView, undo_list: UndoList) -> Mapping[str, str]:
     networks = {}
     for path in _configurations(host, _CONFIG_DIR):
         text = path + (host.read(path) or b"").decode(errors="replace")
-        is_clusters = _CLUSTER.search(text) or not _has_flannel(undo_list)
+        is_clusters = _CLUSTER.search(text) or not _wrote_network_plugin(undo_list)
         if _ENGINES.search(text) or not is_clusters:
             networks[path] = name[1] if (name := _NAME.search(text)) else posixpath.basename(path)
     return networks
@@ -77,7 +77,7 @@ def cni_claims(host: HostView, undo_list: UndoList, networks: Mapping[str, str])
         }
         message = f"other CNI networks are kept, with the plugins in {_PLUGIN_DIR}: {shortened(networks)}"
         yield Claim(message, frozenset(paths))
-    elif _has_flannel(undo_list) and _is_emptied("/opt/cni", undos) and (added := plugins - written):
+    elif _wrote_network_plugin(undo_list) and _is_emptied("/opt/cni", undos) and (added := plugins - written):
         yield Claim(
             f"CNI plugins that kubeboot did not install are kept: {shortened(sorted(added))}",
             frozenset(added),

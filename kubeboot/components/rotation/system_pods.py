@@ -22,11 +22,11 @@ _KINDS = ("DaemonSet", "Deployment")
 class RestartSystemPods(ApiStep):
     """Restarts the pods of system namespaces and addons that started before this CA was published.
 
-    If `has_flannel` is false, the pods of the user-managed pod network are restarted too.
+    If `manages_network` is false, the pods of the user-managed pod network are restarted too.
     """
 
     authority: str
-    has_flannel: bool = True
+    manages_network: bool = True
 
     def _check(self, view: View) -> Check:
         names = ", ".join(each["metadata"]["name"] for each in self._older(view.api))
@@ -44,7 +44,7 @@ class RestartSystemPods(ApiStep):
         labels = {
             **dict.fromkeys(filter(None, used), addon_records.LABEL),
             **dict.fromkeys(SYSTEM_NAMESPACES),
-            **({} if self.has_flannel else dict.fromkeys(other_pod_network.list_namespaces(api))),
+            **({} if self.manages_network else dict.fromkeys(other_pod_network.list_namespaces(api))),
         }
         for namespace in sorted(labels):
             for kind in _KINDS:

@@ -78,7 +78,7 @@ def _plugin_steps(
     spec: ClusterSpec, node: NodeSettings, catalog: Catalog, source: Source
 ) -> tuple[Step, ...]:
     """Return the steps for the CNI plugins. Other pod networks install their own versions of most."""
-    is_shared = node.keeps_containerd or not spec.networking.has_flannel
+    is_shared = node.keeps_containerd or not spec.networking.traits.uses_bridge
     unused = endpoint.unused_components(spec)
     return tuple(
         artifacts.binary_step(f"runtime/{name}", node, catalog, source, name, is_shared=is_shared)

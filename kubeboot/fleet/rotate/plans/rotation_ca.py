@@ -186,7 +186,7 @@ def plan_restarts(host: str, signer: build.KeyPair, spec: ClusterSpec) -> Plan:
         title="Restart the system pods",
         on=CLUSTER,
         authority=rotation_steps.fingerprint(signer),
-        has_flannel=spec.networking.has_flannel,
+        manages_network=spec.networking.traits.is_managed,
     )
     held = ReplaceHeldPods(
         id="rotation/held-pods",
