@@ -46,8 +46,12 @@ class _Expectation:
     floor: int
     """The replicas that must be ready again."""
     generation: int
+    peak: int = 0
+    """The most replicas that have been ready. Those above the floor are waited for only while they start."""
     excused: int = 0
-    """The replicas that fail although the run has taken no working one. Their replacements inherit this."""
+    """The replicas that fail although the run has taken no working one."""
+    hopeless: int = 0
+    """Those of them that never start, instead of crashing. Their replacements do not count as starting."""
     nodes: set[str] = dataclasses.field(default_factory=set)
     """A DaemonSet has no floor. Its pods must be ready again on these Nodes."""
 
@@ -109,7 +113,8 @@ class Ledger:
     def write_off(self, pod: Replica) -> None:
         """Expect no replacement for an evicted pod."""
         if expectation := self._expectations.get(pod.workload):
-            expectation.floor, expectation.excused = max(expectation.floor - 1, 0), expectation.excused + 1
+            expectation.floor, expectation.peak = max(expectation.floor - 1, 0), 0
+            expectation.excused, expectation.hopeless = expectation.excused + 1, expectation.hopeless + 1
             self._standings.pop(pod.workload, None)
 
     def doubt(self, pod: Replica, seconds: float = math.inf, *, reboots: bool = False) -> None:
@@ -212,18 +217,18 @@ class Ledger:
         )
         if controller.workload.kind == "Deployment":  # When it scales down, it deletes failing pods first.
             known.excused = min(known.excused, wanted - known.floor)
-        proven = len(self._proven(groups[Health.READY]))
-        known.floor = floor = max(min(known.floor, wanted - max(known.excused, stuck)), min(proven, wanted))
-        known.excused = max(min(max(known.excused, wanted - hoped), wanted - max(floor, ready)), 0)
+        known.floor = min(known.floor, wanted - max(known.excused, stuck))
+        known.floor = max(known.floor, min(len(self._proven(groups[Health.READY])), wanted))
+        known.peak, crashed = max(known.peak, ready), len(groups[Health.CRASHED])
+        room = max(wanted - max(known.floor, ready), 0)
+        known.hopeless = min(max(known.hopeless, wanted - hoped - crashed), room)
+        known.excused = min(max(known.hopeless, wanted - hoped), room)
         # The scheduler uses a lost Node that still looks Ready. Such a pod moves five minutes later.
         misplaced = sum(
             pod.is_pending and bool(pod.node) and self.attendance.is_given_up(pod.node) for pod in present
         )
-        return (
-            wanted - known.excused,
-            max(floor - ready - misplaced, 0),
-            hoped < floor and bool(groups[Health.CRASHED]),
-        )
+        due = max(known.floor, min(known.peak, wanted - known.excused))
+        return wanted - known.excused, max(due - ready - misplaced, 0), hoped < known.floor and crashed > 0
 
     def _note_flaps(self, workload: Workload, groups: Mapping[Health, list[Replica]]) -> None:
         """One pod that has started during the run and has lasted shows that the others can last too."""
