@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
 
 from kubeboot import errors, render
 from kubeboot.artifacts import mirrors, registry
@@ -19,7 +20,9 @@ from kubeboot.config.containerd import CONFIG, CONFIG_DIR, KEPT, UNIT
 from kubeboot.config.node import NODE_ROLES, NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec, Registry
 from kubeboot.engine.step import Blocked, Check, Drift, Ok, Semaphore, Step, Target, View
+from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
+from kubeboot.host.api import HostView
 from kubeboot.render import toml_string
 from kubeboot.steps import artifacts, units
 from kubeboot.steps import files as file_steps
@@ -196,17 +199,24 @@ def _files(node: NodeSettings, catalog: Catalog, reader: units.UnitReader) -> tu
 CERTS = f"{CONFIG_DIR}/certs.d"
 KUBELET_CREDENTIALS = "/var/lib/kubelet/config.json"
 MODE = 0o600
+_CREDENTIALS_STEP = "runtime/registry-credentials"
+_AUTHORIZATION = "header = { Authorization = "
+_NO_LOGINS = registry.Credentials()
 
 
-def hosts_toml(registry: Registry) -> str:
-    """Return a registry's hosts.toml: its mirrors in order, then the registry or its replacement."""
+def hosts_toml(entry: Registry, credentials: registry.Credentials = _NO_LOGINS) -> str:
+    """Return a registry's hosts.toml: its mirrors in order, then the registry or its replacement.
+
+    The kubelet selects a login by the image's name, so it never finds that of a mirror or a replacement.
+    """
     lines = ["# Written by kubeboot, from `registries` in the cluster's configuration."]
-    if registry.server is not None:
-        lines += [f"server = {toml_string(_api(registry.server))}", "override_path = true"]
-    if registry.ca_file is not None:
-        lines.append(f"ca = {toml_string(registry.ca_file)}")
-    for mirror in registry.mirrors:
-        lines += ["", *_host(mirror, registry.ca_file)]
+    if entry.server is not None:
+        lines += [f"server = {toml_string(_api(entry.server))}", "override_path = true"]
+        lines += _login(entry.server, credentials)
+    if entry.ca_file is not None:
+        lines.append(f"ca = {toml_string(entry.ca_file)}")
+    for mirror in entry.mirrors:
+        lines += ["", *_host(mirror, entry.ca_file), *(f"  {each}" for each in _login(mirror, credentials))]
     return "\n".join(lines) + "\n"
 
 
@@ -216,6 +226,14 @@ def _host(mirror: str, ca_file: str | None) -> Iterator[str]:
     yield "  override_path = true"
     if ca_file is not None:
         yield f"  ca = {toml_string(ca_file)}"
+
+
+def _login(url: str, credentials: registry.Credentials) -> Iterator[str]:
+    """containerd sends this header only to the server itself, and to the token server that it names."""
+    host, _, path = _api(url).partition("://")[2].partition("/")
+    login = credentials.find(host, path.partition("/")[2])
+    if login and login.password and not login.identity_token:
+        yield f"{_AUTHORIZATION}{toml_string(login.basic)} }}"
 
 
 def _api(url: str) -> str:
@@ -251,24 +269,66 @@ class EnsureCredentials(file_steps.FileStep):
         target.host.chmod(self.path, MODE)
 
 
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureHostsWithLogins(file_steps.FileStep):
+    """A registry's hosts.toml, with the logins that the machine's credentials file has for its servers."""
+
+    entry: Registry
+    source: str
+
+    def exact_file(self) -> str | None:
+        return self.path
+
+    def check(self, view: View, values: Values) -> Check:
+        return self._file(view.host).check(view, values)
+
+    def undo(self, view: View) -> Sequence[Undo]:
+        return self._file(view.host).undo(view)
+
+    def apply(self, target: Target, values: Values) -> None:
+        self._file(target.host).apply(target, values)
+
+    def _file(self, host: HostView) -> EnsureHosts:
+        """Like the kubelet, containerd keeps its logins if the source is missing or unusable."""
+        files = filter(None, (host.read(path) for path in (self.source, KUBELET_CREDENTIALS)))
+        usable = (registry.parse(data) for data in files if not registry.kubelet_problem(data))
+        text = hosts_toml(self.entry, next(usable, _NO_LOGINS))
+        mode = MODE if _AUTHORIZATION in text else 0o644
+        return EnsureHosts(
+            id=self.id, title=self.title, on=self.on, path=self.path, data=text.encode(), mode=mode
+        )
+
+
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class EnsureHosts(file_steps.EnsureFile):
+    """A registry's hosts.toml. There is no diff if its former or its new content has a login."""
+
+    def _diff(self, old: bytes) -> str | None:
+        return None if _AUTHORIZATION.encode() in old + self.data else super()._diff(old)
+
+
+def _hosts_step(entry: Registry, node: NodeSettings, credentials_file: str | None) -> Step:
+    fields: dict[str, Any] = {
+        "id": f"runtime/registry-{entry.host.replace(':', '_')}",
+        "title": f"Configure registry mirrors for {entry.host}",
+        "on": node.name,
+        "requires": frozenset({"trees/"}),
+        "path": f"{CERTS}/{entry.host}/hosts.toml",
+    }
+    if credentials_file is None:
+        return EnsureHosts(data=hosts_toml(entry).encode(), **fields)
+    after = frozenset({_CREDENTIALS_STEP})
+    return EnsureHostsWithLogins(entry=entry, source=credentials_file, after=after, **fields)
+
+
 def registry_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Return the steps for each registry's hosts.toml, and for the credentials if there are any."""
-    files = tuple(
-        file_steps.EnsureFile(
-            id=f"runtime/registry-{registry.host.replace(':', '_')}",
-            title=f"Configure registry mirrors for {registry.host}",
-            on=node.name,
-            requires=frozenset({"trees/"}),
-            path=f"{CERTS}/{registry.host}/hosts.toml",
-            data=hosts_toml(registry).encode(),
-        )
-        for registry in spec.registries
-        if not node.cri_socket
-    )
+    entries = () if node.cri_socket else spec.registries
+    files = tuple(_hosts_step(entry, node, spec.registry_credentials_file) for entry in entries)
     if spec.registry_credentials_file is None:
         return files
     credentials = EnsureCredentials(
-        id="runtime/registry-credentials",
+        id=_CREDENTIALS_STEP,
         title="Install the kubelet's registry credentials",
         on=node.name,
         requires=frozenset({"trees/"}),

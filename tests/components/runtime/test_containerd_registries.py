@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import random
 import tomllib
 
 import pytest
@@ -11,7 +12,7 @@ import pytest
 from kubeboot.components.runtime import containerd
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, Registry
-from kubeboot.engine.step import Blocked, Drift, Ok, Target, View
+from kubeboot.engine.step import Blocked, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.model import Facts
 from kubeboot.kube.clients.api import NoApi
@@ -126,3 +127,55 @@ def test_credentials_that_are_in_a_store_are_not_copied(data: object) -> None:
     found = credentials().check(View(machine, NoApi()), Values())
     assert isinstance(found, Blocked) and "`pass` stores them elsewhere" in found.message
     assert "podman login --authfile" in (found.hint or "")
+
+
+SERVERS = {
+    "https://one.example": ("one.example", "https://one.example/v1/", "ONE.example:443"),
+    "http://127.0.0.1:5000": ("127.0.0.1:5000", "http://127.0.0.1:5000"),
+    "https://harbor.example/hub": ("harbor.example/hub",),
+    "https://harbor.example/v2/all": ("harbor.example/all",),
+    "https://v2.example/team/hub": ("v2.example", "v2.example/team"),
+}
+"""The names under which a login to each server may be stored."""
+
+
+def logins(passwords: dict[str, str]) -> bytes:
+    auths = {name: {"auth": base64.b64encode(each.encode()).decode()} for name, each in passwords.items()}
+    return json.dumps({"auths": auths}).encode()
+
+
+def hosts_step(entry: Registry, credentials_file: str | None = ORIGIN) -> Step:
+    spec = ClusterSpec(registries=(entry,), registry_credentials_file=credentials_file)
+    return containerd.registry_steps(spec, a_node())[0]
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_each_server_gets_its_own_login_and_no_other(seed: int) -> None:
+    chance, machine = random.Random(seed), a_host()  # noqa: S311
+    host = chance.choice(("docker.io", "_default", "r.example"))
+    server, *mirrors = chance.sample(sorted(SERVERS), chance.randint(2, 4))
+    entry = Registry(host=host, server=chance.choice((server, None)), mirrors=tuple(mirrors))
+    known = {url: f"me:{url}" for url in SERVERS if chance.random() < 0.5}
+    passwords = {chance.choice(SERVERS[url]): password for url, password in known.items()}
+    machine.write(ORIGIN, logins(passwords | {"r.example": "me:origin", "docker.io": "me:origin"}), 0o600)
+    drift = converges(hosts_step(entry), machine)
+    path = f"/etc/containerd/certs.d/{host}/hosts.toml"
+    written = tomllib.loads((machine.read(path) or b"").decode())
+    headers = [each.get("header", {}).get("Authorization") for each in (written, *written["host"].values())]
+    sent = [each and base64.b64decode(each.removeprefix("Basic ")).decode() for each in headers]
+    assert sent == [known.get(url or "") for url in (entry.server, *mirrors)]
+    stat = machine.stat(path)
+    assert stat and stat.mode == (0o600 if any(sent) else 0o644)
+    assert "Basic" not in repr(drift)
+
+
+def test_a_mirrors_login_outlasts_its_source_and_is_not_shown_when_it_is_removed() -> None:
+    entry, machine = Registry(host="docker.io", mirrors=("https://r.example",)), a_host()
+    view = View(machine, NoApi())
+    machine.write(ORIGIN, LOGIN, 0o600)
+    for step in (credentials(), hosts_step(entry)):
+        step.apply(Target(machine, NoApi()), Values())
+    machine.remove(ORIGIN)
+    assert hosts_step(entry).check(view, Values()) == Ok()
+    drift = hosts_step(entry, None).check(view, Values())
+    assert isinstance(drift, Drift) and "Basic" not in repr(drift)
