@@ -285,7 +285,8 @@ def test_local_path_is_the_default_class_only_where_there_is_none(ceph: str, loc
     assert enable(api, "local-path").failures == ()
     found = api.get("storage.k8s.io/v1", "StorageClass", "local-path")
     assert found is not None
-    assert found["metadata"]["annotations"] == a_class("", local_path)["metadata"]["annotations"]
+    expected = {**a_class("", local_path)["metadata"]["annotations"], "defaultVolumeType": "local"}
+    assert found["metadata"]["annotations"] == expected
     assert enable(api, "local-path").changed == 0
 
 
