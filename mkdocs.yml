@@ -73,6 +73,7 @@ nav:
       - addon-catalogue.md
       - writing-addons.md
       - charts.md
+      - gitops.md
   - Reference:
       - commands.md
       - flags.md

@@ -22,6 +22,9 @@ DESCRIPTION, OBJECTS = "addon.yaml", "objects.yaml.j2"
 MAX_TEMPLATE_BYTES = 32 << 20
 ENABLED = "enabled"
 """The option that every addon has. Setting it to false removes the addon."""
+MANAGED = "managed"
+"""If this is false, the addon is installed once, and then left to another tool. An own option hides it."""
+_CORE = ("coredns", "flannel")
 IMAGE_PREFIX = "addon-"
 UNINITIALIZED = "node.cloudprovider.kubernetes.io/uninitialized"
 """The taint of a Node until its cloud controller manager has initialized it."""
@@ -118,10 +121,23 @@ class Addon:
         images = self.description.images
         return {image_component(self.name, key): _normalized(name) for key, name in images.items()}
 
+    @property
+    def can_be_handed_over(self) -> bool:
+        """False if `managed` is one of the addon's own options."""
+        return MANAGED not in self.description.options
+
+    @property
+    def _switches(self) -> tuple[str, ...]:
+        return (ENABLED, MANAGED) if self.can_be_handed_over else (ENABLED,)
+
+    def given_options(self, given: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the settings that are for the addon's template, and not for kubeboot."""
+        return {name: value for name, value in given.items() if name not in self._switches}
+
     def options(self, given: Mapping[str, Any]) -> dict[str, Any]:
         """Return all options with their values."""
         defaults = {name: option.default for name, option in self.description.options.items()}
-        return {**defaults, **{name: value for name, value in given.items() if name != ENABLED}}
+        return {**defaults, **self.given_options(given)}
 
     def shown_options(self, given: Mapping[str, Any]) -> dict[str, Any]:
         """Return all options, with asterisks in place of secret values and of the credentials in URLs."""
@@ -164,9 +180,9 @@ class Addon:
         """Yield the name and the problem of each unknown, missing or invalid option."""
         options = self.description.options
         for name, value in given.items():
-            kind = "boolean" if name == ENABLED else options[name].type if name in options else ""
+            kind = "boolean" if name in self._switches else options[name].type if name in options else ""
             if not kind:
-                known = ", ".join((*options, ENABLED))
+                known = ", ".join((*options, *self._switches))
                 yield name, f"is not an option of {self.name}; known: {known}"
             elif url_credentials.have_white_space(value):
                 yield name, "has a URL with white space in its credentials; write a space as %20"
@@ -274,11 +290,22 @@ def find(spec: ClusterSpec, name: str) -> Addon:
     if name not in known:
         raise errors.UsageProblem(
             f"there is no addon `{name}`",
-            hint=did_you_mean(name, list(known))
+            hint=core_component_hint(name)
+            or did_you_mean(name, list(known))
             or "`kubeboot addon list` shows all addons; `addon enable --templates DIR` adds your own",
             reason="KB_ADDON",
         )
     return known[name]
+
+
+def core_component_hint(name: str) -> str:
+    """Return the hint for the name of a core component that is mistaken for an addon, or else ""."""
+    if name.lower() not in _CORE:
+        return ""
+    return (
+        "flannel and CoreDNS are part of the cluster, and cannot be handed over; to run your own, create the"
+        " cluster with `networking.podNetwork: none` or `dns.managed: false`"
+    )
 
 
 def resolve_alias(name: str, *specs: ClusterSpec) -> str:
@@ -311,6 +338,23 @@ def enabled(spec: ClusterSpec) -> tuple[Addon, ...]:
 def is_enabled(spec: ClusterSpec, name: str) -> bool:
     """Return whether the configuration enables this addon."""
     return name in spec.addons and spec.addons[name].get(ENABLED, True) is not False
+
+
+def is_managed(spec: ClusterSpec, name: str) -> bool:
+    """Return False if the configuration hands this addon over to another tool."""
+    if spec.addons.get(name, {}).get(MANAGED) is not False:
+        return True
+    addon = available(spec).get(name)
+    return addon is not None and not addon.can_be_handed_over
+
+
+def removal_hint(name: str) -> str:
+    """Return the ways to get rid of an addon that is handed over."""
+    return (
+        f"to remove it, first take it back with `kubeboot addon enable {name} --set {MANAGED}=true`; to keep"
+        " its objects and forget it, delete it from your Cluster file, and run `kubectl -n kube-system delete"
+        f" configmap,secret kubeboot-addon-{name} --ignore-not-found`"
+    )
 
 
 def images(spec: ClusterSpec) -> Mapping[str, str]:

@@ -125,6 +125,7 @@ def without_removed(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpe
     """Return the cluster's spec, with each setting that is `null` in the request reset to its default.
 
     A removed section keeps its fixed fields. A removed addon is disabled, so that its objects are deleted.
+    One that is handed over stays so, and validation then refuses its removal.
     """
     paths = requested.removed
     if not paths:
@@ -136,7 +137,11 @@ def without_removed(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpe
             name, _, field = fixed.attribute.partition(".")
             kept = {field: getattr(getattr(existing, name), field)}
             spec = spec.model_copy(update={name: getattr(spec, name).model_copy(update=kept)})
-    disabled = {name: {addons.ENABLED: False} for name in existing.addons if name not in spec.addons}
+    disabled = {
+        name: {addons.ENABLED: False} | ({} if addons.is_managed(existing, name) else {addons.MANAGED: False})
+        for name in existing.addons
+        if name not in spec.addons
+    }
     return spec.model_copy(update={"addons": {**spec.addons, **disabled}})
 
 

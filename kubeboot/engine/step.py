@@ -75,6 +75,8 @@ class Drift:
     """Only a file mode or the like differs: running processes are not affected."""
     objects: tuple[Object, Object] | None = dataclasses.field(default=None, repr=False, compare=False)
     """The live and the desired API object, in which the engine looks for manual edits."""
+    alternative: str = dataclasses.field(default="", repr=False, compare=False)
+    """How to leave that object to whoever has edited it."""
     if_persistent: Blocked | None = None
     """The error to raise if this difference remains after `apply`, if the step knows what that means."""
     warning: str = ""

@@ -6,9 +6,10 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 
 from kubeboot.components.node import volumes
-from kubeboot.components.workloads import replicas
+from kubeboot.components.workloads import pauses, replicas
 from kubeboot.components.workloads.replicas import Replica
 from kubeboot.kube.objects.names import shortened
+from kubeboot.kube.records import addon_records
 from kubeboot.preflight.model import Finding
 from kubeboot.preflight.upgrade_context import UpgradeContext
 
@@ -70,7 +71,9 @@ def arriving_controllers(context: UpgradeContext) -> Iterator[Finding]:
     if context.source == context.target or len(planes) != 1 or planes[0] not in context.drained:
         return
     named = {"", *(pod.paused_work for pod in context.moving)}
-    if work := sorted({pod.addon_work for pod in context.pods} - named):
+    arriving = {pod.addon_work for pod in context.pods} - named
+    staying = map(pauses.work_of_name, addon_records.read_unmanaged(context.api) if arriving else ())
+    if work := sorted(arriving.difference(staying)):
         yield Finding(
             "PodOutage",
             f"the upgrade moves the addons' controllers to {planes[0]}, so they are down while it is "

@@ -34,6 +34,8 @@ class EnsureObject(Step):
     """Never show the content, not even as a diff."""
     unpatched: Object | None = dataclasses.field(default=None, repr=False)
     """The object without the user's patches, if it can have any. A diff hides their values."""
+    alternative: str = dataclasses.field(default="", repr=False)
+    """How to leave the object to whoever has edited it."""
 
     def desired(self, values: Values) -> Object | None:
         """Return the object to apply; None if it needs a value that does not exist yet."""
@@ -63,7 +65,8 @@ class EnsureObject(Step):
                 break
         fields = ", ".join(changed_fields(old, new))
         summary = f"change {describe_object(obj)}: {fields}"
-        return Drift(summary, "change", self._diff(old, new), objects=(live or {}, obj))
+        diff = self._diff(old, new)
+        return Drift(summary, "change", diff, objects=(live or {}, obj), alternative=self.alternative)
 
     def _diff(self, old: Object, new: Object) -> str | None:
         if self.secret or new.get("kind") == "Secret":

@@ -83,6 +83,23 @@ def test_importing_a_chart_again_keeps_its_objects(cp: Machine, place: Path) -> 
     assert get(cp, "installation", "default")["metadata"]["uid"] == uid
 
 
+def test_a_chart_is_handed_over_and_taken_back(cp: Machine) -> None:
+    def password() -> str:
+        return str(get(cp, "secret", "-n", "shop", "key")["data"]["password"])
+
+    original, changed = password(), "Zmx1eA=="
+    secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "key", "namespace": "shop"}}
+    charts.enable(cp, "shop", "--set", "managed=false")
+    as_flux = ("apply", "--server-side", "--force-conflicts", "--field-manager=helm-controller", "-f", "-")
+    kubectl(cp, *as_flux, stdin=render.dump(secret | {"data": {"password": changed}}).encode())
+    cp.run("kubeboot", "init")
+    assert charts.enable(cp, "shop") == 0
+    assert cp.run("kubeboot", "addon", "disable", "shop", check=False).code != 0
+    assert password() == changed and ill(cp) == []
+    charts.enable(cp, "shop", "--set", "managed=true")
+    assert password() == original
+
+
 def test_disabling_a_chart_follows_its_resource_policy(cp: Machine) -> None:
     assert "Secret shop/key is kept" in cp.run("kubeboot", "addon", "disable", "shop").err
     assert kubectl(cp, "get", "secrets,installations", "-n", "shop", "-o", "name").split() == ["secret/key"]

@@ -14,7 +14,7 @@ from kubeboot.actions.machine.run_plan import dry_run, interruptible, run_plan
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.removal.remove_node import local_api_or_endpoint
 from kubeboot.actions.setup import existing_settings
-from kubeboot.components.optional_addons import apply, enabled_addons, removal
+from kubeboot.components.optional_addons import apply, enabled_addons, removal, unmanaged
 from kubeboot.components.optional_addons.health_check import AddonWorks
 from kubeboot.config import addons, derived, existing_cluster
 from kubeboot.config.addons import Addon
@@ -66,6 +66,7 @@ class AddonResult:
     seconds: float
     volumes: int = 0
     addresses: tuple[str, ...] = ()
+    is_managed: bool = True
 
 
 @dataclasses.dataclass(frozen=True)
@@ -89,7 +90,9 @@ def enable(options: AddonOptions, emit: Emit) -> AddonResult:
     spec = _merge(existing, options)
     addon = addons.find(spec, options.name)
     conflicts.require_none(addon.name, spec, existing, View(host, api), options.read_listeners, emit)
-    plan = _plan_enable(addon, spec, View(host, api), emit, dry=options.dry_run, wait=options.wait)
+    is_managed = addons.is_managed(spec, addon.name)
+    wait = options.wait and (is_managed or addon.name not in existing.addons)
+    plan = _plan_enable(addon, spec, View(host, api), emit, dry=options.dry_run, wait=wait)
     for remark in apply.remarks(plan.steps, api):
         emit(Notice("info", remark))
     if _OPTIONS_IN_ANNOTATIONS in addon.template:
@@ -98,7 +101,8 @@ def enable(options: AddonOptions, emit: Emit) -> AddonResult:
     result = _run(plan, options, host, api, emit)
     if options.dry_run:
         return result
-    return dataclasses.replace(result, addresses=_addresses(api, addon, spec.addons[addon.name]))
+    addresses = _addresses(api, addon, spec.addons[addon.name])
+    return dataclasses.replace(result, addresses=addresses, is_managed=is_managed)
 
 
 def _plan_enable(addon: Addon, spec: ClusterSpec, view: View, emit: Emit, *, dry: bool, wait: bool) -> Plan:
@@ -168,6 +172,12 @@ def disable(options: AddonOptions, emit: Emit) -> AddonResult:
         addons.find(options.spec, options.name)
         emit(Notice("info", f"{options.name} is not enabled"))
         return AddonResult(options.name, 0, 0, 0.0)
+    if not record.is_managed:
+        raise errors.UsageProblem(
+            f"{options.name} is handed over, so kubeboot does not remove it: nothing was changed",
+            hint=addons.removal_hint(options.name),
+            reason="KB_ADDON",
+        )
     _require_unused(existing, options.name)
     for key, reason in removal.leftovers(api, record, volumes=options.delete_volumes):
         emit(Notice("info", f"{key} is kept: {reason}"))
@@ -232,7 +242,8 @@ def _run_through_api(plan: Plan, api: Api, emit: Emit) -> scheduler.Outcome:
 def _raise_if_blocked(plan: Plan, view: View) -> None:
     """Raise, before any change, if the addon could not run or its volumes could not be deleted."""
     for step in plan.steps:
-        if isinstance(step, enabled_addons.RequireImages | apply.RequireApplicable | removal.DeleteVolumes):
+        inner = step.step if isinstance(step, unmanaged.UnlessInstalled) else step
+        if isinstance(inner, enabled_addons.RequireImages | apply.RequireApplicable | removal.DeleteVolumes):
             check = step.check(view, Values())
             if isinstance(check, Blocked):
                 raise errors.PreflightFailed(
@@ -248,14 +259,14 @@ def list_addons(spec: ClusterSpec, api: ApiView | None) -> tuple[AddonState, ...
 
 
 def show(spec: ClusterSpec, name: str, api: ApiView | None) -> AddonState:
-    """Return an addon, and its health if it is enabled."""
+    """Return an addon, and its health if it is enabled and not handed over."""
     existing = addon_records.with_enabled(spec, api) if api else spec
     name = addons.resolve_alias(name, existing, spec)
     record = addon_records.read(api, name) if api else None
     addon = addons.find(_with_own(spec, {name: record} if record else {}), name)
     if api is None or record is None or not record.enabled:
         return AddonState(addon)
-    problem = AddonWorks.of(addon, record.objects).problem(api)
+    problem = AddonWorks.of(addon, record.objects).problem(api) if record.is_managed else None
     return AddonState(addon, record, problem, _addresses(api, addon, record.options))
 
 

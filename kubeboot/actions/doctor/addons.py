@@ -15,12 +15,13 @@ from kubeboot.preflight.model import Finding
 
 
 def enabled_addons(context: DoctorContext) -> Iterable[Finding]:
-    """Report unhealthy addons. A worker cannot read the addon records, so nothing is checked there."""
-    found = addon_records.read_all(context.api) if context.api_ready else ()
+    """Report unhealthy addons, unless another tool has them: it may have renamed their objects.
+
+    A worker cannot read the addon records, so nothing is checked there.
+    """
+    found = addon_records.read_managed(context.api) if context.api_ready else ()
     known = addons.available(context.spec) if found else {}
     for record in found:
-        if not record.enabled:
-            continue
         if record.name not in known:
             hint = "set addonTemplates.directory to the addon's location, or run `kubeboot addon disable`"
             message = f"the addon {record.name} is enabled, but this kubeboot has no files for it"

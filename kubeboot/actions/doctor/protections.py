@@ -48,7 +48,7 @@ def _flannel(context: DoctorContext) -> Iterator[Finding]:
 def _addons(context: DoctorContext) -> Iterator[Finding]:
     spec = addon_records.with_enabled(context.spec, context.api)
     for name, addon in addons.shipped().items():
-        if not addons.is_enabled(spec, name):
+        if not (addons.is_enabled(spec, name) and addons.is_managed(spec, name)):
             continue
         if exposed := handover.exposures(context.api, addon):
             message = f"a worker can obtain the token of {name}'s controller through {shortened(exposed)}"
@@ -57,7 +57,7 @@ def _addons(context: DoctorContext) -> Iterator[Finding]:
         elif name == "metallb" and protections.speaker_changes_services(context.api):
             message = "every worker can change the addresses of all Services with a speaker's token"
             yield _unprotected(name, message, _UPDATE)
-    for name in protections.open_stores(spec):
+    for name in (each for each in protections.open_stores(spec) if addons.is_managed(spec, each)):
         hint = f"once no other namespace needs it, run `kubeboot addon enable {name} --set restricted=true`"
         yield _unprotected(name, f"the pods of all namespaces can read and write the data of {name}", hint)
 

@@ -92,8 +92,8 @@ def _system_objects(api: ApiView, spec: ClusterSpec) -> Iterator[Key]:
 
 
 def _addon_objects(api: ApiView) -> Iterator[tuple[str, addon_records.ObjectKey]]:
-    enabled = (record for record in addon_records.read_all(api) if record.enabled)
-    return ((each.name, key) for each in enabled for key in each.objects if key.kind in _ADDON_KINDS)
+    managed = addon_records.read_managed(api)
+    return ((each.name, key) for each in managed for key in each.objects if key.kind in _ADDON_KINDS)
 
 
 def _absent(api: ApiView, keys: Iterable[Key]) -> Iterator[MissingPart]:

@@ -61,9 +61,7 @@ def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 
     runtime = command_output.open_log(ctx, dry_run=True)
     states = _read_catalogue(ctx, action.list_addons)
-    rows = [
-        (each.addon.name, "enabled" if each.record else "", each.addon.description.title) for each in states
-    ]
+    rows = [(each.addon.name, _state(each), each.addon.description.title) for each in states]
     data = {"addons": [_data(each) for each in states]}
     command_output.print_output(
         runtime, "Addons", data, lambda: results.format_table(("NAME", "STATE", "DESCRIPTION"), rows)
@@ -112,12 +110,19 @@ def _read_catalogue(ctx: click.Context, read: Callable[[ClusterSpec, ApiView | N
     return read(spec, action.connect_if_possible(selection.kubeconfig))
 
 
+def _state(state: AddonState) -> str:
+    if state.record is None:
+        return ""
+    return "enabled" if state.record.is_managed else "handed over"
+
+
 def _data(state: AddonState) -> dict[str, Any]:
     description = state.addon.description
     return {
         "name": state.addon.name,
         "title": description.title,
         "enabled": state.record is not None,
+        "managed": state.record is None or state.record.is_managed,
         "options": state.addon.shown_options(state.record.options if state.record else {}),
         "images": list(state.addon.images.values()),
         "needs": list(description.needs),
@@ -129,7 +134,9 @@ def _describe(state: AddonState) -> str:
 
     addon, record = state.addon, state.record
     status = "not enabled"
-    if record is not None:
+    if record is not None and not record.is_managed:
+        status = "handed over, so kubeboot neither changes nor checks it"
+    elif record is not None:
         status = f"enabled, but not working: {state.problem}" if state.problem else "enabled and working"
     lines = [f"{addon.name}: {addon.description.title}", "", f"state:    {status}"]
     lines += [f"check:    {addon.description.question.ask}"]
@@ -179,10 +186,12 @@ def enable(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN
         result = action.enable(change, emit)
     if not change.dry_run:
         data = {"name": result.name, "enabled": True, "changed": result.changed, "ok": result.ok}
-        data |= {"addresses": list(result.addresses)}
+        data |= {"addresses": list(result.addresses), "managed": result.is_managed}
         place = f" at {shortened(result.addresses)}" if result.addresses else ""
         text = f"{result.name} is enabled and working{place}"
-        if not change.wait:
+        if not result.is_managed:
+            text = f"{result.name} is handed over; `--set managed=true` takes it back"
+        elif not change.wait:
             text = f"{result.name} is enabled{place}; `kubeboot addon show {result.name}` checks its health"
         command_output.print_result(current_runtime(ctx), "AddonChange", data, text)
     return 0

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterable, Iterator
 
 from kubeboot import errors
-from kubeboot.components.optional_addons import controllers, gateway_kinds, manual_rollouts
+from kubeboot.components.optional_addons import controllers, gateway_kinds, manual_rollouts, unmanaged
 from kubeboot.components.optional_addons.dependencies import Kind
 from kubeboot.components.optional_addons.handover import Handover
 from kubeboot.components.optional_addons.objects import WORKLOADS
@@ -40,8 +40,12 @@ class RequireApplicable(ApiStep):
     expected_kinds: frozenset[Kind] = frozenset()
     """The kinds that addons of the same run define."""
     expected_namespaces: frozenset[str] = frozenset()
+    can_take_back: bool = True
+    """False if `managed` is the addon's own option, so that the configuration cannot have asked for that."""
 
     def _check(self, view: View) -> Check:
+        if not self.can_take_back and (refusal := unmanaged.refuse_own_option(view.api, self.addon)):
+            return refusal
         live = {ObjectKey.of(obj): view.api.get(*ObjectKey.of(obj)) for obj in self.objects}
         foreign = {key: found for key, found in live.items() if found is not None and not has_label(found)}
         shared = {key: found for key, found in foreign.items() if gateway_kinds.is_provided(found)}

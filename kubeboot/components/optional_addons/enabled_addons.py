@@ -19,6 +19,7 @@ from kubeboot.components.optional_addons import (
     newer_images,
     paused_webhooks,
     removal,
+    unmanaged,
 )
 from kubeboot.components.optional_addons.apply import EnsureWorkload, RequireApplicable
 from kubeboot.components.optional_addons.dependencies import Kind, Predecessor
@@ -67,7 +68,9 @@ def steps(
         found += _steps(addon, spec, names, objects, before, receivers)
     disabled = [name for name in spec.addons if not addons.is_enabled(spec, name)]
     for name in disabled:
-        found += removal.steps(name, requires=requires, together_with=set(disabled) - {name})
+        guard = unmanaged.removal_guard(spec, name, f"{GROUP}/{name}", requires)
+        before = (*requires, *(step.id for step in guard))
+        found += (*guard, *removal.steps(name, requires=before, together_with=set(disabled) - {name}))
     return tuple(found)
 
 
@@ -95,7 +98,7 @@ def _steps(
     objects = objects_by_addon[addon.name]
     own_kinds = dependencies.defined_kinds(objects)
     of_run = [obj for each in objects_by_addon.values() for obj in each]
-    options = {name: value for name, value in spec.addons[addon.name].items() if name != ENABLED}
+    options = addon.given_options(spec.addons[addon.name])
     record = record_of(addon, options, objects)
     if problem := record.size_problem():
         hint = "split its objects into several addons"
@@ -116,6 +119,7 @@ def _steps(
         on=CLUSTER,
         requires=frozenset(needs),
         addon=addon.name,
+        can_take_back=addon.can_be_handed_over,
         objects=tuple(obj for obj in objects if not Kind.of(obj).is_among(own_kinds)),
         expected_kinds=frozenset(dependencies.defined_kinds(of_run)),
         expected_namespaces=dependencies.defined_namespaces(of_run),
@@ -128,7 +132,7 @@ def _steps(
         record=record,
     )
     has_secrets = addon.shown_options(options) != addon.options(options)
-    applied = _object_steps(group, objects, begin.id, secret=has_secrets)
+    applied = _object_steps(group, objects, begin.id, secret=has_secrets, alternative=unmanaged.advice(addon))
     applied = _accepting(applied, earlier_workloads(addon, spec, names))
     handover = Handover.of(addon, objects)
     if not addon.own:
@@ -165,7 +169,17 @@ def _steps(
             daemon_sets=frozenset(daemon_sets),
         )
         found = (*found, held)
-    return (images, *found) if spec.artifacts.is_offline else found
+    found = (images, *found) if spec.artifacts.is_offline else found
+    if addons.is_managed(spec, addon.name):
+        return found
+    last = unmanaged.RecordUnmanaged(
+        id=end.id,
+        title=f"Record that {addon.name} is handed over",
+        on=CLUSTER,
+        requires=end.requires,
+        record=record,
+    )
+    return tuple(last if step is end else unmanaged.unless_installed(step, addon.name) for step in found)
 
 
 def works_step(addon: Addon, objects: Iterable[ObjectKey]) -> Step:
@@ -181,7 +195,7 @@ def works_step(addon: Addon, objects: Iterable[ObjectKey]) -> Step:
 
 
 def _object_steps(
-    group: str, objects: tuple[Object, ...], record: StepRef, *, secret: bool
+    group: str, objects: tuple[Object, ...], record: StepRef, *, secret: bool, alternative: str
 ) -> tuple[Step, ...]:
     """Return a step for each object, ordered after the objects that it depends on."""
     keys = tuple(map(ObjectKey.of, objects))
@@ -206,7 +220,7 @@ def _object_steps(
             found.append(accepted)
             before = frozenset({accepted.id})
         step = ensure_object(obj, group, before, apply.STEPS.get(key.kind, EnsureObject))
-        found.append(dataclasses.replace(step, id=ids[key], secret=secret))
+        found.append(dataclasses.replace(step, id=ids[key], secret=secret, alternative=alternative))
     return tuple(found)
 
 
@@ -340,6 +354,8 @@ class EnsureRecord(ApiStep):
             return Ok()
         is_new = self.exact and live.options != self.record.options
         summary = "change the recorded options" if is_new else "change the recorded objects"
+        if self.exact and not live.is_managed:
+            summary = f"take {live.name} back: kubeboot manages it again"
         return Drift(summary, "change", warning=self._warning(live) if self.exact else "")
 
     def _warning(self, live: Record) -> str:

@@ -63,9 +63,9 @@ class Handover:
 
     @classmethod
     def read(cls, api: ApiView, addon: Addon) -> Handover | None:
-        """The same with the recorded options; None if the addon is not enabled."""
+        """The same with the recorded options; None unless the addon is enabled, and managed by kubeboot."""
         record = None if addon.own else addon_records.read(api, addon.name)
-        if record is None or not record.enabled:
+        if record is None or not (record.enabled and record.is_managed):
             return None
         return cls.of(addon, load(addon, ClusterSpec(addons={addon.name: dict(record.options)}), {}))
 

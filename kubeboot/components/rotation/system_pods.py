@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Mapping
 
 from kubeboot.components.network import other_pod_network
 from kubeboot.config.security import SYSTEM_NAMESPACES
 from kubeboot.engine.step import Check, Drift, Ok, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records import addon_records
+from kubeboot.kube.records.addon_records import ObjectKey
 from kubeboot.steps.objects import ApiStep
 
 ANNOTATION = "kubeboot.io/authority"
@@ -30,7 +32,13 @@ class RestartSystemPods(ApiStep):
 
     def _check(self, view: View) -> Check:
         names = ", ".join(each["metadata"]["name"] for each in self._older(view.api))
-        return Drift(f"restart the pods of {names}", "change") if names else Ok()
+        warning = ""
+        if left := shortened(addon_records.read_unmanaged(view.api)):
+            warning = (
+                f"the pods of addons that are handed over are not restarted: {left}; restart them after the"
+                " rotation with `kubectl rollout restart`, so that they read the new CA"
+            )
+        return Drift(f"restart the pods of {names}", "change", warning=warning) if names else Ok(warning)
 
     def apply(self, target: Target, values: Values) -> None:
         patch = {"spec": {"template": {"metadata": {"annotations": {ANNOTATION: self.authority}}}}}
@@ -46,9 +54,16 @@ class RestartSystemPods(ApiStep):
             **dict.fromkeys(SYSTEM_NAMESPACES),
             **({} if self.manages_network else dict.fromkeys(other_pod_network.list_namespaces(api))),
         }
+        unmanaged = {record.name: record.objects for record in records if not record.is_managed}
         for namespace in sorted(labels):
             for kind in _KINDS:
                 for each in api.list("apps/v1", kind, namespace, labels[namespace]):
                     annotations = each["spec"]["template"].get("metadata", {}).get("annotations") or {}
-                    if annotations.get(ANNOTATION) != self.authority:
+                    if annotations.get(ANNOTATION) != self.authority and not _is_of(unmanaged, each):
                         yield each
+
+
+def _is_of(addons: Mapping[str, Collection[ObjectKey]], workload: Object) -> bool:
+    """Another tool may have removed the addon's label."""
+    label = (workload["metadata"].get("labels") or {}).get(addon_records.LABEL)
+    return label in addons or any(ObjectKey.of(workload) in objects for objects in addons.values())

@@ -21,4 +21,9 @@ def work_of(pod: Object) -> str:
 
 def work_of_addon(pod: Object) -> str:
     """Return what the controllers of this pod's addon do, wherever they run, or "" if it has none."""
-    return _WORK.get((pod["metadata"].get("labels") or {}).get(LABEL, ""), "")
+    return work_of_name((pod["metadata"].get("labels") or {}).get(LABEL, ""))
+
+
+def work_of_name(addon: str) -> str:
+    """Return what the controllers of this addon do, or "" if it has none."""
+    return _WORK.get(addon, "")

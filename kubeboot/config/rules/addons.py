@@ -35,9 +35,13 @@ def _enabled(spec: ClusterSpec) -> Iterator[Problem]:
             own = spec.addon_templates  # a directory is read later, and its errors are reported then
             if addons.is_enabled(spec, name) and own.directory is None and name not in own.inline:
                 hint = "`kubeboot addon list` shows all addons; add your own with addonTemplates.directory"
-                yield Problem(path, "there is no such addon", did_you_mean(name, list(known)) or hint)
+                hint = addons.core_component_hint(name) or did_you_mean(name, list(known)) or hint
+                yield Problem(path, "there is no such addon", hint)
             continue
         if given.get(addons.ENABLED) is False:
+            if not addons.is_managed(spec, name):
+                message = "is handed over, so kubeboot does not remove it"
+                yield Problem(path, message, addons.removal_hint(name))
             continue
         for option, message in known[name].option_problems(given):
             yield Problem((*path, option), message)

@@ -82,7 +82,8 @@ def in_object(drift: Drift, written: Written) -> Edit | None:
     if not parts:
         return None
     addon = (wanted["metadata"].get("labels") or {}).get(addon_records.LABEL, "")
-    return Edit(f"{name} was edited outside of kubeboot ({'; '.join(parts)})", places.advice(name, addon))
+    advice = "; ".join(filter(None, (places.advice(name, addon), drift.alternative)))
+    return Edit(f"{name} was edited outside of kubeboot ({'; '.join(parts)})", advice)
 
 
 def in_step(step: Step, drift: Drift, view: View, written: Written) -> Iterator[Edit]:

@@ -178,7 +178,8 @@ def _edited_objects(tasks: Iterable[Task], cluster: Cluster) -> Iterator[Finding
                 "EditedObject",
                 f"{describe_object(step.obj)} was edited manually, and the upgrade would revert {edits}",
                 f"save it with `kubectl -n {meta['namespace']} get {kind} {meta['name']} -o yaml`, continue"
-                " with `--ignore-preflight-errors EditedObject`, and repeat your edit afterwards",
+                " with `--ignore-preflight-errors EditedObject`, and repeat your edit afterwards"
+                + (f"; {step.alternative}" if step.alternative else ""),
             )
 
 

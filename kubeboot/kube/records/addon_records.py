@@ -3,6 +3,9 @@
 The object list shows what a new version of the addon has dropped, and what remains to be removed.
 If an addon has Secrets or credentials, its options and files are in a Secret of the same name: more people
 may read ConfigMaps.
+
+The ConfigMap of an addon that is handed over has a prefix on its keys. An earlier version therefore sees a
+disabled addon without objects, and neither reverts nor deletes what the other tool manages.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from typing import Any, NamedTuple
 from kubeboot import read_only, render
 from kubeboot.config import url_credentials
 from kubeboot.config.addon_stores import RESTRICTED, STORES
-from kubeboot.config.addons import ENABLED, Addon
+from kubeboot.config.addons import ENABLED, MANAGED, Addon
 from kubeboot.config.spec import AddonTemplate, ClusterSpec
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import Api, ApiAccessDenied, ApiView, Object, get_if_allowed
@@ -29,6 +32,7 @@ LABEL = "kubeboot.io/addon"
 _PREFIX = "kubeboot-addon-"
 _OPTIONS, _OBJECTS, _OWN = "options", "objects", "template"
 _CONTINUED_IN = "secret"
+_UNMANAGED = "unmanaged."
 _SECRET_KIND = re.compile("^kind: Secret$", re.MULTILINE)
 _GZIP_MAGIC = b"\x1f\x8b"
 _MAX_BYTES = 1 << 20
@@ -63,11 +67,21 @@ class Record:
     objects: tuple[ObjectKey, ...]
     own: AddonTemplate | None = None
     has_secrets: bool = False
+    is_managed: bool = True
 
     @property
     def enabled(self) -> bool:
         """False if the record only lists the objects that a disabled addon has left behind."""
         return self.options.get(ENABLED, True) is not False
+
+    @property
+    def settings(self) -> dict[str, Any]:
+        """The addon's entry in a configuration."""
+        return {**self.options, **({} if self.is_managed else {MANAGED: False})}
+
+    def handed_over(self, objects: tuple[ObjectKey, ...]) -> Record:
+        """Return the record of the addon once these objects are left to another tool."""
+        return _with_restriction(dataclasses.replace(self, objects=objects, is_managed=False))
 
     @functools.cached_property
     def _content(self) -> Mapping[str, str | bytes]:
@@ -95,6 +109,9 @@ class Record:
             public = {name: value for name, value in built_in.items() if not url_credentials.are_in(value)}
             options = render.dump(public if self.enabled else {ENABLED: False})
             content = {_OPTIONS: options, _OBJECTS: content[_OBJECTS], _CONTINUED_IN: f"{_PREFIX}{self.name}"}
+        if not self.is_managed:
+            hidden = {f"{_UNMANAGED}{name}": value for name, value in content.items()}
+            content = {**hidden, _OPTIONS: render.dump({ENABLED: False})}
         data = {name: text for name, text in content.items() if isinstance(text, str)}
         packed = {name: to_base64(value) for name, value in content.items() if isinstance(value, bytes)}
         return {**self._head("ConfigMap"), "data": data, **({"binaryData": packed} if packed else {})}
@@ -114,14 +131,24 @@ class Record:
     @classmethod
     def from_object(cls, config_map: Object, secret: Object | None = None) -> Record:
         """Return the inverse of `to_object` and `to_secret`."""
-        packed = {**(config_map.get("binaryData") or {}), **((secret or {}).get("data") or {})}
-        data = dict(config_map.get("data") or {})
+        packed = {**_entries(config_map, "binaryData"), **((secret or {}).get("data") or {})}
+        data = _entries(config_map, "data")
         data |= {name: _unpack(base64.b64decode(text)) for name, text in packed.items()}
         own = _parse_template(data[_OWN]) if data.get(_OWN) else None
         objects = tuple(_key(line) for line in data.get(_OBJECTS, "").splitlines())
         name = str(config_map["metadata"]["name"]).removeprefix(_PREFIX)
         options = render.load(data.get(_OPTIONS, "")) or {}
-        return _with_restriction(cls(name, options, objects, own, bool(data.get(_CONTINUED_IN))))
+        has_secrets = bool(data.get(_CONTINUED_IN))
+        return _with_restriction(cls(name, options, objects, own, has_secrets, _is_managed(config_map)))
+
+
+def _is_managed(config_map: Object) -> bool:
+    return not any(name.startswith(_UNMANAGED) for name in config_map.get("data") or ())
+
+
+def _entries(config_map: Object, field: str) -> dict[str, str]:
+    prefix, entries = "" if _is_managed(config_map) else _UNMANAGED, config_map.get(field) or {}
+    return {name.removeprefix(prefix): value for name, value in entries.items() if name.startswith(prefix)}
 
 
 def _with_restriction(record: Record) -> Record:
@@ -198,7 +225,7 @@ def delete(api: Api, name: str) -> None:
 
 def _with_secret(api: ApiView, config_map: Object) -> Record:
     """Return the record; without options and files if these credentials may not read its Secret."""
-    name = (config_map.get("data") or {}).get(_CONTINUED_IN)
+    name = _entries(config_map, "data").get(_CONTINUED_IN)
     secret = get_if_allowed(api, "v1", "Secret", name, KUBE_SYSTEM) if name else None
     return Record.from_object(config_map, secret)
 
@@ -223,6 +250,16 @@ def read_all(api: ApiView) -> tuple[Record, ...]:
     return tuple(_with_secret(api, each) for each in records)
 
 
+def read_managed(api: ApiView) -> tuple[Record, ...]:
+    """Return the records of the enabled addons, except for those that are handed over."""
+    return tuple(record for record in read_all(api) if record.enabled and record.is_managed)
+
+
+def read_unmanaged(api: ApiView) -> Mapping[str, Record]:
+    """Return the records of the addons that are handed over, by name."""
+    return {record.name: record for record in read_all(api) if not record.is_managed}
+
+
 def readable_options(api: ApiView, names: Collection[str]) -> Mapping[str, Mapping[str, Any]]:
     """Return the options of these addons, if they are enabled and these credentials may read them."""
     found = {}
@@ -240,5 +277,5 @@ def with_enabled(spec: ClusterSpec, api: ApiView) -> ClusterSpec:
         return spec
     own = {record.name: record.own for record in records if record.own is not None}
     templates = spec.addon_templates.model_copy(update={"inline": own})
-    options = {record.name: dict(record.options) for record in records}
+    options = {record.name: record.settings for record in records}
     return spec.model_copy(update={"addons": options, "addon_templates": templates})
