@@ -6,7 +6,7 @@ import ipaddress
 import itertools
 from collections.abc import Iterable
 
-from kubeboot.components.network import coredns, flannel_backends
+from kubeboot.components.network import coredns, flannel_backends, providers
 from kubeboot.components.node import kernel
 from kubeboot.config import node_cidrs
 from kubeboot.config.existing_cluster import RECREATE
@@ -50,7 +50,7 @@ def overlap(context: PreflightContext) -> Iterable[Finding]:
 
 def _may_be_pods(context: PreflightContext, kind: str) -> bool:
     """Return whether a range may hold the cluster's pod addresses, on links and routes of any name."""
-    return kind == "pod" and not context.spec.networking.has_flannel
+    return kind == "pod" and not providers.of(context.spec).links()
 
 
 @on_member("adapt")

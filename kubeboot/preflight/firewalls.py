@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from kubeboot.components.network import docker_forwarding, firewall, restricted_ports
+from kubeboot.components.network import docker_forwarding, firewall, providers, restricted_ports
 from kubeboot.host.model import Chain, Rule
 from kubeboot.preflight import config_dirs, other_clusters
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
@@ -100,12 +100,12 @@ def _firewall_finding(context: PreflightContext, name: str, problem: str) -> Fin
 @on_member("adapt")
 def public_ports(context: PreflightContext) -> Iterable[Finding]:
     """Warn about a public address on any interface, because the internal ports listen on all of them."""
-    networking = context.spec.networking
     if not (context.node.is_node and restricted_ports.ports(context.spec, context.node)):
         return
     public = [nic.name for nic in context.facts.nics if any(map(is_public, nic.addresses))]
     if public and _is_unrestricted(context):
-        has_vxlan = networking.has_flannel and networking.encryption == "none"
+        network = providers.of(context.spec)
+        has_vxlan = network.vxlan_port in network.udp_ports()
         example = ", including the pod network's VXLAN port," if has_vxlan else ""
         yield Finding(
             "PublicPorts",

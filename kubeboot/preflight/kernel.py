@@ -29,12 +29,12 @@ _DISABLED_AT_BOOT = re.compile(r"\b(?:module_blacklist|modprobe\.blacklist)=(\S+
 
 def _modules(context: PreflightContext) -> tuple[str, ...]:
     """Return the modules that a machine of this cluster needs."""
-    spec, has_flannel = context.spec, context.spec.networking.has_flannel
+    spec = context.spec
     uses_iptables = spec.networking.kube_proxy and kube_proxy.mode(spec) == "iptables"
     return (
         *kernel.MODULES,
         *((context.backend.module,) if context.backend else ()),
-        *(("nf_tables",) if has_flannel or _uses_nftables(context) else ()),
+        *(("nf_tables",) if spec.networking.traits.uses_nftables or _uses_nftables(context) else ()),
         *(IPTABLES if uses_iptables else ()),
     )
 

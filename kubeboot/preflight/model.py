@@ -7,7 +7,7 @@ import functools
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Literal, TypeVar
 
-from kubeboot.components.network import flannel_backends
+from kubeboot.components.network import flannel_backends, providers
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.errors import Symptom
@@ -125,9 +125,8 @@ class PreflightContext:
 
     @property
     def backend(self) -> flannel_backends.Backend | None:
-        """flannel's backend, or None if this machine does not run flannel."""
-        runs_flannel = self.spec.networking.has_flannel and self.node.is_node
-        return flannel_backends.of(self.spec) if runs_flannel else None
+        """The pod network's backend, or None if it has none or this machine is not a Node."""
+        return providers.of(self.spec).backend() if self.node.is_node else None
 
     def file(self, path: str) -> bytes | None:
         """Return the content that the run will write to a file, or else the file's current content."""

@@ -6,7 +6,7 @@ import fnmatch
 import re
 from collections.abc import Iterable, Mapping
 
-from kubeboot.components.network import flannel_backends
+from kubeboot.components.network import flannel_backends, providers
 from kubeboot.preflight import config_dirs
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 
@@ -35,8 +35,8 @@ _SECTION = re.compile(r"^\[(\w+)\]")
 @on_member("same")
 def nm(context: PreflightContext) -> Iterable[Finding]:
     """NetworkManager leaves these links alone when it starts or reloads, but not when it deactivates all."""
-    active, has_flannel = context.host.active_units(), context.spec.networking.has_flannel
-    if NM_UNIT in active and has_flannel and not _nm_ignores_pod_links(context):
+    active, uses_bridge = context.host.active_units(), context.spec.networking.traits.uses_bridge
+    if NM_UNIT in active and uses_bridge and not _nm_ignores_pod_links(context):
         yield Finding(
             "NetworkManager",
             "NetworkManager does not ignore the links of the pod network (cni0, flannel*), so they would "
@@ -57,7 +57,8 @@ def _nm_ignores_pod_links(context: PreflightContext) -> bool:
 @on_member("same")
 def networkd(context: PreflightContext) -> Iterable[Finding]:
     """The first .network file that matches a link applies. Links that networkd manages lose their routes."""
-    if NETWORKD_UNIT not in context.host.active_units() or not context.spec.networking.has_flannel:
+    backend = providers.of(context.spec).backend()
+    if NETWORKD_UNIT not in context.host.active_units() or backend is None:
         return
     files = sorted(
         config_dirs.read_config_files(context, NETWORKD_DIRS, ".network"),
@@ -65,7 +66,7 @@ def networkd(context: PreflightContext) -> Iterable[Finding]:
     )
     parsed = [(path, _settings(text)) for path, text in files]
     managed: dict[str, str] = {}
-    for link, properties in _pod_links(context).items():
+    for link, properties in _pod_links(backend).items():
         matching = (
             (path, settings) for path, settings in parsed if _matches(settings, {"Name": link, **properties})
         )
@@ -83,9 +84,8 @@ def networkd(context: PreflightContext) -> Iterable[Finding]:
         )
 
 
-def _pod_links(context: PreflightContext) -> Mapping[str, Mapping[str, str]]:
+def _pod_links(backend: flannel_backends.Backend) -> Mapping[str, Mapping[str, str]]:
     """Return the pod network's links, with the properties by which [Match] can select them."""
-    backend = flannel_backends.of(context.spec)
     return {
         "cni0": {"Type": "bridge", "Kind": "bridge", "Driver": "bridge"},
         backend.ipv4.name: {"Type": backend.name, "Kind": backend.name, "Driver": backend.name},
@@ -127,7 +127,7 @@ def _matches_patterns(value: str, patterns: str) -> bool:
 def dhcpcd(context: PreflightContext) -> Iterable[Finding]:
     has_filter = re.search(r"^\s*(deny|allow)interfaces\b", context.text(DHCPCD_CONFIG), re.MULTILINE)
     is_active = DHCPCD_UNIT in context.host.active_units()
-    if is_active and context.spec.networking.has_flannel and not has_filter:
+    if is_active and context.spec.networking.traits.uses_bridge and not has_filter:
         yield Finding(
             "Dhcpcd",
             "dhcpcd would add addresses and routes to the links of the pod network (cni0, flannel*, veth*)",

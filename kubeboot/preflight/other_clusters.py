@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 import shlex
 from collections.abc import Iterable
@@ -9,7 +10,7 @@ from urllib.parse import urlsplit
 
 from kubeboot import render
 from kubeboot.components.cluster import foreign_cluster
-from kubeboot.components.network import docker_forwarding, other_pod_network
+from kubeboot.components.network import docker_forwarding, other_pod_network, providers
 from kubeboot.components.node.cleanup import NFT_TABLES
 from kubeboot.components.rotation import rotation_steps
 from kubeboot.config import containerd, cri
@@ -84,7 +85,7 @@ def states(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _expected(context: PreflightContext) -> frozenset[str]:
-    expected = frozenset() if context.spec.networking.has_flannel else POD_NETWORKS
+    expected = frozenset() if context.spec.networking.traits.is_managed else POD_NETWORKS
     if context.node.cri_socket:
         expected |= {*_RUNTIMES, "/var/lib/cri-dockerd"}
     return expected | {"etcd.service"} if _hosts_external_etcd(context) else expected
@@ -212,7 +213,6 @@ FILES = (
 )
 _LINKS = re.compile(rf"cni0|flannel[.-].+|kube-ipvs0|nodelocaldns|tunl0|{other_pod_network.LINKS.pattern}")
 CNI_DIR = "/etc/cni/net.d"
-CNI_CONFIG = "10-flannel.conflist"
 CNI_STATES = ("/var/lib/cni/networks", "/var/lib/cni/flannel", "/var/lib/cni/results", "/var/lib/cni/cache")
 SUBNET_FILE = "/run/flannel/subnet.env"
 COMPONENT_CHAINS = ("KUBE-", "KUBE_")
@@ -319,7 +319,7 @@ def etcd_data(context: PreflightContext) -> Iterable[Finding]:
 @on_member("skip")
 def links(context: PreflightContext) -> Iterable[Finding]:
     """Check for leftover links. tunl0 comes with its module, and is Calico's only if it has an address."""
-    if not context.spec.networking.has_flannel:
+    if not context.spec.networking.traits.is_managed:
         return
     for link in context.host.links():
         is_foreign = _LINKS.fullmatch(link.name) and (link.name != "tunl0" or link.addresses)
@@ -332,21 +332,23 @@ def links(context: PreflightContext) -> Iterable[Finding]:
             )
 
 
-def _replaces_flannel(context: PreflightContext, name: str) -> bool:
+def _replaces(context: PreflightContext, name: str, own: str) -> bool:
     """Multus delegates to flannel, and Istio's own file is a copy of flannel's with another plugin."""
     builds_on_it = r'"type"\s*:\s*"(flannel|multus|multus-shim)"'
-    return name <= CNI_CONFIG and not re.search(builds_on_it, context.text(f"{CNI_DIR}/{name}"))
+    return name <= own and not re.search(builds_on_it, context.text(f"{CNI_DIR}/{name}"))
 
 
 @on_member("adapt")
 def cni(context: PreflightContext) -> Iterable[Finding]:
     """containerd uses the first CNI configuration in alphabetical order."""
-    if not context.spec.networking.has_flannel:
+    config_file = providers.of(context.spec).config_file
+    if config_file is None:
         return
+    own = posixpath.basename(config_file)
     for name in context.host.listdir(CNI_DIR):
         is_config = name.endswith((".conf", ".conflist", ".json"))
-        is_ours = name == CNI_CONFIG and context.is_managed
-        if is_config and not is_ours and (not context.is_managed or _replaces_flannel(context, name)):
+        is_ours = name == own and context.is_managed
+        if is_config and not is_ours and (not context.is_managed or _replaces(context, name, own)):
             yield Finding(
                 f"CNIConfig-{name}",
                 f"{CNI_DIR}/{name} exists, so pods would use another pod network",
@@ -366,7 +368,7 @@ def cni(context: PreflightContext) -> Iterable[Finding]:
 @on_member("adapt")
 def subnet(context: PreflightContext) -> Iterable[Finding]:
     """Check the subnet that flannel has stored, and the address that the bridge was created with."""
-    if not context.spec.networking.has_flannel:
+    if not context.spec.networking.traits.uses_bridge:
         return
     settings = dict(line.partition("=")[::2] for line in context.text(SUBNET_FILE).splitlines())
     networks = [
@@ -395,15 +397,15 @@ def subnet(context: PreflightContext) -> Iterable[Finding]:
 
 @on_member("skip")
 def packet_rules(context: PreflightContext) -> Iterable[Finding]:
-    has_flannel = context.spec.networking.has_flannel
+    manages_network = context.spec.networking.traits.is_managed
     for family, table in context.host.nft_tables():
-        if table in (TABLES if has_flannel else ("kube-proxy",)):
+        if table in (TABLES if manages_network else ("kube-proxy",)):
             yield Finding(
                 f"Nftables-{table}",
                 f"the nftables table {family} {table} was left by another cluster",
                 f"nft delete table {family} {table}",
             )
-    prefixes = CHAINS if has_flannel else COMPONENT_CHAINS
+    prefixes = CHAINS if manages_network else COMPONENT_CHAINS
     chains = [*_nft_chains(context, prefixes), *_legacy_chains(context, prefixes)]
     if chains:
         yield Finding(
