@@ -212,8 +212,8 @@ def _not_ready(context: DoctorContext, node: Object) -> Finding:
     name, kind = node["metadata"]["name"], Finding
     message = waits.condition_message(node, "Ready") or "its kubelet has not reported a status"
     hint = f"on {name}: journalctl -u kubelet"
-    if waits.lacks_network(node) and context.spec.networking.has_flannel:
-        kind = NeverCause  # The Node waits for flannel's pod, and not the reverse.
+    if waits.lacks_network(node) and context.spec.networking.traits.is_managed:
+        kind = NeverCause  # The Node waits for the pod network's pod, and not the reverse.
     elif waits.lacks_network(node):
         hint = f"{other_pod_network.INSTALL}; or check why its pod on {name} is not running"
     elif name != context.name:

@@ -9,7 +9,7 @@ from kubeboot.actions.doctor import network, pod_paths
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.components.effective import packet_filter
 from kubeboot.components.effective.packet_filter import LEGACY_TOOLS, Packet
-from kubeboot.components.network import firewall, flannel_backends, pod_mtu
+from kubeboot.components.network import firewall, pod_mtu, providers
 from kubeboot.components.network.flannel_backends import VXLAN, Backend
 from kubeboot.components.network.pod_network import BRIDGE
 from kubeboot.config.spec import ClusterSpec
@@ -49,6 +49,9 @@ def dropped_packets(context: DoctorContext) -> Iterable[Finding]:
 
 def are_policies_harmless(host: HostView, spec: ClusterSpec, interface: str) -> bool:
     """Return whether only forwarding has the policy `drop`, and rules accept the pods' packets before it."""
+    backend = providers.of(spec).backend()
+    if backend is None:
+        return False
     try:
         loaded = packet_filter.read(host)
     except CommandFailed:
@@ -58,11 +61,11 @@ def are_policies_harmless(host: HostView, spec: ClusterSpec, interface: str) -> 
         for pods in spec.networking.pod_ranges
         for packet in (
             Packet("forward", pods, pods, BRIDGE, BRIDGE),
-            *_both_ways(pods, pods, flannel_backends.of(spec)),
+            *_both_ways(pods, pods, backend),
             Packet("forward", pods, "", BRIDGE, interface),
         )
     ]
-    return spec.networking.has_flannel and all(
+    return all(
         chain.hook == "forward" and chain not in loaded.outcomes(chain, packet)
         for chain in loaded.chains
         if chain.policy == "drop"

@@ -346,7 +346,8 @@ def _run_check(
 
 
 def _check_workloads(machine: _Machine) -> Iterable[Finding]:
-    peers = machine.surroundings.peers if machine.surroundings and machine.spec.networking.has_flannel else ()
+    uses_ranges = machine.spec.networking.traits.uses_node_ranges
+    peers = machine.surroundings.peers if machine.surroundings and uses_ranges else ()
     ranges = {peer.name: peer.pod_ranges for peer in peers}
     found = unknown.attempt(lambda: tuple(workloads.workloads(machine.api, ranges)))
     return (_unchecked("workloads", found.error),) if isinstance(found, Unknown) else found

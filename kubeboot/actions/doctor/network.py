@@ -18,6 +18,7 @@ from kubeboot.components.network import (
     packet_rules,
     pod_addresses,
     policy_labels,
+    providers,
     tunnel_guess,
 )
 from kubeboot.components.network import network_policies as policies
@@ -53,9 +54,9 @@ def former_address(context: DoctorContext) -> Iterable[Finding]:
 
 
 def backend(context: DoctorContext) -> flannel_backends.Backend | None:
-    """Return the backend that must carry the pods' traffic; None without flannel, and during a switch."""
-    has_one_backend = context.spec.networking.has_flannel and context.network_switch is None
-    return flannel_backends.of(context.spec) if has_one_backend else None
+    """Return the backend that must carry the pods' traffic; None if there is none, and during a switch."""
+    current = providers.of(context.spec).backend()
+    return current if current and context.network_switch is None else None
 
 
 def flannel(context: DoctorContext) -> Iterable[Finding]:
@@ -137,7 +138,7 @@ def overlay(context: DoctorContext) -> Iterable[Finding]:
 
 def free_addresses(context: DoctorContext) -> Iterable[Finding]:
     """Check that this Node's pod ranges have free addresses, and that no address has leaked."""
-    if not context.spec.networking.has_flannel:
+    if not context.spec.networking.traits.uses_bridge:
         return
     reserved, leaked = pod_addresses.reserved(context.host), pod_addresses.leaked(context.host)
     full = [part for part in context.own_ranges if _count_free(part, reserved) <= 0]

@@ -22,7 +22,7 @@ _ALL_LINKS = "0"
 
 def packet_sockets(context: DoctorContext) -> Iterable[Finding]:
     networking, host = context.spec.networking, context.host
-    if not (networking.has_flannel and network_policies.is_used(context.spec)):
+    if not (networking.traits.uses_bridge and network_policies.is_used(context.spec)):
         return
     bound = {tuple(line.split()[3:5]) for line in (host.read(SOCKETS) or b"").decode().splitlines()}
     families = ("IPv6" if ":" in each else "IPv4" for each in networking.pod_ranges)

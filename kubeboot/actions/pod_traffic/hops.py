@@ -7,13 +7,12 @@ from __future__ import annotations
 
 import dataclasses
 import enum
-import json
 from collections.abc import Iterable, Iterator, Sequence
 
-from kubeboot import render, timeouts
+from kubeboot import timeouts
 from kubeboot.actions.pod_traffic.targets import Survey, Target
 from kubeboot.components.kubelet import serving
-from kubeboot.components.network import coredns
+from kubeboot.components.network import coredns, providers
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostTarget
 from kubeboot.host.pod_packets import PodProbe, PodReplies
@@ -22,7 +21,6 @@ from kubeboot.kube.objects.names import shortened
 from kubeboot.steps import connections
 
 NO_NETWORK = "no pod network is installed yet"
-_PLUGIN = "/opt/cni/bin/flannel"
 _QUERY_NUMBER = 1
 _QUICK, _THOROUGH = 0.5, 3.0
 """Seconds to wait for a reply. The IPv6 address of a new bridge is unusable for up to two."""
@@ -57,8 +55,8 @@ def examine(host: HostTarget, name: str, spec: ClusterSpec, survey: Survey, *, q
 
     A `quick` probe sends only what a sound Node needs to pass, so its problem may name the wrong hop.
     """
-    node, has_flannel = survey.nodes.get(name), spec.networking.has_flannel
-    if node is not None and node.lacks_network and not has_flannel:
+    node, plugin = survey.nodes.get(name), providers.of(spec).probe_plugin()
+    if node is not None and node.lacks_network and not spec.networking.traits.is_managed:
         return Problem(NO_NETWORK)
     if node is None or not node.is_ready:
         return Problem("the Node is not Ready", _BRIEF)
@@ -69,13 +67,14 @@ def examine(host: HostTarget, name: str, spec: ClusterSpec, survey: Survey, *, q
         (service, *(pod.address for pod in pods)),
         timeouts.extended(_QUICK if quick else _THOROUGH),
     )
-    if has_flannel:
+    if plugin:
+        path, config = plugin
         crossed = {_family(pod.address) for pod in pods if quick and pod.node != name}
         without_pod = set(map(_family, spec.networking.pod_ranges)) - {_family(pod.address) for pod in pods}
         probe = dataclasses.replace(
             probe,
-            plugin=_PLUGIN,
-            config=_plugin_config(),
+            plugin=path,
+            config=config,
             kubelets=tuple(t.address for t in survey.tunnels(name) if _family(t.address) not in crossed),
             neighbour=not quick or bool(without_pod),
         )
@@ -83,14 +82,8 @@ def examine(host: HostTarget, name: str, spec: ClusterSpec, survey: Survey, *, q
     if replies.obstacle or not replies.sources:
         return Problem(replies.obstacle or "the pod has no address")
     attempt = _Attempt(host, name, spec, survey, replies)
-    problems = list(attempt.flannel_problems() if has_flannel else attempt.other_network_problems())
+    problems = list(attempt.own_pod_problems() if plugin else attempt.running_pod_problems())
     return min(problems, key=lambda problem: problem.hop is None, default=None)
-
-
-def _plugin_config() -> str:
-    """Leave out the chained plugins, some of which look the pod up in the API."""
-    network = json.loads(render.template("flannel/cni-conf.json"))
-    return json.dumps({"name": network["name"], "cniVersion": network["cniVersion"], **network["plugins"][0]})
 
 
 @dataclasses.dataclass(frozen=True)
@@ -101,12 +94,12 @@ class _Attempt:
     survey: Survey
     replies: PodReplies
 
-    def flannel_problems(self) -> Iterator[Problem]:
+    def own_pod_problems(self) -> Iterator[Problem]:
         for family in sorted(set(map(_family, self.replies.sources))):
             yield from self._between_pods(family)
         yield from self._service()
 
-    def other_network_problems(self) -> Iterator[Problem]:
+    def running_pod_problems(self) -> Iterator[Problem]:
         """The source is a running pod, which any kind of policy may isolate, so nothing is a failure."""
         pods = [pod for pod in self.survey.dns_pods(self.name) if pod.address not in self.replies.sources]
         if silent := self._silent(pods):

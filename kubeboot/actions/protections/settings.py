@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from kubeboot.actions.protections.state import Comparison, Loss, State, Update
-from kubeboot.components.network import flannel_backends
+from kubeboot.components.network import providers
 from kubeboot.config import addons
 
 IsWeaker = Callable[[Any, Any], bool]
@@ -42,7 +42,6 @@ class Setting:
     is_weaker: IsWeaker = operator.ne
     strongest: tuple[object, ...] = ()
     command: str = ""
-    needs_flannel: bool = False
 
     def __call__(self, data: Comparison) -> Iterator[Loss]:
         if not self.applies(data.restored):
@@ -62,7 +61,7 @@ class Setting:
     def applies(self, state: State) -> bool:
         """Return whether the state has this setting."""
         section, *names = self.path.split(".")
-        if state.spec is None or (self.needs_flannel and not state.spec.networking.has_flannel):
+        if state.spec is None or self.path in state.spec.networking.traits.refused_settings:
             return False
         return section != "addons" or addons.is_enabled(state.spec, names[0])
 
@@ -102,7 +101,7 @@ def _describe(value: object) -> str:
 def pod_network(data: Comparison) -> Iterator[Loss]:
     """Report the Nodes' leftovers of the other backend, whose routes can take precedence."""
     spec, current = data.restored.spec, data.current
-    if data.reaches_workers or spec is None or not spec.networking.has_flannel:
+    if data.reaches_workers or spec is None or (backend := providers.of(spec).backend()) is None:
         return
     before = data.seen_settings.get("networking.encryption")
     if before is None and current and current.spec:
@@ -111,7 +110,7 @@ def pod_network(data: Comparison) -> Iterator[Loss]:
     is_certain = is_switching or before not in (None, spec.networking.encryption)
     if is_certain or before is None:
         yield Loss(
-            f"the restored pod network uses {flannel_backends.of(spec).title}, and the pod traffic of a Node "
+            f"the restored pod network uses {backend.title}, and the pod traffic of a Node "
             "that is set up for another backend can be lost or unencrypted until the Node is updated",
             condition="" if is_certain else "if you have changed networking.encryption since then",
             update=Update(),

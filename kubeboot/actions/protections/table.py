@@ -24,7 +24,7 @@ _UNSET = (None,)
 
 SETTINGS = (
     Setting("networking.encryption", "WireGuard is off and pod traffic between Nodes is unencrypted",
-            ranked("wireguard"), ("wireguard",), "kubeboot up --network-encryption {}", needs_flannel=True),
+            ranked("wireguard"), ("wireguard",), "kubeboot up --network-encryption {}"),
     Setting("networking.restrictPorts", "internal ports are open to machines that are not Nodes",
             ranked(True), (True,), "kubeboot up --restrict-ports={}"),
     Setting("networking.restrictMetrics", "the metrics ports are not restricted", ranked(True)),

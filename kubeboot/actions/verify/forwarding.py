@@ -28,7 +28,7 @@ _HINT = (
 
 
 def find_failures(api: Client, cluster: Survey, say: Callable[[str], None]) -> list[Outcome]:
-    if not cluster.spec.networking.has_flannel:
+    if not cluster.spec.networking.traits.uses_bridge:
         return []
     keys = [_KEYS[family] for family in cluster.families]
     command = ("cat", *(f"/proc/sys/{key.replace('.', '/')}" for key in keys))

@@ -42,15 +42,15 @@ def _probes(
             yield Probe(check, kind, source, name, address, target.port, target.node, tuple(arguments))
 
 
-def between_pods(ring: Sequence[Pair], *, has_flannel: bool) -> Iterator[Probe]:
+def between_pods(ring: Sequence[Pair], *, knows_tunnel: bool) -> Iterator[Probe]:
     """Full-size TCP uses the port that the policy denies later, which shows that the port was open before."""
     for index, pair in enumerate(ring):
         for other in around(ring, index, REACH):
             server = dataclasses.replace(other.server, name="a pod")
             check = Check.SAME_NODE if other is pair else Check.ACROSS_NODES
             yield from _probes(check, pair.client, server, "tcp", "udp")
-            # Other networks may rely on path MTU discovery. With flannel, a pod's MTU must fit all paths.
-            whole = ("unfragmented",) if has_flannel else ()
+            # Where kubeboot knows the tunnel, a pod's MTU fits all paths. Others may use MTU discovery.
+            whole = ("unfragmented",) if knows_tunnel else ()
             yield from _probes(Check.FULL_SIZE, pair.client, server, "full-udp", arguments=whole)
             second = dataclasses.replace(server, port=objects.DENIED_PORT)
             yield from _probes(Check.FULL_SIZE, pair.client, second, "full-tcp")

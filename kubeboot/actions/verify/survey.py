@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot.actions.verify.model import Endpoint
-from kubeboot.components.network import flannel_backends
+from kubeboot.components.network import providers
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiView, Object
@@ -65,9 +65,7 @@ class Survey:
     @property
     def network(self) -> str:
         """A description of the pod network."""
-        networking = self.spec.networking
-        backend = flannel_backends.of(self.spec).title
-        name = f"flannel with {backend}" if networking.has_flannel else "another pod network"
+        name = providers.of(self.spec).describe()
         return f"{name}, {' and '.join(f'IPv{each}' for each in self.families)}"
 
     def serves_node_ports(self, address: str) -> bool:

@@ -10,6 +10,7 @@ from kubeboot.actions.verify.model import Check, Outcome, Probe, Report, Result
 from kubeboot.actions.verify.pods import Pair
 from kubeboot.actions.verify.survey import Survey
 from kubeboot.actions.verify.workspace import Workspace, in_parallel
+from kubeboot.components.network import providers
 from kubeboot.kube.clients.client import Client
 
 _NEEDS_TRAFFIC = "it needs traffic between pods"
@@ -89,7 +90,8 @@ class _Run:
         self._record(in_parallel(lambda job: job[0](self._workspace, job[1]), jobs))
 
     def _check_pod_traffic(self, ring: Sequence[Pair]) -> None:
-        problems = self._probe(hops.between_pods(ring, has_flannel=self._cluster.spec.networking.has_flannel))
+        backend = providers.of(self._cluster.spec).backend()
+        problems = self._probe(hops.between_pods(ring, knows_tunnel=backend is not None))
         self._judge(problems, lambda probe: probe.check is not Check.FULL_SIZE)
         self._judge(problems, lambda probe: probe.check is Check.FULL_SIZE and self._has_sound_ends(probe))
 

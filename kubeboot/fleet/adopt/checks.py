@@ -240,7 +240,7 @@ def _member_problem(etcd: EtcdView, member: Member) -> str | None:
 
 
 def _find_in_addons(api: ApiView, spec: ClusterSpec, kept: KeptAddons) -> Iterator[Finding]:
-    if not spec.networking.has_flannel:
+    if not spec.networking.traits.is_managed:
         why = (
             network_addons.flannel_difference(api, spec.networking.pod_subnet)
             or kept.flannel

@@ -188,7 +188,7 @@ def address(context: PreflightContext) -> Iterator[Finding]:
 def stale_pod_cidr(context: PreflightContext, node: Object) -> Iterator[Finding]:
     """Warn if the machine's pod network will be reset. `kubeadm reset` leaves the old bridge behind."""
     name = context.node.name
-    if context.spec.networking.has_flannel and (used := pod_network.foreign_range(context.host, node)):
+    if context.spec.networking.traits.uses_bridge and (used := pod_network.foreign_range(context.host, node)):
         yield Finding(
             "StalePodCIDR",
             f"the pod network uses {used}, which is not the pod CIDR of Node {name}, so the adoption "

@@ -45,9 +45,9 @@ def read_spec(api: ApiView, control_plane: HostView | None = None) -> ClusterSpe
     spec = cluster_configuration.read_spec(api, control_plane)
     spec = spec.model_copy(update={"dns": Dns(managed=cluster_dns.difference(api, spec) is None)})
     pod_subnet = spec.networking.pod_subnet if "pod_subnet" in spec.networking.model_fields_set else ""
-    has_flannel = network_addons.flannel_difference(api, pod_subnet) is None
-    networking = {"pod_network": "flannel" if has_flannel else "none", "pod_subnet": pod_subnet}
-    networking |= {"flannel_mode": network_addons.read_flannel_mode(api)} if has_flannel else {}
+    is_adoptable = network_addons.flannel_difference(api, pod_subnet) is None
+    networking = {"pod_network": "flannel" if is_adoptable else "none", "pod_subnet": pod_subnet}
+    networking |= {"flannel_mode": network_addons.read_flannel_mode(api)} if is_adoptable else {}
     spec = spec.model_copy(update={"networking": spec.networking.model_copy(update=networking)})
     has_proxy = proxy_difference(api, spec) is None
     return adopted_pods.without_settings(spec).model_copy(

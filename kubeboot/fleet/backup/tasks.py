@@ -12,7 +12,7 @@ from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.components.backup import restore_steps, saved_files
 from kubeboot.components.backup.archive import SavedFile
 from kubeboot.components.etcd import repair
-from kubeboot.components.network import flannel_backends, wireguard
+from kubeboot.components.network import flannel_backends, providers, wireguard
 from kubeboot.components.rotation import rotation_steps
 from kubeboot.config import versions
 from kubeboot.config.node import NodeSettings
@@ -146,9 +146,10 @@ class RestoreTasks(TaskFactory):
 
     def changes_backend(self, task: Task) -> bool:
         """Return whether a survivor is set up for flannel's other backend, and no switch will finish that."""
-        if task.machine.role != "worker" or not self.spec.networking.has_flannel or self.is_switching:
+        backend = providers.of(self.spec).backend()
+        if task.machine.role != "worker" or backend is None or self.is_switching:
             return False
-        state, former = self.survivors[task.name], flannel_backends.other(flannel_backends.of(self.spec))
+        state, former = self.survivors[task.name], flannel_backends.other(backend)
         return state.has_wireguard != wireguard.is_used(self.spec) or not state.links.isdisjoint(former.links)
 
     def renews_tokens(self, name: str) -> bool:

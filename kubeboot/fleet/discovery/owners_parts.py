@@ -34,7 +34,7 @@ def find_for_adoption(api: ApiView, spec: ClusterSpec) -> Iterator[Finding]:
 
 def find_for_upgrade(api: ApiView, spec: ClusterSpec, source: str, target: str) -> Iterator[Finding]:
     """Report the parts that an upgrade leaves out. `target` is the final version of the upgrade."""
-    managed = {"the pod network": spec.networking.has_flannel, "the cluster DNS": spec.dns.managed}
+    managed = {"the pod network": spec.networking.traits.is_managed, "the cluster DNS": spec.dns.managed}
     yield from _name_parts([*(name for name, is_own in managed.items() if not is_own), *_node_services(api)])
     if not spec.networking.kube_proxy:
         yield from _find_proxy_skew(api, source, target)

@@ -46,7 +46,7 @@ def _find_problems(run: FleetRun, tasks: Mapping[str, Task]) -> Iterator[Finding
 
 def _find_in_cluster(run: FleetRun, tasks: Mapping[str, Task]) -> Iterator[Finding]:
     cluster = staged_run.require_cluster(run)
-    if not cluster.facts.spec.networking.has_flannel:
+    if not cluster.facts.spec.networking.traits.can_add_ipv6:
         yield Finding(
             "PodNetwork",
             "the pod network is not kubeboot's flannel, so kubeboot cannot add a second IP family to it",

@@ -109,9 +109,9 @@ def _problems(run: FleetRun, cluster: Cluster, unreachable: Container[str] = ())
                 if run.etcd is None and isinstance(etcd, etcd_client.Client):
                     client.callback(etcd.close)
                 yield from _etcd_problems(etcd, unreachable)
-        has_flannel = run.factory.spec.networking.has_flannel
+        manages_network = run.factory.spec.networking.traits.is_managed
         for node in cluster.api.list("v1", "Node", labels=CONTROL_PLANE_LABEL):
-            if not (waits.is_ready(node) or (waits.lacks_network(node) and not has_flannel)):
+            if not (waits.is_ready(node) or (waits.lacks_network(node) and not manages_network)):
                 name = node["metadata"]["name"]
                 reason = waits.condition_message(node, "Ready") or "it has not reported yet"
                 yield _Problem(f"Node {name} is not Ready: {reason}", "node", name)
@@ -121,7 +121,7 @@ def _problems(run: FleetRun, cluster: Cluster, unreachable: Container[str] = ())
 
 def report_missing_network(run: FleetRun) -> None:
     """Tell the user to install a pod network if Nodes are waiting for a user-managed one."""
-    if run.cluster is None or run.factory.spec.networking.has_flannel:
+    if run.cluster is None or run.factory.spec.networking.traits.is_managed:
         return
     if any(run.cluster.api.list("v1", "Node", keep=waits.lacks_network)):
         run.runner.emit(Notice("info", other_pod_network.INSTALL))

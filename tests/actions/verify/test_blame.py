@@ -32,7 +32,7 @@ def probes(size: int) -> list[Probe]:
         )
 
     ring = [Pair(Node(f"n{node}", ()), pod(node, 2), pod(node, 3)) for node in range(size)]
-    return list(hops.between_pods(ring, has_flannel=True))
+    return list(hops.between_pods(ring, knows_tunnel=True))
 
 
 def blamed(size: int, fails: Callable[[Probe], bool]) -> set[str]:

@@ -171,7 +171,7 @@ def test_flannel_with_other_settings_stays_user_managed(network: str, why: str |
     api.put(config_map("kube-flannel-cfg", "net-conf.json", network, "kube-flannel"))
     found = network_addons.flannel_difference(api, "10.42.0.0/16")
     assert found is None if why is None else why in str(found)
-    assert settings.read_spec(api).networking.has_flannel is (why is None)
+    assert settings.read_spec(api).networking.traits.is_managed is (why is None)
 
 
 def test_flannel_on_a_different_network_than_the_nodes_stays_user_managed() -> None:
