@@ -301,11 +301,6 @@ class Networking(Model):
         return TRAITS[self.pod_network]
 
     @property
-    def has_flannel(self) -> bool:
-        """Return whether kubeboot installs the pod network."""
-        return self.pod_network == "flannel"
-
-    @property
     def pod_ranges(self) -> tuple[str, ...]:
         """Return the pod range of each IP family. The result is empty if Nodes get no pod CIDR."""
         return tuple(part.strip() for part in self.pod_subnet.split(",") if part.strip())

@@ -34,5 +34,5 @@ def test_no_command_installs_flannel_or_kube_proxy_if_disabled(spec: ClusterSpec
         assert engine_plan.topological_order(engine_plan.predecessors(plan)), name
         ids = {step.id for step in plan.steps}
         has_flannel = {each for each in ids if "flannel" in each or each.startswith("network/")}
-        assert not has_flannel or networking.has_flannel, name
+        assert not has_flannel or networking.pod_network == "flannel", name
         assert networking.kube_proxy or "proxy/daemonset-kube-proxy" not in ids, name
