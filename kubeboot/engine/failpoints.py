@@ -31,7 +31,7 @@ from kubeboot import errors
 from kubeboot.engine.step import Target
 from kubeboot.host import transfer
 from kubeboot.host.api import HOST_WRITES, HostTarget, write_methods
-from kubeboot.kube.clients.api import Api, ApiView
+from kubeboot.kube.clients.api import Api, WatchableApi
 from kubeboot.kube.etcd.etcd_api import Etcd, EtcdView
 
 VARIABLE = "KUBEBOOT_FAIL"
@@ -135,7 +135,7 @@ LeavePartialState = Callable[[], object]
 """Creates the partial state of a failpoint, such as a temporary file, before the run fails there."""
 PlaceCallback = Callable[[str, str, LeavePartialState], None]
 """Called at each failpoint, with the step's id and the operation."""
-API_WRITES = write_methods(Api, ApiView)
+API_WRITES = write_methods(Api, WatchableApi)
 ETCD_WRITES = write_methods(Etcd, EtcdView) - {"exclusively"}
 _ATOMIC_WRITES = frozenset({"write", "put", "symlink"})
 """Methods that write a temporary file and rename it."""

@@ -15,7 +15,7 @@ from kubeboot.components.workloads.places import Places
 from kubeboot.components.workloads.replicas import Replica, Workload
 from kubeboot.components.workloads.view import ClusterView
 from kubeboot.config import versions
-from kubeboot.kube.clients.api import Api, Object
+from kubeboot.kube.clients.api import Object, WatchableApi
 from kubeboot.kube.etcd.etcd_api import EtcdView
 from kubeboot.kube.objects.endpoint_slices import ready_endpoints
 
@@ -40,7 +40,7 @@ class Correction:
 class UpgradeContext:
     """A cluster before an upgrade or a rollback."""
 
-    api: Api
+    api: WatchableApi
     source: str
     """The running version."""
     target: str

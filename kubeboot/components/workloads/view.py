@@ -18,7 +18,7 @@ from kubeboot.components.node.placement import NodeState
 from kubeboot.components.workloads import heartbeats, places, replicas
 from kubeboot.components.workloads.places import Places
 from kubeboot.components.workloads.replicas import Controller, Replica, Workload
-from kubeboot.kube.clients.api import Api, ApiError, ApiTimeout, Collection, Object
+from kubeboot.kube.clients.api import ApiError, ApiTimeout, Collection, Object, WatchableApi
 from kubeboot.kube.clients.watch import Mirror
 from kubeboot.kube.objects.names import full_name
 from kubeboot.kube.objects.selectors import selects_labels
@@ -66,7 +66,7 @@ class ClusterView:
     All times are from this machine's clock.
     """
 
-    def __init__(self, api: Api) -> None:
+    def __init__(self, api: WatchableApi) -> None:
         self.api = api
         self.round = 0
         """Counts the updates."""

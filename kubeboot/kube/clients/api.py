@@ -182,7 +182,28 @@ class ApiView(Protocol):
         ...
 
 
-class Api(ApiView, Protocol):
+class WatchableApi(ApiView, Protocol):
+    """Read access that can also follow changes."""
+
+    def list_versioned(self, collection: Collection, keep: Callable[[Object], T]) -> Changes[T]:
+        """List the objects for a later `watch`. Here they come with their managedFields."""
+        ...
+
+    def watch(
+        self, collection: Collection, version: str, keep: Callable[[Object, bool], T]
+    ) -> Changes[T] | None:
+        """Return the events from `version` until a second from now, or None if that version has expired.
+
+        `keep` gets each object, and whether it was deleted. A failed request is not repeated.
+        """
+        ...
+
+    def clock(self) -> float | None:
+        """Return the server's time, in whole seconds since the epoch."""
+        ...
+
+
+class Api(WatchableApi, Protocol):
     """Read and write access to the Kubernetes API."""
 
     def apply(self, obj: Object) -> Object:
@@ -212,23 +233,6 @@ class Api(ApiView, Protocol):
         Reasons are a budget, a webhook's denial with any status, and a namespace that is being deleted.
         `uid`: only this pod, not a later one of the same name.
         """
-        ...
-
-    def list_versioned(self, collection: Collection, keep: Callable[[Object], T]) -> Changes[T]:
-        """List the objects for a later `watch`. Here they come with their managedFields."""
-        ...
-
-    def watch(
-        self, collection: Collection, version: str, keep: Callable[[Object, bool], T]
-    ) -> Changes[T] | None:
-        """Return the events from `version` until a second from now, or None if that version has expired.
-
-        `keep` gets each object, and whether it was deleted. A failed request is not repeated.
-        """
-        ...
-
-    def clock(self) -> float | None:
-        """Return the server's time, in whole seconds since the epoch."""
         ...
 
 

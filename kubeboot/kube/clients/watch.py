@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Generic, TypeVar
 
 from kubeboot import timeouts, waiting
-from kubeboot.kube.clients.api import Api, Changes, Collection, Object
+from kubeboot.kube.clients.api import Changes, Collection, Object, WatchableApi
 
 T = TypeVar("T")
 
@@ -31,7 +31,7 @@ class Mirror(Generic[T]):
 
     def __init__(
         self,
-        api: Api,
+        api: WatchableApi,
         collection: Collection,
         keep: Callable[[Object], tuple[str, T | None]],
         notify: Callable[[T | None, T | None], None] = lambda old, new: None,

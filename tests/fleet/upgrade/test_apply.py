@@ -142,12 +142,12 @@ def test_a_node_is_drained_if_the_minor_changes_and_another_node_can_take_its_po
     assert sorted(after(machines, line).report.drained) == drained.split()
 
 
-def test_nodes_are_read_for_a_batch_and_not_for_each_drain(monkeypatch: pytest.MonkeyPatch) -> None:
-    """They are read after the previous batch, to choose the drains, and to record the workloads."""
+def test_nodes_are_not_listed_again_for_a_batch_or_a_drain(monkeypatch: pytest.MonkeyPatch) -> None:
     respond, lists, counts = ApiServer.respond, [], []
 
     def count(server: ApiServer, request: Any) -> Any:
-        lists.append(request.path.partition("?")[0] == "/api/v1/nodes" and "Selector" not in request.path)
+        path, _, query = request.path.partition("?")
+        lists.append(path == "/api/v1/nodes" and "Selector" not in query and "watch" not in query)
         return respond(server, request)
 
     def listen(event: Any) -> None:
@@ -159,7 +159,7 @@ def test_nodes_are_read_for_a_batch_and_not_for_each_drain(monkeypatch: pytest.M
 
     monkeypatch.setattr(ApiServer, "respond", count)
     created(WORKERS).run(UPGRADE, listen=listen)
-    assert counts == [3, 0]
+    assert counts == [0, 0]
 
 
 def test_a_warning_names_the_unmanaged_daemon_sets_that_are_not_waited_for() -> None:

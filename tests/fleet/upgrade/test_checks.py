@@ -88,6 +88,7 @@ class Cluster:
             etcd=SimpleNamespace(access=SimpleNamespace(etcd=self.etcd)),
             results=MachineResults(self.emitted.append),
             runner=SimpleNamespace(emit=self.emitted.append),
+            disruptions=SimpleNamespace(guard=SimpleNamespace(view=None)),
         )
         facts = SimpleNamespace(spec=self.spec, upgrade=self.current)
         run.cluster = cluster = SimpleNamespace(api=self.api, facts=facts, lead=reached)
