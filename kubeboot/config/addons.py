@@ -358,8 +358,12 @@ def removal_hint(name: str) -> str:
 
 
 def images(spec: ClusterSpec) -> Mapping[str, str]:
-    """Return the image references of all enabled addons, by component."""
-    needed = (addon.needed_images(spec.addons[addon.name]) for addon in enabled(spec))
+    """Return the image references of all enabled addons, by component.
+
+    The cluster stores this list, so its order does not depend on the order of a Cluster file.
+    """
+    by_name = spec.model_copy(update={"addons": dict(sorted(spec.addons.items()))})
+    needed = (addon.needed_images(spec.addons[addon.name]) for addon in enabled(by_name))
     return {component: name for each in needed for component, name in each.items()}
 
 

@@ -46,6 +46,14 @@ def test_the_worker_is_repaired_and_then_the_addon_is_changed(created: DataCentr
     assert store.get("clusterissuers", "acme")
 
 
+def test_an_addon_that_sorts_before_the_others_leaves_nothing_to_do(created: DataCentre) -> None:
+    centre = created.fork()
+    for name in ("metrics-server", "headlamp"):
+        config = centre.config("cp-1 w-1", addons={name: {}})
+        centre.run(f"up --config {config}").require_success()
+    assert "kubeboot-fleet" not in centre.run(f"plan --config {config}").text
+
+
 def test_a_webhook_that_refuses_built_in_objects_does_not_block_the_repair(created: DataCentre) -> None:
     centre, respond = created.fork(), ApiServer.respond
     centre["w-1"].stop("kubelet.service")
