@@ -12,6 +12,7 @@ from typing import Any
 from kubeboot.actions.protections.state import Comparison, Loss, State, Update
 from kubeboot.components.network import providers
 from kubeboot.config import addons
+from kubeboot.config.spec import ClusterSpec
 
 IsWeaker = Callable[[Any, Any], bool]
 """Returns whether a restored value may protect less than the current one."""
@@ -117,6 +118,12 @@ def pod_network(data: Comparison) -> Iterator[Loss]:
         )
 
 
+def _disabling(spec: ClusterSpec, name: str) -> Iterator[str]:
+    if not addons.is_managed(spec, name):
+        yield f"kubeboot addon enable {name} --set {addons.MANAGED}=true --no-wait"
+    yield f"kubeboot addon disable {name}"
+
+
 def disabled_addons(data: Comparison) -> Iterator[Loss]:
     """Every addon has rights in the cluster. Without proof, name only those that clients can reach."""
     spec = data.restored.spec
@@ -131,6 +138,6 @@ def disabled_addons(data: Comparison) -> Iterator[Loss]:
         if names := [name for name in names if is_certain or name in exposed]:
             yield Loss(
                 f"the restore enables these addons, with their rights and ports: {', '.join(names)}",
-                tuple(f"kubeboot addon disable {name}" for name in names),
+                tuple(command for name in names for command in _disabling(spec, name)),
                 "" if is_certain else "for those that you have disabled since the data was saved",
             )
