@@ -2,11 +2,25 @@
 
 from __future__ import annotations
 
+from tests.fakes.datacentre.etcd import Etcd
+from tests.fakes.datacentre.machine import Machine
 from tests.model import facts
 from tests.model.commands import Force, Obstacle
 from tests.model.operator import Operator
 from tests.model.rules import rule
 from tests.model.truth import Cluster
+
+DASHBOARD = "headlamp/headlamp"
+
+
+def _is_scaled_down(machine: Machine) -> list[bool]:
+    found = (member.store.get("deployments", DASHBOARD) for member in machine.running(Etcd))
+    return [bool(each) and each["spec"]["replicas"] == 0 for each in found]
+
+
+SCALED_DASHBOARD = facts.Fact(
+    "another tool's change to the dashboard lasts", facts.Home.DATA, _is_scaled_down
+)
 
 
 def toggle(op: Operator, cluster: Cluster, setting: facts.Setting) -> None:
@@ -67,6 +81,25 @@ def change_addon(op: Operator, cluster: Cluster) -> None:
     if op.chance(0.6):
         line = op.pick(("addon disable local-path", "addon disable local-path --delete-volumes"))
         op.anywhere(line, cluster, wants={facts.LOCAL_PATH: False})
+    elif not cluster.unfinished:
+        hand_over_addon(op, cluster)
+
+
+def hand_over_addon(op: Operator, cluster: Cluster) -> None:
+    """What another tool changes in the addon outlasts all later commands, until the addon is taken back."""
+    exists = facts.exists("deployments", DASHBOARD)
+    op.anywhere("addon enable headlamp --set managed=false --no-wait", cluster, wants={exists: True})
+    server = op.pick(op.estate.api_servers(cluster))
+    live = server.store.get("deployments", DASHBOARD)
+    server.write("deployments", {**live, "spec": {**live["spec"], "replicas": 0}})
+    cluster.wanted[SCALED_DASHBOARD] = frozenset({True})
+    op.up(cluster)
+    if op.chance(0.3):
+        line = "addon enable headlamp --set managed=true --no-wait"
+        op.anywhere(line, cluster, wants={SCALED_DASHBOARD: False})
+    elif op.chance(0.5):
+        handed_over = Obstacle("the addon is handed over", "KB_ADDON", Force.FORBIDS)
+        op.anywhere("addon disable headlamp", cluster, obstacles=(handed_over,))
 
 
 @rule("verify")
