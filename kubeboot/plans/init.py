@@ -20,7 +20,7 @@ from kubeboot.components.credentials import (
 )
 from kubeboot.components.etcd import defragmentation, external_etcd, snapshots, stacked_etcd
 from kubeboot.components.etcd.learner import CorrectAddress
-from kubeboot.components.kubelet import config, kubelet_service
+from kubeboot.components.kubelet import checkpoint_change, config
 from kubeboot.components.load_balancer import haproxy, keepalived
 from kubeboot.components.network import flannel, providers
 from kubeboot.components.node import cleanup, node_registration
@@ -160,7 +160,10 @@ def _kubelet(spec: ClusterSpec, node: NodeSettings, catalog: Catalog, source: So
     written = {"control-plane/kube-apiserver", "kubeconfig/super-admin"}
     requires = step_order.ids(pod_network) | written | stacked_etcd.manifest_refs(spec)
     kubelet_config = render.dump(config.kubelet_config(spec))
-    return (*pod_network, *kubelet_service.steps(spec, node, catalog, source, kubelet_config, requires))
+    return (
+        *pod_network,
+        *checkpoint_change.kubelet_steps(spec, node, catalog, source, kubelet_config, requires),
+    )
 
 
 def _cluster_info(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:

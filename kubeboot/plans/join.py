@@ -16,7 +16,13 @@ from kubeboot.components.credentials import (
     shared_certs,
 )
 from kubeboot.components.etcd import defragmentation, external_etcd, joining_member, snapshots
-from kubeboot.components.kubelet import certificate, kubeconfig, kubelet_service, standalone
+from kubeboot.components.kubelet import (
+    certificate,
+    checkpoint_change,
+    kubeconfig,
+    kubelet_service,
+    standalone,
+)
 from kubeboot.components.load_balancer import (
     haproxy,
     haproxy_kubeadm_nodes,
@@ -89,7 +95,7 @@ def plan_worker(spec: ClusterSpec, node: NodeSettings, source: Source, cluster: 
         kubeconfig.worker_step(spec, node, authority),
         *load_balancer,
         *pod_network,
-        *kubelet_service.steps(spec, node, catalog, source, cluster.kubelet_config, before_kubelet),
+        *checkpoint_change.kubelet_steps(spec, node, catalog, source, cluster.kubelet_config, before_kubelet),
         *(() if MANIFEST in step_order.ids(load_balancer) else (kubelet_service.manifest_dir_step(node),)),
         *node_registration.worker_steps(spec, node),
     )
@@ -148,7 +154,7 @@ def plan_control_plane(
         *load_balancer,
         *pod_network,
         *haproxy.ready_steps(spec, node, control_plane_pods.READY),
-        *kubelet_service.steps(spec, node, catalog, source, cluster.kubelet_config, before_kubelet),
+        *checkpoint_change.kubelet_steps(spec, node, catalog, source, cluster.kubelet_config, before_kubelet),
         *node_registration.steps(spec, node),
         cleanup.former_table_step(node.name),
         *haproxy_kubeadm_nodes.server_steps(spec, node),

@@ -21,7 +21,7 @@ from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.credentials import shared_certs
 from kubeboot.components.credentials.certificates import EnsureCertificate
 from kubeboot.components.etcd import data, etcd_machine, joining_member, stacked_etcd
-from kubeboot.components.kubelet import kubeconfig
+from kubeboot.components.kubelet import checkpoints, kubeconfig
 from kubeboot.components.rotation.rotation_steps import RestoreWithChain
 from kubeboot.config import etcd_flags
 from kubeboot.config.node import NodeSettings
@@ -232,5 +232,7 @@ class _Start(units.EnsureRunning):
     """Starts a unit whose files may just have been restored."""
 
     def apply(self, target: Target, values: Values) -> None:
+        if self.id == KUBELET:
+            checkpoints.delete_outdated(target.host)
         target.host.daemon_reload()
         target.host.restart(self.unit)

@@ -12,13 +12,13 @@ from collections.abc import Mapping
 
 from kubeboot import render
 from kubeboot.artifacts.api import Catalog, Source
-from kubeboot.components.kubelet import graceful_shutdown, pull_records, version_change
+from kubeboot.components.kubelet import checkpoints, graceful_shutdown, pull_records, version_change
 from kubeboot.components.kubelet.config import can_ask_for_certificate, flags_env, node_config
 from kubeboot.config import command_line, containerd, cri, derived, security
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.patches import user_patches
 from kubeboot.config.spec import ClusterSpec, Patch
-from kubeboot.engine.step import Blocked, Check, ConfiguredUnit, Drift, Ok, Step, StepRef, View
+from kubeboot.engine.step import Blocked, Check, ConfiguredUnit, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Unit
@@ -79,9 +79,15 @@ class RunKubelet(units.EnsureUnit):
     flags: str
     """The expected content of the file; it is read only if the kubelet has other flags."""
 
+    def apply(self, target: Target, values: Values) -> None:
+        checkpoints.delete_outdated(target.host)
+        super().apply(target, values)
+
     def compare_process(self, host: HostView, unit: Unit) -> Drift | None:
         if drift := super().compare_process(host, unit):
             return drift
+        if checkpoints.read_outdated(host):
+            return Drift(f"restart {self.unit} without its outdated checkpoints", "change")
         if not _missing_flags(unit, self.flags):
             return None
         # the file may be the user's own, if its step is skipped

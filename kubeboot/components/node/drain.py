@@ -74,6 +74,22 @@ class Cordon(Step):
         cordon(target.api, self.node, self.mark)
 
 
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Uncordon(Step):
+    """The Node has no cordon with this mark. Any other cordon stays."""
+
+    node: str
+    mark: str
+
+    def check(self, view: View, values: Values) -> Check:
+        node = view.api.get("v1", "Node", self.node) or {"metadata": {}}
+        is_marked = self.mark in (node["metadata"].get("annotations") or {})
+        return Drift(f"uncordon {self.node}", "change") if is_marked else Ok()
+
+    def apply(self, target: Target, values: Values) -> None:
+        uncordon(target.api, self.node, self.mark)
+
+
 def cordon(api: Api, node: str, mark: str, value: str = MARKED) -> None:
     """Mark the Node as unschedulable, and write the annotation."""
     patch = {"metadata": {"annotations": {mark: value}}, "spec": {"unschedulable": True}}

@@ -10,7 +10,7 @@ import time
 
 from kubeboot import errors, unknown
 from kubeboot.actions.machine.run_plan import dry_run_in_batches, publish_progress, without_frame
-from kubeboot.components.kubelet import kubelet_service
+from kubeboot.components.kubelet import checkpoint_change, kubelet_service
 from kubeboot.components.runtime import containerd
 from kubeboot.engine import failpoints, journal
 from kubeboot.engine.events import (
@@ -62,6 +62,11 @@ class Preview:
         return any(
             step.step in services and step.impact != "none" for step in self.steps if step.state == "drift"
         )
+
+    @property
+    def needs_drain(self) -> bool:
+        """Whether a checkpoint of the running kubelet would be deleted."""
+        return any(step.step == checkpoint_change.STEP and step.impact == "drain" for step in self.steps)
 
     @property
     def repairs_node(self) -> bool:

@@ -40,6 +40,7 @@ def find_change(run: FleetRun, task: Task, answers: ClusterReadCache, cluster: C
             lacks_images=preview.imports_images,
             repairs_node=preview.repairs_node,
             disrupts_pods=preview.disrupts_pods,
+            needs_drain=preview.needs_drain,
         )
     run.results.add(HostFinished(task.name, "ok", ok=len(preview.steps)))
     return None

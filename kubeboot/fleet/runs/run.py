@@ -11,6 +11,8 @@ from kubeboot import errors
 from kubeboot.actions.machine import endpoint_check
 from kubeboot.actions.state.verdict import Evidence, State, Verdict
 from kubeboot.actions.workloads.guard import WorkloadGuard
+from kubeboot.components.kubelet import checkpoint_change
+from kubeboot.components.kubelet.checkpoint_change import Handling
 from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import HostFinished
@@ -203,10 +205,21 @@ class FleetRun:
         if machine.role == "etcd" and self.etcd is not None:
             task = self.factory.set_up_etcd(machine, self.etcd)
         else:
-            task = self.factory.join(machine, cluster)
+            task = self._with_checkpoint_rule(self.factory.join(machine, cluster))
             self.facts[machine.name] = machine.facts
             self._note_node(task)
         return dataclasses.replace(task, is_down=task.is_member and machine.name in self.verdict.down)
+
+    def _with_checkpoint_rule(self, task: Task) -> Task:
+        """Only `up` drains for the kubelet's checkpoints. An adoption keeps the kubelet's settings."""
+        if self.purpose.read_foreign:
+            plan = task.plan.without({checkpoint_change.STEP})
+        elif self.purpose.changes_settings and task.is_member and task.node and task.node.is_node:
+            plan = checkpoint_change.with_handling(task.plan, Handling.WILL_DRAIN)
+            plan = checkpoint_change.with_uncordon(plan, task.on).without(self.factory.skip)
+        else:
+            plan = checkpoint_change.with_handling(task.plan, Handling.WARNS)
+        return dataclasses.replace(task, plan=plan)
 
     def _note_node(self, task: Task) -> None:
         if task.node is not None and task.node.is_node:

@@ -70,6 +70,8 @@ class Task:
     """Whether the member's kubelet, etcd or API server was not running when the run began."""
     disrupts_pods: bool = False
     """Whether the member's plan restarts its kubelet or containerd."""
+    needs_drain: bool = False
+    """Whether the member's plan deletes a checkpoint of its running kubelet."""
 
     @property
     def name(self) -> str:

@@ -24,7 +24,7 @@ from kubeboot.fleet.runs.batches import worker_batches
 from kubeboot.fleet.runs.results import GOOD, TRY_AGAIN
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.fleet.up import departures, leaving, server_lists
+from kubeboot.fleet.up import departures, drained_changes, leaving, server_lists
 from kubeboot.fleet.up.leaving import Departure
 from kubeboot.fleet.upgrade import workers as worker_versions
 from kubeboot.inventory.model import GROUPS, Machine
@@ -166,9 +166,10 @@ class ClusterUpdate:
         new_members = {name: task for name, task in self._new.items() if _is_etcd(task)}
         replaced = worker_versions.find_changing(run, run.results.without_failed(self._changes))
         others = {name: task for name, task in self._changes.items() if name not in replaced}
-        # An admission webhook on a broken Node may refuse any object, so such a Node is repaired first.
+        # An admission webhook on a broken or drained Node may refuse any object, so that Node comes first.
         has_repairs = self._cluster.moved or any(task.repairs_node for task in self._changes.values())
-        postponed = {name: others[name] for name in others.keys() & {self._cluster.lead.name} if has_repairs}
+        lead = {name: others[name] for name in others.keys() & {self._cluster.lead.name}}
+        postponed = {name: task for name, task in lead.items() if has_repairs or task.needs_drain}
         for name, task in postponed.items():
             others[name] = dataclasses.replace(task, plan=plans.without_cluster_objects(task.plan))
         reinstalled = [name for name in new_members if any(name == each.name for each in run.members.all)]
@@ -184,7 +185,8 @@ class ClusterUpdate:
         broken = {task.on for task in self._changes.values() if task.is_down or _is_broken(task)}
         broken |= {each.node_name for each in run.verdict.lineage.dropped}
         if disruptive := [task for task in self._changes.values() if task.disrupts_pods]:
-            run.disruptions.begin(disruptive)
+            drained = {task.on for task in disruptive if task.needs_drain}
+            run.disruptions.begin(disruptive, drained, drained_changes.batch_size(run) if drained else None)
         for wave in waves:
             if problem is None and _is_vital(wave[0]) and not wave[0].is_down:
                 # A reinstalled etcd machine replaces its own dead member.
@@ -211,18 +213,28 @@ class ClusterUpdate:
         run = self._run
         is_repair = self._cluster.moved or any(map(_is_broken, self._changes.values()))
         guarded = {task.name: task for task in wave if task.disrupts_pods and not (is_repair or task.is_down)}
-        at_once = {task.name: task for task in wave if task.name not in guarded}
+        guarded |= {t.name: t for t in wave if t.needs_drain and not (t.is_down or _is_broken(t))}
+        at_once = {t.name: drained_changes.without_drain(t) for t in wave if t.name not in guarded}
         run.run_tasks(at_once, _stage, last=at_once.keys() - postponed)
         for batch in run.disruptions.split([*guarded.values()]):
             problem = _failure_of(run, wave) or run.disruptions.before(batch)
             if problem is None:
-                tasks = {task.name: task for task in batch}
-                run.run_tasks(tasks, _stage, last=tasks.keys() - postponed)
+                self._change_together(batch, postponed)
                 problem = _failure_of(run, batch) or run.disruptions.after(batch)
             if problem is not None:
                 run.results.skip(guarded, problem)
                 return problem
         return _failure_of(run, wave)
+
+    def _change_together(self, batch: Sequence[Task], postponed: Set[str]) -> None:
+        run, tasks = self._run, {task.name: task for task in batch}
+        if any(task.needs_drain for task in batch):
+            run.disruptions.run_together(
+                batch,
+                lambda task, turn: drained_changes.apply(run, task, turn, last=task.name not in postponed),
+            )
+        else:
+            run.run_tasks(tasks, _stage, last=tasks.keys() - postponed)
 
     def _refused_member(self) -> str | None:
         """Return the reason to skip the rollout if a control plane or an etcd member has failed preflight.

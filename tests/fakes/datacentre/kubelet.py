@@ -8,7 +8,16 @@ from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.network import cni_config, flannel
 from kubeboot.kube.clients.http import Response
-from tests.fakes.datacentre import clock, containers, history, pod_network, pod_probe, trust, verify_pods
+from tests.fakes.datacentre import (
+    clock,
+    containers,
+    history,
+    pod_network,
+    pod_probe,
+    resource_managers,
+    trust,
+    verify_pods,
+)
 from tests.fakes.datacentre.programs import Crash, Program, Request, parsed, read_kubeconfig
 from tests.fakes.datacentre.store import Store, name_of
 
@@ -34,6 +43,7 @@ class Kubelet(Program):
             "registerWithTaints"
         )
         self.config = parsed(self.machine.content(kubelet_service.CONFIG)) or {}
+        resource_managers.restore(self.machine, self.config, self.flags)
         self.listens = {("", 10250), ("127.0.0.1", 10248)}
         self.has_registered, self.started = False, self.machine.centre.now
 

@@ -296,7 +296,6 @@ class Machine(FakeHost):
             self.crashes["kubelet"] = str(crash)
             return
         kubelet.pid, self._start_times[pid] = pid, self.centre.now
-        self.leave("/var/lib/kubelet/cpu_manager_state")
         self.centre.invalidate()
 
     def _run_static_pods(self) -> None:

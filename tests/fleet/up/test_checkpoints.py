@@ -1,0 +1,148 @@
+"""A setting that the kubelet checkpoints changes after a drain, and never leaves a kubelet that crashes."""
+
+from __future__ import annotations
+
+import itertools
+import random
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from kubeboot.engine.step import View
+from kubeboot.steps import waits
+from tests.fakes.datacentre import resource_managers
+from tests.fakes.datacentre.centre import KILLED, PASSPHRASE
+from tests.fakes.datacentre.clusters import Cluster, created
+from tests.variants import long
+
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
+
+STATIC = {"kubelet": {"cpuManagerPolicy": "static", "kubeReserved": {"cpu": "200m"}}}
+
+
+def with_application(machines: str) -> Cluster:
+    cluster = created(machines)
+    cluster.deploy()
+    cluster.centre.wait(60)
+    return cluster
+
+
+def require_policy(cluster: Cluster, policy: str) -> None:
+    for name in cluster.names:
+        assert cluster[name].programs["kubelet"].config.get("cpuManagerPolicy", "none") == policy
+    assert not cluster.cordoned
+
+
+@pytest.mark.parametrize("machines", ["cp-1", "cp-1 w-1 w-2", long("cp-1 cp-2 cp-3 w-1 w-2")])
+def test_up_drains_each_node_as_its_plan_says(machines: str) -> None:
+    cluster = with_application(machines)
+    assert cluster.run("plan", STATIC).text.count('"drain"') >= len(cluster.names)
+    report = cluster.run("up", STATIC).require_success()
+    assert sorted(report.drained) == sorted(cluster.names)
+    if "w-2" in machines:
+        assert report.replicas("web").lowest >= 2 and cluster.serving("web") == 3
+    require_policy(cluster, "static")
+    assert not cluster.run("up", STATIC).require_success().changed
+
+
+def test_init_and_join_refuse_and_name_up() -> None:
+    cluster = created("cp-1 w-1")
+    refused = cluster.run_on("cp-1", f"init --config {cluster.centre.config('', **STATIC)}")
+    assert refused.last["reason"] == "KB_KUBELET_CHECKPOINT" and "kubeboot up" in refused.last["hint"]
+    assert not [event for event in refused.events if event.get("state") == "changed"]
+    cluster.run("up --limit cp-1", STATIC).require_success()
+    printed = cluster.centre.run("token create --print-join-command", on="cp-1").out
+    refused = cluster.run_on("w-1", printed[printed.index("join") :].strip())
+    assert refused.last["reason"] == "KB_KUBELET_CHECKPOINT" and not refused.disruptions
+    assert cluster.run("up").require_success().drained == ["w-1"]
+    require_policy(cluster, "static")
+
+
+def test_a_users_cordon_stays() -> None:
+    cluster = created("cp-1 w-1")
+    cluster.patch("nodes", "w-1", spec={"unschedulable": True})
+    cluster.run("up", STATIC).require_success()
+    assert cluster.cordoned == {"w-1"}
+
+
+def test_a_kubelet_that_crashes_on_its_checkpoint_is_repaired() -> None:
+    cluster = created("cp-1 w-1")
+    cluster["w-1"].write(resource_managers.CPU, b'{"policyName": "static"}')
+    cluster["w-1"].restart("kubelet.service")
+    cluster.centre.wait(120)
+    assert "kubelet" not in cluster["w-1"].programs
+    cluster.run("up").require_success()
+    require_policy(cluster, "none")
+
+
+@pytest.mark.long
+def test_a_restore_brings_a_worker_back_to_the_backups_settings() -> None:
+    cluster = created("cp-1 w-1")
+    cluster.run(f"backup create old {PASSPHRASE}").require_success()
+    cluster.run("up", STATIC).require_success()
+    cluster["cp-1"].power_off()
+    restored = cluster.only("cp-2 w-1")
+    restored.run(f"restore old {PASSPHRASE} --yes").require_success()
+    restored.run("up --yes").require_success()
+    assert "cpuManagerPolicy" not in cluster["w-1"].programs["kubelet"].config
+
+
+@pytest.mark.long
+def test_a_rollback_deletes_the_checkpoint_of_the_new_settings() -> None:
+    cluster = created("cp-1 w-1")
+    with mock.patch.object(waits.NodeReady, "check_node", never_ready_with_static_cpus):
+        assert cluster.run("up", STATIC).failures.keys() == {"w-1"}
+    assert "cpuManagerPolicy" not in cluster["w-1"].programs["kubelet"].config
+    cluster.run("up", STATIC).require_success()
+    require_policy(cluster, "static")
+
+
+def never_ready_with_static_cpus(condition: waits.NodeReady, node: Any, view: View) -> str | None:
+    is_static = b"cpuManagerPolicy" in (view.host.read("/var/lib/kubelet/config.yaml") or b"")
+    return "it is broken" if is_static and condition.name == "w-1" else None
+
+
+@pytest.mark.parametrize("machines", ["cp-1", long("cp-1 w-1")])
+@pytest.mark.parametrize("stride", [7, pytest.param(1, marks=pytest.mark.chaos)])
+def test_a_run_that_is_killed_anywhere_is_resumed(machines: str, stride: int) -> None:
+    start = with_application(machines)
+    for changes in itertools.count(1, stride):
+        cluster = start.fork()
+        first = cluster.run("up", STATIC, kill_after=changes)
+        seen = first.disruptions + cluster.run("up", STATIC).require_success().disruptions
+        order = [each.op for each in seen if each.machine == cluster.names[-1]]
+        assert order.index("evict") < order.index("stop"), changes
+        require_policy(cluster, "static")
+        if first.code != KILLED:
+            break
+
+
+def draw(chance: random.Random) -> dict[str, Any]:
+    cpu, memory = chance.choice(("none", "static", "static")), chance.choice(("None", "Static", "Static"))
+    reserved = chance.choice((100, 200))
+    is_strict = cpu == "static" and chance.random() < 0.3
+    return {
+        "cpuManagerPolicy": cpu,
+        "cpuManagerPolicyOptions": {"strict-cpu-reservation": "true"} if is_strict else None,
+        "reservedSystemCPUs": chance.choice((None, None, "1")),
+        "memoryManagerPolicy": memory,
+        "kubeReserved": {"cpu": chance.choice(("200m", "700m", "1100m")), "memory": f"{reserved}Mi"},
+        "reservedMemory": [{"numaNode": 0, "limits": {"memory": f"{reserved + 100}Mi"}}],
+    }
+
+
+@pytest.mark.parametrize("seed", [0, *map(long, range(1, 6))])
+def test_a_node_is_drained_exactly_if_its_kubelet_needs_another_checkpoint(seed: int) -> None:
+    chance, cluster = random.Random(seed), created("cp-1")  # noqa: S311
+    settings = draw(chance)
+    for _ in range(6):
+        paths = (resource_managers.CPU, resource_managers.MEMORY)
+        before = [*map(cluster["cp-1"].content, paths)]
+        report = cluster.run("up", {"kubelet": settings}).require_success()
+        assert "kubelet" in cluster["cp-1"].programs and not cluster.cordoned
+        assert bool(report.drained) == (before != [*map(cluster["cp-1"].content, paths)])
+        other = draw(chance)
+        group = chance.choice((("cpuManagerPolicy", "cpuManagerPolicyOptions"), ("reservedSystemCPUs",),
+                               ("memoryManagerPolicy",), ("kubeReserved", "reservedMemory")))  # fmt: skip
+        settings = settings | {name: other[name] for name in group}
