@@ -48,6 +48,8 @@ def with_defaults(spec: ClusterSpec, skipped: Collection[str] = ()) -> ClusterSp
     for name in ("restrict_ports", "restrict_metrics"):
         if getattr(networking, name) is None:
             networking = networking.model_copy(update={name: True})
+    if networking.restrict_vxlan is None and not networking.traits.is_managed:
+        networking = networking.model_copy(update={"restrict_vxlan": True})
     if not networking.traits.needs_policy_enforcer and "enforced" not in policies.model_fields_set:
         policies = policies.model_copy(update={"enforced": False})
     updates = {

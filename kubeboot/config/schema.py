@@ -159,6 +159,8 @@ DESCRIPTIONS: Mapping[str, str] = {
     "Nodes and pods; an existing or adopted cluster needs it set explicitly",
     "Networking.restrictMetrics": "let `restrictPorts` also cover the metrics of etcd and kube-proxy; an "
     "existing cluster needs it set explicitly",
+    "Networking.restrictVxlan": "let `restrictPorts` also cover UDP 8472 of a pod network that you install; "
+    "true in a new cluster with such a network, whereas an existing one needs it set explicitly",
     "Networking.trustedRanges": "further ranges that may reach the restricted ports, in CIDR notation",
     "ClusterSpec.hosts": "the cluster's machines, if there is no Ansible inventory",
     "ClusterSpec.hooks": "Ansible playbooks that `kubeboot up` runs, once on each machine",

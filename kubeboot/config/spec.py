@@ -293,6 +293,7 @@ class Networking(Model):
     flannel_mode: Literal["nftables", "iptables"] = "nftables"
     restrict_ports: bool | None = None
     restrict_metrics: bool | None = None
+    restrict_vxlan: bool | None = None
     trusted_ranges: tuple[str, ...] = ()
 
     @property

@@ -83,6 +83,7 @@ VALUES: Mapping[str, Any] = {
     "networking.mtu": 1300,
     "networking.restrictPorts": False,
     "networking.restrictMetrics": False,
+    "networking.restrictVxlan": True,
     "networking.trustedRanges": ["198.51.100.0/24", "2001:db8:5::/64"],
     "addonTemplates.inline": {"own": _ADDON},
     "dns.replicas": 3,

@@ -28,6 +28,7 @@ SETTINGS = (
     Setting("networking.restrictPorts", "internal ports are open to machines that are not Nodes",
             ranked(True), (True,), "kubeboot up --restrict-ports={}"),
     Setting("networking.restrictMetrics", "the metrics ports are not restricted", ranked(True)),
+    Setting("networking.restrictVxlan", "UDP port 8472 is not restricted", ranked(True)),
     Setting("networking.trustedRanges", "these sources reach the internal ports", grants_more, _UNSET),
     Setting("openFirewall", "the machines' firewalls admit the cluster's ports", grants_more, _UNSET),
     Setting("networkPolicies.enforced", "kubeboot does not enforce NetworkPolicies",

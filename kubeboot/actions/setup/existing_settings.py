@@ -128,6 +128,7 @@ def _spec_from_manifests(host: HostView) -> ClusterSpec | None:
             "dnsDomain": read_fields(host.read(kubelet_service.CONFIG)).get("clusterDomain"),
             "restrictPorts": ports is not None or None,
             "restrictMetrics": _METRICS_PORT.search(ports or b"") is not None or None,
+            "restrictVxlan": (b"udp_ports { 8472 }" in (ports or b"") and not has_ranges) or None,
         },
         "apiServer": {
             "bindPort": int(api_server["secure-port"]) if "secure-port" in api_server else None,

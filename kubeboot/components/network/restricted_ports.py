@@ -74,6 +74,11 @@ _ROLE_OBJECTS = rbac.cluster_role(
 )
 
 
+def _vxlan_port(spec: ClusterSpec) -> int | None:
+    """Linux's default port counts for any pod network, but only on request: its peers may not be Nodes."""
+    return providers.of(spec).vxlan_port or (VXLAN.ipv4.port if spec.networking.restrict_vxlan else None)
+
+
 def ports(spec: ClusterSpec, node: NodeSettings) -> tuple[tuple[str, int], ...]:
     """Return the protocol and number of each port that the setting restricts, apart from the addons'.
 
@@ -81,7 +86,7 @@ def ports(spec: ClusterSpec, node: NodeSettings) -> tuple[tuple[str, int], ...]:
     kube-proxy's health check stays open in a cloud, whose load balancers probe it from unknown addresses.
     """
     networking, in_cloud = spec.networking, ("cloud-provider", "external") in node.kubelet_arguments
-    vxlan_port = providers.of(spec).vxlan_port
+    vxlan_port = _vxlan_port(spec)
     udp = (vxlan_port,) if vxlan_port else ()
     tcp = [PROXY_HEALTH_PORT] if networking.kube_proxy and not in_cloud else []
     if networking.restrict_ports and networking.restrict_metrics:
@@ -122,6 +127,7 @@ def script(spec: ClusterSpec, node: NodeSettings) -> str:
     """Return the script that writes the table and keeps it current."""
     network, restricted = providers.of(spec), ports(spec, node)
     links = network.links(both_backends=True)
+    pod_links = links or (*_POD_LINKS, *_OTHER_POD_LINKS)
     watches_gateway = ("tcp", PROXY_HEALTH_PORT) in restricted
     guards_services = wireguard.is_used(spec) and spec.networking.kube_proxy
     return render.template(
@@ -129,11 +135,11 @@ def script(spec: ClusterSpec, node: NodeSettings) -> str:
         table=" ".join(TABLE),
         ports=restricted,
         trusted_ranges=spec.networking.trusted_ranges,
-        pod_links=links or (*_POD_LINKS, *_OTHER_POD_LINKS),
+        pod_links=pod_links,
         pod_ranges=() if links else spec.networking.pod_ranges,
         vxlan_links=VXLAN.links if network.backend() else (),
-        vxlan_port=network.vxlan_port,
-        from_pods=(*(f'iifname "{link}"' for link in links or _POD_LINKS), "ct status dnat"),
+        vxlan_port=_vxlan_port(spec),
+        from_pods=(*(f'iifname "{link}"' for link in pod_links), "ct status dnat"),
         pod_dscp=POD_DSCP,
         watches_nodes=_watches_nodes(spec),
         exporter_port=EXPORTER_PORT,

@@ -175,6 +175,13 @@ def _encryption(spec: ClusterSpec) -> Iterator[Problem]:
         yield Problem(("networking", "encryption"), "applies only to flannel", fix)
 
 
+def _vxlan_restriction(spec: ClusterSpec) -> Iterator[Problem]:
+    if spec.networking.restrict_vxlan is False and spec.networking.traits.is_managed:
+        message = "can be false only for a pod network that you install yourself"
+        fix = "remove it, and admit further sources with networking.trustedRanges"
+        yield Problem(("networking", "restrictVxlan"), message, fix)
+
+
 NETWORK_RULES: tuple[Callable[[ClusterSpec], Iterable[Problem]], ...] = (
     _ranges,
     _families,
@@ -184,5 +191,6 @@ NETWORK_RULES: tuple[Callable[[ClusterSpec], Iterable[Problem]], ...] = (
     _reserved_ranges,
     _mtu,
     _encryption,
+    _vxlan_restriction,
     _trusted_ranges,
 )

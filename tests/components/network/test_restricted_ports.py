@@ -10,7 +10,7 @@ import pytest
 from kubeboot import render
 from kubeboot.components.network import restricted_ports
 from kubeboot.components.network.restricted_ports import TABLE
-from kubeboot.config import existing_cluster
+from kubeboot.config import existing_cluster, new_cluster
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.problems import ConfigProblems
 from kubeboot.config.spec import ClusterSpec
@@ -26,12 +26,26 @@ PORTS = {
     "{encryption: wireguard}": (("udp", 8472), ("tcp", 10256)),
     "{podNetwork: none}": (("tcp", 10256),),
     "{podNetwork: none, kubeProxy: false}": (),
+    "{podNetwork: none, kubeProxy: false, restrictVxlan: true}": (("udp", 8472),),
 }
 
 
 @pytest.mark.parametrize("networking", PORTS)
 def test_only_the_ports_of_installed_components_are_restricted(networking: str) -> None:
     assert restricted_ports.ports(read(f"networking: {networking}").spec, NODE) == PORTS[networking]
+
+
+def test_only_a_new_cluster_restricts_the_vxlan_port_of_the_users_network_unasked() -> None:
+    requested = read("networking: {podNetwork: none}").spec
+    earlier = read("networking: {podNetwork: none, restrictPorts: true, restrictMetrics: true}").spec
+    assert ("udp", 8472) in restricted_ports.ports(new_cluster.with_defaults(requested), NODE)
+    assert ("udp", 8472) not in restricted_ports.ports(existing_cluster.merge(earlier, requested), NODE)
+
+
+def test_flannels_vxlan_port_cannot_be_left_open_alone() -> None:
+    with pytest.raises(ConfigProblems, match="1 problem") as caught:
+        read("networking: {restrictVxlan: false}")
+    assert "trustedRanges" in str(caught.value.problems[0].fix)
 
 
 def test_a_cloud_load_balancer_can_probe_kube_proxy() -> None:

@@ -242,6 +242,14 @@ def test_without_vxlan_the_table_follows_the_api(site: Site, networking: dict[st
     assert site.admits(PEER, 8472) == ("podNetwork" in networking)
 
 
+def test_the_vxlan_port_of_another_pod_network_admits_only_nodes_and_trusted_ranges(site: Site) -> None:
+    (site.directory / "nodes").write_text(f"a {PEER} a\n")
+    os.mkfifo(site.directory / "events")
+    site.follow(podNetwork="none", restrictVxlan=True, trustedRanges=(f"{PEER6}/128",))
+    eventually(lambda: site.admits(PEER, 8472) and not site.admits(OTHER, 8472))
+    assert site.admits(PEER6, 8472) and not site.admits("10.244.0.2", 8472, site.pod)
+
+
 def test_port_9100_is_restricted_only_while_the_addon_uses_it(site: Site) -> None:
     pods, log = site.directory / "pods", site.directory / "addon.log"
     pods.write_text("pod/node-exporter-abcde\n")

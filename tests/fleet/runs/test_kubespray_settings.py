@@ -42,7 +42,11 @@ def test_the_variables_configure_a_new_cluster_and_have_no_effect_later(
     use(kube_network_plugin="cilium", kube_pods_subnet="10.50.0.0/16")
     assert site.up({}).failed == ()
     assert cluster_spec(site.api).networking == Networking(
-        pod_network="none", pod_subnet="10.50.0.0/16", restrict_ports=True, restrict_metrics=True
+        pod_network="none",
+        pod_subnet="10.50.0.0/16",
+        restrict_ports=True,
+        restrict_metrics=True,
+        restrict_vxlan=True,
     )
     use(
         kube_network_plugin="cilium",
