@@ -91,6 +91,7 @@ ACCEPTED = """\
 - {enforceNodeAllocatable: [pods, system-reserved], systemReservedCgroup: /s, systemReserved: {cpu: 1m}}
 - {enforceNodeAllocatable: []}
 - {cpuManagerPolicy: static, kubeReserved: {cpu: 500m}}
+- {cpuManagerPolicy: static, reservedSystemCPUs: "0"}
 - {cpuManagerPolicy: static, reservedSystemCPUs: 0-1}
 - memoryManagerPolicy: Static
   kubeReserved: {memory: 412Mi}

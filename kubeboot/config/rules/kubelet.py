@@ -157,7 +157,7 @@ _RULES = (
          "keep one of them"),
     Rule(("cpuManagerPolicy", "kubeReserved", "systemReserved", "reservedSystemCPUs"), _reserves_cpu,
          "the static CPU manager needs CPU time that is reserved for the system",
-         "add `kubeReserved: {{cpu: 500m}}`, or the amount that your machines need"),
+         "add `kubeReserved: {cpu: 500m}`, or the amount that your machines need"),
     Rule(("memoryManagerPolicy", "reservedMemory", "kubeReserved", "systemReserved", "evictionHard"),
          _reserves_memory,
          "the static memory manager needs reservedMemory equal to the memory of kubeReserved, "

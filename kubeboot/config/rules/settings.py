@@ -23,9 +23,11 @@ class ComponentSettings:
 
     def value(self, field: str) -> Any:  # noqa: ANN401 - another program's
         """Return the effective value. To the component, "" and a zero duration mean the default."""
-        value = derived.value_at(self.values, field)
+        value, default = (derived.value_at(each, field) for each in (self.values, self.defaults))
+        if value == "0" and not default:  # This need not be a duration: it also names the first CPU.
+            return value
         if value in (None, "") or (isinstance(value, str) and syntax.parse_go_duration(value) == 0):
-            return derived.value_at(self.defaults, field)
+            return default
         return value
 
     def is_given(self, field: str) -> bool:
