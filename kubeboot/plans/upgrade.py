@@ -15,7 +15,7 @@ from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.etcd import etcd_version, snapshots, stacked_etcd, upgrade_snapshot
 from kubeboot.components.etcd.local_member import LocalMember
-from kubeboot.components.kubelet import version_change
+from kubeboot.components.kubelet import checkpoint_change, version_change
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.node import drain
 from kubeboot.components.upgrade import kubelet_restart, upgrade_steps
@@ -126,6 +126,7 @@ def plan_machine(
     `restarts_pods`: a kubelet of another minor version restarts all static pods. So they are stopped first,
     all but the API server are replaced too, and the API server (at `port`) restarts once etcd responds.
     """
+    plan = checkpoint_change.with_handling(plan, checkpoint_change.Handling.WARNS)
     kept = version_change.permit(plan).only(
         lambda step: (
             _is_machine_step(step)

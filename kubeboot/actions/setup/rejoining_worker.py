@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from kubeboot import timeouts
 from kubeboot.actions.machine.run_plan import run_plan
-from kubeboot.components.kubelet import kubeconfig, version_change
+from kubeboot.components.kubelet import checkpoint_change, kubeconfig, version_change
 from kubeboot.components.upgrade import upgrade_steps
 from kubeboot.engine.events import Emit
 from kubeboot.engine.plan import Plan
@@ -34,6 +34,7 @@ def drained(plan: Plan, host: HostTarget, api: Api, version: str, emit: Emit) ->
     if running:
         run_plan(plans.plan_reconnection(plan, name, running), host, api, emit)
         run_as_kubelet(plans.plan_drain(name, name, timeouts.scaled(timeouts.DRAIN_SECONDS)))
-    yield version_change.permit(plan) if running else plan
+        plan = checkpoint_change.with_handling(version_change.permit(plan), checkpoint_change.Handling.WARNS)
+    yield plan
     if running or (node and upgrade_steps.may_uncordon(node, version)):
         run_as_kubelet(plans.plan_uncordon(name, name, version))

@@ -37,7 +37,7 @@ class Handling(enum.Enum):
     WILL_DRAIN = enum.auto()
     HAS_DRAINED = enum.auto()
     WARNS = enum.auto()
-    """For commands that restore the cluster's own settings, and that `up` cannot interrupt."""
+    """For repairs, and for commands that apply the stored settings and have their own rules for drains."""
 
 
 @dataclasses.dataclass(frozen=True)

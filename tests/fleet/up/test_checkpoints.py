@@ -13,7 +13,7 @@ from kubeboot.engine.step import View
 from kubeboot.steps import waits
 from tests.fakes.datacentre import resource_managers
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE
-from tests.fakes.datacentre.clusters import Cluster, created
+from tests.fakes.datacentre.clusters import NEW, Cluster, created
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -77,10 +77,13 @@ def test_a_kubelet_that_crashes_on_its_checkpoint_is_repaired() -> None:
 
 
 @pytest.mark.long
-def test_a_restore_brings_a_worker_back_to_the_backups_settings() -> None:
+@pytest.mark.parametrize("is_upgraded", [False, True])
+def test_a_restore_brings_a_worker_back_to_the_backups_settings(is_upgraded: bool) -> None:
     cluster = created("cp-1 w-1")
     cluster.run(f"backup create old {PASSPHRASE}").require_success()
     cluster.run("up", STATIC).require_success()
+    if is_upgraded:
+        cluster.run(f"upgrade apply {NEW}").require_success()
     cluster["cp-1"].power_off()
     restored = cluster.only("cp-2 w-1")
     restored.run(f"restore old {PASSPHRASE} --yes").require_success()
