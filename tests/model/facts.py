@@ -203,6 +203,12 @@ DUAL_STACK = _setting(
 GATEWAY = _setting(
     "addons.gateway.nodeAddresses", True, exists("services", "projectcontour/envoy-nodes").read, off=(False,)
 )
+STATIC_CPUS = _setting(
+    "kubelet",
+    {"cpuManagerPolicy": "static", "reservedSystemCPUs": "0"},
+    _on_nodes(lambda kubelet: kubelet.config.get("cpuManagerPolicy") == "static"),
+    off=({"cpuManagerPolicy": "none"},),
+)
 SETTINGS = (
     ENCRYPTION,
     RESTRICTED_PORTS,
@@ -210,6 +216,7 @@ SETTINGS = (
     ETCD_FLAG,
     DUAL_STACK,
     GATEWAY,
+    STATIC_CPUS,
     _setting("kubelet.maxPods", 50, _on_nodes(lambda kubelet: kubelet.config.get("maxPods") == 50)),
     _setting(
         "apiServer.certSANs",

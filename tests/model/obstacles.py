@@ -5,6 +5,7 @@ Without an obstacle, it must succeed. With one, it may fail only with an error t
 
 from __future__ import annotations
 
+import dataclasses
 import re
 from collections.abc import Iterable, Iterator
 
@@ -136,7 +137,10 @@ def _unfinished_changes(estate: Estate, command: Command) -> Iterator[Obstacle]:
         if (reason := blocking_reason(each)) and (command.is_for_all_machines or each.name in REPAIRS):
             yield Obstacle(description, reason)
         elif command.is_for_all_machines and command.name != "up":
-            yield Obstacle(description, f"kubeboot up|{naming(estate, cluster.machines)}")
+            obstacle = Obstacle(description, f"kubeboot up|{naming(estate, cluster.machines)}")
+            # A kubelet is stopped to delete its checkpoint, and its Node looks Ready for a while afterwards.
+            stops_kubelets = "cpuManagerPolicy" in str(each.settings)
+            yield dataclasses.replace(obstacle, force=Force.MAY_STOP) if stops_kubelets else obstacle
 
 
 def _pending_settings(estate: Estate, command: Command) -> Iterator[Obstacle]:
