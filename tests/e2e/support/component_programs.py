@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Mapping
 from pathlib import Path
 
 from lablib import build_go, build_source, cache, lock, tools
@@ -14,17 +15,26 @@ COMPONENTS = TOP / "vagrant/components"
 
 def build(directory: str, **packages: str) -> Path:
     """Build and cache programs, and return their directory. `packages` maps names to Go packages."""
+    return build_with(directory, packages, (), {})
+
+
+def build_with(
+    directory: str, packages: Mapping[str, str], tags: tuple[str, ...], variables: Mapping[str, str]
+) -> Path:
+    """Build like `build`, with these build tags and these values for the linker's `-X`."""
     locked, home = lock.load(), COMPONENTS / directory
     files = sorted(each for each in home.rglob("*") if each.is_file())
 
     def make(target: Path) -> None:
         recipes = {
-            name: lock.GoRecipe(home, each, locked.data["toolchain"]) for name, each in packages.items()
+            name: lock.GoRecipe(home, each, locked.data["toolchain"], tags, variables)
+            for name, each in packages.items()
         }
         wanted = [lock.Executable(name, locked.kubernetes, "", recipe) for name, recipe in recipes.items()]
         build_source.build(wanted, locked.arch, target)
 
-    return cache.cached(directory, cache.key_of(locked.arch, *sorted(packages), *files), make)
+    key = cache.key_of(locked.arch, *sorted(packages), *files, *tags, *variables.items())
+    return cache.cached(directory, key, make)
 
 
 def build_tests(directory: str, package: str) -> Path:
