@@ -53,6 +53,7 @@ def diagnose(
     spec = spec.model_copy(update={"node": NodeOptions()})
     with connect.Connector(lambda event: None, opener) as connector, ThreadPoolExecutor(2) as pool:
         control_planes = inventory.with_role("control_plane")
+        connector.reserve(inventory.machines)
         connector.connect_early(machines)
         connector.connect_early(control_planes)  # a failed login is then not repeated
         connector.connect_early(inventory.with_role("etcd"))

@@ -71,12 +71,20 @@ class Connector(contextlib.AbstractContextManager["Connector"]):
         self._hosts: dict[str, HostTarget] = {}
         self._background = ThreadPoolExecutor(MAX_CONNECTIONS, thread_name_prefix="connect")
         self._connecting: dict[str, Future[ConnectedMachine]] = {}
+        self._reserved: set[str] = set()
         self._latest: dict[str, ConnectedMachine] = {}
 
     def __exit__(self, *exception: object) -> None:
         self._background.shutdown()
         for host in self._hosts.values():
             disconnect(host)
+
+    def reserve(self, machines: Iterable[Machine]) -> None:
+        """Keep slots for the servers among these machines. Workers that connect first would take them all."""
+        for machine in machines:
+            if is_server(machine) and machine.name not in self._reserved:
+                self._reserved.add(machine.name)
+                self._pool.reserve()
 
     def connect_early(self, machines: Iterable[Machine]) -> None:
         """Start to connect to the first of these machines in the background."""
@@ -144,8 +152,7 @@ class Connector(contextlib.AbstractContextManager["Connector"]):
 
     def _open(self, machine: Machine) -> HostTarget:
         """Only workers wait for a connection. They need the servers to finish, and to free their slots."""
-        if is_server(machine) and machine.name not in self._hosts:
-            self._pool.reserve()
+        self.reserve((machine,))
         host = self._hosts[machine.name] = self.opener(machine)
         if isinstance(host, SshHost) and not is_server(machine):
             host.connection.use_pool(self._pool, self._dialling)

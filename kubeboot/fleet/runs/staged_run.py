@@ -78,6 +78,7 @@ def preview_cluster(
     request = _check_options(options, emit)
     with Connector(emit, opener) as connector:
         if read_only.is_active():
+            connector.reserve(request.machines)
             connector.connect_early(each for each in request.machines if each.role not in DISCOVERY_ROLES)
         runner = TaskRunner(emit, threading.Event())
         yield _discover(purpose, request, connector, runner, dry_run=True)

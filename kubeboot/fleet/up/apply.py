@@ -45,6 +45,7 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
     request = check_request(options, emit)
     emit(run_started("up", request.options, request.machines))
     with Connector(emit, opener, RequireIp(request.options, emit)) as connector, interruptible(emit) as stop:
+        connector.reserve(request.machines)
         connector.connect_early(workers.probably_new(request.machines))
         runner = TaskRunner(emit, stop)
         read = functools.partial(discover_cluster, request, connector, runner)

@@ -45,6 +45,7 @@ def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
     request = check_request(options, emit)
     emit(run_started("plan", request.options, request.machines))
     with connect.Connector(emit, opener, RequireIp(request.options, emit, dry_run=True)) as connector:
+        connector.reserve(request.machines)
         connector.connect_early(
             machine for machine in request.machines if machine.role not in connect.DISCOVERY_ROLES
         )
