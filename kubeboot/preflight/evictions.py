@@ -128,7 +128,7 @@ def staying_pods(context: UpgradeContext) -> Iterator[Finding]:
 
 def unmanaged_pods(context: UpgradeContext) -> Iterator[Finding]:
     """Check for pods that no controller would recreate."""
-    if pods := [pod for pod in context.moving if not pod.is_owned]:
+    if pods := [pod for pod in context.moving if pod.is_unmanaged]:
         yield Finding(
             "UnmanagedPods", f"no controller would recreate these pods after their eviction: {_names(pods)}",
             "delete these pods, or manage them with a Deployment",

@@ -28,6 +28,10 @@ def findings(*objects: Any, **changed: Any) -> list[Finding]:
 CRASHING = {"currentHealthy": 0, "desiredHealthy": 1}
 
 
+def without_controller(owner: str) -> Any:
+    return edited(pod("a"), metadata={"ownerReferences": [{**owned_by(owner), "controller": False}]})
+
+
 @pytest.mark.parametrize(
     ("objects", "expected"),
     [
@@ -43,6 +47,8 @@ CRASHING = {"currentHealthy": 0, "desiredHealthy": 1}
         ((pod("a"), budget(1), budget(0, "all", **CRASHING)), {"SeveralBudgets": "error"}),
         ((pod("a"), budget(0, expectedPods=0)), {"BlockedBudget": "error"}),
         ((pod("a", owner=""),), {"UnmanagedPods": "error"}),
+        ((without_controller("ConfigMap"),), {"UnmanagedPods": "error"}),
+        ((without_controller("Node"),), {}),
         ((pod("a", terminationGracePeriodSeconds=3600),), {"SlowPods": "warning"}),
         ((pod("a", volumes=[{"name": "x", "emptyDir": {}}]),), {"LocalData": "warning"}),
     ],

@@ -132,7 +132,7 @@ class Drain(Step):
             outage = self._outage(view.api, pods) if pods and self.warns else ""
         if not pods:
             return Ok()
-        unmanaged = _note("these have no controller to recreate them", (p for p in pods if not p.is_owned))
+        unmanaged = _note("these have no controller to recreate them", (p for p in pods if p.is_unmanaged))
         data = _note("these lose the data in their emptyDir volumes", (p for p in pods if p.has_local_data))
         summary = _joined(f"evict {_names(pods)}", unmanaged, data, describe_slow_pods(pods, self.within))
         warning = _joined(outage, unmanaged and f"the drain of {self.node} evicts pods for good; {unmanaged}")

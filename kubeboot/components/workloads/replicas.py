@@ -76,6 +76,8 @@ class Replica:
     is_pinned: bool
     """Whether it is known that its creator has chosen its Node."""
     is_exempt: bool
+    is_unmanaged: bool
+    """Whether its eviction loses it for good. A pod that belongs to its Node is meant to end with it."""
     has_custom_owner: bool
 
     reason: str
@@ -171,6 +173,7 @@ def replica_of(pod: Object) -> Replica:
     reason, details = ("", "") if waits.is_ready(pod) and not is_deleted else next(_problems(pod))
     periods = (meta.get("deletionGracePeriodSeconds"), spec.get("terminationGracePeriodSeconds"), GRACE)
     grace = next(int(each) for each in periods if each is not None)
+    owners = (each["kind"] for each in meta.get("ownerReferences") or ())
     stamp = meta.get("deletionTimestamp") or meta.get("creationTimestamp")
     crashes = filter(None, map(_read_crash, (*(status.get("initContainerStatuses") or ()), *containers)))
     return Replica(
@@ -185,6 +188,7 @@ def replica_of(pod: Object) -> Replica:
         stays=is_static or controller.is_daemon_set or waits.has_ended(pod),
         is_pinned=bool(placement.is_pinned(pod)),
         is_exempt=placement.is_exempt(pod),
+        is_unmanaged=controller.kind == "Pod" and "Node" not in owners,
         has_custom_owner=has_custom_owner(pod),
         reason=reason,
         details=details,
