@@ -18,7 +18,7 @@ from tests.variants import long
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 QUICK, MANY = range(5), range(5, 105)
 _PART = 25
-FORMER_FAULTS = (113, 137, 159, 167, 183, 540, 555, 610, 625, 967)
+FORMER_FAULTS = (113, 137, 159, 167, 183, 467, 540, 555, 597, 610, 625, 967)
 
 
 @pytest.mark.parametrize(

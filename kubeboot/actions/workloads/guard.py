@@ -114,7 +114,8 @@ class WorkloadGuard:
             return
         self._attendance.expect(self._attendance.expected.intersection(nodes))
         batch = Batch(self._ledger, self._tell, nodes, resumed, leaves=leaves)
-        is_gated = stops_pods and self._options.stops
+        # The other Nodes of an interrupted batch may hold a share. Evictions and reboots still wait.
+        is_gated = stops_pods and self._options.stops and not (resumed and self._unfinished)
         if self._options.health_check:
             if self._options.waits:
                 self._wait_for_start(batch, is_resumed=bool(resumed), is_gated=is_gated)

@@ -205,7 +205,7 @@ class Drain(Step):
                 if pod in chosen:
                     progress.note(pod, self._evict(api, pod), deadline.elapsed)
                 else:
-                    progress.forget_refusal(pod)
+                    progress.pause(pod, observed)
             # Slow responses do not count: only a pod that was seen after its limit fails the drain.
             deadline.seconds = progress.limit(pods, self.within, observed) + deadline.elapsed - observed
             return waiting.NotYet(_names(pods))

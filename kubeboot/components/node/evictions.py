@@ -24,7 +24,9 @@ class Evictions:
         self._must_leave: dict[str, bool] | None = None
         self._gone_by: dict[str, float] = {}
         self._refused: dict[str, tuple[float, float]] = {}
-        """When the eviction of a pod was refused first, and when last."""
+        """Since when the eviction of a pod is being refused, and when it was last."""
+        self._spent: dict[str, float] = {}
+        """For how long it had been refused before the pod had to wait for its turn."""
         self.refusals: dict[str, str] = {}
 
     def follow(self, api: ApiView, present: Sequence[Replica], now: float) -> Sequence[Replica]:
@@ -52,15 +54,19 @@ class Evictions:
         """Note the answer to an eviction."""
         if refusal is None:
             self._gone_by.setdefault(pod.uid, now + pod.grace + timeouts.extended(_KILLED_WITHIN))
-            self.forget_refusal(pod)
+            self.pause(pod, now)
         else:
-            self._refused[pod.uid] = self._refused.get(pod.uid, (now,))[0], now
+            self._refused[pod.uid] = (
+                self._refused.get(pod.uid, (now - self._spent.get(pod.uid, 0.0),))[0],
+                now,
+            )
             self.refusals[pod.uid] = refusal
 
-    def forget_refusal(self, pod: Replica) -> None:
-        """A refusal says nothing about a pod that has gone, or that has had to wait for its turn since."""
-        self._refused.pop(pod.uid, None)
-        self.refusals.pop(pod.uid, None)
+    def pause(self, pod: Replica, now: float) -> None:
+        """Stop the clock of a pod's refusals, because it has to wait for its turn or is leaving."""
+        if refused := self._refused.pop(pod.uid, None):
+            self._spent[pod.uid] = now - refused[0]
+            del self.refusals[pod.uid]
 
     def limit(self, pods: Sequence[Replica], within: float, now: float) -> float:
         """Return when the first pod is overdue. One that is waiting for its turn has no limit yet."""

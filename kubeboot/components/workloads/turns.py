@@ -178,9 +178,8 @@ class Turn:
     def held_by_budgets(self, seconds: float) -> Sequence[Standing]:
         """Return the workloads whose budgets have been closed for this long by the drain's own evictions."""
         blocked = self._blocked if self._batch.wait.seconds > seconds else ()
-        return [
-            each for each in blocked if each.budget and each.budget.is_closed and self._evicted[each.workload]
-        ]
+        closed = (each for each in blocked if each.budget and each.budget.is_closed)
+        return [each for each in closed if self._evicted[each.workload] and not each.lacks_room]
 
     @property
     def must_step_aside(self) -> bool:
@@ -252,6 +251,7 @@ class Turn:
         return (
             standing.workload.kind == "Deployment"
             and standing.lacks_room
+            and not (standing.budget and standing.budget.is_closed)
             and any(pod.node != self.node for pod in standing.ready)
             and bool(is_own)
             and self._active() == [self]
