@@ -338,7 +338,7 @@ pod_network_option = spec_option(
     "--pod-network",
     field="networking.podNetwork",
     metavar="NAME",
-    help="the pod network: flannel, or none if you install another one yourself",
+    help="the pod network: flannel, cilium, or none if you install another one yourself",
 )
 network_encryption_option = spec_option(
     "--network-encryption",

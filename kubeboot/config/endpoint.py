@@ -31,7 +31,7 @@ def optional_images(spec: ClusterSpec) -> frozenset[str]:
     """Return the optional images that this cluster needs."""
     wanted = {
         "keepalived": spec.load_balancer.virtual_ip is not None,
-        "kube-network-policies": spec.network_policies.enforced,
+        "kube-network-policies": spec.runs_policy_enforcer,
     }
     return frozenset(name for name, is_wanted in wanted.items() if is_wanted)
 

@@ -12,6 +12,12 @@ class Traits:
 
     is_managed: bool
     """kubeboot installs and upgrades it. So Nodes must become Ready, and any other network is a leftover."""
+    addon: str | None
+    """The addon that installs it, which kubeboot renders from a chart and always enables."""
+    replaces_kube_proxy: bool
+    """It forwards the traffic to Services itself, and reaches the API through each machine's haproxy."""
+    enforces_policies: bool
+    """It is known to enforce NetworkPolicies itself, so kube-network-policies never runs."""
     uses_node_ranges: bool
     """Pods get their addresses from their Node's part of `podSubnet`."""
     uses_bridge: bool
@@ -33,6 +39,9 @@ class Traits:
 TRAITS: Mapping[str, Traits] = {
     "flannel": Traits(
         is_managed=True,
+        addon=None,
+        replaces_kube_proxy=False,
+        enforces_policies=False,
         uses_node_ranges=True,
         uses_bridge=True,
         uses_nftables=True,
@@ -42,8 +51,25 @@ TRAITS: Mapping[str, Traits] = {
         components=frozenset({"flannel", "cni-flannel"}),
         refused_settings=frozenset(),
     ),
+    "cilium": Traits(
+        is_managed=True,
+        addon="cilium",
+        replaces_kube_proxy=True,
+        enforces_policies=True,
+        uses_node_ranges=True,
+        uses_bridge=False,
+        uses_nftables=False,
+        needs_policy_enforcer=False,
+        policies_match_machines=False,
+        can_add_ipv6=False,
+        components=frozenset(),
+        refused_settings=frozenset({"networking.encryption", "networkPolicies.whenDown"}),
+    ),
     "none": Traits(
         is_managed=False,
+        addon=None,
+        replaces_kube_proxy=False,
+        enforces_policies=False,
         uses_node_ranges=False,
         uses_bridge=False,
         uses_nftables=False,

@@ -43,14 +43,16 @@ def with_defaults(spec: ClusterSpec, skipped: Collection[str] = ()) -> ClusterSp
         api_server = api_server.model_copy(update={"verify_kubelets": True})
     profile = spec.profile if "profile" in spec.model_fields_set else NEW_CLUSTER_PROFILE
     networking, policies = spec.networking, spec.network_policies
-    if "proxy" in skipped and "kube_proxy" not in networking.model_fields_set:
+    traits = networking.traits
+    if ("proxy" in skipped or traits.replaces_kube_proxy) and "kube_proxy" not in networking.model_fields_set:
         networking = networking.model_copy(update={"kube_proxy": False})
     for name in ("restrict_ports", "restrict_metrics"):
         if getattr(networking, name) is None:
             networking = networking.model_copy(update={name: True})
-    if networking.restrict_vxlan is None and not networking.traits.is_managed:
+    if networking.restrict_vxlan is None and not traits.is_managed:
         networking = networking.model_copy(update={"restrict_vxlan": True})
-    if not networking.traits.needs_policy_enforcer and "enforced" not in policies.model_fields_set:
+    has_enforcer = traits.needs_policy_enforcer or traits.enforces_policies
+    if not has_enforcer and "enforced" not in policies.model_fields_set:
         policies = policies.model_copy(update={"enforced": False})
     updates = {
         "api_server": api_server,

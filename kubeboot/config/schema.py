@@ -142,8 +142,10 @@ DESCRIPTIONS: Mapping[str, str] = {
     "ClusterSpec.addonTemplates": "user-defined addons",
     "ClusterSpec.node": "settings of the machine that the command runs on",
     "Networking.podNetwork": "the pod network; with `none` you install one yourself; cannot be changed later",
-    "Networking.kubeProxy": "whether to run kube-proxy; set it to false if the pod network implements "
-    "Services; cannot be changed later",
+    "Networking.kubeProxy": "whether to run kube-proxy; set it to false if your own pod network implements "
+    "Services; false with `podNetwork: cilium`; cannot be changed later",
+    "Networking.ciliumPorts": "Cilium's ports between Nodes; kubeboot sets this field from the chart's "
+    "values, for joining machines",
     "Networking.podSubnet": "the pod range, or one range of each IP family: `10.244.0.0/16,fd00:244::/56`. "
     "With `podNetwork: none` there is no default, and Nodes then get no ranges. "
     "Each Node gets an IPv4 /24 and an IPv6 /64, unless controllerManager.extraArgs sets "

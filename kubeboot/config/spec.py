@@ -268,6 +268,7 @@ DEFAULT_VERSION = "v1.37.3"
 
 
 DEFAULT_POD_SUBNET = "10.244.0.0/16"
+CiliumPort = Literal["vxlan", "geneve", "wireguard", "health", "hubble"]
 
 
 def _pod_subnet(networking: dict[str, Any]) -> str:
@@ -279,11 +280,11 @@ def _pod_subnet(networking: dict[str, Any]) -> str:
 class Networking(Model):
     """Address ranges in CIDR notation, the cluster's DNS domain, the pod network and kube-proxy.
 
-    `podNetwork: none` is for a pod network that you install yourself, such as Calico or Cilium. With
+    `podNetwork: none` is for a pod network that you install yourself, such as Calico. With
     `kubeProxy: false`, that pod network must also forward traffic to Services.
     """
 
-    pod_network: Literal["flannel", "none"] = "flannel"
+    pod_network: Literal["flannel", "cilium", "none"] = "flannel"
     kube_proxy: bool = True
     pod_subnet: str = Field(default_factory=_pod_subnet, json_schema_extra={"default": DEFAULT_POD_SUBNET})
     service_subnet: str = "10.96.0.0/12"
@@ -295,6 +296,7 @@ class Networking(Model):
     restrict_metrics: bool | None = None
     restrict_vxlan: bool | None = None
     trusted_ranges: tuple[str, ...] = ()
+    cilium_ports: dict[CiliumPort, int] | None = Field(default=None, exclude_if=lambda ports: ports is None)
 
     @property
     def traits(self) -> Traits:
@@ -521,6 +523,11 @@ class ClusterSpec(Model):
         copy = self.model_copy()
         copy._notation = dataclasses.replace(self._notation, minor_only=True)
         return copy
+
+    @property
+    def runs_policy_enforcer(self) -> bool:
+        """Return whether kube-network-policies enforces the NetworkPolicies."""
+        return self.network_policies.enforced and not self.networking.traits.enforces_policies
 
     @property
     def removed(self) -> tuple[tuple[str | int, ...], ...]:

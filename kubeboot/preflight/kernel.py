@@ -140,7 +140,7 @@ def _missing_module(context: PreflightContext, module: str, directory: str) -> F
 def network_policies(context: PreflightContext) -> Iterable[Finding]:
     """Check for the module through which nftables passes packets to kube-network-policies."""
     installed = context.text(f"/lib/modules/{context.facts.kernel}/modules.dep")
-    if not (installed and context.node.is_node and context.spec.network_policies.enforced):
+    if not (installed and context.node.is_node and context.spec.runs_policy_enforcer):
         return
     name = policies.MODULE
     if not (lists_module(installed, name) or context.host.has_module(name)):

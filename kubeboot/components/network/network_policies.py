@@ -46,7 +46,7 @@ _OTHER_OBJECTS: Sequence[tuple[str, str, str, str | None]] = (
 
 def is_used(spec: ClusterSpec) -> bool:
     """Return whether the cluster enforces NetworkPolicies with kube-network-policies."""
-    return spec.network_policies.enforced
+    return spec.runs_policy_enforcer
 
 
 def values(spec: ClusterSpec) -> Mapping[str, object]:

@@ -16,7 +16,9 @@ from kubeboot.config.spec import Networking
 
 _TOP = Path(kubeboot.__file__).parent
 _NAMES = typing.get_args(Networking.model_fields["pod_network"].annotation)
-_IMPLEMENTATION = re.compile(r"components/network/(flannel\w*|wireguard|other_pod_network)\.py")
+_IMPLEMENTATION = re.compile(
+    r"(.*/)?cilium\w*(/\w+)?\.py|components/network/(flannel\w*|wireguard|other_pod_network)\.py"
+)
 _FIELD = re.compile(r"(\.pod_network|['.](pod_network|podNetwork)'[])])$")
 _CLASSES = "|".join(each.__name__ for each in providers.IMPLEMENTATIONS.values())
 _CANDIDATE = re.compile(
