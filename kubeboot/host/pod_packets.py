@@ -16,10 +16,12 @@ class PodProbe:
     plugin: str = ""
     """The CNI plugin that attaches a temporary namespace with `config`. If empty, a running pod's is used."""
     config: str = ""
+    process: str = ""
+    """Without a plugin, the name of the process whose namespace is used instead of a running pod's."""
     kubelets: tuple[str, ...] = ()
     """Addresses at which to connect to the kubelet's port."""
     neighbour: bool = False
-    """Whether to connect to a second temporary namespace."""
+    """Whether to connect to a second temporary namespace, or with `process` to the namespace's routers."""
 
 
 @dataclasses.dataclass(frozen=True)

@@ -18,7 +18,7 @@ def send(probe: PodProbe) -> Query[PodReplies]:
         *(f"kubelet={address}" for address in probe.kubelets),
         *(("neighbour",) if probe.neighbour else ()),
     )
-    arguments = (probe.plugin, probe.config, query, f"{probe.seconds:g}", *targets)
+    arguments = (probe.plugin, probe.config or probe.process, query, f"{probe.seconds:g}", *targets)
     return Query(
         ("sh", "-c", 'exec bash --norc -c "$(cat)" "$0" "$@"', "pod-probe", *arguments),
         _parse,

@@ -1,11 +1,11 @@
 #!/bin/bash
 # Sends packets from a pod's network namespace, and prints a line for each reply.
 #
-#   pod_probe.sh PLUGIN CONFIG QUERY SECONDS [dns=ADDRESS | kubelet=ADDRESS | neighbour]...
+#   pod_probe.sh PLUGIN CONFIG|PROCESS QUERY SECONDS [dns=ADDRESS | kubelet=ADDRESS | neighbour]...
 #
 # With a CNI plugin, the namespace is a temporary one. Only a file descriptor holds it, so the kernel removes it and its
-# interfaces however this script ends. Without a plugin, the namespace is that of a running pod.
-plugin=$1 config=$2 query=$3 seconds=$4
+# interfaces however this script ends. Without a plugin, the namespace is that of PROCESS, or else of a running pod.
+plugin=$1 config=$2 owner=$2 query=$3 seconds=$4
 shift 4
 export LC_ALL=C
 pod=/proc/$$/fd/7 neighbour=/proc/$$/fd/8 lock=/run/flannel/kubeboot-probe.lock
@@ -31,6 +31,17 @@ attach() { # NAME NAMESPACE
     eval "exec ${2##*/}</proc/$holder/ns/net"
     kill "$holder"
     output=$(cni ADD "$1" "$2") || unable "the CNI plugin failed: $output"
+}
+
+# Any pod can give a process this name, but only the pod network's agent can start one outside of its own network.
+enter() { # NAME
+    while read -r file; do
+        process=${file%/*}
+        parent=$(sed -n 's/^PPid:\s*//p' "$process/status" 2>/dev/null)
+        [ "/proc/$parent/ns/net" -ef /proc/$$/ns/net ] && [ ! "/proc/$parent/ns/mnt" -ef /proc/1/ns/mnt ] &&
+            [ ! "$process/ns/net" -ef /proc/$$/ns/net ] && exec 7<"$process/ns/net" && return
+    done < <(grep -lsxF "$1" /proc/[0-9]*/comm)
+    unable "$1 does not run"
 }
 
 # CoreDNS comes first, because it is the pod that a NetworkPolicy is least likely to isolate.
@@ -74,6 +85,13 @@ greet_neighbour() {
     done
 }
 
+greet_routers() {
+    for family in -4 -6; do
+        read -r _ _ address _ < <(nsenter --net="$pod" ip "$family" route show default) || continue
+        connects "$address" 10250 && echo "neighbour $address"
+    done
+}
+
 for tool in unshare nsenter timeout sed; do command -v "$tool" >/dev/null || unable "$tool is not installed"; done
 if [ -n "$plugin" ]; then
     [ -s /run/flannel/subnet.env ] || unable "flannel has not started"
@@ -84,6 +102,8 @@ if [ -n "$plugin" ]; then
     trap free_addresses EXIT
     attach probe "$pod"
     [[ " $* " != *" neighbour "* ]] || attach neighbour "$neighbour"
+elif [ -n "$owner" ]; then
+    enter "$owner"
 else
     borrow
 fi
@@ -91,7 +111,7 @@ for target; do
     case $target in
         dns=*) ask "${target#*=}" ;;
         kubelet=*) connects "${target#*=}" 10250 && echo "kubelet ${target#*=}" ;;
-        neighbour) greet_neighbour ;;
+        neighbour) if [ -n "$plugin" ]; then greet_neighbour; else greet_routers; fi ;;
     esac &
 done
 for address in $(addresses "$pod"); do echo "source $address"; done

@@ -12,6 +12,7 @@ from kubeboot import errors, retries, timeouts, unknown, waiting
 from kubeboot.actions.pod_traffic import failure, hops
 from kubeboot.actions.pod_traffic.hops import Problem
 from kubeboot.actions.pod_traffic.targets import Survey
+from kubeboot.components.network import providers
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.host.api import HostTarget
@@ -103,7 +104,8 @@ class TrafficCheck:
         self, hosts: Mapping[str, HostTarget], *, quick: bool
     ) -> tuple[Survey | None, dict[str, Problem]]:
         """Read the targets again each time, because CoreDNS moves after a join or a drain."""
-        survey = unknown.attempt(lambda: Survey(self.api, self.kubelet, hosts, self.absent))
+        agent = providers.of(self.spec).agent
+        survey = unknown.attempt(lambda: Survey(self.api, self.kubelet, hosts, self.absent, agent))
         if isinstance(survey, unknown.Unknown):
             return None, dict.fromkeys(hosts, Problem(survey.why, retries.SHORT))
 

@@ -18,7 +18,11 @@ def error(
 ) -> errors.KubebootError:
     """Return the error for a problem that has a hop."""
     pods, nodes = spec.networking.pod_subnet, (name, *problem.peers)
+    agent = survey.agent
     match problem.hop:
+        case Hop.AGENT | Hop.BRIDGE if agent:
+            guess = f"the state or log of {agent.title} may show it: {agent.pod_command('describe', name)}"
+            symptom = errors.Symptom("pod" if problem.hop is Hop.AGENT else "same-node", nodes, guess)
         case Hop.TUNNEL:
             peers = {peer: survey.nodes[peer].address for peer in problem.peers}
             guess = tunnel_guess.guess(host, spec, name, survey.nodes[name].address, peers)
@@ -27,7 +31,8 @@ def error(
             guess = f"CoreDNS's log may show it, or {_FORWARDING.format(shortened(problem.peers), pods)}"
             symptom = errors.Symptom("dns", nodes, guess)
         case Hop.SERVICE:
-            symptom = errors.Symptom("service", nodes, f"the log of kube-proxy on {name} may show it")
+            forwarder = agent.title if agent else "kube-proxy"
+            symptom = errors.Symptom("service", nodes, f"the log of {forwarder} on {name} may show it")
         case _:
             symptom = errors.Symptom("same-node", nodes, _FORWARDING.format(name, pods))
     return errors.KubebootError(

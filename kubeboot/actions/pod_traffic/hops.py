@@ -31,6 +31,7 @@ _BRIEF, _LONG = 10.0, 60.0
 class Hop(enum.Enum):
     """A part of the way from a pod to the cluster DNS."""
 
+    AGENT = enum.auto()
     BRIDGE = enum.auto()
     TUNNEL = enum.auto()
     DNS_POD = enum.auto()
@@ -67,22 +68,29 @@ def examine(host: HostTarget, name: str, spec: ClusterSpec, survey: Survey, *, q
         (service, *(pod.address for pod in pods)),
         timeouts.extended(_QUICK if quick else _THOROUGH),
     )
-    if plugin:
-        path, config = plugin
+    agent = survey.agent
+    process = agent.probe_process(host) if agent else ""
+    tunnels = survey.tunnels(name, agent.routers(host) if agent else None)
+    if plugin or process:
+        path, config = plugin or ("", "")
         crossed = {_family(pod.address) for pod in pods if quick and pod.node != name}
         without_pod = set(map(_family, spec.networking.pod_ranges)) - {_family(pod.address) for pod in pods}
         probe = dataclasses.replace(
             probe,
             plugin=path,
             config=config,
-            kubelets=tuple(t.address for t in survey.tunnels(name) if _family(t.address) not in crossed),
+            process=process,
+            kubelets=tuple(t.address for t in tunnels if _family(t.address) not in crossed),
             neighbour=not quick or bool(without_pod),
         )
     replies = host.probe_pod_network(probe)
+    if agent and process and replies.obstacle in ("", f"{process} does not run") and not replies.sources:
+        text = f"{agent.title} does not run or has not finished starting, so no pod can start"
+        return Problem(text, agent.start_seconds, Hop.AGENT)
     if replies.obstacle or not replies.sources:
         return Problem(replies.obstacle or "the pod has no address")
-    attempt = _Attempt(host, name, spec, survey, replies)
-    problems = list(attempt.own_pod_problems() if plugin else attempt.running_pod_problems())
+    attempt = _Attempt(host, name, spec, survey, tunnels, replies)
+    problems = list(attempt.own_pod_problems() if plugin or process else attempt.running_pod_problems())
     return min(problems, key=lambda problem: problem.hop is None, default=None)
 
 
@@ -92,6 +100,7 @@ class _Attempt:
     name: str
     spec: ClusterSpec
     survey: Survey
+    tunnels: Sequence[Target]
     replies: PodReplies
 
     def own_pod_problems(self) -> Iterator[Problem]:
@@ -111,12 +120,11 @@ class _Attempt:
 
     def _between_pods(self, family: str) -> Iterator[Problem]:
         pods = [pod for pod in self.survey.dns_pods(self.name) if _family(pod.address) == family]
-        tunnels = [each for each in self.survey.tunnels(self.name) if _family(each.address) == family]
+        tunnels = [each for each in self.tunnels if _family(each.address) == family]
         silent = self._silent(pods)
-        if silent == pods and family not in map(_family, self.replies.neighbours):
-            yield Problem(
-                f"a pod cannot reach another pod on the same Node over {family}", _BRIEF, Hop.BRIDGE
-            )
+        is_isolated = silent == pods and family not in map(_family, self.replies.neighbours)
+        if is_isolated and (problem := self._own_node(family, pods, tunnels)):
+            yield problem
             return
         remote = [pod for pod in pods if pod.node != self.name]
         has_crossed = self._silent(remote) != remote or self._silent(tunnels) != tunnels
@@ -131,22 +139,38 @@ class _Attempt:
             else:
                 yield Problem(text, _BRIEF)
 
+    def _own_node(self, family: str, pods: Sequence[Target], tunnels: Sequence[Target]) -> Problem | None:
+        """With an agent, the neighbour is the Node itself, and policies apply to the probe."""
+        if (agent := self.survey.agent) is None:
+            return Problem(
+                f"a pod cannot reach another pod on the same Node over {family}", _BRIEF, Hop.BRIDGE
+            )
+        if self._silent(tunnels) != tunnels:
+            return None
+        text = f"a pod reaches neither its own Node nor another pod over {family}"
+        if not pods or self.survey.may_have_policies:
+            return Problem(f"{text}, which a policy or a firewall may cause", _LONG)
+        return Problem(text, agent.start_seconds, Hop.BRIDGE)
+
     def _tunnel(self, pods: Sequence[Target], tunnels: Sequence[Target]) -> Problem:
         """A policy may isolate a pod, and a firewall may protect a kubelet, so a failure needs both."""
         if tunnels and (lost := self._on_running_machines(pods)):
             text = f"a pod cannot reach pods on other Nodes: there is no reply from {_describe(lost)}"
             return Problem(text, _LONG, Hop.TUNNEL, _nodes(lost))
         names = shortened(_nodes(pods or tunnels))
-        return Problem(f"a pod gets no reply from {names} through the pod network", _BRIEF)
+        # An agent records the other Nodes late, and they learn of a new one only after it has started.
+        patience = _BRIEF if self.survey.agent is None else _LONG + _BRIEF
+        return Problem(f"a pod gets no reply from {names} through the pod network", patience)
 
     def _service(self) -> Iterator[Problem]:
         address, pods = coredns.service_address(self.spec), self.survey.dns_pods(self.name)
         if _resolves(self.replies.answers.get(address)):
             return
         text = f"a pod cannot resolve names through the DNS Service at {address}"
-        is_ours = self.spec.dns.managed and self.spec.networking.kube_proxy
+        is_ours = self.spec.dns.managed and (self.spec.networking.kube_proxy or self.survey.agent)
         if not pods:
-            yield Problem("no DNS pod is Ready", _LONG / 2 if self.survey.has_starting_pod else 0.0)
+            start = self.survey.agent.start_seconds if self.survey.agent else _LONG
+            yield Problem("no DNS pod is Ready", start / 2 if self.survey.has_starting_pod else 0.0)
         elif is_ours and all(_resolves(self.replies.answers.get(pod.address)) for pod in pods):
             yield Problem(f"{text}, although it reaches the DNS pods", _LONG, Hop.SERVICE)
         else:

@@ -7,6 +7,7 @@ import functools
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from kubeboot.components.network import coredns
+from kubeboot.components.network.agent import Agent
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, node_addresses, pod_ranges
 from kubeboot.steps import waits
@@ -43,9 +44,14 @@ class Survey:
     """
 
     def __init__(
-        self, api: ApiView, kubelet: ApiView | None, own: Collection[str], absent: Collection[str]
+        self,
+        api: ApiView,
+        kubelet: ApiView | None,
+        own: Collection[str],
+        absent: Collection[str],
+        agent: Agent | None,
     ) -> None:
-        self._api = api
+        self._api, self.agent = api, agent
         pods = list(_read_endpoints(kubelet) if kubelet else _read_pods(api))
         self.nodes = _read_nodes(api, own, [pod.node for pod in pods])
         self._usable = {name for name, node in self.nodes.items() if node.is_ready and name not in absent}
@@ -62,10 +68,17 @@ class Survey:
         chosen = {node, *sorted({pod.node for pod in ready} - {node})[:_SAMPLE]}
         return tuple(pod for pod in ready if pod.node in chosen)
 
-    def tunnels(self, node: str) -> tuple[Target, ...]:
-        """Return flannel's devices on a few other Nodes, preferably on those with DNS pods."""
+    def tunnels(self, node: str, routers: Mapping[str, Sequence[str]] | None) -> tuple[Target, ...]:
+        """Return the pod network's devices on a few other Nodes, preferably on those with DNS pods.
+
+        `routers` has their addresses, unless these are the first of each Node's ranges.
+        """
         others = [each for each in self._preferred if each.name != node][:_SAMPLE]
-        return tuple(Target(address, each.name) for each in others for address in each.tunnels)
+        return tuple(
+            Target(address, each.name)
+            for each in others
+            for address in (each.tunnels if routers is None else routers.get(each.name, ()))
+        )
 
     @functools.cached_property
     def _preferred(self) -> Sequence[Node]:
@@ -76,9 +89,12 @@ class Survey:
 
     @functools.cached_property
     def may_have_policies(self) -> bool:
-        """Whether a NetworkPolicy may isolate the DNS pods. The probe matches no selector of a policy."""
+        """Whether a policy may isolate the DNS pods. The probe matches no selector of a NetworkPolicy."""
         try:
-            return bool(self._api.list("networking.k8s.io/v1", "NetworkPolicy", coredns.NAMESPACE))
+            policies = self._api.list("networking.k8s.io/v1", "NetworkPolicy", coredns.NAMESPACE)
+            return bool(
+                policies or (self.agent and self.agent.may_have_policies(self._api, coredns.NAMESPACE))
+            )
         except ApiAccessDenied:
             return True
 

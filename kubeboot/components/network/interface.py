@@ -6,6 +6,7 @@ import dataclasses
 from collections.abc import Mapping
 from typing import ClassVar
 
+from kubeboot.components.network.agent import Agent
 from kubeboot.components.network.flannel_backends import Backend
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -26,6 +27,7 @@ class PodNetwork:
     """The UDP port on which it may accept packets without authentication."""
     before_ready: ClassVar[frozenset[StepRef]] = frozenset()
     """The steps of the first control plane without which its Node cannot become Ready."""
+    agent: ClassVar[Agent | None] = None
 
     def describe(self) -> str:
         """Return its name for reports."""
