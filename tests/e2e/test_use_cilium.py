@@ -1,49 +1,103 @@
-"""An operator follows the manual's recipe for Cilium, which replaces flannel and kube-proxy."""
+"""An operator without Helm creates a cluster with Cilium from a bundle, operates it, and hands Cilium over.
+
+Afterwards, the same machines get a cluster with flannel, and then one with an imported chart.
+"""
 
 from __future__ import annotations
 
+import dataclasses
 import json
 import re
+import shutil
+import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 import yaml
+from lablib import build
 
-from tests.e2e.support import charts, cilium, workstation
-from tests.e2e.support.harness import TOP, Lab, Machine, await_health, difference, eventually, snapshot
-from tests.e2e.support.ip_families import answers
-from tests.e2e.support.kube import FETCH, KUBECTL, apply, get, items, kubectl
+from tests.e2e.support import (
+    addons,
+    adoption,
+    charts,
+    cilium,
+    cilium_bundle,
+    gateway,
+    worker_rights,
+    workstation,
+)
+from tests.e2e.support.harness import (
+    TOP,
+    Done,
+    Lab,
+    Machine,
+    await_health,
+    difference,
+    eventually,
+    repeatedly,
+    snapshot,
+)
+from tests.e2e.support.kube import get, items, kubectl, ready, versions
 from tests.e2e.support.on_machine import join_command
-from tests.e2e.support.pod_network import deploy_web
-from tests.e2e.support.verifying import verify
+from tests.e2e.support.power import container
+from tests.e2e.support.restoring import PASSPHRASE
+from tests.e2e.support.traffic import using
+from tests.e2e.support.upgrading import NEW, OLD, deploy_web, require_version
+from tests.e2e.support.verifying import WITHOUT_POLICIES, verify
 
-pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
+pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2, since="1.36")]
 
 HEAD = "apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\n"
-SERVICE = "web.default.svc.cluster.local"
-EMPTY_SERVICE = """
-apiVersion: v1
-kind: Service
-metadata: {name: empty}
-spec: {selector: {app: none}, ports: [{port: 9, protocol: UDP}]}
-"""
+WEB_IMAGE = "docker.io/library/httpd:"
+AGENT = "kube-system/cilium"
+AGENT_CHANGES = {
+    "ciliumnodes", "ciliumnodes/status", "ciliumidentities", "ciliumendpoints", "ciliumendpoints/status",
+    "ciliumbgpnodeconfigs/status", "ciliuml2announcementpolicies/status",
+}  # fmt: skip
+"""The chart's rights, as docs/security.md lists them."""
 CONNECT = "import socket, sys; print(socket.socket(type=socket.SOCK_DGRAM).connect_ex((sys.argv[1], 9)))"
 """This sends no packet, so only a program at the socket can know that the Service has no endpoints."""
-POLICY = """
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata: {name: web}
-spec:
-  podSelector: {matchLabels: {app: web}}
-  ingress: [{from: [{podSelector: {matchLabels: {trusted: "yes"}}}]}]
-"""
 
 
-def recipe(title: str) -> str:
-    """Return the manual's block that starts with this comment."""
-    (block,) = re.findall(rf"```\n# {title}\n(.*?)```", (TOP / "docs/pod-network.md").read_text(), re.DOTALL)
-    return str(block)
+@dataclasses.dataclass
+class Operator:
+    """A user at a workstation without Helm. `seconds`: the time to create a cluster, by pod network."""
+
+    lab: Lab
+    place: Path
+    seconds: dict[str, float] = dataclasses.field(default_factory=dict)
+
+    @property
+    def config(self) -> str:
+        return str(self.place / "cluster.yaml")
+
+    def configure(self, **fields: object) -> None:
+        artifacts = {"cacheDir": str(self.place / "cache")}
+        adoption.write_config(Path(self.config), artifacts=artifacts, **fields)
+
+    def configure_cilium(self, values: dict[str, Any], **options: object) -> None:
+        self.configure(addons={"cilium": {"values": cilium.lab_values() | values, **options}})
+
+    def run(self, *argv: str, code: int = 0) -> Done:
+        given, path = (*argv, "--config", self.config), cilium_bundle.path_without_helm()
+        return workstation.kubeboot(self.lab, *given, code=code, PATH=path, **PASSPHRASE)
+
+    def create(self, network: str) -> None:
+        began = time.monotonic()
+        self.run("up", "--pod-network", network, "--kubernetes-version", OLD)
+        self.seconds[network] = time.monotonic() - began
+
+    def assert_up_changes_nothing(self, *flags: str) -> None:
+        output = self.run("up", "-v", *flags).err
+        assert "nothing changed" in output, output
+
+
+@pytest.fixture(scope="module")
+def operator(lab: Lab, place: Path) -> Operator:
+    return Operator(lab, place)
 
 
 @pytest.fixture(scope="module")
@@ -65,89 +119,216 @@ def before(lab: Lab) -> dict[str, dict[str, str]]:
     return {machine.name: snapshot(machine) for machine in lab.machines}
 
 
-def await_agents(cp: Machine) -> None:
-    kubectl(cp, "-n", "kube-system", "rollout", "status", "daemonset/cilium", "--timeout=600s")
-    kubectl(cp, "wait", "nodes", "--all", "--for=condition=Ready", "--timeout=120s")
+def cilium_pods(cp: Machine) -> dict[str, int]:
+    """Return the restart count of each agent and operator."""
+    pods = items(cp, "pods", "-n", "kube-system", "-l", "app.kubernetes.io/part-of=cilium")
+    return {pod["metadata"]["name"]: pod["status"]["containerStatuses"][0]["restartCount"] for pod in pods}
 
 
-def web_pods(cp: Machine) -> dict[str, tuple[str, str]]:
-    """Return the name and the address of the web server on each Node."""
-    pods = items(cp, "pods", "-l", "app=web")
-    return {pod["spec"]["nodeName"]: (pod["metadata"]["name"], pod["status"]["podIP"]) for pod in pods}
+def hubble_states(cp: Machine) -> list[str]:
+    """Ask each running agent."""
+    agents = kubectl(cp, "get", "pods", "-n", "kube-system", "-l", "k8s-app=cilium", "-o", "name").split()
+    status = ("-n", "kube-system", "--", "cilium-dbg", "status", "-o", "json")
+    return [json.loads(kubectl(cp, "exec", name, *status))["hubble"]["state"] for name in agents]
 
 
-def reaches(cp: Machine, pod: str, host: str) -> bool:
-    return cp.run(*KUBECTL, "exec", pod, "--", *FETCH, f"http://{host}", check=False).code == 0
+def serves_application(machine: Machine) -> bool:
+    """Return whether the machine's NodePort answers the test host."""
+    return gateway.answers(f"{machine.address}:30080", "web").startswith("200")
 
 
-@pytest.mark.usefixtures("before")
-def test_one_init_creates_the_cluster_with_cilium(cp: Machine, place: Path) -> None:
-    values = yaml.safe_load(recipe("cilium.yaml")) | cilium.lab_values()
+def await_application(lab: Lab) -> None:
+    kubectl(lab["cp-1"], "rollout", "status", "deployment/web", "--timeout=180s")
+    eventually("all NodePorts", 60, lambda: all(map(serves_application, lab.machines)))
+
+
+def test_up_creates_the_cluster_from_a_bundle(lab: Lab, cp: Machine, operator: Operator, before: Any) -> None:
+    operator.configure_cilium({})
+    bundle = cilium_bundle.create(operator.place / "site.bundle", operator.config, cilium_bundle.directory())
+    cilium_bundle.give(lab, bundle)
+    operator.create("cilium")
+    assert list(versions(lab).values()) == [OLD] * 3
+    verify(cp)
+    assert kubectl(cp, "get", "daemonsets", "-A", "-o", "name").split() == ["daemonset.apps/cilium"]
+    for machine in lab.machines:
+        assert not re.search("table ip kube-proxy|KUBE-SVC", machine.run("nft", "list", "ruleset").out)
+        assert not re.search("kube-proxy|flannel", machine.run("crictl", "images").out)
+
+
+def test_a_second_up_needs_neither_helm_nor_the_chart(operator: Operator, tmp_path: Path) -> None:
+    shutil.rmtree(operator.place / "cache", ignore_errors=True)
+    (tmp_path / "site").mkdir()
+    hosts = {path.partition("/")[0] for path in (cilium_bundle.CHART, cilium_bundle.HELM)}
+    for entry in cilium_bundle.directory().iterdir():
+        if entry.name not in hosts:
+            (tmp_path / "site" / entry.name).symlink_to(entry)
+    operator.assert_up_changes_nothing("--bundle", str(tmp_path / "site"))
+
+
+def test_doctor_and_status_are_clean(lab: Lab, cp: Machine) -> None:
+    await_health(*lab.machines)
+    for machine in lab.machines:
+        found = json.loads(machine.run("kubeboot", "doctor", "-o", "json", check=False).out)["findings"]
+        assert [each for each in found if re.search("(?i)cilium|flannel|kube-proxy", str(each))] == []
+    assert "cilium" in cp.run("kubeboot", "status").out.lower()
+
+
+def test_a_worker_has_the_agents_rights_and_not_the_operators(lab: Lab, cp: Machine) -> None:
+    for worker in (lab["worker-1"], lab["worker-2"]):
+        assert worker_rights.granted(cp, worker, (AGENT,)) == set()
+        logins = worker_rights.logins(cp, worker)
+        assert [name for name in logins if "cilium" in name] == [AGENT]
+        assert worker_rights.changes(cp, worker, logins[AGENT]) == AGENT_CHANGES
+    operators = items(cp, "pods", "-n", "kube-system", "-l", "name=cilium-operator")
+    assert [pod["spec"]["nodeName"] for pod in operators] == ["cp-1"]
+
+
+def test_a_changed_value_reaches_the_agents(cp: Machine, operator: Operator) -> None:
+    operator.configure_cilium({"hubble": {"enabled": True}})
+    print(plan := operator.run("plan", "--diff", code=10).out)
+    assert "enable-hubble" in plan and hubble_states(cp) == ["Disabled"] * 3
+    operator.run("up")
+    eventually("Hubble", 60, lambda: hubble_states(cp) == ["Ok"] * 3)
+    verify(cp)
+    operator.run("plan")
+
+
+def test_an_application_survives_a_reboot_of_every_machine(lab: Lab, cp: Machine, operator: Operator) -> None:
+    cilium_bundle.import_images(build.build(), WEB_IMAGE, *lab.machines)
+    deploy_web(cp)
+    await_application(lab)
+    containers = [container(lab, machine) for machine in lab.machines]
+    subprocess.run(("docker", "update", "--restart=always", *containers), check=True)  # in place of firmware
+    rounds = list[bool]()
+    with repeatedly(lambda: rounds.append(any(serves_application(each) for each in lab.machines)), 0.2):
+        operator.run("os", "reboot")
+    print(f"{rounds.count(False)} of {len(rounds)} requests failed during the reboots")
+    assert all(rounds)
+    reboots = subprocess.check_output(("docker", "inspect", "--format={{.RestartCount}}", *containers))
+    assert reboots.split() == [b"1"] * 3
+    await_application(lab)
+    verify(cp)
+
+
+def test_a_minor_upgrade_of_kubernetes_keeps_cilium(lab: Lab, cp: Machine, operator: Operator) -> None:
+    agents = get(cp, "daemonset/cilium", "-n", "kube-system")["spec"]
+    operator.run("upgrade", "apply", "1.37")
+    require_version(lab, NEW)
+    assert get(cp, "daemonset/cilium", "-n", "kube-system")["spec"] == agents
+    await_application(lab)
+    verify(cp)
+
+
+def test_a_backup_is_restored_on_an_empty_control_plane(lab: Lab, cp: Machine, operator: Operator) -> None:
+    backup = str(operator.place / "cluster.backup")
+    operator.run("backup", "create", backup)
+    kubectl(cp, "create", "configmap", "later")
+    cp.run("kubeboot", "reset", "--yes", "--force")
+    operator.run("restore", backup)
+    assert "later" not in kubectl(cp, "get", "configmaps")
+    cilium_bundle.import_images(build.build(), WEB_IMAGE, cp)
+    verify(cp)
+    await_application(lab)
+    operator.run("plan")
+
+
+def test_a_removed_worker_is_free_of_cilium_and_joins_again(lab: Lab, cp: Machine) -> None:
+    """A program at the top of the host's cgroups would also affect the sockets of the removed worker."""
+    worker = lab["worker-2"]
+    kubectl(cp, "create", "service", "clusterip", "empty", "--tcp=9")
+    kubectl(cp, "patch", "service/empty", "--type=merge", "-p", "spec: {ports: [{port: 9, protocol: UDP}]}")
+    connect = ("python3", "-c", CONNECT, get(cp, "service", "empty")["spec"]["clusterIP"])
+    eventually("Cilium to refuse the connection", 60, lambda: int(worker.run(*connect).out) != 0)
+    cp.run("kubeboot", "node", "remove", worker.name)
+    worker.run("kubeboot", "reset", "--yes")
+    assert worker.name not in kubectl(cp, "get", "ciliumnodes")
+    assert int(worker.run(*connect).out) == 0 and int(cp.run(*connect).out) != 0
+    assert len({cilium.cgroup_root(machine) for machine in lab.machines}) == 3
+    worker.run(*join_command(cp))
+    assert list(ready(cp).values()) == ["True"] * 3
+    cilium_bundle.import_images(build.build(), WEB_IMAGE, worker)
+    verify(cp)
+
+
+def test_metallb_and_the_gateway_answer_from_outside(cp: Machine, operator: Operator) -> None:
+    addons.enable(cp, "metallb", f"--set=addresses=[{addons.free_addresses(cp)}]")
+    address = gateway.enable(cp)[0]
+    assert address.startswith(addons.free_addresses(cp).partition("-")[0])
+    gateway.assert_client_address_is_kept(cp, address.partition(":")[0])
+    verify(cp, skipped=("volume",))
+
+
+def test_helm_takes_cilium_over_without_interrupting_traffic(
+    lab: Lab, cp: Machine, operator: Operator
+) -> None:
+    operator.configure_cilium({"hubble": {"enabled": True}}, managed=False)
+    values, kubeconfig = operator.place / "values.yaml", operator.place / "admin.conf"
+    kubeconfig.write_text(cp.run("kubeboot", "kubeconfig").out)
+    chart = cilium_bundle.directory() / cilium_bundle.CHART
+    helm = (cilium_bundle.helm(), "upgrade", "--install", "cilium", chart, "--namespace", "kube-system")
+    helm += ("--kubeconfig", kubeconfig, "--values", values, "--take-ownership", "--wait")
+    kubectl(cp, "rollout", "restart", "deployment/web")  # The drains may have gathered its pods on one Node.
+    await_application(lab)
+    web = items(cp, "pods", "-l", "app=web")
+    addresses = {
+        pod["spec"]["nodeName"]: pod["status"]["podIP"]
+        for pod in web
+        if "deletionTimestamp" not in pod["metadata"]
+    }
+    client, server = sorted(addresses)[:2]
+    pod = lab[client].run("pgrep", "--newest", "apache2|httpd").out.strip()
+    running = cilium_pods(cp)
+    with using(lab[client], "web", f"http://{addresses[server]}/", "5", network_of=pod) as seen:
+        operator.run("up")
+        values.write_text(operator.run("addon", "show", "cilium", "--values").out)
+        subprocess.run(helm, check=True)
+        operator.assert_up_changes_nothing()
+        assert cilium_pods(cp) == running
+        subprocess.run((*helm, "--set", "podAnnotations.owner=helm"), check=True)
+        operator.assert_up_changes_nothing()
+    print(f"{len(seen.good)} requests between pods, longest gap {seen.gap:.1f} s")
+    assert seen.failed == [] and len(seen.good) > 100
+    template = get(cp, "daemonset/cilium", "-n", "kube-system")["spec"]["template"]
+    assert template["metadata"]["annotations"]["owner"] == "helm"
+    verify(cp, skipped=("volume",))
+    await_health(*lab.machines)
+
+
+def test_down_leaves_nothing_of_cilium(lab: Lab, operator: Operator, before: Any) -> None:
+    assert all(cilium.programs(machine) for machine in lab.machines)
+    operator.run("down", "--yes")
+    for machine in lab.machines:
+        assert difference(before[machine.name], snapshot(machine)) == []
+        assert cilium.programs(machine) == []
+        assert "CILIUM" not in machine.run("iptables-save").out
+        assert machine.run("ip", "rule").out.split()[4::5] == ["local", "main", "default"]
+
+
+def test_flannel_then_works_without_a_reboot(lab: Lab, cp: Machine, operator: Operator) -> None:
+    cilium_bundle.give(lab, build.build(since=cilium_bundle.SINCE))
+    operator.configure()
+    operator.create("flannel")
+    verify(cp, skipped=WITHOUT_POLICIES)
+    for network, seconds in operator.seconds.items():
+        print(f"`up` creates three Nodes of {OLD} with {network} in {seconds:.0f} s")
+    operator.run("down", "--yes")
+
+
+def recipe(title: str) -> str:
+    """Return the manual's block that starts with this comment."""
+    (block,) = re.findall(rf"```\n# {title}\n(.*?)```", (TOP / "docs/pod-network.md").read_text(), re.DOTALL)
+    return str(block)
+
+
+def test_an_imported_chart_named_cilium_still_works(cp: Machine, place: Path) -> None:
+    values = yaml.safe_load(recipe("cilium.yaml")) | cilium.lab_values() | {"envoy": {"enabled": False}}
+    chart = cilium_bundle.directory() / cilium_bundle.CHART
     with charts.helm_in(place):
-        charts.give(cp, "cilium", cilium.chart(place / "chart"), values, "--namespace", "kube-system")
+        charts.give(cp, "cilium", chart, values, "--namespace", "kube-system")
     cp.run("mv", "/root/addons", "/srv/addons")
     cp.put("/srv/cluster.yaml", (HEAD + recipe("in cluster.yaml")).encode())
-    cilium.images()  # The kubelet would wait longer and longer for images that are still being built.
     cp.run("kubeboot", "init", "--config", "/srv/cluster.yaml")
-    cilium.import_images(cp)
-    await_agents(cp)
+    cilium_bundle.import_images(place / "site.bundle", "quay.io/cilium/", cp)
+    kubectl(cp, "-n", "kube-system", "rollout", "status", "daemonset/cilium", "--timeout=300s")
     kubectl(cp, "-n", "kube-system", "rollout", "status", "deployment", "--timeout=300s")
-    assert not re.search("kube-proxy|flannel", kubectl(cp, "get", "daemonsets", "-A", "-o", "name"))
-
-
-def test_services_at_socket_level_stay_within_the_machine(lab: Lab, cp: Machine) -> None:
-    """The worker has not joined yet. A program at the top of the host's cgroups would affect it too."""
-    assert len({cilium.cgroup_root(machine) for machine in lab.machines}) == len(lab.machines)
-    apply(cp, EMPTY_SERVICE)
-    connect = ("python3", "-c", CONNECT, get(cp, "service", "empty")["spec"]["clusterIP"])
-    eventually("Cilium to refuse the connection", 60, lambda: int(cp.run(*connect).out) != 0)
-    assert int(lab["worker-1"].run(*connect).out) == 0
-
-
-def test_pods_on_different_machines_reach_each_other(lab: Lab, cp: Machine) -> None:
-    lab["worker-1"].run(*join_command(cp))
-    cilium.import_images(lab["worker-1"])
-    await_agents(cp)
-    deploy_web(cp)
-    pods = web_pods(cp)
-    assert sorted(pods) == ["cp-1", "worker-1"]
-    for name, _ in pods.values():
-        for _, address in pods.values():
-            eventually(f"{address} to answer {name}", 60, lambda n=name, a=address: reaches(cp, n, a))
-
-
-def test_a_service_and_dns_work_without_kube_proxy(lab: Lab, cp: Machine) -> None:
-    for name, _ in web_pods(cp).values():
-        eventually(f"the Service to answer {name}", 60, lambda n=name: reaches(cp, n, SERVICE))
-    for machine in lab.machines:
-        assert answers(machine, get(cp, "service", "web")["spec"]["clusterIP"])
-        assert not re.search("table ip kube-proxy|KUBE-SVC", machine.run("nft", "list", "ruleset").out)
-
-
-def test_a_network_policy_is_enforced(cp: Machine) -> None:
-    pods = web_pods(cp)
-    client, server = pods["cp-1"][0], pods["worker-1"][1]
-    apply(cp, POLICY)
-    eventually("the policy to block the pod", 60, lambda: not reaches(cp, client, server))
-    assert not reaches(cp, client, server)
-    kubectl(cp, "label", "pod", client, "trusted=yes")
-    eventually("the policy to admit the trusted pod", 90, lambda: reaches(cp, client, server))
-    kubectl(cp, "delete", "networkpolicy", "web")
-
-
-def test_verify_passes_and_a_second_init_changes_nothing(lab: Lab, cp: Machine) -> None:
-    await_health(*lab.machines)
     verify(cp)
-    again = cp.run("kubeboot", "init", "--config", "/srv/cluster.yaml", "-o", "json")
-    assert json.loads(again.out.splitlines()[-1])["changed"] == 0
-
-
-def test_reset_and_down_leave_ciliums_datapath(lab: Lab, before: dict[str, dict[str, str]]) -> None:
-    """kubeboot did not install this pod network, so docs/pod-network.md tells the user to reboot."""
-    assert "cilium_host" in lab["worker-1"].run("kubeboot", "reset", "--yes").err
-    workstation.kubeboot(lab, "down", "--yes")
-    for machine in lab.machines:
-        left = difference(before[machine.name], snapshot(machine))
-        print(machine.name, *(line for line in left if "files: /run/cilium/" not in line), sep="\n")
-        assert {"+ links: cilium_vxlan", "+ mounts: /run/cilium/cgroupv2 cgroup2"} <= set(left)
-        assert "cil_sock4_connect" in machine.run("find", "/sys/fs/bpf").out

@@ -6,17 +6,18 @@ The machines share the test host's kernel, and cannot run privileged containers.
 
 from __future__ import annotations
 
-import functools
 import os
 import shutil
-import tempfile
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import yaml
 from lablib import build_files, build_layers, lock
 
-from tests.e2e.support import component_programs, image_archive, kubeadm_cluster
+from kubeboot.artifacts import bundle_writer
+from kubeboot.artifacts.bundle_writer import Blob
+from tests.e2e.support import component_programs, kubeadm_cluster
 from tests.e2e.support.harness import Machine
 
 VERSION = "1.20.5"
@@ -61,6 +62,17 @@ _OPERATOR = lock.Record(binaries={"cilium-operator-generic": "/usr/bin/cilium-op
 _KERNEL_VOLUME = "hostPath:\n          path: /proc/sys/kernel\n          type: Directory"
 _HOST_SETTINGS = ("kernel/unprivileged_bpf_disabled", "kernel/timer_migration", "net/core/bpf_jit_*")
 _CGROUP_ROOT = "mount -t cgroup2 none /mnt && stat -c %i /mnt"
+_MOUNT_UNIT = b"""\
+[Unit]
+Before=containerd.service kubelet.service
+[Service]
+Type=oneshot
+RemainAfterExit=yes
+ExecStart=sh -c 'mountpoint -q /sys/fs/bpf || mount -t bpf bpf /sys/fs/bpf'
+[Install]
+WantedBy=multi-user.target
+"""
+"""systemd mounts this file system itself, except in a container, and refuses a mount unit for it."""
 _TOP_CGROUP = 1
 """The inode of the kernel's own root, whose programs would see the sockets of the host and all machines."""
 
@@ -77,9 +89,10 @@ def cgroup_root(machine: Machine) -> int:
 
 
 def prepare(machine: Machine) -> None:
-    """Check that an agent would stay within the machine, and do the work of its privileged init container."""
+    """Check that an agent would stay within the machine, and mount the BPF file system at each boot."""
     assert cgroup_root(machine) != _TOP_CGROUP, f"{machine.name} has no cgroup2 root of its own"
-    machine.run("sh", "-c", "mountpoint -q /sys/fs/bpf || mount -t bpf bpf /sys/fs/bpf")
+    machine.put("/etc/systemd/system/lab-bpf.service", _MOUNT_UNIT)
+    machine.run("systemctl", "enable", "--now", "lab-bpf.service")
 
 
 def chart(directory: Path) -> Path:
@@ -105,19 +118,17 @@ def lab_values() -> dict[str, Any]:
         "securityContext": {"capabilities": capabilities},
         "bpf": {"autoMount": {"enabled": False}},
         "sysctlfix": {"enabled": False},
-        "envoy": {"enabled": False},
         "l7Proxy": False,
+        "devices": ["eth0", "eth1"],
     }
 
 
-@functools.cache
-def images() -> dict[str, bytes]:
-    """Return the archives of the agent's and the operator's images, under the names in the chart."""
+def images(directory: Path) -> Iterator[bundle_writer.Image]:
+    """Yield the agent's and the operator's images, with the chart's names. Their layers go to `directory`."""
     version = {f"{_MODULE}/pkg/version.ciliumVersion": VERSION}
     built = component_programs.build_with("cilium", _PROGRAMS, ("ipam_provider_operator",), version)
     locked, programs = lock.load(), {name: built / name for name in _PROGRAMS}
     root = build_files.Root(kubeadm_cluster.debian_files(*_PACKAGES), locked.arch)
-    archives = {}
     for name, records, sources in (
         ("cilium", (locked.records["alpine"], locked.records["alpine-netfilter"], _AGENT), _agent_sources()),
         ("operator-generic", (locked.records["distroless-static"], _OPERATOR), {}),
@@ -125,16 +136,17 @@ def images() -> dict[str, bytes]:
         files: dict[str, build_layers.Node] = {}
         for record in records:
             files |= build_layers.nodes(record, root, programs, files)
-        image = lock.Image(f"quay.io/cilium/{name}:v{VERSION}")
-        with tempfile.TemporaryDirectory() as directory:
-            archives[image.name] = image_archive.write_files(image, files | sources, Path(directory))
-    return archives
+        build_layers.write(directory / f"{name}.tar", files | sources)
+        image, layer = lock.Image(f"quay.io/cilium/{name}:v{VERSION}"), Blob.of(directory / f"{name}.tar")
+        config = Blob.of(build_layers.config(image, locked.arch, (layer.digest,)))
+        yield bundle_writer.Image(name, image.name, config, (layer,))
 
 
-def import_images(machine: Machine) -> None:
-    """Stand in for the registry, on a machine that has become a Node."""
-    for archive in images().values():
-        machine.run("ctr", "-n", "k8s.io", "images", "import", "-", stdin=archive)
+def programs(machine: Machine) -> list[str]:
+    """Return the machine's pinned BPF objects, and the filters of its interfaces, which `snapshot` omits."""
+    filters = "for link in $(ls /sys/class/net); do for way in ingress egress; do"
+    filters += ' tc filter show dev "$link" "$way"; done; done'
+    return machine.run("sh", "-c", f"find /sys/fs/bpf -mindepth 1; {filters}").out.splitlines()
 
 
 def _source() -> Path:

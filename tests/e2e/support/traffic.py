@@ -59,12 +59,16 @@ class Seen:
 
 
 @contextmanager
-def using(machine: Machine, *how: str) -> Iterator[Seen]:
-    """Run `cluster_user.py` on a machine during the block. The result is complete after the block."""
+def using(machine: Machine, *how: str, network_of: str = "") -> Iterator[Seen]:
+    """Run `cluster_user.py` on a machine during the block. The result is complete after the block.
+
+    `network_of`: the process whose network namespace it uses, such as a pod's.
+    """
     seen, unit, output = Seen(), f"cluster-user-{how[0]}", f"/run/cluster-user-{how[0]}.json"
     machine.run("tee", "/run/cluster_user.py", stdin=Path(__file__).with_name("cluster_user.py").read_bytes())
     to_file = ("--property", f"StandardOutput=truncate:{output}")
-    machine.run("systemd-run", "--unit", unit, *to_file, "python3", "/run/cluster_user.py", *how)
+    enter = ("nsenter", "--target", network_of, "--net") if network_of else ()
+    machine.run("systemd-run", "--unit", unit, *to_file, *enter, "python3", "/run/cluster_user.py", *how)
     try:
         yield seen
     finally:
