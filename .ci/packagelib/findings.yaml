@@ -29,7 +29,8 @@
     Tools and kernel:
       FileExisting-…: This [required program](preflight.md#packages) is not on the PATH.
       OpenSSL: The machine lacks `openssl`, which renews certificates. This is an error on a control plane.
-      KernelVersion: The kernel is older than 5.13, which kube-proxy's nftables mode needs.
+      KernelVersion: The kernel is older than 5.13, which kube-proxy's nftables mode needs, or than 5.10, which Cilium needs.
+      KernelFeatures: The kernel was built without an option or a file system that Cilium needs.
       KernelModule-…: This module is neither loaded nor installed.
       KernelModules: The running kernel's directory of modules is missing, usually after an update.
       ModuleDisabled-…: modprobe's settings or the kernel command line disable this module. It is a warning while the module is loaded.

@@ -32,6 +32,7 @@ PACKAGES: Mapping[str, tuple[str | None, str | None, str | None]] = {
     "journalctl": ("systemd", "systemd", "systemd"),
     "modprobe": ("kmod", "kmod", "kmod"),
     "ip": ("iproute2", "iproute", "iproute2"),
+    "tc": ("iproute2", "iproute-tc", "iproute2"),
     "nft": ("nftables", "nftables", "nftables"),
     "mount": ("mount", "util-linux", "util-linux"),
     "umount": ("mount", "util-linux", "util-linux"),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fnmatch
 import ipaddress
 import itertools
 from collections.abc import Iterable
@@ -35,7 +36,7 @@ def overlap(context: PreflightContext) -> Iterable[Finding]:
     connected = [
         (nic.name, ipaddress.ip_interface(address).network)
         for nic in context.facts.nics
-        if nic.name not in IGNORED_LINKS
+        if not _is_ignored(context, nic.name)
         for address in nic.addresses
     ]
     for (kind, subnet), (nic_name, network) in itertools.product(_subnets(context), connected):
@@ -48,9 +49,15 @@ def overlap(context: PreflightContext) -> Iterable[Finding]:
             )
 
 
+def _is_ignored(context: PreflightContext, link: str) -> bool:
+    """Return whether an interface is the cluster's own. LXC's bridge only has a similar name."""
+    own = any(fnmatch.fnmatchcase(link, pattern) for pattern in providers.of(context.spec).links())
+    return link in IGNORED_LINKS or (own and not link.startswith("lxcbr"))
+
+
 def _may_be_pods(context: PreflightContext, kind: str) -> bool:
     """Return whether a range may hold the cluster's pod addresses, on links and routes of any name."""
-    return kind == "pod" and not providers.of(context.spec).links()
+    return kind == "pod" and not providers.of(context.spec).has_only_own_links()
 
 
 @on_member("adapt")
@@ -77,7 +84,7 @@ def _routes(context: PreflightContext) -> Iterable[tuple[str, Network]]:
     """
     pod_subnets = [subnet for kind, subnet in _subnets(context) if kind == "pod"]
     for route in read_routes(context.host):
-        if route.device and route.device not in IGNORED_LINKS:
+        if route.device and not _is_ignored(context, route.device):
             yield route.device, route.destination
         elif not route.device and route.destination.version == 4 and route.destination not in pod_subnets:
             yield "a blackhole", route.destination
@@ -158,7 +165,7 @@ def _free(context: PreflightContext, pods: Network, nodes: int) -> Network | Non
     candidates: list[Network] = [ipaddress.ip_network((usual.network_address, length), strict=False)]
     for block in blocks:
         candidates += itertools.islice(block.subnets(new_prefix=length), _MOST_TRIED)
-    nics = (nic for nic in context.facts.nics if nic.name not in IGNORED_LINKS)
+    nics = (nic for nic in context.facts.nics if not _is_ignored(context, nic.name))
     taken = [
         *(subnet for kind, subnet in _subnets(context) if kind == "service"),
         *(ipaddress.ip_interface(address).network for nic in nics for address in nic.addresses),

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import gzip
 import re
 from collections.abc import Iterable
 
-from kubeboot.components.network import flannel_backends, kube_proxy
+from kubeboot.components.network import flannel_backends, kube_proxy, providers
 from kubeboot.components.network import network_policies as policies
+from kubeboot.components.network.interface import KernelNeeds
 from kubeboot.components.node import kernel
 from kubeboot.host import distributions
 from kubeboot.preflight import config_dirs, packages
@@ -25,6 +27,7 @@ CMDLINE = "/proc/cmdline"
 FIRMWARE_CMDLINES = ("/boot/firmware/current/cmdline.txt", "/boot/firmware/cmdline.txt", "/boot/cmdline.txt")
 """The kernel command line on a Raspberry Pi, which has no GRUB. The first existing file is used."""
 _DISABLED_AT_BOOT = re.compile(r"\b(?:module_blacklist|modprobe\.blacklist)=(\S+)")
+_ENABLED_OPTION = re.compile(r"^CONFIG_(\w+)=[ym]$", re.MULTILINE)
 
 
 def _modules(context: PreflightContext) -> tuple[str, ...]:
@@ -36,7 +39,12 @@ def _modules(context: PreflightContext) -> tuple[str, ...]:
         *((context.backend.module,) if context.backend else ()),
         *(("nf_tables",) if spec.networking.traits.uses_nftables or _uses_nftables(context) else ()),
         *(IPTABLES if uses_iptables else ()),
+        *_network_needs(context).modules,
     )
+
+
+def _network_needs(context: PreflightContext) -> KernelNeeds:
+    return providers.of(context.spec).kernel_needs() if context.node.is_node else KernelNeeds()
 
 
 def _uses_nftables(context: PreflightContext) -> bool:
@@ -58,6 +66,44 @@ def version(context: PreflightContext) -> Iterable[Finding]:
             f"the kernel is {context.facts.kernel}; kube-proxy in nftables mode needs 5.13 or newer",
             "install a newer kernel",
         )
+    needs, release = _network_needs(context), context.facts.kernel
+    if _is_older(context, needs.version) and not (needs.backports and re.match(needs.backports, release)):
+        minimum = ".".join(map(str, needs.version))
+        is_ubuntu = "ubuntu" in context.facts.os_ids
+        example = ", such as the package linux-generic-hwe of your release" if is_ubuntu else ""
+        yield Finding(
+            "KernelVersion",
+            f"the kernel is {release}; {providers.of(context.spec).describe()} needs {minimum} or newer",
+            f"install and boot a newer kernel{example}",
+        )
+
+
+@on_member("same")
+def features(context: PreflightContext) -> Iterable[Finding]:
+    """Check what the pod network needs. A kernel need not publish its build options."""
+    needs = _network_needs(context)
+    for command in (name for name in needs.commands if name not in context.facts.commands):
+        message = f"{command} is not on the PATH, and a reset needs it to remove the pod network"
+        yield packages.missing(context, Requirement(command), f"FileExisting-{command}", message)
+    known = context.text("/proc/filesystems").split() if needs.file_systems else []
+    built = set(_ENABLED_OPTION.findall(_build_options(context))) if needs.options else set()
+    missing = (
+        *(f"the file system {name}" for name in needs.file_systems if known and name not in known),
+        *(f"CONFIG_{name}" for name in needs.options if built and name not in built),
+    )
+    if missing:
+        yield Finding(
+            "KernelFeatures",
+            f"the kernel {context.facts.kernel} lacks {', '.join(missing)}, which "
+            f"{providers.of(context.spec).describe()} needs",
+            "install and boot your distribution's generic kernel, or build one with these features",
+        )
+
+
+def _build_options(context: PreflightContext) -> str:
+    release = context.facts.kernel
+    text = context.text(f"/boot/config-{release}") or context.text(f"/lib/modules/{release}/config")
+    return text or gzip.decompress(context.host.read("/proc/config.gz") or b"").decode(errors="replace")
 
 
 @on_member("same")
@@ -129,7 +175,7 @@ def modules(context: PreflightContext) -> Iterable[Finding]:
 def _missing_module(context: PreflightContext, module: str, directory: str) -> Finding:
     name, release = f"KernelModule-{module}", context.facts.kernel
     message = f"the module {module} of the kernel {release} is neither loaded nor installed in {directory}"
-    if module == flannel_backends.WIREGUARD.module:
+    if module == flannel_backends.WIREGUARD.module and context.backend:
         message += ", and networking.encryption needs it"
         if _is_older(context, (5, 6)):
             return Finding(name, message, "install and boot Linux 5.6 or newer, which includes WireGuard")
@@ -233,6 +279,6 @@ def reboot(context: PreflightContext) -> Iterable[Finding]:
 
 
 CHECKS: tuple[Check, ...] = (
-    version, cgroups, controllers, modules, network_policies, modules_off, modules_closed, seccomp, kmsg,
-    reboot,
+    version, features, cgroups, controllers, modules, network_policies, modules_off, modules_closed, seccomp,
+    kmsg, reboot,
 )  # fmt: skip

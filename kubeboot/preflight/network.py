@@ -7,7 +7,8 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.kubelet.config import parse_flags
-from kubeboot.components.network.flannel_backends import VXLAN, WIREGUARD
+from kubeboot.components.network import providers
+from kubeboot.components.network.flannel_backends import WIREGUARD
 from kubeboot.config import endpoint, node_cidrs, syntax
 from kubeboot.host.model import Listener, is_reachable_by_pods, machine_addresses
 from kubeboot.pki.addresses import is_ip
@@ -57,7 +58,8 @@ def needed(context: PreflightContext) -> Mapping[int, str]:
         "haproxy": endpoint.runs_haproxy(context.spec, context.node.role),
         "kube-proxy": context.spec.networking.kube_proxy,
     }
-    ports = PORTS[context.node.role]
+    of_network = providers.of(context.spec).listeners(context.node) if context.node.is_node else {}
+    ports = {**PORTS[context.node.role], **of_network}
     return {port: component for port, component in ports.items() if runs.get(component, True)}
 
 
@@ -105,14 +107,26 @@ def _udp_listener(context: PreflightContext, port: int) -> Listener | None:
 
 @on_member("adapt")
 def vxlan_port(context: PreflightContext) -> Iterable[Finding]:
-    listener = _udp_listener(context, VXLAN.ipv4.port) if context.backend is VXLAN else None
-    if listener and (listener.pid or not context.is_managed):
+    """Check the ports of the tunnel. The kernel's own sockets have no process."""
+    network = providers.of(context.spec)
+    if not context.node.is_node or context.backend is WIREGUARD:
+        return
+    names = network.link_names()
+    kind = "geneve" if names and "geneve" in names.kinds.values() else "vxlan"
+    for port in network.udp_ports():
+        listener = _udp_listener(context, port)
+        if listener is None or (context.is_managed and not listener.pid):
+            continue
+        if port == network.vxlan_port:
+            user = f"another {kind.upper()} link"
+            hint = f"delete the leftover link that `ip -d link show type {kind}` lists: ip link delete LINK"
+        else:
+            user, hint = "another interface", "give the interface that `wg show` lists another ListenPort"
         yield Finding(
-            f"Port-{listener.port}",
-            f"flannel needs UDP port {listener.port}, which {listener.process or 'another VXLAN link'} uses",
-            _stop_hint(listener)
-            if listener.pid
-            else "delete the leftover link that `ip -d link show type vxlan` lists: ip link delete LINK",
+            f"Port-{port}",
+            f"{context.spec.networking.pod_network} needs UDP port {port}, which "
+            f"{listener.process or user} uses",
+            _stop_hint(listener) if listener.pid else hint,
         )
 
 

@@ -6,7 +6,7 @@ import fnmatch
 import re
 from collections.abc import Iterable, Mapping
 
-from kubeboot.components.network import flannel_backends, providers
+from kubeboot.components.network import providers
 from kubeboot.preflight import config_dirs
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 
@@ -57,8 +57,8 @@ def _nm_ignores_pod_links(context: PreflightContext) -> bool:
 @on_member("same")
 def networkd(context: PreflightContext) -> Iterable[Finding]:
     """The first .network file that matches a link applies. Links that networkd manages lose their routes."""
-    backend = providers.of(context.spec).backend()
-    if NETWORKD_UNIT not in context.host.active_units() or backend is None:
+    names = providers.of(context.spec).link_names()
+    if NETWORKD_UNIT not in context.host.active_units() or names is None:
         return
     files = sorted(
         config_dirs.read_config_files(context, NETWORKD_DIRS, ".network"),
@@ -66,31 +66,21 @@ def networkd(context: PreflightContext) -> Iterable[Finding]:
     )
     parsed = [(path, _settings(text)) for path, text in files]
     managed: dict[str, str] = {}
-    for link, properties in _pod_links(backend).items():
-        matching = (
-            (path, settings) for path, settings in parsed if _matches(settings, {"Name": link, **properties})
-        )
+    for link, kind in names.kinds.items():
+        properties = {"Name": link, "Type": "ether" if kind == "veth" else kind, "Kind": kind, "Driver": kind}
+        matching = ((path, settings) for path, settings in parsed if _matches(settings, properties))
         path, settings = next(matching, ("", {}))
         if path and settings.get("Link.Unmanaged", "no").lower() not in ("yes", "true", "on", "1"):
             managed[link] = path
     if managed:
         yield Finding(
             "Networkd",
-            "systemd-networkd would manage the links of the pod network (cni0, flannel*, veth*) and remove "
+            f"systemd-networkd would manage the links of the pod network ({names.shown}) and remove "
             f"their routes: {next(iter(managed.values()))} matches {', '.join(managed)}",
-            f"printf '[Match]\\nName=cni* flannel* veth*\\n[Link]\\nUnmanaged=yes\\n' > "
+            f"printf '[Match]\\nName={names.patterns}\\n[Link]\\nUnmanaged=yes\\n' > "
             f"{NETWORKD_DIRS[0]}/00-kubeboot.network; networkctl reload",
             "warning",
         )
-
-
-def _pod_links(backend: flannel_backends.Backend) -> Mapping[str, Mapping[str, str]]:
-    """Return the pod network's links, with the properties by which [Match] can select them."""
-    return {
-        "cni0": {"Type": "bridge", "Kind": "bridge", "Driver": "bridge"},
-        backend.ipv4.name: {"Type": backend.name, "Kind": backend.name, "Driver": backend.name},
-        "veth0a1b2c3d": {"Type": "ether", "Kind": "veth", "Driver": "veth"},
-    }
 
 
 def _settings(text: str) -> Mapping[str, str]:
@@ -127,11 +117,12 @@ def _matches_patterns(value: str, patterns: str) -> bool:
 def dhcpcd(context: PreflightContext) -> Iterable[Finding]:
     has_filter = re.search(r"^\s*(deny|allow)interfaces\b", context.text(DHCPCD_CONFIG), re.MULTILINE)
     is_active = DHCPCD_UNIT in context.host.active_units()
-    if is_active and context.spec.networking.traits.uses_bridge and not has_filter:
+    names = providers.of(context.spec).link_names()
+    if is_active and names and not has_filter:
         yield Finding(
             "Dhcpcd",
-            "dhcpcd would add addresses and routes to the links of the pod network (cni0, flannel*, veth*)",
-            f"echo 'denyinterfaces cni* flannel* veth*' >> {DHCPCD_CONFIG}; systemctl restart dhcpcd",
+            f"dhcpcd would add addresses and routes to the links of the pod network ({names.shown})",
+            f"echo 'denyinterfaces {names.patterns}' >> {DHCPCD_CONFIG}; systemctl restart dhcpcd",
             "warning",
         )
 

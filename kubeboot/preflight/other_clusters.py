@@ -333,8 +333,8 @@ def links(context: PreflightContext) -> Iterable[Finding]:
 
 
 def _replaces(context: PreflightContext, name: str, own: str) -> bool:
-    """Multus delegates to flannel, and Istio's own file is a copy of flannel's with another plugin."""
-    builds_on_it = r'"type"\s*:\s*"(flannel|multus|multus-shim)"'
+    """Multus delegates to the pod network, and Istio's file is a copy of its file with another plugin."""
+    builds_on_it = rf'"type"\s*:\s*"({context.spec.networking.pod_network}(-cni)?|multus|multus-shim)"'
     return name <= own and not re.search(builds_on_it, context.text(f"{CNI_DIR}/{name}"))
 
 

@@ -30,7 +30,7 @@ FIT = Facts(
     default_nic="eth0",
     default_source="192.0.2.11",
     nameservers=("192.0.2.53",),
-    commands=frozenset({*COMMANDS, "openssl", "tar", "gzip", "curl", "restorecon", "apt-get"}),
+    commands=frozenset({*COMMANDS, "openssl", "tar", "gzip", "curl", "restorecon", "tc", "apt-get"}),
     os_ids=("debian",),
     clock=time.time(),
 )
@@ -44,6 +44,8 @@ def fit(host: FakeHost | None = None) -> FakeHost:
     stage = Stage(host)
     names = ("fs/overlayfs/overlay", "net/bridge/br_netfilter", "net/netfilter/nf_conntrack")
     names += ("drivers/net/vxlan/vxlan", "net/netfilter/nf_tables", "net/netfilter/nft_queue")
+    names += ("net/sched/cls_bpf", "net/sched/sch_ingress")
+    names += tuple(f"net/netfilter/xt_{name}" for name in ("addrtype", "comment", "CT", "mark", "TPROXY"))
     put(MODULES, "".join(f"kernel/{n}.ko.xz:\n" for n in names))(stage)
     for path, text in {
         "/sys/fs/cgroup/cgroup.controllers": "cpuset cpu io memory hugetlb pids rdma misc\n",

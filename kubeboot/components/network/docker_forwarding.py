@@ -48,12 +48,13 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Return the steps for the script and its unit, whether or not Docker is running."""
     if not applies(spec, node):
         return ()
+    links = tuple(link.replace("*", "+") for link in providers.of(spec).links())  # iptables' wildcard
     script = files.EnsureFile(
         id="runtime/forwarding-script",
         title="Install the script that allows pod traffic through Docker's firewall rules",
         on=node.name,
         path=SCRIPT,
-        data=render.template("firewall/docker-forwarding.sh.j2", links=providers.of(spec).links()).encode(),
+        data=render.template("firewall/docker-forwarding.sh.j2", links=links).encode(),
         mode=0o755,
     )
     unit = files.EnsureUnitFile(
@@ -69,7 +70,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         title="Allow pod traffic through Docker's firewall rules",
         on=node.name,
         requires=frozenset({script.id, unit.id, "runtime/service"}),
-        links=providers.of(spec).links(),
+        links=links,
         unit=UNIT,
     )
     return (script, unit, active)

@@ -75,9 +75,10 @@ def ports(spec: ClusterSpec, node: NodeSettings) -> tuple[int, ...]:
     """Return the TCP ports on which this machine accepts connections from other machines and from pods."""
     etcd = () if spec.etcd.external else (2379, 2380)
     balancer = (spec.load_balancer.port,) if endpoint.runs_haproxy(spec, node.role) else ()
+    of_nodes = (10250, *providers.of(spec).tcp_ports())
     return {
-        "control_plane": (spec.api_server.bind_port, *balancer, *etcd, 10250),
-        "worker": (10250,),
+        "control_plane": (spec.api_server.bind_port, *balancer, *etcd, *of_nodes),
+        "worker": of_nodes,
         "etcd": (2379, 2380),
         "load_balancer": balancer,
     }[node.role]
@@ -195,6 +196,7 @@ def script(spec: ClusterSpec, node: NodeSettings, *, both_backends: bool = False
         pods=tuple(("ip6" if ":" in part else "ip", part) for part in ranges),
         untouched=(*_CLUSTER_TABLES, _FIREWALLD_TABLE),
         links=links,
+        nft_links=_nft_links(links),
         ipv6=any(":" in part for part in (node.address, *networking.service_ranges)),
         vrrp=endpoint.runs_keepalived(spec, node.role),
         addons=ADDONS_STATE,
@@ -203,6 +205,12 @@ def script(spec: ClusterSpec, node: NodeSettings, *, both_backends: bool = False
         node=node.name,
         unit=UNIT,
     )
+
+
+def _nft_links(links: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the values that together match these interfaces. Older versions of nft have no `*` in sets."""
+    names = ", ".join(f'"{link}"' for link in links if "*" not in link)
+    return (f"{{ {names} }}", *(f'"{link}"' for link in links if "*" in link))
 
 
 def is_cluster_table(name: str) -> bool:

@@ -16,7 +16,7 @@ from kubeboot.components.network import (
     wireguard,
 )
 from kubeboot.components.network.flannel_backends import VXLAN, Backend
-from kubeboot.components.network.interface import PodNetwork
+from kubeboot.components.network.interface import LinkNames, PodNetwork
 from kubeboot.components.network.pod_network import BRIDGE
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.step import Step
@@ -27,7 +27,6 @@ class Flannel(PodNetwork):
 
     directories = (cni_config.RUN_DIR,)
     config_file = cni_config.PATH
-    vxlan_port = VXLAN.ipv4.port
     before_ready = frozenset({"@cluster:network/daemonset-kube-flannel-ds"})
 
     def describe(self) -> str:
@@ -35,6 +34,10 @@ class Flannel(PodNetwork):
 
     def backend(self) -> Backend:
         return flannel_backends.of(self.spec)
+
+    @property
+    def vxlan_port(self) -> int:
+        return VXLAN.ipv4.port
 
     def udp_ports(self, *, both_backends: bool = False) -> tuple[int, ...]:
         backends = flannel_backends.BY_ENCRYPTION.values() if both_backends else (self.backend(),)
@@ -44,6 +47,11 @@ class Flannel(PodNetwork):
         """VXLAN's are always included, because they carry the traffic until a switch to WireGuard ends."""
         has_wireguard = both_backends or self.backend() is flannel_backends.WIREGUARD
         return (BRIDGE, *(flannel_backends.LINKS if has_wireguard else VXLAN.links))
+
+    def link_names(self) -> LinkNames:
+        backend = self.backend()
+        kinds = {BRIDGE: "bridge", backend.ipv4.name: backend.name, "veth0a1b2c3d": "veth"}
+        return LinkNames("cni0, flannel*, veth*", "cni* flannel* veth*", kinds)
 
     def nft_tables(self) -> Mapping[str, str]:
         return {} if flannel.uses_iptables(self.spec) else {flannel.PROGRAM: "flannel-ipv4"}

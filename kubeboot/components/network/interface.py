@@ -11,6 +11,33 @@ from kubeboot.components.network.flannel_backends import Backend
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step, StepRef
+from kubeboot.steps.waits import NodeReady
+
+
+@dataclasses.dataclass(frozen=True)
+class KernelNeeds:
+    """What a pod network needs from the kernel of a Node, apart from its backend's module."""
+
+    version: tuple[int, int] = (0, 0)
+    backports: str = ""
+    """A regular expression for the older releases that have the same features."""
+    modules: tuple[str, ...] = ()
+    file_systems: tuple[str, ...] = ()
+    options: tuple[str, ...] = ()
+    """The build options, without `CONFIG_`."""
+    commands: tuple[str, ...] = ()
+    """The programs with which a reset removes it from the kernel."""
+
+
+@dataclasses.dataclass(frozen=True)
+class LinkNames:
+    """The interfaces that a network manager must leave alone."""
+
+    shown: str
+    patterns: str
+    """Shell patterns, separated by spaces."""
+    kinds: Mapping[str, str]
+    """An example of each name, with its kind."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -23,8 +50,10 @@ class PodNetwork:
     """The path of its CNI configuration."""
     directories: ClassVar[tuple[str, ...]] = ()
     """The data directories that only this network needs."""
-    vxlan_port: ClassVar[int | None] = None
-    """The UDP port on which it may accept packets without authentication."""
+    metrics_ports: ClassVar[tuple[int, ...]] = ()
+    """The TCP ports on which it may serve metrics without authentication."""
+    ready_seconds: ClassVar[float] = NodeReady.deadline
+    """How long a new Node may take to become Ready."""
     before_ready: ClassVar[frozenset[StepRef]] = frozenset()
     """The steps of the first control plane without which its Node cannot become Ready."""
     agent: ClassVar[Agent | None] = None
@@ -37,13 +66,38 @@ class PodNetwork:
         """Return the tunnel whose devices, routes and MTU kubeboot checks, and which it can switch."""
         return None
 
+    @property
+    def vxlan_port(self) -> int | None:
+        """The UDP port of its tunnel, on which it may accept packets without authentication."""
+        return None
+
+    def tcp_ports(self) -> tuple[int, ...]:
+        """Return the TCP ports between Nodes, which may lack authentication."""
+        return ()
+
+    def listeners(self, node: NodeSettings) -> Mapping[int, str]:
+        """Return the TCP ports that must be free on this Node, with the program that uses each."""
+        return {}
+
     def udp_ports(self, *, both_backends: bool = False) -> tuple[int, ...]:
         """Return the UDP ports between Nodes. `both_backends` adds those that a switch needs."""
         return ()
 
     def links(self, *, both_backends: bool = False) -> tuple[str, ...]:
-        """Return the interfaces of pod traffic: on any other, a pod's source address is forged."""
+        """Return the interfaces of pod traffic. A name may end with `*`, as in nftables."""
         return ()
+
+    def has_only_own_links(self) -> bool:
+        """Return whether pods are reached only through `links`. On any other, a pod's address is forged."""
+        return bool(self.links())
+
+    def link_names(self) -> LinkNames | None:
+        """Return its interfaces for the checks of network managers."""
+        return None
+
+    def kernel_needs(self) -> KernelNeeds:
+        """Return what preflight checks in the kernel of a Node."""
+        return KernelNeeds()
 
     def nft_tables(self) -> Mapping[str, str]:
         """Return its programs that must be restarted if their nftables table is lost, with that table."""

@@ -86,10 +86,12 @@ def ports(spec: ClusterSpec, node: NodeSettings) -> tuple[tuple[str, int], ...]:
     kube-proxy's health check stays open in a cloud, whose load balancers probe it from unknown addresses.
     """
     networking, in_cloud = spec.networking, ("cloud-provider", "external") in node.kubelet_arguments
-    vxlan_port = _vxlan_port(spec)
+    network, vxlan_port = providers.of(spec), _vxlan_port(spec)
     udp = (vxlan_port,) if vxlan_port else ()
     tcp = [PROXY_HEALTH_PORT] if networking.kube_proxy and not in_cloud else []
+    tcp += network.tcp_ports()
     if networking.restrict_ports and networking.restrict_metrics:
+        tcp += network.metrics_ports
         tcp += [PROXY_METRICS_PORT] if networking.kube_proxy else []
         tcp += [local_member.METRICS_PORT] if node.role == "control_plane" and not spec.etcd.external else []
     return (*(("udp", port) for port in udp), *(("tcp", port) for port in tcp))
@@ -136,7 +138,7 @@ def script(spec: ClusterSpec, node: NodeSettings) -> str:
         ports=restricted,
         trusted_ranges=spec.networking.trusted_ranges,
         pod_links=pod_links,
-        pod_ranges=() if links else spec.networking.pod_ranges,
+        pod_ranges=() if network.has_only_own_links() else spec.networking.pod_ranges,
         vxlan_links=VXLAN.links if network.backend() else (),
         vxlan_port=_vxlan_port(spec),
         from_pods=(*(f'iifname "{link}"' for link in pod_links), "ct status dnat"),
