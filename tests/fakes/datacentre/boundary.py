@@ -35,7 +35,7 @@ from kubeboot.kube.etcd import etcd_snapshot
 from kubeboot.kube.objects import cluster
 from kubeboot.pki import age
 from kubeboot.preflight import clock as clock_check
-from tests.fakes.datacentre import clock, releases, threads, trust, watches
+from tests.fakes.datacentre import cilium_chart, clock, releases, threads, trust, watches
 from tests.fakes.datacentre.programs import Request, split
 
 if TYPE_CHECKING:
@@ -189,6 +189,7 @@ def connected(centre: DataCentre, here: Machine) -> contextlib.AbstractContextMa
         (logging.Logger, "isEnabledFor", lambda *_: False),
         *threads.REPLACEMENTS,
         *_calendar(centre),
+        *cilium_chart.replacements(centre),
         (LocalView, "__init__", _forbidden),
         (subprocess.Popen, "_execute_child", _forbidden),
         (socket, "getaddrinfo", _forbidden),

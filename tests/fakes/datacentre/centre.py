@@ -59,6 +59,7 @@ _WATCHED = (
     "certificates",
     "configmaps/kube-public",
     "configmaps/kube-flannel",
+    "configmaps/kube-system/cilium",
     "secrets/kube-system/bootstrap",
 )
 """The objects that a controller or a kubelet reacts to."""
@@ -141,6 +142,8 @@ class DataCentre:
         self.hazards = pods.Hazards()
         self.containers = 0
         """How many containers the kubelets have started."""
+        self.renderings: list[str] = []
+        """The version of Cilium's chart for each time that a command has needed it."""
         self.watch: Callable[[], None] | None = None
         """Called during a command, whenever programs may have started or stopped."""
         self.shell: Callable[[str, str], tuple[int, str]] = lambda *_: (127, "not found")

@@ -7,7 +7,7 @@ import hashlib
 import math
 from typing import TYPE_CHECKING, Any
 
-from tests.fakes.datacentre import attachments, clock, pods
+from tests.fakes.datacentre import attachments, cilium, clock, pods
 from tests.fakes.datacentre.store import Store, name_of
 
 if TYPE_CHECKING:
@@ -79,6 +79,12 @@ def with_readiness(status: Any, is_ready: bool, old: Any, now: float) -> dict[st
     }
 
 
+def not_ready(status: Any, pod: Any, now: float) -> dict[str, Any]:
+    """Return the status of a running pod whose readiness probe fails."""
+    statuses = [{**each, "ready": False} for each in status["containerStatuses"]]
+    return with_readiness({**status, "containerStatuses": statuses}, False, pod.get("status", {}), now)
+
+
 def run(kubelet: Kubelet, store: Store, pod: Any) -> dict[str, Any] | None:
     """Start, restart or end the pod's container. Return the pod's status, or None if there is no news."""
     machine, uid = kubelet.machine, pod["metadata"]["uid"]
@@ -103,6 +109,9 @@ def run(kubelet: Kubelet, store: Store, pod: Any) -> dict[str, Any] | None:
         if is_application and (waiting := _obstacle(kubelet, store, pod)):
             store.wake_at(now + 1)
             return _waiting(pod, now + machine.clock_skew, waiting, "Pending")
+        if cilium.blocks(machine, pod):
+            store.wake_at(now + 1)
+            return _waiting(pod, now + machine.clock_skew, {"reason": "ContainerCreating"}, "Pending")
         container = _start(kubelet, pod)
     while container.crash < math.inf and store.is_due(container.crash + container.backoff, now):
         image = machine.centre.hazards.images.get(pods.image_of(pod), pods.Image())

@@ -13,7 +13,7 @@ from typing import Any
 from cryptography import x509
 
 from kubeboot.pki import build, inspect, pem, profiles, tokens
-from tests.fakes.datacentre import addon_programs, containers, pod_probe, pods
+from tests.fakes.datacentre import addon_programs, cilium, containers, pod_probe, pods
 from tests.fakes.datacentre.api_server import ApiServer
 from tests.fakes.datacentre.kubelet import Kubelet
 from tests.fakes.datacentre.programs import Crash, Program, read_kubeconfig
@@ -47,6 +47,7 @@ def settle(
     inputs = (
         programs,
         [each.machine.shows_flannel and not each.machine.flannel_pod for each in kubelets],
+        [cilium.works(each.machine) for each in kubelets],
         [each.pid for each in servers],
         manager and manager.pid,
         [now - last > NODE_GRACE for last in store.heard.values()],
@@ -127,6 +128,7 @@ class ControllerManager(Program):
         _sign_tokens(store)
         Workloads(store, self.machine.centre.hazards, self.machine.centre.now).reconcile()
         addon_programs.reconcile(store)
+        cilium.reconcile(store)
 
     def _watch_nodes(self, store: Store) -> None:
         now = self.machine.centre.now

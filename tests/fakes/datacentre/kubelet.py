@@ -9,6 +9,7 @@ from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.network import cni_config, flannel
 from kubeboot.kube.clients.http import Response
 from tests.fakes.datacentre import (
+    cilium,
     clock,
     containers,
     history,
@@ -69,6 +70,7 @@ class Kubelet(Program):
             annotations = {**node["metadata"].get("annotations", {}), **added}
             node = {**node, "metadata": {**node["metadata"], "annotations": annotations}}
         is_ready = cni_config.PATH in machine.files or cni_config.PATH in machine.symlinks
+        is_ready |= cilium.CONFIG in machine.files
         families = len(self.flags.get("node-ip", "").split(","))
         status = {
             "addresses": [
@@ -166,7 +168,10 @@ class Kubelet(Program):
                     store.delete("pods", name_of(pod))
                 continue
             if status := containers.run(self, store, pod):
-                if status["conditions"][0]["status"] == "True":
+                is_ready = status["conditions"][0]["status"] == "True"
+                if is_ready and cilium.is_agent(pod) and not cilium.run_agent(self.machine, store, node, pod):
+                    status = containers.not_ready(status, pod, store.now)
+                elif is_ready:
                     status |= pod_probe.dns_addresses(pod, node) | verify_pods.status(pod, node)
                 store.put("pods", {**pod, "status": status})
             if pod["metadata"]["namespace"] == flannel.NAMESPACE and "podCIDR" in node["spec"]:

@@ -35,7 +35,7 @@ from kubeboot.host.pod_packets import PodProbe, PodReplies
 from kubeboot.kube.clients.http import Endpoint
 from kubeboot.steps.restarts import KUBELET_UNIT, MANIFEST_DIR
 from tests.fakes import blackholes
-from tests.fakes.datacentre import pod_network, pod_probe
+from tests.fakes.datacentre import cilium, pod_network, pod_probe
 from tests.fakes.datacentre.api_server import ApiServer
 from tests.fakes.datacentre.containers import PodContainer
 from tests.fakes.datacentre.controllers import ControllerManager
@@ -111,6 +111,8 @@ class Machine(FakeHost):
         """The backend with which flannel has started, by the name of its pod."""
         self.shows_flannel = False
         """Whether flannel has a process, and annotates its Node only when it starts. Few tests need it."""
+        self.cilium_agent: cilium.Agent | None = None
+        self.cilium_datapath: cilium.Datapath | None = None
         self.tunnel_peers: dict[tuple[Backend, str], str] = {}
         """The Node address behind each tunnel address that a backend's device knows."""
         self.address_type = "InternalIP"
@@ -205,6 +207,7 @@ class Machine(FakeHost):
         self.link_table = {name: self.link_table[name] for name in ("lo", "eth0")}
         self.route_table, self.rule_table, self.tunnel_peers = [], [], {}
         self.nft = [table for table in self.nft if table != handover.NFT_TABLE]
+        cilium.power_off(self)
         self.locks.clear()
 
     def power_on(self) -> None:
@@ -376,6 +379,7 @@ class Machine(FakeHost):
             super()._reach()
 
     def _real(self, path: str, last: bool = True) -> str:
+        path = path.removeprefix("/var") if path.startswith("/var/run/cilium") else path
         is_plain = (
             path in self.files
             or path in self.dirs
@@ -492,10 +496,12 @@ class Machine(FakeHost):
         )
 
     def containers(self) -> tuple[Container, ...]:
-        applications = (each for each in self.pod_containers.values() if each.workload)
+        names = {uid: "main" for uid, each in self.pod_containers.items() if each.workload}
+        names |= {self.cilium_agent.pod: "cilium-agent"} if self.cilium_agent else {}
         return super().containers() + tuple(
-            Container(each.id, "", "main", *reversed(each.pod.split("/")), pid=_POD_PIDS + each.number)
-            for each in applications
+            Container(each.id, "", names[uid], *reversed(each.pod.split("/")), pid=_POD_PIDS + each.number)
+            for uid, each in self.pod_containers.items()
+            if uid in names
         )
 
     def listeners(self) -> tuple[Listener, ...]:
@@ -540,6 +546,8 @@ class Machine(FakeHost):
         if id in self.programs:
             self.end(self.programs[id])
         self.pod_containers = {uid: each for uid, each in self.pod_containers.items() if each.id != id}
+        if self.cilium_agent and self.cilium_agent.pod not in self.pod_containers:
+            self.cilium_agent = None
         self.centre.count_replicas()
         super()._drop(id)
 

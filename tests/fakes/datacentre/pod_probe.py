@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from kubeboot.components.network import cni_config
 from kubeboot.host.pod_packets import PodProbe, PodReplies
-from tests.fakes.datacentre import pod_network
+from tests.fakes.datacentre import cilium, pod_network
 from tests.fakes.datacentre.store import Store, name_of
 from tests.fakes.dns import answer
 
@@ -36,13 +36,15 @@ def send(source: Machine, probe: PodProbe) -> PodReplies:
     node = server and server.store.get("nodes", kubelet.node)
     if not node or (probe.plugin and cni_config.SUBNET_FILE not in source.files):
         return PodReplies(obstacle="flannel has not started")
+    if probe.process and not cilium.works(source):
+        return PodReplies(obstacle=f"{probe.process} does not run")
     if not forwards(source):
         return PodReplies(addresses(node, 250))
-    store = server.store
+    store, is_followed = server.store, probe.plugin or cilium.datapath_of(source)
     reached = {
         each.programs["kubelet"].node: each
         for each in source.centre.machines.values()
-        if "kubelet" in each.programs and (each is source or not probe.plugin or has_tunnel(source, each))
+        if "kubelet" in each.programs and (each is source or not is_followed or has_tunnel(source, each))
     }
     is_isolated = any(
         each["metadata"]["namespace"] == "kube-system" for each in store.list("networkpolicies")
@@ -62,7 +64,7 @@ def send(source: Machine, probe: PodProbe) -> PodReplies:
         addresses(node, 250),
         {each: answer("10.96.0.1") for each in probe.name_servers if each in servers},
         tuple(each for each in probe.kubelets if each in tunnels),
-        addresses(node, 251) if probe.neighbour else (),
+        addresses(node, 0 if probe.process else 251) if probe.neighbour else (),
     )
 
 
@@ -77,6 +79,8 @@ def forwards(machine: Machine) -> bool:
 
 
 def has_tunnel(one: Machine, other: Machine) -> bool:
+    if cilium.datapath_of(one):
+        return cilium.delivers(one, other) and cilium.delivers(other, one)
     return bool(pod_network.carrier(one, other) and pod_network.carrier(other, one))
 
 

@@ -9,6 +9,7 @@ from tests.fakes.datacentre import clock, pods
 from tests.fakes.datacentre.store import Store, name_of
 
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
+_NOT_READY = {"key": "node.kubernetes.io/not-ready", "operator": "Exists"}
 
 
 def schedule(store: Store, hazards: pods.Hazards, now: float) -> None:
@@ -42,12 +43,15 @@ def _obstacle(store: Store, hazards: pods.Hazards, pod: Any, node: Any) -> str:
     spec, name = pod["spec"], name_of(node)
     if node["spec"].get("unschedulable"):
         return "node(s) were unschedulable"
-    if not pods.is_ready(node) or not _tolerates(spec, node):
+    is_early = (
+        _NOT_READY in spec.get("tolerations", ()) and node["status"]["conditions"][0]["status"] == "False"
+    )
+    if not (pods.is_ready(node) or is_early) or not _tolerates(spec, node):
         return "node(s) had untolerated taint(s)"
     if not _wants(spec, node):
         return "node(s) didn't match Pod's node affinity/selector"
     if not pods.is_application(pod):
-        return ""
+        return _repulsion(store, pod, node) if spec.get("hostNetwork") else ""
     present = [each for each in store.list("pods") if each["spec"].get("nodeName") == name]
     if name in hazards.room and sum(map(pods.is_application, present)) >= hazards.room[name]:
         return "Insufficient cpu"
@@ -56,6 +60,10 @@ def _obstacle(store: Store, hazards: pods.Hazards, pod: Any, node: Any) -> str:
         return "node(s) didn't match PersistentVolume's node affinity"
     if not _is_attracted(store, pod, node):
         return "node(s) didn't match pod affinity rules"
+    return _repulsion(store, pod, node)
+
+
+def _repulsion(store: Store, pod: Any, node: Any) -> str:
     if any(_domain(node, term) in _domains(store, pod, term) for term in _terms(pod, "podAntiAffinity")):
         return "node(s) didn't match pod anti-affinity rules"
     return ""

@@ -6,7 +6,7 @@ import ipaddress
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from tests.fakes.datacentre import pod_probe
+from tests.fakes.datacentre import cilium, pod_probe
 from tests.fakes.datacentre.store import Store, name_of
 
 if TYPE_CHECKING:
@@ -51,6 +51,9 @@ def execute(centre: DataCentre, store: Store, pod: Any, command: Sequence[str]) 
     source, pods = machines[pod["spec"]["nodeName"]], store.list("pods")
     nodes = {ip["ip"]: each["spec"]["nodeName"] for each in pods for ip in each["status"].get("podIPs", ())}
     enforcing = {each["spec"].get("nodeName") for each in pods if "/kube-network-policies-" in name_of(each)}
+    enforcing |= {
+        name for name, each in machines.items() if (own := cilium.datapath_of(each)) and own.enforces
+    }
     has_policy = store.get("networkpolicies", f"{pod['metadata']['namespace']}/probe")
 
     def result(kind: str, address: str, *_: str) -> str:
