@@ -9,6 +9,7 @@ import sys
 from kubeboot import errors
 
 PLATFORM: str = sys.platform
+SEARCH_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 OPEN_FILES = 1024
 """Linux's default limit, and the most that select(2) supports. macOS's default is 256."""
 

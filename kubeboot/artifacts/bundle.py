@@ -1,7 +1,8 @@
 """The bundle reader. A bundle is an uncompressed tar file with all artifacts, and also an OCI image layout.
 
     oci-layout                the version of the layout
-    index.json                the images' manifests, and an artifact manifest that lists the binaries
+    index.json                the images' manifests, and an artifact manifest that lists the binaries;
+                              with Cilium, another one lists its chart and Helm
     index.json.sha256         the checksum of index.json; blobs are named by their own checksums
     blobs/sha256/<hex> …      sorted by name, without duplicates
 
@@ -66,11 +67,20 @@ class Bundle:
         """Return an identifier of the contents, which does not depend on the selected Kubernetes version."""
         catalogs = [Bundle(self.path, version).catalog() for version in self.versions()]
         text = repr(catalogs[0] if len(catalogs) == 1 else catalogs)
+        text += "".join(map(repr, self.tools()))  # they move the offsets of other blobs
         return hashlib.sha256(text.encode()).hexdigest()[:16]
 
     def catalog(self) -> api.Catalog:
         """Return the contents according to the verified index and manifests. Blobs are not read."""
         return self._catalog
+
+    def tools(self) -> tuple[api.Binary, ...]:
+        """Return the files that are used only where kubeboot runs. They belong to no catalog."""
+        try:
+            with self._reader.open() as file:
+                return self._binaries(file, self._entries, oci.TOOLS)
+        except _UNREADABLE as error:
+            raise self._reader.error(f"an entry is unreadable: {error}") from None
 
     def binary(self, binary: api.Binary) -> Iterator[bytes]:
         """Stream the content of one binary."""
@@ -182,15 +192,16 @@ class Bundle:
             entries = [entry for entry in self._entries if _belongs_to(entry, version)]
             with self._reader.open() as file:
                 images = (self._image(file, manifest) for manifest in entries if not manifest.artifact_type)
-                binary_layers = (
-                    self._contents(file, manifest)[1:]
-                    for manifest in entries
-                    if manifest.artifact_type == oci.BINARIES
-                )
-                binaries = (_binary(layer) for layers in binary_layers for layer in layers)
-                return api.Catalog(version, annotations[ARCH], tuple(binaries), tuple(images))
+                binaries = self._binaries(file, entries, oci.BINARIES)
+                return api.Catalog(version, annotations[ARCH], binaries, tuple(images))
         except _UNREADABLE as error:
             raise self._reader.error(f"an entry is unreadable: {error}") from None
+
+    def _binaries(
+        self, file: IO[bytes], entries: Iterable[oci.Descriptor], kind: str
+    ) -> tuple[api.Binary, ...]:
+        manifests = (entry for entry in entries if entry.artifact_type == kind)
+        return tuple(_binary(layer) for entry in manifests for layer in self._contents(file, entry)[1:])
 
     def _image(self, file: IO[bytes], entry: oci.Descriptor) -> api.Image:
         size = entry.size + sum(blob.size for blob in self._contents(file, entry))

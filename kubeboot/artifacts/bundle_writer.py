@@ -64,7 +64,7 @@ class Image:
 
 @dataclasses.dataclass(frozen=True)
 class Binary:
-    """A binary to pack, and the path where it is installed."""
+    """A binary to pack, and the path where it is installed. One without a path is a tool: see tools.py."""
 
     name: str
     version: str
@@ -176,7 +176,10 @@ def _tar_member(name: str, blob: Blob) -> Iterator[bytes]:
 def _index_and_blobs(contents: Contents) -> tuple[tuple[oci.Descriptor, ...], Mapping[str, Blob]]:
     """Return the index entries, and all blobs without duplicates."""
     images = sorted(contents.images, key=lambda image: image.component)
-    packed = [*map(_pack_image, images), _pack_binaries(contents.binaries)]
+    packed = list(map(_pack_image, images))
+    if tools := tuple(each for each in contents.binaries if not each.path):
+        packed.append(_pack_binaries(tools, oci.TOOLS))
+    packed.append(_pack_binaries(tuple(each for each in contents.binaries if each.path), oci.BINARIES))
     blobs = {blob.digest: blob for _, image_blobs in packed for blob in image_blobs}
     return tuple(entry for entry, _ in packed), blobs
 
@@ -192,12 +195,12 @@ def _pack_image(image: Image) -> tuple[oci.Descriptor, tuple[Blob, ...]]:
     return manifest.descriptor(image.media_type, annotations), (manifest, image.config, *image.layers)
 
 
-def _pack_binaries(binaries: tuple[Binary, ...]) -> tuple[oci.Descriptor, tuple[Blob, ...]]:
+def _pack_binaries(binaries: tuple[Binary, ...], kind: str) -> tuple[oci.Descriptor, tuple[Blob, ...]]:
     by_name = sorted(binaries, key=lambda binary: binary.name)
     empty = Blob.of(b"{}")
     layers = tuple(binary.content.descriptor(oci.BINARY, _annotations(binary)) for binary in by_name)
-    manifest = Blob.of(oci.manifest(empty.descriptor(oci.EMPTY), layers, oci.BINARIES))
-    entry = dataclasses.replace(manifest.descriptor(oci.MANIFEST), artifact_type=oci.BINARIES)
+    manifest = Blob.of(oci.manifest(empty.descriptor(oci.EMPTY), layers, kind))
+    entry = dataclasses.replace(manifest.descriptor(oci.MANIFEST), artifact_type=kind)
     return entry, (manifest, empty, *(binary.content for binary in by_name))
 
 

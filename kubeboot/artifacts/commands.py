@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import platform
 from collections.abc import Sequence
 from pathlib import Path
 
 from kubeboot import system
-from kubeboot.artifacts import api, bundle_writer, directory, push, signatures, sources
+from kubeboot.artifacts import api, bundle_writer, directory, push, signatures, sources, tools
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.download import ProgressCallbacks
 from kubeboot.artifacts.http import invalid_artifact
@@ -20,8 +19,6 @@ from kubeboot.artifacts.source import ReleaseSource
 from kubeboot.config import versions
 from kubeboot.config.spec import ClusterSpec
 
-_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
-
 
 def this_arch() -> str:
     """Return this machine's architecture, by the name that Go and registries use."""
@@ -29,7 +26,7 @@ def this_arch() -> str:
         "--arch has a default only on Linux",
         "add the architecture of the cluster's machines: --arch amd64 or --arch arm64",
     )
-    return _ARCHITECTURES.get(platform.machine(), platform.machine())
+    return tools.computer_arch()
 
 
 @dataclasses.dataclass(frozen=True)

@@ -261,6 +261,7 @@ def unavailable(
         return invalid_artifact(f"{name} has a wrong checksum: {'; '.join(lines)}", hint)
     error = http.Unavailable(f"{name} cannot be {done}: {'; '.join(lines)}", hint=hint)
     error.artifact = artifact
+    error.is_missing = all(isinstance(failure, http.NotPublished) for _, failure in failures)
     return error
 
 

@@ -398,6 +398,8 @@ def status_failure(reply: Response) -> DownloadError | None:
     hint = _RATE_LIMIT_HINT if reply.status == HTTPStatus.TOO_MANY_REQUESTS else None
     if after is not None and after > LONGEST_WAIT:
         return DownloadError(f"{why}, and accepts no request before {_format_time(after)}", hint=hint)
+    if reply.status == HTTPStatus.NOT_FOUND:
+        return NotPublished(why)
     is_temporary, is_fault = reply.status in _RETRYABLE_STATUSES, reply.status >= 500
     return DownloadError(why, retryable=is_temporary, may_last=is_fault, retry_after=after or 0.0, hint=hint)
 
@@ -445,6 +447,8 @@ class Unavailable(errors.Unreachable):
     reason = "KB_DOWNLOAD"
     artifact = ""
     """Its URL or name."""
+    is_missing = False
+    """Every server has answered that it does not have it."""
 
 
 class DownloadError(errors.Unreachable):
@@ -476,6 +480,10 @@ class DownloadError(errors.Unreachable):
             retry_after=self.retry_after,
             hint=self.hint,
         )
+
+
+class NotPublished(DownloadError):
+    """The server has answered that it does not have the file."""
 
 
 class TooSlow(DownloadError):

@@ -21,6 +21,13 @@ projects:
     sums: "{url}.sha256"
   flannel-cni-plugin: # its release files have no sums of the executable; the image that flannel itself installs it from has
     image: ghcr.io/flannel-io/flannel-cni-plugin:{version}
+  cilium-chart: # a chart repository's index has the sum of each chart
+    url: https://helm.cilium.io/cilium-{number}.tgz
+    sums: https://helm.cilium.io/index.yaml
+  helm:
+    url: https://get.helm.sh/helm-{version}-linux-{arch}.tar.gz
+    sums: "{url}.sha256sum"
+    member: linux-{arch}/helm
 
 # What a machine gets. `member` is the executable's name inside of an archive or an image.
 binaries:
@@ -107,6 +114,13 @@ releases:
     etcd: 3.5.33-0 # in use, by way of a mirror of registry.k8s.io
     coredns: v1.12.0 # manifest: kubeadm's constants
     pause: "3.10" # manifest: kubeadm's constants
+
+# With podNetwork: cilium only, by project. They are used where kubeboot runs, and no machine gets them.
+tools:
+  cilium-chart:
+    version: "1.20.5" # in use, from this address
+  helm:
+    version: v4.3.2 # release; its notes list the files of both architectures
 
 # What is known of the bytes, in the form of a user's own lock. What is not here is asked of the upstream once, over
 # verified TLS, and kept in the user's own lock.

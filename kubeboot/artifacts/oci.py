@@ -20,6 +20,7 @@ CONFIG = "application/vnd.oci.image.config.v1+json"
 LAYER = "application/vnd.oci.image.layer.v1.tar"
 EMPTY = "application/vnd.oci.empty.v1+json"
 BINARIES = "application/vnd.kubeboot.binaries.v1"
+TOOLS = "application/vnd.kubeboot.tools.v1"
 BINARY = "application/octet-stream"
 
 LAYOUT_NAME = "oci-layout"

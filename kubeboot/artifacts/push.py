@@ -74,7 +74,7 @@ class Pusher:
                 pushed.append(self._push_image(bundle, entry, repository, tag, catalog.arch))
         tag = f"{catalog.kubernetes_version}-{catalog.arch}"
         for entry in bundle.manifests():
-            if entry.artifact_type:
+            if entry.artifact_type == oci.BINARIES:
                 pushed.append(self._push_image(bundle, entry, BINARIES, tag, ""))
         return Pushed(tuple(pushed), self._uploaded)
 

@@ -83,6 +83,13 @@ def kubernetes_versions(lock_data: LockData) -> frozenset[str]:
     )
 
 
+def tool_versions(name: str, arch: str, lock_data: LockData) -> tuple[str, ...]:
+    """Return every locked version of a tool, the newest first."""
+    pattern = re.compile(re.escape(releases.find_tool(name, "@", arch).url).replace("@", "([^/]+)"))
+    found = (match[1] for url in lock_data.files if (match := pattern.fullmatch(url)))
+    return tuple(sorted(found, key=lambda each: (_numbers(each)[:3], "-" not in each), reverse=True))
+
+
 def _locked_executables(name: str, arch: str, lock_data: LockData) -> Iterable[Executable]:
     """Every locked version of a binary, the newest first."""
     versions = {found for place in (*lock_data.files, *lock_data.images) for found in _VERSION.findall(place)}

@@ -156,6 +156,19 @@ def find_executable(name: str, version: str, arch: str) -> Executable:
     )
 
 
+def pinned_tools() -> Mapping[str, str]:
+    """Return the version of each file that is used only where kubeboot runs."""
+    return {name: entry["version"] for name, entry in _lock_file()["tools"].items()}
+
+
+def find_tool(name: str, version: str, arch: str) -> Executable:
+    """Where upstream publishes this version of a tool. It has no installation path."""
+    project = _lock_file()["projects"][name]
+    url = _fill(project["url"], version, arch=arch)
+    member = _fill(project.get("member", ""), version, arch=arch)
+    return Executable(name, version, "", url, _fill(project["sums"], version, url=url), member=member)
+
+
 def _fill(pattern: str, version: str, **words: str) -> str:
     return pattern.format(version=version, number=version.removeprefix("v"), **words)
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from kubeboot import errors
 from kubeboot.artifacts import cache, directory, recorded, registry, releases, signatures
-from kubeboot.artifacts.api import LATER_IMAGES, Catalog
+from kubeboot.artifacts.api import LATER_IMAGES, Binary, Catalog
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.download import ProgressCallbacks
 from kubeboot.artifacts.http import HttpClient, invalid_artifact
@@ -41,12 +41,12 @@ def select_source(
     """
     settings = spec.artifacts
     require_paths(settings)
-    if (bundle := _bundle_file(settings)) is not None:
+    if (bundle := bundle_file(settings)) is not None:
         return open_bundle(bundle, spec.kubernetes_version, arch, settings)
     return release_source(spec, arch, progress=progress, offline=offline, stored=stored, inspect=inspect)
 
 
-def _bundle_file(settings: Artifacts) -> Path | None:
+def bundle_file(settings: Artifacts) -> Path | None:
     """Return the path of the configured bundle, or None if it is unset or a directory."""
     is_file = settings.bundle is not None and not os.path.isdir(settings.bundle)  # noqa: PTH112 - never raises
     return Path(str(settings.bundle)) if is_file else None
@@ -78,18 +78,20 @@ def available_patch(settings: Artifacts, minor: str) -> str:
 
 def _kubernetes_versions(settings: Artifacts) -> frozenset[str]:
     """Return the Kubernetes versions that the source is limited to. The set is empty for upstream."""
-    if (bundle := _bundle_file(settings)) is not None:
+    if (bundle := bundle_file(settings)) is not None:
         return frozenset(Bundle(bundle).versions())
     if (root := settings.directory or settings.bundle) is not None:
-        return recorded.kubernetes_versions(_open_directory(root, settings).contents())
+        return recorded.kubernetes_versions(open_directory(root, settings).contents())
     return recorded.kubernetes_versions(user_lock(settings).read()) if settings.locked else frozenset()
 
 
-def _open_directory(root: str, settings: Artifacts) -> directory.Directory:
-    return directory.Directory(Path(root), _known_checksums(settings))
+def open_directory(root: str, settings: Artifacts) -> directory.Directory:
+    """Return a directory whose lock file must not contradict the known checksums."""
+    return directory.Directory(Path(root), known_checksums(settings))
 
 
-def _known_checksums(settings: Artifacts) -> LockData:
+def known_checksums(settings: Artifacts) -> LockData:
+    """Return the content of the package's and the user's lock files."""
     return releases.shipped_lock().merge(user_lock(settings).read())
 
 
@@ -109,7 +111,7 @@ def require_paths(settings: Artifacts) -> None:
         )
     if (key_file := bundle_key(settings)) is None or not settings.is_offline:
         return
-    if (path := _bundle_file(settings)) is None:
+    if (path := bundle_file(settings)) is None:
         raise errors.ConfigInvalid(
             f"a bundle key is configured, but {settings.directory or bundle} is a directory, and only a"
             " bundle file can be signed",
@@ -159,14 +161,16 @@ def open_bundle(path: Path, version: str, arch: str, settings: Artifacts) -> Bun
                 "do not use this bundle; create a new one with `kubeboot bundle create`",
             )
     if settings.locked:
-        _require_locked(path, catalog, _known_checksums(settings))
+        _require_locked(path, _with_entries(catalog, known_checksums(settings)))
     return bundle
 
 
 def require_known_checksums(path: Path, held: Iterable[Catalog], settings: Artifacts) -> None:
     """Raise ConfigInvalid (KB_ARTIFACT) if a bundle contradicts the package's or the user's lock file."""
-    known = _known_checksums(settings)
-    for name, sha256, entry in (each for catalog in held for each in _with_entries(catalog, known)):
+    known, bundle = known_checksums(settings), Bundle(path)
+    entries = [each for catalog in held for each in _with_entries(catalog, known)]
+    entries += (_tool_with_entry(tool, bundle.catalog().arch, known) for tool in bundle.tools())
+    for name, sha256, entry in entries:
         if entry is not None and sha256 != entry.sha256:
             raise invalid_artifact(
                 f"{name} in bundle {path} does not match the lock file:"
@@ -177,8 +181,25 @@ def require_known_checksums(path: Path, held: Iterable[Catalog], settings: Artif
             )
 
 
-def _require_locked(path: Path, catalog: Catalog, known: LockData) -> None:
-    if unlocked := [name for name, _, entry in _with_entries(catalog, known) if entry is None]:
+def require_locked_tool(path: Path, tool: Binary, arch: str, settings: Artifacts) -> None:
+    """Raise ConfigInvalid (KB_ARTIFACT) if `artifacts.locked` is set, and a bundle's tool is not locked."""
+    if settings.locked:
+        _require_locked(path, (_tool_with_entry(tool, arch, known_checksums(settings)),))
+
+
+def _tool_with_entry(tool: Binary, arch: str, known: LockData) -> tuple[str, str, Entry | None]:
+    name = f"{tool.name} {tool.version}"
+    if tool.name not in releases.pinned_tools():  # a later kubeboot has added it
+        return name, tool.sha256, None
+    return (
+        name,
+        tool.sha256,
+        locked_executable(releases.find_tool(tool.name, tool.version, arch), arch, known),
+    )
+
+
+def _require_locked(path: Path, entries: Iterable[tuple[str, str, Entry | None]]) -> None:
+    if unlocked := [name for name, _, entry in entries if entry is None]:
         raise invalid_artifact(
             f"{len(unlocked)} artifacts of bundle {path} are not in a lock file, and artifacts.locked is set:"
             f" {unlocked[0]} …",
@@ -220,7 +241,7 @@ def release_source(
         release = recorded.from_catalog(release, stored)
     of_own_addons = frozenset(name for addon in addons.enabled(spec) if addon.own for name in addon.images)
     if (root := settings.directory or settings.bundle) is not None:
-        depot = _open_directory(root, settings)
+        depot = open_directory(root, settings)
         release = recorded.from_lock(release, depot.contents(), of_own_addons)
         return ReleaseSource(depot.without_missing(release, LATER_IMAGES), depot)
     upstream = upstream_settings(settings, progress or ProgressCallbacks())

@@ -30,6 +30,7 @@ from kubeboot.artifacts.mirrors import Mirrors
 from kubeboot.artifacts.registry import Credentials, Registries
 from kubeboot.artifacts.releases import Release
 from kubeboot.artifacts.source import Inspect, Places, RemoteFile, Storage, read_manifest
+from kubeboot.config import kubernetes_yaml
 
 _REDIRECT_SECONDS = 60.0
 """How long the signed URL of a blob is given to further machines."""
@@ -186,6 +187,8 @@ class Upstream:
 # New lock entries: published checksums, digests of tags, checksums of files in archives.
 
 MAX_CHECKSUMS_SIZE = 1 << 20
+MAX_INDEX_SIZE = 32 << 20
+"""A chart repository's index describes every version that was ever published."""
 
 
 class LockUpdater:
@@ -233,8 +236,12 @@ class LockUpdater:
         if not checksum_url.startswith("https://"):
             raise DownloadError("is not https: checksums are only read over verified TLS")
         with self._settings.web.open(checksum_url) as reply:
+            is_index = checksum_url.endswith("/index.yaml")
             if failure := http.status_failure(reply):
-                raise failure
+                # A missing index says nothing about a version.
+                raise failure.reworded(failure.message) if is_index else failure
+            if is_index:
+                return chart_sum(reply.read(MAX_INDEX_SIZE), url)
             text = reply.read(MAX_CHECKSUMS_SIZE).decode(errors="replace")
         sha256 = published_sum(text, url)
         if sha256 is None:
@@ -349,6 +356,26 @@ def published_sum(text: str, url: str) -> str | None:
     matching = (words[0] for words in pairs if posixpath.basename(words[1].lstrip("*")) == name)
     checksum = lines[0][0] if is_single_word else next(matching, "")
     return checksum.lower() if _HEX.match(checksum.lower()) else None
+
+
+def chart_sum(index: bytes, url: str) -> str:
+    """Return a chart's checksum from its repository's index. Raise DownloadError if it has none."""
+    try:
+        digests = {
+            f"{name}-{chart['version']}.tgz": str(chart.get("digest", "")).removeprefix("sha256:")
+            for document in kubernetes_yaml.load_all(index)
+            for name, charts in document["entries"].items()
+            for chart in charts
+        }
+    except (KeyError, TypeError, ValueError, AttributeError):
+        digests = {}
+    if not digests:
+        raise DownloadError("is not the index of a chart repository")
+    if (digest := digests.get(posixpath.basename(url))) is None:
+        raise http.NotPublished("does not list this version")
+    if not _HEX.match(digest):
+        raise DownloadError("does not list a checksum for the file")
+    return digest
 
 
 @dataclasses.dataclass(frozen=True)

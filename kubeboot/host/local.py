@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import IO, cast
 
-from kubeboot import read_only, timeouts
+from kubeboot import read_only, system, timeouts
 from kubeboot.host import (
     callers,
     commands,
@@ -247,7 +247,7 @@ class LocalHost(LocalView, CommandTarget):
 
 # Commands as child processes.
 
-SEARCH_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+SEARCH_PATH = system.SEARCH_PATH
 """The directories that are searched first for commands: our `ctr` goes before a distribution's."""
 _NOT_EXECUTABLE = 126
 """A shell's exit status for a file that cannot be executed."""

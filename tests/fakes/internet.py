@@ -24,8 +24,22 @@ from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec
 from tests.fakes import downloads, registry, tls
 
-HOSTS = ("https://dl.k8s.io", "https://github.com")
+HOSTS = ("https://dl.k8s.io", "https://github.com", "https://helm.cilium.io", "https://get.helm.sh")
 REGISTRIES = ("registry.k8s.io", "ghcr.io", "docker.io")
+_INDEX_ENTRY = """\
+  - annotations:
+      artifacthub.io/crds: "- kind: CiliumNetworkPolicy\\n  version: v2\\n  name: ciliumnetworkpolicies\\n
+        \\ digest: none\\n"
+    apiVersion: v2
+    appVersion: {version}
+    created: "2026-12-16T09:30:11.123456789Z"
+    digest: {sha256}
+    kubeVersion: '>= 1.21.0-0'
+    name: {name}
+    urls:
+    - {name}-{version}.tgz
+    version: {version}
+"""
 
 
 class Internet:
@@ -58,12 +72,30 @@ class Internet:
         text = sha256 if executable.name.startswith("kube") else f"{'0' * 64}  other\n{sha256}  {name}\n"
         self.files |= {_place(executable.url): data, _place(executable.checksums_url): text.encode()}
 
+    def publish_tools(self, *chart_versions: str, helm: str = "v4.3.2") -> None:
+        """Publish these versions of Cilium's chart, and Helm for both architectures."""
+        index = "apiVersion: v1\nentries:\n  cilium:\n"
+        for version in chart_versions:
+            data = self.files[f"/helm.cilium.io/cilium-{version}.tgz"] = chart(version)
+            index += _INDEX_ENTRY.format(name="cilium", version=version, sha256=_sha256(data))
+        index += "  tetragon:\n" + _INDEX_ENTRY.format(name="tetragon", version="1.20.99", sha256="0" * 64)
+        self.files["/helm.cilium.io/index.yaml"] = f'{index}generated: "2026-12-16T09:30:11.5Z"\n'.encode()
+        for arch in releases.ARCHITECTURES:
+            name = f"helm-{helm}-linux-{arch}.tar.gz"
+            data = registry.layer({f"linux-{arch}/LICENSE": b"...", f"linux-{arch}/helm": helm_program(arch)})
+            self.files[f"/get.helm.sh/{name}"] = data
+            self.files[f"/get.helm.sh/{name}.sha256sum"] = f"{_sha256(data)}  {name}\n".encode()
+
     def answer(self, request: tls.Request) -> tls.Reply:
         self.asked.append(request.path)
         if request.path.startswith(("/v2/", "/token")):
             return self.registry.answer(request)
         data = self.files.get(request.path)
         kind = {"Content-Type": "application/octet-stream"}
+        if data is None and request.path.startswith("/helm.cilium.io/"):  # GitHub Pages serves it
+            return tls.Reply(
+                404, b"<!DOCTYPE html><title>Page not found</title>", {"Content-Type": "text/html"}
+            )
         return tls.Reply(404) if data is None else tls.Reply(200, data, kind)
 
     @contextlib.contextmanager
@@ -82,6 +114,22 @@ class Internet:
 def content(executable: Executable) -> bytes:
     """Return the fake content of an executable."""
     return f"\x7fELF {executable.name} {executable.version} {executable.url}".encode() * 50
+
+
+def chart(version: str) -> bytes:
+    """Return the archive of a chart that has no templates."""
+    return registry.layer(
+        {"cilium/Chart.yaml": f"apiVersion: v2\nname: cilium\nversion: {version}\n".encode()}
+    )
+
+
+def helm_program(arch: str) -> bytes:
+    """Return a program that prints its architecture."""
+    return f"#!/bin/sh\necho helm for {arch}\n".encode()
+
+
+def _sha256(data: bytes) -> str:
+    return hashlib.sha256(data).hexdigest()
 
 
 def _place(url: str) -> str:
