@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import datetime
 import functools
 import json
 import re
@@ -14,6 +15,7 @@ from pydantic import Field
 
 from kubeboot import errors, render
 from kubeboot.config import url_credentials
+from kubeboot.config.network_traits import TRAITS
 from kubeboot.config.option_limits import Rejects
 from kubeboot.config.problems import did_you_mean
 from kubeboot.config.spec import AddonTemplate, ClusterSpec, Model
@@ -85,6 +87,17 @@ class Question(Model):
     seconds: Annotated[int, Field(ge=1, le=3600)] = 120
 
 
+class Rendering(Model):
+    """The version and the values from which kubeboot has rendered a pod network's chart.
+
+    `expires` is the day on which the first of the certificates that the chart has generated expires.
+    """
+
+    version: str
+    values: dict[str, Any]
+    expires: datetime.date | None = None
+
+
 class Description(Model):
     """The content of addon.yaml.
 
@@ -104,6 +117,7 @@ class Description(Model):
     alias: str = ""
     service: _NamespacedName = ""
     login: _NamespacedName = ""
+    rendering: Rendering | None = None
 
 
 @dataclasses.dataclass(frozen=True)
@@ -300,6 +314,8 @@ def find(spec: ClusterSpec, name: str) -> Addon:
 
 def core_component_hint(name: str) -> str:
     """Return the hint for the name of a core component that is mistaken for an addon, or else ""."""
+    if networks := [network for network, traits in TRAITS.items() if traits.addon == name]:
+        return f"only a cluster that was created with `--pod-network {networks[0]}` has it; see docs/{name}.md"
     if name.lower() not in _CORE:
         return ""
     return (
@@ -355,6 +371,11 @@ def removal_hint(name: str) -> str:
         " its objects and forget it, delete it from your Cluster file, and run `kubectl -n kube-system delete"
         f" configmap,secret kubeboot-addon-{name} --ignore-not-found`"
     )
+
+
+def keep_hint(name: str) -> str:
+    """Return the alternative to removing the addon that is the pod network."""
+    return f"to manage it with another tool, set `addons.{name}.{MANAGED}: false`; see docs/gitops.md"
 
 
 def images(spec: ClusterSpec) -> Mapping[str, str]:

@@ -125,7 +125,8 @@ def without_removed(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpe
     """Return the cluster's spec, with each setting that is `null` in the request reset to its default.
 
     A removed section keeps its fixed fields. A removed addon is disabled, so that its objects are deleted.
-    One that is handed over stays so, and validation then refuses its removal.
+    One that is handed over stays so, and validation then refuses its removal. The pod network's addon only
+    loses its options.
     """
     paths = requested.removed
     if not paths:
@@ -138,7 +139,8 @@ def without_removed(existing: ClusterSpec, requested: ClusterSpec) -> ClusterSpe
             kept = {field: getattr(getattr(existing, name), field)}
             spec = spec.model_copy(update={name: getattr(spec, name).model_copy(update=kept)})
     disabled = {
-        name: {addons.ENABLED: False} | ({} if addons.is_managed(existing, name) else {addons.MANAGED: False})
+        name: ({} if name == existing.networking.traits.addon else {addons.ENABLED: False})
+        | ({} if addons.is_managed(existing, name) else {addons.MANAGED: False})
         for name in existing.addons
         if name not in spec.addons
     }

@@ -44,7 +44,7 @@ def with_defaults(spec: ClusterSpec, skipped: Collection[str] = ()) -> ClusterSp
     profile = spec.profile if "profile" in spec.model_fields_set else NEW_CLUSTER_PROFILE
     networking, policies = spec.networking, spec.network_policies
     traits = networking.traits
-    if ("proxy" in skipped or traits.replaces_kube_proxy) and "kube_proxy" not in networking.model_fields_set:
+    if "proxy" in skipped and "kube_proxy" not in networking.model_fields_set:
         networking = networking.model_copy(update={"kube_proxy": False})
     for name in ("restrict_ports", "restrict_metrics"):
         if getattr(networking, name) is None:

@@ -277,6 +277,11 @@ def _pod_subnet(networking: dict[str, Any]) -> str:
     return DEFAULT_POD_SUBNET if traits and traits.uses_node_ranges else ""
 
 
+def _has_kube_proxy(networking: dict[str, Any]) -> bool:
+    traits = TRAITS.get(networking.get("pod_network", ""))
+    return not (traits and traits.replaces_kube_proxy)
+
+
 class Networking(Model):
     """Address ranges in CIDR notation, the cluster's DNS domain, the pod network and kube-proxy.
 
@@ -285,7 +290,7 @@ class Networking(Model):
     """
 
     pod_network: Literal["flannel", "cilium", "none"] = "flannel"
-    kube_proxy: bool = True
+    kube_proxy: bool = Field(default_factory=_has_kube_proxy, json_schema_extra={"default": True})
     pod_subnet: str = Field(default_factory=_pod_subnet, json_schema_extra={"default": DEFAULT_POD_SUBNET})
     service_subnet: str = "10.96.0.0/12"
     dns_domain: str = "cluster.local"

@@ -95,6 +95,11 @@ def _network(given: Variables) -> Iterator[Translated]:
             f"kubeboot does not install the pod network `{plugin}`, so Nodes are not Ready until you install"
             " it; see docs/pod-network.md"
         )
+        if plugin == "cilium":
+            remark = (
+                "Nodes are not Ready until you install Cilium yourself; to let kubeboot install it, create the"
+                " cluster with `networking.podNetwork: cilium` or `--pod-network cilium`; see docs/cilium.md"
+            )
         yield Translated("kube_network_plugin", "networking.podNetwork", "none", remark=remark)
     switches = _WITHOUT_PROXY if plugin == "cilium" else _WITHOUT_PROXY[:1]
     mode = given.get("kube_proxy_mode")

@@ -9,6 +9,7 @@ from typing import Any
 
 from kubeboot import errors
 from kubeboot.actions.addons import conflicts, plans
+from kubeboot.actions.cilium import rendering
 from kubeboot.actions.machine import affiliation, artifact_source, membership, named_cluster
 from kubeboot.actions.machine.run_plan import dry_run, interruptible, run_plan
 from kubeboot.actions.options import ADMIN_CONF
@@ -88,6 +89,8 @@ def enable(options: AddonOptions, emit: Emit) -> AddonResult:
     existing = cluster.cluster_spec(api)
     options = _with_full_name(options, existing)
     spec = _merge(existing, options)
+    if options.name == spec.networking.traits.addon:
+        spec = _with_rendering(spec, api, emit, dry_run=options.dry_run)
     addon = addons.find(spec, options.name)
     conflicts.require_none(addon.name, spec, existing, View(host, api), options.read_listeners, emit)
     is_managed = addons.is_managed(spec, addon.name)
@@ -103,6 +106,18 @@ def enable(options: AddonOptions, emit: Emit) -> AddonResult:
         return result
     addresses = _addresses(api, addon, spec.addons[addon.name])
     return dataclasses.replace(result, addresses=addresses, is_managed=is_managed)
+
+
+def _with_rendering(spec: ClusterSpec, api: ApiView, emit: Emit, *, dry_run: bool) -> ClusterSpec:
+    rendered = rendering.with_rendering(spec, emit, dry_run=dry_run, api=api)
+    if rendered.networking != spec.networking:
+        raise errors.UsageProblem(
+            "these values change the pod network's ports, which every machine's firewall must know: nothing"
+            " was changed",
+            hint="set them in your Cluster file, and run `kubeboot up`",
+            reason="KB_ADDON",
+        )
+    return rendered
 
 
 def _plan_enable(addon: Addon, spec: ClusterSpec, view: View, emit: Emit, *, dry: bool, wait: bool) -> Plan:
@@ -138,6 +153,7 @@ def _addresses(api: ApiView, addon: Addon, given: Mapping[str, Any]) -> tuple[st
 def _merge(existing: ClusterSpec, options: AddonOptions) -> ClusterSpec:
     """Return the cluster's spec with the addon. Raise ConfigProblems if its options are invalid."""
     name, requested = options.name, options.spec
+    is_network = name == existing.networking.traits.addon
     spec = existing_cluster.joining_spec(existing, requested)
     own = {**existing.addon_templates.inline, **requested.addon_templates.inline}
     templates = existing.addon_templates.model_copy(update={"inline": own})
@@ -155,7 +171,8 @@ def _merge(existing: ClusterSpec, options: AddonOptions) -> ClusterSpec:
             hint=f"first run `kubeboot addon enable {missing[0]}`",
             reason="KB_ADDON",
         )
-    problems = [problem for problem in all_rules.check(spec) if problem.path[:2] == ("addons", name)]
+    own_paths = (("addons", name), *((("addonTemplates", "inline"),) if is_network else ()))
+    problems = [problem for problem in all_rules.check(spec) if problem.path[:2] in own_paths]
     if problems:
         hint = f"`--set OPTION=VALUE` sets an option, and `kubeboot addon show {name}` describes them all"
         raise ConfigProblems(problems, hint)
@@ -167,6 +184,12 @@ def disable(options: AddonOptions, emit: Emit) -> AddonResult:
     host, api = _open(options)
     existing = cluster.cluster_spec(api)
     options = _with_full_name(options, existing)
+    if options.name == existing.networking.traits.addon:
+        raise errors.UsageProblem(
+            f"{options.name} is the cluster's pod network, so it cannot be disabled: nothing was changed",
+            hint=addons.keep_hint(options.name),
+            reason="KB_ADDON",
+        )
     record = addon_records.read(api, options.name)
     if record is None:
         addons.find(options.spec, options.name)

@@ -36,7 +36,7 @@ class Release:
     """Reads the manifests of one release. A document that is the same in several of them is read once."""
 
     def __init__(self, name: str, namespace: str, others: OtherAddons) -> None:
-        self.name, self.namespace, self._others = name, namespace, others
+        self.name, self.namespace, self.others = name, namespace, others
         self._documents: dict[bytes, list[Object]] = {}
 
     def read(self, manifest: bytes) -> tuple[list[Object], tuple[str, ...]]:
@@ -79,7 +79,7 @@ class Release:
     def _is_cluster_scoped(self, kind: Kind, scopes: Mapping[Kind, str]) -> bool:
         if not built_in_kinds.is_custom(kind.api_version):
             return kind.name in built_in_kinds.CLUSTER_SCOPED
-        scope = scopes.get(kind) or self._others.definition(kind).scope
+        scope = scopes.get(kind) or self.others.definition(kind).scope
         return scope == "Cluster" if scope else kind.name in _CLUSTER_SCOPED
 
     def _with_namespace_objects(self, found: Mapping[ObjectKey, Object]) -> list[Object]:

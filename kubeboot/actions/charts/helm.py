@@ -49,14 +49,16 @@ class Chart:
     """A flag such as --set, and its argument."""
     api_versions: tuple[str, ...] = ()
     kubernetes_version: str = versions.RELEASES[versions.DEFAULT].version
+    program: Path | None = None
+    """The `helm` to run; by default, the installed one."""
 
     def about(self) -> Mapping[str, Any]:
         """Return the chart's Chart.yaml."""
-        return self._mapping(_run(("show", "chart", self.path)))
+        return self._mapping(_run(self.program, ("show", "chart", self.path)))
 
     def values(self) -> Mapping[str, Any]:
         """Return the chart's values merged with the user's. Helm merges them by rendering a stub chart."""
-        defaults = _run(("show", "values", self.path))
+        defaults = _run(self.program, ("show", "values", self.path))
         with tempfile.TemporaryDirectory(prefix="kubeboot-chart-") as directory:
             Path(directory, "Chart.yaml").write_text(
                 "{apiVersion: v2, name: values, version: 1.0.0}", encoding="utf-8"
@@ -98,7 +100,7 @@ class Chart:
                 *(f"--values={path}" for path in names),
                 *chart_values.set_flags(self.assignments, paths),
             )
-            return _run(("template", *arguments, *values), names)
+            return _run(self.program, ("template", *arguments, *values), names)
 
     def _mapping(self, text: bytes) -> dict[str, Any]:
         try:
@@ -120,10 +122,10 @@ def _with_nulls(values: Mapping[str, Any], defaults: Mapping[str, Any]) -> dict[
     return restored
 
 
-def _run(arguments: Sequence[str], names: Mapping[str, str] | None = None) -> bytes:
+def _run(program: Path | None, arguments: Sequence[str], names: Mapping[str, str] | None = None) -> bytes:
     """Run `helm` and return its output. `names` maps temporary files to the user's names, for errors."""
     # sudo's PATH may lack /usr/local/bin, where Helm's installer puts it.
-    helm = shutil.which("helm") or shutil.which("helm", path=SEARCH_PATH) or "helm"
+    helm = program or shutil.which("helm") or shutil.which("helm", path=SEARCH_PATH) or "helm"
     with tempfile.TemporaryFile() as output:
         try:
             done = subprocess.run(

@@ -84,18 +84,8 @@ def import_chart(options: ImportOptions, progress: Callable[[str], None] = lambd
     _require_usable_names(name, directory, options)
     others = OtherAddons(directory)
     release = Release(name, options.namespace or name, others)
-    values = chart.values() if options.options else {}
-    chosen = chart_options.choose(options.options, values)
-
-    def start(tried: Sequence[ChartOption]) -> Renderings:
-        if tried:
-            progress(f"rendering the chart with several values of {', '.join(each.path for each in tried)}")
-        marks = [option.mark for option in tried if isinstance(option.mark, str)]
-        generated = GeneratedValues(others.replaced_objects, marks)
-        return Renderings(chart, release, values, tried, generated, progress)
-
-    renderings, template = _make_template(start, chosen)
-    addon = _to_addon(name, str(about.get("description") or name), template, renderings)
+    title = str(about.get("description") or name)
+    addon, renderings = convert(chart, release, title, options.options, progress)
     made = renderings.all_objects()
     secrets = tuple(str(key) for key, obj in made.items() if addon_records.has_secret_content(obj))
     is_secret = bool(secrets) or renderings.generated.has_secrets
@@ -117,6 +107,27 @@ def import_chart(options: ImportOptions, progress: Callable[[str], None] = lambd
             *_describe_generated(renderings.generated),
         ),
     )
+
+
+def convert(
+    chart: Chart,
+    release: Release,
+    title: str,
+    options: Sequence[str] = (),
+    progress: Callable[[str], None] = lambda _: None,
+) -> tuple[Addon, Renderings]:
+    """Return the addon for a release of the chart, in which the values in `options` become options."""
+    values = chart.values() if options else {}
+
+    def start(tried: Sequence[ChartOption]) -> Renderings:
+        if tried:
+            progress(f"rendering the chart with several values of {', '.join(each.path for each in tried)}")
+        marks = [option.mark for option in tried if isinstance(option.mark, str)]
+        generated = GeneratedValues(release.others.replaced_objects, marks)
+        return Renderings(chart, release, values, tried, generated, progress)
+
+    renderings, template = _make_template(start, chart_options.choose(options, values))
+    return _to_addon(release.name, title, template, renderings), renderings
 
 
 def _chart(options: ImportOptions) -> Chart:

@@ -58,6 +58,15 @@ def select(
     return OnThisMachine(source)
 
 
+def progress(emit: Emit) -> download.ProgressCallbacks:
+    """Return callbacks that report downloads as events."""
+    return download.text_progress(
+        lambda text: emit(Notice("info", text)),
+        warn=lambda text: emit(Notice("warning", text)),
+        progress=lambda text: emit(DownloadProgress("info", text)),
+    )
+
+
 def open_source(
     spec: ClusterSpec,
     arch: str,
@@ -68,13 +77,8 @@ def open_source(
     inspect: Inspect | None = None,
 ) -> Bundle | ReleaseSource:
     """Return the source of binaries and images for any machine. `stored` is a catalog of versions to use."""
-    progress = download.text_progress(
-        lambda text: emit(Notice("info", text)),
-        warn=lambda text: emit(Notice("warning", text)),
-        progress=lambda text: emit(DownloadProgress("info", text)),
-    )
     selected = sources.select_source(
-        spec, arch, progress=progress, offline=dry, stored=stored, inspect=inspect
+        spec, arch, progress=progress(emit), offline=dry, stored=stored, inspect=inspect
     )
     if spec.artifacts.bundle_key_file is not None and not isinstance(selected, Bundle):
         emit(Notice("warning", "a bundle key is configured but no bundle is used, so the key has no effect"))

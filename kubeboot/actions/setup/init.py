@@ -8,6 +8,7 @@ import os
 from collections.abc import Mapping
 
 from kubeboot import errors, retries, unknown
+from kubeboot.actions.cilium import rendering
 from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.machine import (
     affiliation,
@@ -92,9 +93,11 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
         reading = local_revival.connect(host, spec, node)
         with errors.after_changes("this run has started the API server again" if revived else ""):
             spec, node, existing = _resolve_settings(options, host, facts, reading, emit, former)
-    options = dataclasses.replace(options, spec=spec)
     if facts.uid == 0:
-        second_cluster.refuse(options, host, node.address)
+        second_cluster.refuse(dataclasses.replace(options, spec=spec), host, node.address)
+        taints = [key for key, _, _ in node.taints]
+        spec = rendering.with_rendering(spec, emit, dry_run=options.dry_run, api=reading, taints=taints)
+    options = dataclasses.replace(options, spec=spec)
     source = artifact_source.select(spec, facts.arch, emit, dry=options.dry_run)
     installation = _run_preflight(options, node, existing, host, facts, emit)
     own_server = addresses.url(node.address, spec.api_server.bind_port)

@@ -72,9 +72,19 @@ def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 @addon.command(
     help="show an addon's options, images and state",
     outputs=("text", "json"),
-    examples=("kubeboot addon show metrics-server --config cluster.yaml",),
+    examples=(
+        "kubeboot addon show metrics-server --config cluster.yaml",
+        "kubeboot addon show cilium --config cluster.yaml --values > values.yaml",
+    ),
 )
 @click.argument("name", metavar="NAME")
+@click.option(
+    "--values",
+    "prints_values",
+    is_flag=True,
+    envvar="KUBEBOOT_PRINT_VALUES",
+    help="print the effective values of Cilium's chart for Helm, including secret ones",
+)
 @_templates_option
 @cluster_options
 @click.pass_context
@@ -83,10 +93,24 @@ def show(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN40
     from kubeboot.actions.addons import addon as action
 
     runtime = command_output.open_log(ctx, dry_run=True)
+    if params["prints_values"]:
+        return _print_values(ctx, name)
     state = _read_catalogue(ctx, lambda spec, api: action.show(spec, name, api))
     data = {**_data(state), "problem": state.problem, "addresses": list(state.addresses)}
     command_output.print_output(runtime, "Addon", data, lambda: _describe(state))
     return 1 if state.problem else 0
+
+
+def _print_values(ctx: click.Context, name: str) -> int:
+    from kubeboot import render
+    from kubeboot.actions.cilium import helm_values
+
+    rendering = _read_catalogue(ctx, lambda spec, api: helm_values.read(name, api))
+    data = {"name": name, "version": rendering.version, "values": rendering.values}
+    head = f"# For version {rendering.version} of the chart."
+    text = printable.lines(head, *render.dump(rendering.values).splitlines())
+    command_output.print_output(current_runtime(ctx), "AddonValues", data, lambda: text)
+    return 0
 
 
 def _read_catalogue(ctx: click.Context, read: Callable[[ClusterSpec, ApiView | None], T]) -> T:

@@ -134,15 +134,15 @@ def _reasons(status: Object) -> Iterator[str]:
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """Return the step that waits for DNS, which also depends on kube-proxy and flannel."""
+    """Return the step that waits for DNS, which also depends on kube-proxy and the pod network."""
+    addon = spec.networking.traits.addon
+    network = f"@cluster:addons/{addon}/" if addon else "@cluster:network/"
     return (
         step_waits.Await(
             id=ANSWERS,
             title="Wait for cluster DNS to respond",
             on=node.name,
-            requires=frozenset(
-                {"@cluster:dns/", "@cluster:proxy/", "@cluster:network/", "control-plane/kube-scheduler"}
-            ),
+            requires=frozenset({"@cluster:dns/", "@cluster:proxy/", network, "control-plane/kube-scheduler"}),
             condition=DnsAnswersOnceItRuns(
                 server=service_address(spec),
                 name=f"kubernetes.default.svc.{spec.networking.dns_domain}",

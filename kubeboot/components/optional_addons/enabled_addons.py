@@ -59,9 +59,7 @@ def steps(
     requires = tuple(requires)
     enabled, names = addons.enabled(spec), {image.component: image.name for image in catalog.images}
     objects = {addon.name: load(addon, spec, names) for addon in enabled}
-    order = dependencies.order(
-        objects, {addon.name: addon.needs(spec.addons[addon.name]) for addon in enabled}
-    )
+    order = dependencies.order(objects, {addon.name: _needs(addon, spec) for addon in enabled})
     found: list[Step] = []
     for addon in enabled:
         before = (*requires, *_preceding_steps(order[addon.name], objects))
@@ -72,6 +70,12 @@ def steps(
         before = (*requires, *(step.id for step in guard))
         found += (*guard, *removal.steps(name, requires=before, together_with=set(disabled) - {name}))
     return tuple(found)
+
+
+def _needs(addon: Addon, spec: ClusterSpec) -> tuple[str, ...]:
+    """All addons need the pod network's: it runs their pods, and its programs define further kinds."""
+    network = spec.networking.traits.addon
+    return (*addon.needs(spec.addons[addon.name]), *((network,) if network and network != addon.name else ()))
 
 
 def _preceding_steps(
@@ -134,6 +138,8 @@ def _steps(
     has_secrets = addon.shown_options(options) != addon.options(options)
     applied = _object_steps(group, objects, begin.id, secret=has_secrets, alternative=unmanaged.advice(addon))
     applied = _accepting(applied, earlier_workloads(addon, spec, names))
+    if addon.name == spec.networking.traits.addon:
+        applied = tuple(_awaiting_agents(step, addon) for step in applied)
     handover = Handover.of(addon, objects)
     if not addon.own:
         applied = _with_certificates(group, tuple(map(newer_images.keep, applied)), objects)
@@ -222,6 +228,13 @@ def _object_steps(
         step = ensure_object(obj, group, before, apply.STEPS.get(key.kind, EnsureObject))
         found.append(dataclasses.replace(step, id=ids[key], secret=secret, alternative=alternative))
     return tuple(found)
+
+
+def _awaiting_agents(step: Step, addon: Addon) -> Step:
+    """Wait for a pod network's changed DaemonSet, so that values are recorded only once they work."""
+    key = ObjectKey.of(step.obj) if isinstance(step, EnsureWorkload) else None
+    is_agent = key is not None and (key.kind, key.name) == ("DaemonSet", addon.name)
+    return dataclasses.replace(step, settle=AddonWorks.of(addon, (key,)), cost=30.0) if key and is_agent else step
 
 
 def _accepting(applied: Iterable[Step], earlier: Iterable[Object]) -> tuple[Step, ...]:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from kubeboot.config import addons, endpoint, syntax
 from kubeboot.config.addon_addresses import GATEWAY, GATEWAY_PORTS, uses_node_addresses
 from kubeboot.config.addon_stores import ALLOWED, RESTRICTED, STORES
+from kubeboot.config.network_traits import TRAITS
 from kubeboot.config.problems import Problem, did_you_mean
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.pki import addresses
@@ -31,12 +32,16 @@ def _enabled(spec: ClusterSpec) -> Iterator[Problem]:
     known = addons.available(spec) if spec.addons else {}
     for name, given in spec.addons.items():
         path = ("addons", name)
+        if name == spec.networking.traits.addon:  # It has its own rules.
+            continue
         if name not in known:
             own = spec.addon_templates  # a directory is read later, and its errors are reported then
             if addons.is_enabled(spec, name) and own.directory is None and name not in own.inline:
                 hint = "`kubeboot addon list` shows all addons; add your own with addonTemplates.directory"
                 hint = addons.core_component_hint(name) or did_you_mean(name, list(known)) or hint
-                yield Problem(path, "there is no such addon", hint)
+                is_network = any(traits.addon == name for traits in TRAITS.values())
+                related = (("networking", "podNetwork"),) if is_network else ()
+                yield Problem(path, "there is no such addon", hint, related_paths=related)
             continue
         if given.get(addons.ENABLED) is False:
             if not addons.is_managed(spec, name):
@@ -46,7 +51,7 @@ def _enabled(spec: ClusterSpec) -> Iterator[Problem]:
         for option, message in known[name].option_problems(given):
             yield Problem((*path, option), message)
         for needed in known[name].needs(given):
-            if not addons.is_enabled(spec, needed):
+            if not addons.is_enabled(spec, needed) and needed != spec.networking.traits.addon:
                 yield Problem(path, f"needs the addon `{needed}`", f"add `{needed}: {{}}` to addons")
 
 
@@ -55,9 +60,11 @@ def _node_addresses(spec: ClusterSpec) -> Iterator[Problem]:
         return
     path, alternative = ("addons", GATEWAY, "nodeAddresses"), "use the addon `metallb` or a load balancer"
     if not spec.networking.kube_proxy:
-        message = (
-            "needs the kube-proxy that kubeboot manages, but networking.kubeProxy is false; a proxy that"
-            " uses IPVS would disconnect the Nodes from each other"
+        message = "needs the kube-proxy that kubeboot manages, but " + (
+            "this cluster's pod network replaces it"
+            if spec.networking.traits.replaces_kube_proxy
+            else "networking.kubeProxy is false; a proxy that uses IPVS would disconnect the Nodes from each"
+            " other"
         )
         yield Problem(path, message, alternative)
     ports = {"apiServer.bindPort": spec.api_server.bind_port}

@@ -171,7 +171,12 @@ def _trusted_ranges(spec: ClusterSpec) -> Iterator[Problem]:
 def _encryption(spec: ClusterSpec) -> Iterator[Problem]:
     networking = spec.networking
     if networking.encryption != "none" and "networking.encryption" in networking.traits.refused_settings:
-        fix = "remove it, and enable encryption in your own pod network"
+        addon = networking.traits.addon
+        fix = (
+            f"remove it, and set `encryption: {{enabled: true, type: wireguard}}` in addons.{addon}.values"
+            if addon
+            else "remove it, and enable encryption in your own pod network"
+        )
         yield Problem(("networking", "encryption"), "applies only to flannel", fix)
 
 

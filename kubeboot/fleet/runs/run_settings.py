@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 
 from kubeboot import errors
+from kubeboot.actions.cilium import rendering
 from kubeboot.actions.setup import existing_settings, kubelet_verification
 from kubeboot.components.cluster import cluster_description
 from kubeboot.config import existing_cluster
@@ -18,6 +19,7 @@ from kubeboot.fleet.discovery.discover import Cluster, Discovery
 from kubeboot.fleet.options import FleetOptions
 from kubeboot.fleet.runs import kubespray_settings, moves
 from kubeboot.host import batch_reads
+from kubeboot.inventory.model import Inventory
 from kubeboot.plans import revival, settings, staged_settings
 
 
@@ -55,6 +57,15 @@ def resolve(
         may_recreate=not (cluster and cluster.facts.adoption and not cluster.facts.adoption.finished),
     )
     return settings.resolve_cluster(wanted, existing)
+
+
+def with_pod_network(
+    spec: ClusterSpec, inventory: Inventory, found: Discovery, emit: Emit, *, dry_run: bool
+) -> ClusterSpec:
+    """Return the spec with the pod network's addon, if it has one."""
+    taints = [taint.key for each in inventory.with_role("control_plane") for taint in each.node.taints or ()]
+    api = found.cluster.api if found.cluster else None
+    return rendering.with_rendering(spec, emit, dry_run=dry_run, api=api, taints=taints)
 
 
 def read_stored(options: FleetOptions, found: Discovery) -> ClusterSpec:

@@ -86,6 +86,8 @@ def discover_cluster(
         options = dataclasses.replace(options, spec=restrict(options.spec))
         given = ClusterSpec() if serving or refusal else given
     spec = run_settings.resolve(options, given, found, runner.emit, has_stages=purpose.changes_settings)
+    if purpose.changes_settings and revival is None:
+        spec = run_settings.with_pod_network(spec, options.inventory, found, runner.emit, dry_run=dry_run)
     options = dataclasses.replace(options, spec=spec)
     if found.cluster is not None and purpose.changes_settings:
         spec = run_settings.decide_verification(spec, found.cluster, runner.emit)

@@ -1,0 +1,88 @@
+"""Renders Cilium's chart into an addon, which the cluster stores so that other commands need no Helm."""
+
+from __future__ import annotations
+
+import datetime
+import re
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from kubeboot import errors
+from kubeboot.actions.machine import artifact_source
+from kubeboot.artifacts import tools
+from kubeboot.components.optional_addons import controllers
+from kubeboot.config import addons, cilium, cilium_values, derived, existing_cluster
+from kubeboot.config.addons import Rendering
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.engine.events import Emit, Notice
+from kubeboot.kube.clients.api import ApiView
+
+RENEWAL = datetime.timedelta(days=30)
+"""The chart is rendered again this long before a certificate that it has generated expires."""
+_TAG = re.compile(rf":{cilium.VERSION_PATTERN.pattern}")
+
+
+def with_rendering(
+    spec: ClusterSpec, emit: Emit, *, dry_run: bool, api: ApiView | None = None, taints: Iterable[str] = ()
+) -> ClusterSpec:
+    """Return the spec with Cilium's addon, if the cluster uses it. Raise ConfigInvalid before any change.
+
+    `api`: the cluster, if it exists. `taints`: the keys of control planes' taints that `spec` does not list.
+    """
+    if not cilium.is_used(spec):
+        return spec
+    spec = spec.model_copy(update={"addons": {cilium.NAME: {}, **spec.addons}})
+    stored = cilium.rendering(spec)
+    if stored and not addons.is_managed(spec, cilium.NAME):
+        return spec
+    keys = (*taints, *(key for key, _ in controllers.configured_taints(spec)))
+    values, running = cilium_values.effective(spec, keys), _running_version(api) if api else ""
+    version = cilium.version(spec) or running or tools.available_chart_version(spec.artifacts)
+    _require_next_minor(running or (stored.version if stored else ""), _agent_version(values) or version)
+    spec = existing_cluster.with_networking(spec, cilium_ports=cilium_values.ports(values))
+    if stored and (stored.version, stored.values) == (version, values):
+        if not _must_renew(stored):
+            return spec
+        emit(Notice("info", f"the certificates of Cilium's chart expire on {stored.expires}; renewing them"))
+    from kubeboot.actions.cilium import chart  # It loads the whole import of charts, which is slow.
+
+    files = chart.render(spec, version, values, artifact_source.progress(emit), dry_run=dry_run)
+    templates = spec.addon_templates
+    inline = {**templates.inline, cilium.NAME: files}
+    return spec.model_copy(update={"addon_templates": templates.model_copy(update={"inline": inline})})
+
+
+def _must_renew(stored: Rendering) -> bool:
+    today = datetime.datetime.now(datetime.UTC).date()
+    return stored.expires is not None and stored.expires - today <= RENEWAL
+
+
+def _running_version(api: ApiView) -> str:
+    """Return the agents' version, which another tool may have changed, or "" if their image has none."""
+    agents = api.get("apps/v1", "DaemonSet", cilium.NAME, cilium.NAMESPACE)
+    return _version_of(agents["spec"]["template"]["spec"]["containers"][0]["image"]) if agents else ""
+
+
+def _agent_version(values: Mapping[str, Any]) -> str:
+    override, tag = (derived.value_at(values, f"image.{name}") for name in ("override", "tag"))
+    return _version_of(str(override or f":{tag}"))
+
+
+def _version_of(image: str) -> str:
+    match = _TAG.search(image)
+    return match[1] if match else ""
+
+
+def _require_next_minor(current: str, wanted: str) -> None:
+    if not current:
+        return
+    old, new = (int(version.split(".")[1]) for version in (current, wanted))
+    if abs(new - old) > 1:
+        between = old + (1 if new > old else -1)
+        raise errors.ConfigInvalid(
+            f"Cilium cannot change from {current} to {wanted}, because it supports only changes between"
+            " consecutive minor versions: nothing was changed",
+            hint=f"first set addons.cilium.version to the newest release of 1.{between}, and run the same"
+            f" command; or set it to {current}, which the cluster runs",
+            reason="KB_VERSION",
+        )
