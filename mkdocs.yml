@@ -58,6 +58,7 @@ nav:
       - applications.md
       - addresses.md
       - pod-network.md
+      - cilium.md
       - runtimes.md
       - software.md
       - security.md

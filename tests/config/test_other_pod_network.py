@@ -28,7 +28,9 @@ def test_only_flannel_has_a_pod_subnet_by_default() -> None:
         HEAD + "networking: {podNetwork: none, podSubnet: 10.9.0.0/16}"
     ).spec.networking.pod_ranges == ("10.9.0.0/16",)
     assert "podSubnet: `` is not an address range" in problem(HEAD + 'networking: {podSubnet: ""}')
-    assert "`calico` is not one of `flannel` or `none`" in problem(HEAD + "networking: {podNetwork: calico}")
+    assert "`calico` is not one of `flannel`, `cilium` or `none`" in problem(
+        HEAD + "networking: {podNetwork: calico}"
+    )
 
 
 def test_a_new_cluster_with_another_pod_network_enforces_policies_only_on_request() -> None:

@@ -79,7 +79,10 @@ class _Release(Release):
         for obj in found:
             identity = obj["kind"], obj["metadata"]["name"]
             if identity == ("Deployment", cilium.OPERATOR) and not self.keeps_replicas:
-                yield {**obj, "spec": {name: each for name, each in obj["spec"].items() if name != "replicas"}}
+                yield {
+                    **obj,
+                    "spec": {name: each for name, each in obj["spec"].items() if name != "replicas"},
+                }
             elif identity != ("Namespace", self.namespace):
                 yield obj
 

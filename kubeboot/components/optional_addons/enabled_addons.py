@@ -234,7 +234,11 @@ def _awaiting_agents(step: Step, addon: Addon) -> Step:
     """Wait for a pod network's changed DaemonSet, so that values are recorded only once they work."""
     key = ObjectKey.of(step.obj) if isinstance(step, EnsureWorkload) else None
     is_agent = key is not None and (key.kind, key.name) == ("DaemonSet", addon.name)
-    return dataclasses.replace(step, settle=AddonWorks.of(addon, (key,)), cost=30.0) if key and is_agent else step
+    return (
+        dataclasses.replace(step, settle=AddonWorks.of(addon, (key,)), cost=30.0)
+        if key and is_agent
+        else step
+    )
 
 
 def _accepting(applied: Iterable[Step], earlier: Iterable[Object]) -> tuple[Step, ...]:

@@ -34,7 +34,9 @@ def _cluster(spec: ClusterSpec) -> Iterator[Problem]:
             f"use `local`, where controlPlaneEndpoint may still name your own load balancer; {_IMPORT}",
         )
     if spec.network_policies.when_down != "refuse":
-        message = "applies only to kube-network-policies; Cilium's rules stay in force while its agent is down"
+        message = (
+            "applies only to kube-network-policies; Cilium's rules stay in force while its agent is down"
+        )
         yield Problem(("networkPolicies", "whenDown"), message, "remove it")
     if spec.network_policies.enforced and cilium.given_values(spec).get("policyEnforcementMode") == "never":
         path = (*_ADDON, cilium.VALUES, "policyEnforcementMode")
@@ -51,7 +53,9 @@ def _addon(spec: ClusterSpec) -> Iterator[Problem]:
             related_paths=(_NETWORK,),
         )
     if given.get(addons.ENABLED) is False:
-        yield Problem(_ADDON, "is the cluster's pod network, so it cannot be disabled", addons.keep_hint("cilium"))
+        yield Problem(
+            _ADDON, "is the cluster's pod network, so it cannot be disabled", addons.keep_hint("cilium")
+        )
     description = addons.Description.model_construct(options=dict(cilium.OPTIONS))
     problems = dict(addons.Addon(cilium.NAME, description, "").option_problems(given))
     version = given.get(cilium.VERSION)
@@ -59,7 +63,9 @@ def _addon(spec: ClusterSpec) -> Iterator[Problem]:
         problems[cilium.VERSION] = f"{quote_value(version)} is not a complete version, such as 1.20.5"
     for option, message in problems.items():
         is_value = option not in (*cilium.OPTIONS, addons.ENABLED, addons.MANAGED)
-        yield Problem((*_ADDON, option), message, "put the chart's values below `values`" if is_value else None)
+        yield Problem(
+            (*_ADDON, option), message, "put the chart's values below `values`" if is_value else None
+        )
 
 
 def _dictated_values(spec: ClusterSpec) -> Iterator[Problem]:
