@@ -145,8 +145,9 @@ def test_an_imported_addon_may_have_the_name_in_a_cluster_with_another_network()
 
 def test_the_values_of_an_existing_cluster_can_change_without_repeating_its_network() -> None:
     text = HEAD + "addons: {cilium: {values: {debug: {enabled: true}}}}\n"
-    with pytest.raises(ConfigProblems, match="--pod-network cilium"):
+    with pytest.raises(ConfigProblems) as caught:
         load(text)
+    assert "--pod-network cilium" in str(caught.value.problems[0])
     sources = loader.Sources(files=["-"], read=lambda _: [("-", text.encode(), None)])
     asked = loader.load(sources, loader.Purpose(cluster_may_exist=True)).spec
     merged = existing_cluster.apply_changes(cluster({"l7Proxy": False}), asked)
