@@ -87,6 +87,13 @@ class RestoreSysctl:
 
 
 @dataclasses.dataclass(frozen=True)
+class Unmount:
+    """Nothing was mounted here: unmount the file system, unless other software has put something into it."""
+
+    point: str
+
+
+@dataclasses.dataclass(frozen=True)
 class RemoveImage:
     name: str
 
@@ -112,6 +119,7 @@ Undo = (
     | RemoveDir
     | RestoreUnit
     | RestoreSysctl
+    | Unmount
     | RemoveImage
     | DeleteObject
 )
@@ -132,6 +140,8 @@ def subject(undo: Undo) -> str:
             return f"unit:{unit}"
         case RestoreSysctl(key):
             return f"sysctl:{key}"
+        case Unmount(point):
+            return f"mount:{point}"
         case RemoveImage(name):
             return f"image:{name}"
         case DeleteObject():

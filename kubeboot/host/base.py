@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import abc
+import dataclasses
 import threading
 from collections.abc import Hashable, Iterable, Mapping
 from typing import TypeVar
@@ -10,6 +11,7 @@ from typing import TypeVar
 from kubeboot import errors, read_only, unknown
 from kubeboot.config import cri
 from kubeboot.host import (
+    bpf_filters,
     commands,
     containerd,
     iptables,
@@ -33,6 +35,7 @@ from kubeboot.host.cri import logs
 from kubeboot.host.cri.client import Client
 from kubeboot.host.distributions import PackageManager
 from kubeboot.host.model import (
+    BpfFilter,
     Chain,
     Container,
     DamagedImage,
@@ -189,6 +192,11 @@ class CommandView(abc.ABC):
     def device_routes(self) -> tuple[DeviceRoute, ...]:
         """Return the routes of all tables, except default routes and those that the kernel has added."""
         return self._query(routing.routes())
+
+    def bpf_filters(self, link: str) -> tuple[BpfFilter, ...]:
+        """Return the BPF programs that are tc filters of an interface."""
+        queries = (bpf_filters.filters(link, direction) for direction in bpf_filters.DIRECTIONS)
+        return tuple(each for query in queries for each in self._query(query))
 
     def routing_rules(self) -> tuple[RoutingRule, ...]:
         """Return the policy routing rules of both IP families."""
@@ -481,6 +489,19 @@ class CommandTarget(CommandView):
     def delete_nft_table(self, family: str, name: str) -> None:
         """Delete an nftables table."""
         self._execute(commands.delete_nft_table(family, name))
+
+    def delete_nft_chains(self, chains: tuple[Chain, ...], jumps: tuple[Rule, ...]) -> None:
+        """Delete chains with their rules, and the rules that jump to them, in one transaction."""
+        lines = (
+            *(f"delete rule {r.family} {r.table} {r.chain} handle {r.handle}\n" for r in jumps),
+            *(f"flush chain {c.family} {c.table} {c.name}\n" for c in chains),
+            *(f"delete chain {c.family} {c.table} {c.name}\n" for c in chains),
+        )
+        self._execute(dataclasses.replace(commands.run_nft(), repeatable=False), ("".join(lines).encode(),))
+
+    def delete_bpf_filter(self, attached: BpfFilter) -> None:
+        """Detach a BPF program that is a tc filter."""
+        self._execute(bpf_filters.delete(attached))
 
     def delete_iptables(self, table: IptablesTable) -> None:
         """Delete the chains and rules that `table` lists."""

@@ -110,6 +110,18 @@ class RoutingRule:
 
 
 @dataclasses.dataclass(frozen=True)
+class BpfFilter:
+    """A BPF program that is attached to an interface as a tc filter. The fields are as `tc` prints them."""
+
+    link: str
+    direction: str
+    protocol: str
+    priority: str
+    handle: str
+    name: str
+
+
+@dataclasses.dataclass(frozen=True)
 class Chain:
     """A chain of nftables. `hook` (input, forward …) and `policy` are empty unless it filters packets."""
 

@@ -6,6 +6,7 @@ import dataclasses
 
 from kubeboot import errors
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes, registration
+from kubeboot.components.network import providers
 from kubeboot.components.node import cleanup, server_clients, volumes
 from kubeboot.components.node import drain as drain_component
 from kubeboot.components.node import leave as leave_component
@@ -314,6 +315,7 @@ def _clean_up(host: str, scope: ResetScope) -> tuple[Step, ...]:
             shares_cni_plugins=scope.shares_cni_plugins,
             cri_socket=scope.cri_socket,
             keeps_slice=scope.keeps_slice,
+            network=providers.cleanup_steps(host, scope.undo_list),
         )
     )
     for path, source in scope.declined_files.items():

@@ -24,11 +24,14 @@ from kubeboot.engine.undo import (
     RestoreSysctl,
     RestoreUnit,
     Undo,
+    Unmount,
 )
 from kubeboot.engine.values import Values
 from kubeboot.steps import files, units
 
 _SYSTEMD_DIR = "/etc/systemd/"
+_KERNEL_FILES = frozenset({"maps.debug", "progs.debug"})
+"""Some kernels put these into every new BPF file system."""
 _UNIT_FILE = re.compile(rf"{units.UNIT_DIRECTORY}/([\w-]+\.(?:service|timer|path))")
 
 
@@ -60,6 +63,8 @@ def describe(undo: Undo) -> str:
             return f"{unit}: {'running' if active else 'stopped'}, {'enabled' if enabled else 'disabled'}"
         case RestoreSysctl(key, value):
             return f"{key} = {value}"
+        case Unmount(point):
+            return f"unmount {point}"
         case RemoveImage(name):
             return f"remove image {name}"
         case DeleteObject():
@@ -92,6 +97,9 @@ def is_undone(undo: Undo, view: View) -> bool:
             return state.active == "active" if active else is_stopped and state.enabled <= enabled
         case RestoreSysctl(key, value):
             return view.host.sysctl(key) in (value, None)
+        case Unmount(point):
+            is_mounted = any(mount.point == point for mount in view.host.mounts())
+            return not is_mounted or not set(view.host.listdir(point)) <= _KERNEL_FILES
         case RemoveImage() | DeleteObject():
             return True
 
@@ -124,6 +132,8 @@ def undo_change(undo: Undo, target: Target) -> None:
             (target.host.enable if undo.enabled else target.host.disable)(undo.unit)
         case RestoreSysctl(key, value):
             target.host.set_sysctl(key, value)
+        case Unmount(point):
+            target.host.unmount(point)
         case RemoveImage(name):
             target.host.remove_image(name)
         case DeleteObject():

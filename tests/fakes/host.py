@@ -22,6 +22,8 @@ from kubeboot.components.network import network_policies, packet_rules, policy_l
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.distributions import PackageManager
 from kubeboot.host.model import (
+    BpfFilter,
+    Chain,
     Container,
     DeviceRoute,
     EtcdRestore,
@@ -30,6 +32,7 @@ from kubeboot.host.model import (
     IptablesTable,
     Process,
     RoutingRule,
+    Rule,
     StandaloneContainer,
 )
 from kubeboot.host.os_updates import REBOOT_REQUEST
@@ -384,6 +387,20 @@ class FakeHost(FakeView):
     def delete_nft_table(self, family: str, name: str) -> None:
         with self._change("delete_nft_table", f"{family} {name}"):
             self.nft = [table for table in self.nft if table != (family, name)]
+
+    def delete_nft_chains(self, chains: tuple[Chain, ...], jumps: tuple[Rule, ...]) -> None:
+        with self._change("delete_nft_chains", " ".join(chain.name for chain in chains)):
+            gone = {(chain.family, chain.table, chain.name) for chain in chains}
+            left = [
+                r for r in self.earlier_rules if r not in jumps and (r.family, r.table, r.chain) not in gone
+            ]
+            if any((rule.family, rule.table, word) in gone for rule in left for word in rule.text.split()):
+                raise CommandFailed("nft: Could not process rule: Device or resource busy", host=self.name)
+            self.chains, self.earlier_rules = [chain for chain in self.chains if chain not in chains], left
+
+    def delete_bpf_filter(self, attached: BpfFilter) -> None:
+        with self._change("delete_bpf_filter", attached.link):
+            self.filter_table.remove(attached)
 
     def delete_iptables(self, table: IptablesTable) -> None:
         with self._change("delete_iptables", f"{table.tool} {table.name}"):

@@ -16,6 +16,7 @@ from kubeboot.config import cri
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.distributions import PackageManager
 from kubeboot.host.model import (
+    BpfFilter,
     Chain,
     Container,
     DamagedImage,
@@ -74,6 +75,7 @@ class FakeView:
         self.process_table: dict[int, Process] = {1: Process(1, "systemd", "/init.scope")}
         self.route_table: list[DeviceRoute] = []
         self.rule_table: list[RoutingRule] = []
+        self.filter_table: list[BpfFilter] = []
         self.nft_sets: dict[tuple[str, str, str], tuple[str, ...]] = {}
         self.nft: list[tuple[str, str]] = []
         self.iptables_tables: list[IptablesTable] = []
@@ -234,6 +236,10 @@ class FakeView:
     def device_routes(self) -> tuple[DeviceRoute, ...]:
         self._reach()
         return tuple(self.route_table)
+
+    def bpf_filters(self, link: str) -> tuple[BpfFilter, ...]:
+        self._reach()
+        return tuple(each for each in self.filter_table if each.link == link)
 
     def routing_rules(self) -> tuple[RoutingRule, ...]:
         self._reach()

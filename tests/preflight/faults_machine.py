@@ -89,6 +89,13 @@ FAULTS = (
         ),
     ),
     Fault(
+        "59",
+        "KernelFeatures",
+        "error",
+        "/proc/filesystems",
+        all_of(spec(networking={"pod_network": "cilium"}), put("/proc/filesystems", "nodev\tcgroup2\n")),
+    ),
+    Fault(
         "36",
         "CgroupV1",
         "warning",

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from kubeboot.components.network import cilium_cleanup
 from kubeboot.components.network.cilium_agent import CiliumAgent
 from kubeboot.components.network.interface import KernelNeeds, LinkNames, PodNetwork
 from kubeboot.config import cilium
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import CiliumPort
+from kubeboot.engine.step import Step
 
 _TUNNELS: tuple[CiliumPort, ...] = ("vxlan", "geneve")
 _UDP: tuple[CiliumPort, ...] = (*_TUNNELS, "wireguard")
@@ -27,7 +29,7 @@ _OPTIONS = (
 class Cilium(PodNetwork):
     """Cilium from its chart, which replaces kube-proxy and enforces NetworkPolicies."""
 
-    config_file = "/etc/cni/net.d/05-cilium.conflist"
+    config_file = cilium_cleanup.CONFIG_FILE
     metrics_ports = (9962, 9963, 9964)
     ready_seconds = 900.0  # The Node pulls a large image, and the agent compiles its datapath.
     before_ready = frozenset({"@cluster:addons/cilium/daemonset-kube-system-cilium"})
@@ -73,6 +75,9 @@ class Cilium(PodNetwork):
             options=_OPTIONS,
             commands=("tc",),
         )
+
+    def machine_steps(self, node: NodeSettings) -> tuple[Step, ...]:
+        return (cilium_cleanup.record_step(node.name),) if node.is_node else ()
 
     def _ports(self, names: Iterable[CiliumPort]) -> Mapping[CiliumPort, int]:
         used = cilium.ports(self.spec)

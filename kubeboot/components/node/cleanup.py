@@ -76,12 +76,13 @@ def steps(
     shares_cni_plugins: bool = False,
     keeps_slice: bool = False,
     cri_socket: str = "",
+    network: tuple[Step, ...] = (),
 ) -> tuple[Step, ...]:
     """Return the cleanup steps in order. The kubelet stops first, because it would restart stopped pods.
 
     `keeps_containerd` and `shares_cni_plugins` specify what other software on the machine also uses.
     With `keeps_slice`, the pods' slice is emptied but kept. `cri_socket` is the endpoint of an external
-    runtime, from which only the pods are removed.
+    runtime, from which only the pods are removed. `network` has the steps that only its pod network needs.
     """
     runtime: Step = EnsureStopped(
         id="sweep/containerd", title="Stop containerd", on=host, unit=containerd.UNIT
@@ -107,6 +108,7 @@ def steps(
         *(() if cri_socket else (runtime, shims)),
         *(() if keeps_slice else (cgroups,)),
         UnmountPods(id="sweep/mounts", title="Unmount the pods' volumes", on=host, roots=roots),
+        *network,
         DeleteLinks(id="sweep/links", title="Delete the pod network's interfaces", on=host),
         EnsureStopped(
             id="sweep/ports", title="Stop restricting internal ports", on=host, unit=restricted_ports.UNIT

@@ -6,7 +6,7 @@ import posixpath
 import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
-from kubeboot.components.network import cni_config, other_pod_network
+from kubeboot.components.network import cilium_cleanup, cni_config, other_pod_network
 from kubeboot.components.node import cleanup
 from kubeboot.components.other_software.claims import Claim, UndoList
 from kubeboot.components.other_software.runtime import DOCKER
@@ -27,8 +27,12 @@ _SYSCTL_DIR = "/etc/sysctl.d"
 
 
 def _wrote_network_plugin(undo_list: UndoList) -> bool:
-    """Otherwise the pod network brings its own files, so a CNI file of unknown origin belongs to it."""
     return any(step == "runtime/cni-flannel" for step, _ in undo_list)
+
+
+def _knows_network_files(undo_list: UndoList) -> bool:
+    """Otherwise the pod network is the user's, so a CNI file of unknown origin belongs to it."""
+    return _wrote_network_plugin(undo_list) or cilium_cleanup.is_recorded(undo_list)
 
 
 def with_flannel_config(undo_list: UndoList) -> UndoList:
@@ -43,9 +47,10 @@ def with_flannel_config(undo_list: UndoList) -> UndoList:
 def read_networks(host: HostView, undo_list: UndoList) -> Mapping[str, str]:
     """Return the names of the CNI networks that are not the cluster's, by their configuration's path."""
     networks = {}
-    for path in _configurations(host, _CONFIG_DIR):
-        text = path + (host.read(path) or b"").decode(errors="replace")
-        is_clusters = _CLUSTER.search(text) or not _wrote_network_plugin(undo_list)
+    renamed = cilium_cleanup.renamed_files(host) if cilium_cleanup.is_recorded(undo_list) else {}
+    for path in (*_configurations(host, _CONFIG_DIR), *renamed):
+        text = path + (host.read(renamed.get(path, path)) or b"").decode(errors="replace")
+        is_clusters = _CLUSTER.search(text) or not _knows_network_files(undo_list)
         if _ENGINES.search(text) or not is_clusters:
             networks[path] = name[1] if (name := _NAME.search(text)) else posixpath.basename(path)
     return networks
@@ -77,7 +82,7 @@ def cni_claims(host: HostView, undo_list: UndoList, networks: Mapping[str, str])
         }
         message = f"other CNI networks are kept, with the plugins in {_PLUGIN_DIR}: {shortened(networks)}"
         yield Claim(message, frozenset(paths))
-    elif _wrote_network_plugin(undo_list) and _is_emptied("/opt/cni", undos) and (added := plugins - written):
+    elif _knows_network_files(undo_list) and _is_emptied("/opt/cni", undos) and (added := plugins - written):
         yield Claim(
             f"CNI plugins that kubeboot did not install are kept: {shortened(sorted(added))}",
             frozenset(added),
@@ -105,7 +110,8 @@ def sysctl_claims(host: HostView, undos: Sequence[Undo], networks: Mapping[str, 
             f"forwarding stays enabled for {shortened(users)}: {', '.join(forwarding)}", frozenset(forwarding)
         )
     names = (name for name in host.listdir(_SYSCTL_DIR) if name.endswith(".conf") and "kubeboot" not in name)
-    for path in ("/etc/sysctl.conf", *(f"{_SYSCTL_DIR}/{name}" for name in names)):
+    paths = ("/etc/sysctl.conf", *(f"{_SYSCTL_DIR}/{name}" for name in names))
+    for path in (each for each in paths if RemovePath(each) not in undos):
         values = _parse_sysctls(host.read(path) or b"")
         if wanted := [key for key in keys if key in values and values[key] == host.sysctl(key)]:
             keys = [key for key in keys if key not in wanted]

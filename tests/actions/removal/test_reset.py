@@ -31,6 +31,7 @@ from kubeboot.engine.undo import (
     RestoreSysctl,
     RestoreUnit,
     Undo,
+    Unmount,
 )
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed
@@ -54,6 +55,7 @@ EVERY: tuple[Undo, ...] = (
     RemoveOthers("/var/lib/f", ("theirs",)),
     RestoreUnit("g.service", active=True, enabled=False),
     RestoreSysctl("net.ipv4.ip_forward", "0"),
+    Unmount("/sys/fs/bpf"),
     RemoveImage("h:1"),
     DeleteObject("v1", "Node", "i"),
 )
