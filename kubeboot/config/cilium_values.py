@@ -25,6 +25,9 @@ _DEFAULTS: Mapping[str, object] = {
     **{f"{part}.rollOutPods": True for part in ("envoy", "hubble.relay", "hubble.ui", "operator")},
     # The chart uses this for one replica. With it, the Deployment is the same for any number of replicas.
     "operator.updateStrategy.rollingUpdate.maxUnavailable": "100%",
+    # The taint keeps pods off another pod network, which these Nodes lack. A new Node would still have it
+    # when it is Ready, and so get no CoreDNS pod.
+    "operator.setNodeTaints": False,
     # kubeboot's lock file holds the digests, as for all other images.
     **{f"{image}.useDigest": False for image in _IMAGES},
 }

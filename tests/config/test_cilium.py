@@ -43,6 +43,7 @@ def test_one_word_replaces_flannel_kube_proxy_and_the_policy_enforcer() -> None:
     assert (values["k8sServiceHost"], values["k8sServicePort"]) == ("127.0.0.1", 8443)
     assert (values["hubble"]["enabled"], values["envoy"]["enabled"]) == (False, False)
     assert values["operator"]["nodeSelector"] == {"node-role.kubernetes.io/control-plane": ""}
+    assert values["operator"]["setNodeTaints"] is False
 
 
 @pytest.mark.parametrize(

@@ -92,7 +92,7 @@ class Operator:
 
     def assert_up_changes_nothing(self, *flags: str) -> None:
         output = self.run("up", "-v", *flags).err
-        assert "nothing changed" in output, output
+        assert "machines: 3 unchanged" in output, output
 
 
 @pytest.fixture(scope="module")

@@ -218,7 +218,7 @@ def leftovers(machine: Machine) -> list[str]:
 
 def reconcile(store: Store) -> None:
     """Do the work of the operator, if one runs, and collect the CiliumNodes of deleted Nodes."""
-    if not store.get("configmaps", "kube-system/cilium-config"):
+    if not (config := store.get("configmaps", "kube-system/cilium-config")):
         return
     nodes = {each["metadata"]["uid"]: each for each in store.list("nodes")}
     for each in store.list("ciliumnodes"):
@@ -234,8 +234,9 @@ def reconcile(store: Store) -> None:
         store.ensure(
             "apiextensions.k8s.io/v1", "CustomResourceDefinition", meta, spec=spec | {"versions": versions}
         )
+    sets_taints = config["data"].get("set-cilium-node-taints") == "true"
     for pod in filter(is_agent, store.list("pods")):
-        if node := store.get("nodes", pod["spec"]["nodeName"]):
+        if (node := store.get("nodes", pod["spec"]["nodeName"])) and (sets_taints or pods.is_ready(pod)):
             _taint(store, node, is_ready=pods.is_ready(pod))
 
 

@@ -35,6 +35,7 @@ _SETTINGS = {
     "kube-proxy-replacement": ("kubeProxyReplacement", False),
     "mtu": ("MTU", 0),
     "nodeport-range": ("nodePort.range", "30000,32767"),
+    "set-cilium-node-taints": ("operator.setNodeTaints", True),
     "tunnel-port": ("tunnelPort", 8472),
 }
 """The keys of the ConfigMap, each with its value's path and default."""
