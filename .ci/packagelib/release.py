@@ -51,9 +51,18 @@ def pinned_release(version: str, arch: str) -> releases.Release:
 
 
 def all_pinned() -> list[releases.Release]:
-    """Return the pins of every supported Kubernetes version and architecture."""
+    """Return the pins of every supported Kubernetes version and architecture, and of the tools."""
     supported = versions.RELEASES.values()
-    return [pinned_release(each.version, arch) for each in supported for arch in releases.ARCHITECTURES]
+    return [
+        *(pinned_release(each.version, arch) for each in supported for arch in releases.ARCHITECTURES),
+        *map(_pinned_tools, releases.ARCHITECTURES),
+    ]
+
+
+def _pinned_tools(arch: str) -> releases.Release:
+    """Return Cilium's chart and Helm, which are the same for all Kubernetes versions."""
+    tools = (releases.find_tool(name, version, arch) for name, version in releases.pinned_tools().items())
+    return releases.Release("", arch, tuple(tools), ())
 
 
 def resolve(directory: Path) -> lock.LockData:

@@ -41,12 +41,17 @@ def list_artifacts(spec: ClusterSpec, arch: str) -> Listing:
     """List a cluster's artifacts without sending requests or writing files."""
     source = sources.select_source(spec, arch, offline=True)
     if isinstance(source, ReleaseSource):
+        source = source.with_tools(tools.needed(spec, arch))
         executables = source.release.executables
         places = {
             executable.name: executable.url or f"image {executable.image}" for executable in executables
         }
         return Listing(source.catalog(), places)
-    return Listing(source.catalog(), {})
+    return Listing(_with_tools(source.catalog(), source), {})
+
+
+def _with_tools(catalog: api.Catalog, bundle: Bundle) -> api.Catalog:
+    return dataclasses.replace(catalog, binaries=(*catalog.binaries, *bundle.tools()))
 
 
 @dataclasses.dataclass(frozen=True)
@@ -92,9 +97,7 @@ def specs_to_bundle(spec: ClusterSpec, others: Sequence[str], origin: Path | Non
 def create_bundle(specs: Sequence[ClusterSpec], arch: str, to: Path, progress: ProgressCallbacks) -> str:
     """Create a bundle from the result of `specs_to_bundle`, and return its SHA-256."""
     with contextlib.ExitStack() as stack:
-        stocks = [
-            stack.enter_context(sources.release_source(each, arch, progress=progress)) for each in specs
-        ]
+        stocks = [stack.enter_context(open_stock(each, arch, progress)) for each in specs]
         for stock in stocks:
             stock.verify()
         progress.on_message(f"writing {to}")
@@ -106,12 +109,20 @@ def create_bundle(specs: Sequence[ClusterSpec], arch: str, to: Path, progress: P
 
 
 def _upstream(spec: ClusterSpec, arch: str, progress: ProgressCallbacks) -> ReleaseSource:
-    return sources.release_source(with_origin(spec, None), arch, progress=progress)
+    return open_stock(with_origin(spec, None), arch, progress)
+
+
+def open_stock(
+    spec: ClusterSpec, arch: str, progress: ProgressCallbacks | None = None, *, offline: bool = False
+) -> ReleaseSource:
+    """Return all that an offline site needs: the artifacts of its machines, and the tools."""
+    release = sources.release_source(spec, arch, progress=progress, offline=offline)
+    return release.with_tools(tools.needed(spec, arch))
 
 
 def with_origin(spec: ClusterSpec, origin: Path | None) -> ClusterSpec:
     """Return the spec with upstream or a directory as its source, even if a bundle is configured."""
-    overrides = {"bundle": None, "directory": str(origin) if origin else None}
+    overrides = {"bundle": None, "bundle_key_file": None, "directory": str(origin) if origin else None}
     return sources.with_available_patch(
         spec.model_copy(update={"artifacts": spec.artifacts.model_copy(update=overrides)})
     )
@@ -136,8 +147,8 @@ def verify_bundle(path: Path) -> tuple[api.Catalog, ...]:
 
 
 def bundle_contents(path: Path) -> tuple[api.Catalog, ...]:
-    """Return a catalog for each Kubernetes version in a bundle, according to its index."""
-    return sources.catalogs(path)
+    """Return a catalog for each Kubernetes version in a bundle, according to its index, with the tools."""
+    return tuple(_with_tools(catalog, Bundle(path)) for catalog in sources.catalogs(path))
 
 
 def push_bundle(

@@ -16,7 +16,7 @@ from kubeboot.config.spec import ClusterSpec
 def lock(spec: ClusterSpec, archs: Sequence[str]) -> Iterator[str]:
     """Yield the additions to the lock file."""
     for arch in archs:
-        with sources.release_source(commands.with_origin(spec, None), arch, offline=True) as stock:
+        with commands.open_stock(commands.with_origin(spec, None), arch, offline=True) as stock:
             known = stock.lock_data if spec.artifacts.locked else sources.user_lock(spec.artifacts).read()
             yield from _lock_entries(spec, stock, known)
 
@@ -24,7 +24,7 @@ def lock(spec: ClusterSpec, archs: Sequence[str]) -> Iterator[str]:
 def pull(spec: ClusterSpec, archs: Sequence[str], to: Path | None) -> Iterator[str]:
     """Yield the additions to the lock file, the cache and the directory `to`."""
     for arch in archs:
-        with sources.release_source(commands.with_origin(spec, None), arch, offline=True) as stock:
+        with commands.open_stock(commands.with_origin(spec, None), arch, offline=True) as stock:
             yield from _downloads(spec, stock)
             if to is not None:
                 _require_writable(to / directory.LOCK)
@@ -35,7 +35,7 @@ def pull(spec: ClusterSpec, archs: Sequence[str], to: Path | None) -> Iterator[s
 def create_bundle(specs: Sequence[ClusterSpec], arch: str, to: Path) -> Iterator[str]:
     """Yield the downloads that a bundle needs, and then the bundle."""
     for spec in specs:
-        with sources.release_source(spec, arch, offline=True) as stock:
+        with commands.open_stock(spec, arch, offline=True) as stock:
             if spec.artifacts.is_offline:
                 stock.verify()
             else:

@@ -140,6 +140,11 @@ class ReleaseSource(contextlib.AbstractContextManager["ReleaseSource"]):
         images = tuple(image for image in self._wanted.images if is_wanted(image.component))
         return ReleaseSource(dataclasses.replace(self._wanted, images=images), self.storage)
 
+    def with_tools(self, tools: tuple[Executable, ...]) -> ReleaseSource:
+        """Return a source that also has these files, which no machine gets."""
+        executables = (*self._wanted.executables, *tools)
+        return ReleaseSource(dataclasses.replace(self._wanted, executables=executables), self.storage)
+
     def catalog(self) -> api.Catalog:
         """Return the catalog, from the lock data."""
         release = self.release

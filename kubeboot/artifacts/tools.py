@@ -26,7 +26,8 @@ from kubeboot.artifacts.mirrors import Mirrors
 from kubeboot.artifacts.releases import Executable, Release
 from kubeboot.artifacts.source import ReleaseSource, Storage
 from kubeboot.artifacts.upstream import Upstream
-from kubeboot.config.spec import Artifacts
+from kubeboot.config import cilium
+from kubeboot.config.spec import Artifacts, ClusterSpec
 
 CHART = "cilium-chart"
 HELM = "helm"
@@ -53,10 +54,13 @@ def available_chart_version(settings: Artifacts) -> str:
         return pinned_chart_version()
 
 
-def needed(settings: Artifacts, chart_version: str, arch: str) -> tuple[Executable, ...]:
-    """Return the chart, and the version of Helm that the source has for this architecture."""
+def needed(spec: ClusterSpec, arch: str) -> tuple[Executable, ...]:
+    """Return the chart and Helm for this architecture, if the cluster's pod network needs them."""
+    if spec.networking.traits.addon is None:
+        return ()
+    settings = spec.artifacts
     return (
-        releases.find_tool(CHART, chart_version, arch),
+        releases.find_tool(CHART, cilium.version(spec) or available_chart_version(settings), arch),
         releases.find_tool(HELM, _available_version(settings, HELM, arch), arch),
     )
 

@@ -12,9 +12,12 @@ from kubeboot import timeouts
 from kubeboot.cli.runtime import Runtime
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from kubeboot.actions.options import WorkloadOptions
     from kubeboot.artifacts.api import Catalog
     from kubeboot.artifacts.download import ProgressCallbacks
+    from kubeboot.config.spec import ClusterSpec
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -397,6 +400,24 @@ def progress_printer(runtime: Runtime, done: str = "downloaded") -> ProgressCall
     return download.text_progress(runtime.say, done, warn=lambda text: runtime.say(f"{label} {text}"))
 
 
+def with_network_images(
+    spec: ClusterSpec, runtime: Runtime, origin: Path | None, *, dry_run: bool
+) -> ClusterSpec:
+    """Render the pod network's chart, which names its images. It comes from `origin`, or from upstream."""
+    if spec.networking.traits.addon is None:
+        return spec
+    from kubeboot.actions.cilium import rendering
+    from kubeboot.artifacts import commands
+    from kubeboot.engine.events import Event, Notice
+
+    def emit(event: Event) -> None:
+        # The command itself repeats the warnings about downloads.
+        if isinstance(event, Notice) and event.level == "info":
+            runtime.say(event.message)
+
+    return rendering.with_rendering(commands.with_origin(spec, origin), emit, dry_run=dry_run)
+
+
 def resolve_architecture(selected: str | None) -> str:
     """Return the selected architecture, or that of this machine."""
     from kubeboot.artifacts import commands
@@ -436,11 +457,12 @@ def catalog_data(catalog: Catalog, places: Mapping[str, str]) -> dict[str, Any]:
             "version": binary.version,
             "sha256": binary.sha256 or None,
             "size": binary.size or None,
-            "path": binary.path,
+            "path": binary.path or None,
             "from": places.get(binary.name),
         }
         for binary in catalog.binaries
     ]
+    tools = [binary for binary in binaries if not binary["path"]]
     images = [
         {
             "component": image.component,
@@ -453,6 +475,7 @@ def catalog_data(catalog: Catalog, places: Mapping[str, str]) -> dict[str, Any]:
     return {
         "kubernetesVersion": catalog.kubernetes_version,
         "arch": catalog.arch,
-        "binaries": binaries,
+        "binaries": [binary for binary in binaries if binary["path"]],
         "images": images,
+        **({"tools": tools} if tools else {}),
     }

@@ -57,6 +57,8 @@ def test_every_pin_is_published_for_both_architectures(lab: Lab, workstation: Wo
     for release in versions.RELEASES.values():
         workstation.configure(kubernetesVersion=release.version, **everything(lab, list(addons.shipped())))
         workstation.run("artifacts", "lock", *architectures, inventory=False)
+    workstation.configure(networking={"podNetwork": "cilium"})
+    workstation.run("artifacts", "lock", *architectures, inventory=False)
     known = releases.shipped_lock().merge(lock_file.UserLock(workstation.lock_file).read())
     assert [name for pins in all_pinned() for name in upstream.missing_entries(pins, known)] == []
 

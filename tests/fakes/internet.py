@@ -25,7 +25,7 @@ from kubeboot.config.spec import ClusterSpec
 from tests.fakes import downloads, registry, tls
 
 HOSTS = ("https://dl.k8s.io", "https://github.com", "https://helm.cilium.io", "https://get.helm.sh")
-REGISTRIES = ("registry.k8s.io", "ghcr.io", "docker.io")
+REGISTRIES = ("registry.k8s.io", "ghcr.io", "docker.io", "quay.io")
 _INDEX_ENTRY = """\
   - annotations:
       artifacthub.io/crds: "- kind: CiliumNetworkPolicy\\n  version: v2\\n  name: ciliumnetworkpolicies\\n

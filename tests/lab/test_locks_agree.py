@@ -8,6 +8,7 @@ from importlib import resources
 
 from lablib import lock
 
+from kubeboot.artifacts import releases
 from kubeboot.config import versions
 from tests.e2e.sites.content import pinned_release
 
@@ -60,6 +61,11 @@ def _numbers(version: str) -> list[str]:
 def test_the_locks_differ_only_where_a_reason_is_given() -> None:
     found = {each for minor in versions.RELEASES for each in differences(f"1.{minor}")}
     assert found == set(EXCEPTIONS)
+
+
+def test_the_lab_builds_the_pinned_helm() -> None:
+    modules = (lock.HERE / "components/helm/go.mod").read_text()
+    assert f"helm.sh/helm/v4 {releases.pinned_tools()['helm']} " in modules.replace("\n", " ")
 
 
 def test_the_cloud_addon_of_the_journeys_uses_the_image_that_the_lab_builds() -> None:

@@ -52,6 +52,12 @@ def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
     is_any_arch = params["images"] and not spec.artifacts.is_offline and not spec.artifacts.locked
     arch = options.resolve_architecture(params["arch"] or ("amd64" if is_any_arch else None))
     listing = commands.list_artifacts(spec, arch)
+    if (addon := spec.networking.traits.addon) and listing.origins:  # a bundle's listing is complete
+        runtime = current_runtime(ctx)
+        runtime.say(
+            f"{runtime.stderr.paint('warn', 'warning:')} the images of {addon} are not listed, because only"
+            " its chart names them; `kubeboot bundle show` lists them once they are in a bundle"
+        )
     if params["images"]:
         names = [image.name for image in listing.catalog.images]
         command_output.print_output(
@@ -83,6 +89,7 @@ def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
     help="read missing checksums from their publishers instead of mirrors; overrides --locked",
 )
 @options.architectures_option
+@options.pod_network_option
 @options.download_options
 @options.dry_run_option
 @click.pass_context
@@ -95,6 +102,7 @@ def lock(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
     archs = options.resolve_architectures(params["arch"])
     if params["from_upstream"]:
         spec = commands.from_upstream(spec)
+    spec = options.with_network_images(spec, runtime, None, dry_run=params["dry_run"])
     if params["dry_run"]:
         return command_output.print_preview(runtime, preview.lock(spec, archs))
     locked = commands.lock(spec, archs, options.progress_printer(runtime))
@@ -113,6 +121,7 @@ def lock(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 )
 @click.option("--to", metavar="DIR", help="also copy the artifacts to this directory")
 @options.architectures_option
+@options.pod_network_option
 @options.download_options
 @options.dry_run_option
 @click.pass_context
@@ -124,6 +133,7 @@ def pull(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
     runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
     to = Path(params["to"]) if params["to"] is not None else None
     archs = options.resolve_architectures(params["arch"])
+    spec = options.with_network_images(spec, runtime, None, dry_run=params["dry_run"])
     if params["dry_run"]:
         return command_output.print_preview(runtime, preview.pull(spec, archs, to))
     directory = commands.pull(spec, archs, to, options.progress_printer(runtime))

@@ -38,6 +38,7 @@ def bundle() -> None:
         "kubeboot bundle create --from /media/usb/kubeboot",
         "kubeboot bundle create --also-version 1.36     # to upgrade from 1.36, and to roll back",
         "kubeboot bundle create --addon metrics-server,local-path",
+        "kubeboot bundle create --pod-network cilium",
         "kubeboot bundle create --to site.bundle --sign-key site-key",
     ),
 )
@@ -54,6 +55,7 @@ def bundle() -> None:
     "--addon", help="include the images of these addons, in addition to those in --config", metavar="NAME"
 )
 @options.architecture_option
+@options.pod_network_option
 @options.download_options
 @options.dry_run_option
 @click.pass_context
@@ -67,9 +69,10 @@ def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
     spec = _with_addons(config_flags.load_config(ctx, params["config"]).spec, params["addon"])
     arch = options.resolve_architecture(params["arch"])
     origin = Path(params["from"]) if params["from"] is not None else None
+    runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
+    spec = options.with_network_images(spec, runtime, origin, dry_run=params["dry_run"])
     specs = commands.specs_to_bundle(spec, params["also_version"], origin)
     to = Path(params["to"] or f"kubeboot-{specs[0].kubernetes_version}-{arch}.bundle")
-    runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
     if params["dry_run"]:
         changes = dict.fromkeys(preview.create_bundle(specs, arch, to))
         signing = [] if key is None else [f"sign it with {key}, in {signatures.signature_path(to)}"]
@@ -88,7 +91,16 @@ def _with_addons(spec: ClusterSpec, names: tuple[str, ...]) -> ClusterSpec:
     if not names:
         return spec
     from kubeboot.config import addons
+    from kubeboot.config.network_traits import TRAITS
 
+    names = tuple(name for name in names if name != spec.networking.traits.addon)  # it is always included
+    for network, traits in TRAITS.items():
+        if traits.addon in names and traits.addon not in addons.available(spec):
+            raise errors.UsageProblem(
+                f"`{traits.addon}` is a pod network, which --addon does not select",
+                hint=f"use `kubeboot bundle create --pod-network {network}`",
+                reason="KB_ADDON",
+            )
     found: dict[str, dict[str, Any]] = {
         addon.name: {name: True for name, option in addon.description.options.items() if option.images}
         for addon in (addons.find(spec, name) for name in names)
@@ -119,7 +131,9 @@ def verify(ctx: click.Context, /, file: str, **params: Any) -> int:  # noqa: ANN
     sources.require_known_checksums(Path(file), (catalog, *others), spec.artifacts)
     version, arch = catalog.kubernetes_version, catalog.arch
     more = "".join(f" (and {other.kubernetes_version})" for other in others)
-    counts = f"{len(catalog.binaries)} binaries and {len(catalog.images)} images{more}"
+    tools = [f"{each.name} {each.version}" for each in catalog.binaries if not each.path]
+    counts = f"{len(catalog.binaries) - len(tools)} binaries and {len(catalog.images)} images{more}"
+    counts += f", with {' and '.join(tools)}" if tools else ""
     signed = f"; signed by {signer}" if signer else ""
     text = f"{file}: valid; Kubernetes {version} for {arch}, {counts}{signed}"
     data = {"path": file, "valid": True, "kubernetesVersion": version, "arch": arch, "signedBy": signer}

@@ -6,6 +6,7 @@
 The addresses and member names of files come from the lab's lock, not from the lock that kubeboot ships, so a
 wrong address in the product is answered with 404. Whatever the lab has not built (the other architecture,
 earlier minors, addons in a lock without them, Headlamp) is a placeholder that can be resolved but not run.
+So are Cilium's chart and Helm.
 """
 
 from __future__ import annotations
@@ -57,6 +58,7 @@ _OCI = MediaTypes(oci.INDEX, oci.MANIFEST, oci.CONFIG, f"{oci.LAYER}+gzip")
 def published(locked: lock.Lock) -> Path:
     """The directory with everything that the stand-ins serve; it is made once for each lock."""
     pins = [repr(pinned_release(each.version, locked.arch)) for each in versions.RELEASES.values()]
+    pins.append(repr(releases.pinned_tools()))
     key = cache.key_of(build.bundle_key((locked,)), repr(locked.registry_images), pins, Path(__file__))
     return cache.cached("sites", key, lambda into: _publish(locked, into))
 
@@ -79,6 +81,7 @@ def _publish(locked: lock.Lock, into: Path) -> None:
         unpacked = {layer.digest: layer for image in images.values() for layer in image.layers}
         registry.compressed |= zip(unpacked, pool.map(registry.compress, unpacked.values()), strict=True)
         _publish_images(locked, images, registry)
+        _publish_tools(into / "files")
         files.result()
 
 
@@ -102,6 +105,21 @@ def _publish_files(locked: lock.Lock, binaries: Iterable[bundle_writer.Binary], 
     sums = {url: _write(root, url, files.get("") or _archive(files)) for url, files in members.items()}
     for sums_url, urls in listed.items():
         _write(root, sums_url, _checksums_file({url: sums[url] for url in urls}).encode())
+
+
+def _publish_tools(root: Path) -> None:
+    """Publish placeholders for Cilium's chart and Helm, which a release looks up."""
+    chart, helm = (releases.pinned_tools()[name] for name in ("cilium-chart", "helm"))
+    name = f"cilium-{chart}.tgz"
+    digest = _write(
+        root, f"https://helm.cilium.io/{name}", _archive({"cilium/Chart.yaml": _placeholder(name)})
+    )
+    index = {"entries": {"cilium": [{"version": chart, "digest": digest, "urls": [name]}]}}
+    _write(root, "https://helm.cilium.io/index.yaml", json.dumps(index).encode())
+    for arch in releases.ARCHITECTURES:
+        url = f"https://get.helm.sh/helm-{helm}-linux-{arch}.tar.gz"
+        sha256 = _write(root, url, _archive({f"linux-{arch}/helm": _placeholder(url)}))
+        _write(root, f"{url}.sha256sum", _checksums_file({url: sha256}).encode())
 
 
 def _checksums_file(sums: Mapping[str, str]) -> str:

@@ -30,6 +30,8 @@ REDIRECTS = {
 DIRECTORIES = {
     "cdn.dl.k8s.io": "files/dl.k8s.io",
     "release-assets.githubusercontent.com": "files/github.com",
+    "helm.cilium.io": "files/helm.cilium.io",
+    "get.helm.sh": "files/get.helm.sh",
     "production.cloudflare.docker.com": "registry",
 }
 TOKEN_SERVER = "auth.docker.io"
