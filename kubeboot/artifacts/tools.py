@@ -32,6 +32,7 @@ from kubeboot.config.spec import Artifacts, ClusterSpec
 CHART = "cilium-chart"
 HELM = "helm"
 _ANY_ARCH = releases.ARCHITECTURES[0]
+_NOEXEC = getattr(os, "ST_NOEXEC", 0)  # only Linux has it
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 _INSTALL_HELM = "install Helm from https://helm.sh/docs/intro/install; only this computer needs it"
 
@@ -182,7 +183,7 @@ def _place_for_programs() -> str:
     """Return a writable directory from which programs can run. Hardened systems mount /tmp with noexec."""
     places = (tempfile.gettempdir(), "/var/tmp", os.environ.get("HOME", "/root"))  # noqa: S108
     for place in places:
-        if os.access(place, os.W_OK | os.X_OK) and not os.statvfs(place).f_flag & os.ST_NOEXEC:
+        if os.access(place, os.W_OK | os.X_OK) and not os.statvfs(place).f_flag & _NOEXEC:
             return place
     raise _no_helm(
         f"{', '.join(dict.fromkeys(places))} are read-only or mounted with noexec",

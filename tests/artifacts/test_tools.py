@@ -23,6 +23,7 @@ from tests.fakes import downloads
 from tests.fakes.internet import Internet, a_release, chart, helm_program
 
 CHART_URL = "https://helm.cilium.io/cilium-1.20.5.tgz"
+NOEXEC = 8  # ST_NOEXEC in statvfs(3)
 
 
 @dataclasses.dataclass
@@ -177,7 +178,7 @@ def test_the_user_must_install_helm_where_none_fits(site: Site, monkeypatch: pyt
 def test_helm_is_not_put_where_programs_cannot_run(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HOME", str(site.root))
     noexec = (tempfile.gettempdir(), "/var/tmp")
-    monkeypatch.setattr(os, "statvfs", lambda at: SimpleNamespace(f_flag=os.ST_NOEXEC * (at in noexec)))
+    monkeypatch.setattr(os, "statvfs", lambda at: SimpleNamespace(f_flag=NOEXEC * (at in noexec)))
     with tools.open_helm(site.settings(bundle=site.bundle()), dry_run=False) as path:
         assert (path.parents[1], path.parent.stat().st_mode & 0o777) == (site.root, 0o700)
     assert not path.parent.exists()
