@@ -64,6 +64,11 @@ def lacks_subnet(host: HostView, line: str) -> bool:
     return host.read(SUBNET_FILE) is None
 
 
+def lacks_cilium_agent(host: HostView, line: str) -> bool:
+    """Pods also report this while a sound agent restarts."""
+    return not any(process.name == "cilium-agent" for process in host.processes())
+
+
 def lacks_cni_config(host: HostView, line: str) -> bool:
     """A file that cannot be read may be a dangling link."""
     names = (name for name in host.listdir(CNI_DIR) if name.endswith((".conf", ".conflist", ".json")))

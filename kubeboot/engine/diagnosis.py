@@ -41,10 +41,14 @@ COMPONENTS = {
     "keepalived": r"keepalived",
     "kube-proxy": r"kube-proxy|\bDNS\b",
     "kube-flannel": _NETWORK,
+    "cilium-operator": rf"{_NETWORK}|cilium",
+    "cilium": rf"{_NETWORK}|cilium",
     "coredns": r"coredns|\bDNS\b",
     "kube-network-policies": r"kube-network-policies",
 }
 """The cluster's containers, each with a pattern for the descriptions of waits that concern it."""
+_CONTAINERS = {"cilium-agent": "cilium"}
+"""The components whose container has another name than their pods."""
 _API_PATH = frozenset({"etcd", "kube-apiserver", "haproxy"})
 
 _PROGRESS = frozenset({"SuccessfulCreate", "Scheduled", "Pulled", "Created", "Started"})
@@ -237,7 +241,8 @@ def _running_containers(host: HostView) -> frozenset[str]:
     containers = unknown.attempt(host.containers)
     if isinstance(containers, unknown.Unknown):  # containerd does not answer
         return frozenset()
-    return frozenset(container.name for container in containers if container.pid and not container.sandbox)
+    running = (each.name for each in containers if each.pid and not each.sandbox)
+    return frozenset(_CONTAINERS.get(name, name) for name in running)
 
 
 def read_pod_logs(host: HostView, directory: str, since: float, newest: int = 2) -> Iterator[LogLine]:

@@ -555,6 +555,43 @@ NODES = (
         "check the load of the control plane node (uptime) and its API server and etcd (kubeboot doctor)",
     ),
     cause(
+        "cilium-kernel",
+        r"requirements failed: Require support for",
+        "the kernel lacks a feature that Cilium needs, which the log line names",
+        "install a kernel that has it, and reboot the machine",
+    ),
+    cause(
+        "cilium-settings",
+        r"invalid daemon configuration: ",
+        "Cilium's agent rejects its settings",
+        "correct addons.cilium.values, and run `kubeboot up`; after a hand-over, use the other tool",
+    ),
+    cause(
+        "cilium-device",
+        r"unable to determine direct routing device",
+        "none of the interfaces that Cilium may use has the Node's address",
+        "include that interface in addons.cilium.values.devices, or remove that value; run `kubeboot up`",
+    ),
+    cause(
+        "cilium-api",
+        r"Unable to contact k8s api-server",
+        "Cilium cannot reach the API through this machine's haproxy",
+        "run `sudo kubeboot doctor` on the pod's machine, and follow its fix for the API",
+    ),
+    cause(
+        "cilium-operator",
+        r"Still waiting for Cilium Operator to register CRDs",
+        "Cilium's agent waits for its operator",
+        "kubectl -n kube-system describe pods -l io.cilium/app=operator",
+    ),
+    cause(
+        "cilium-agent",
+        r"unable to connect to Cilium agent",
+        "Cilium's agent does not run on the pod's Node",
+        "kubectl -n kube-system describe pods -l k8s-app=cilium",
+        cause_checks.lacks_cilium_agent,
+    ),
+    cause(
         "cni-subnet",
         r"open /run/flannel/subnet\.env: no such file",
         "flannel has no subnet for this node yet",
@@ -582,7 +619,8 @@ NODES = (
     ),
     cause(
         "vxlan",
-        r"failed to (create|ensure) vxlan|operation not supported.*vxlan|network is down.*flannel",
+        r"failed to (create|ensure) vxlan|operation not supported.*vxlan|network is down.*flannel"
+        r"|setting up vxlan device: ",
         "the VXLAN interface cannot be created",
         "modprobe vxlan; UDP port 8472 must be free: ss -lunp",
     ),

@@ -28,8 +28,9 @@ ADDONS = (METALLB, GATEWAY)
 _POOL = "MetalLBPool"
 _POOL_FIX = (
     "use only free addresses: `kubeboot addon enable metallb --set addresses=FIRST-LAST`, or"
-    " addons.metallb.addresses; the gateway's option nodeAddresses serves the Nodes' own addresses instead"
+    " addons.metallb.addresses"
 )
+_NODE_ADDRESSES = "; the gateway's option nodeAddresses serves the Nodes' own addresses instead"
 _EXCLUDE = "or exclude the Node with the gateway's option `nodes`"
 
 
@@ -64,13 +65,14 @@ def pool_conflicts(
     owners[endpoint.virtual_ip(spec)] = "the virtual IP"
     members = (urlsplit(url).hostname for url in spec.etcd.external.endpoints) if spec.etcd.external else ()
     etcd = {host: "etcd" for host in members if host and host not in owners}
+    fix = _POOL_FIX + (_NODE_ADDRESSES if spec.networking.kube_proxy else "")
     if taken := _in_pool(options, etcd if is_alone else owners | etcd):
-        yield Finding(_POOL, f"{taken}, which another Node can then take over", _POOL_FIX)
+        yield Finding(_POOL, f"{taken}, which another Node can then take over", fix)
     elif taken := _in_pool(options, owners):
-        yield Finding(_POOL, f"{taken}, which is safe only with a single Node", _POOL_FIX, "warning")
+        yield Finding(_POOL, f"{taken}, which is safe only with a single Node", fix, "warning")
     elif facts and not is_alone and (taken := _in_pool(options, _interfaces(facts))):
         # It may be a floating IP, which some providers require on an interface.
-        yield Finding(_POOL, f"{taken}, which another Node can then take over", _POOL_FIX, "warning")
+        yield Finding(_POOL, f"{taken}, which another Node can then take over", fix, "warning")
 
 
 def _interfaces(facts: Facts) -> Mapping[str, str]:

@@ -22,7 +22,7 @@ from kubeboot.engine.execute import RunContext, wait_for
 from kubeboot.engine.known_causes import CAUSES, Cause
 from kubeboot.engine.step import Step, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.host.model import Container, DamagedImage, Image, Listener, Mount
+from kubeboot.host.model import Container, DamagedImage, Image, Listener, Mount, Process
 from kubeboot.kube.clients.api import NoApi, Object
 from kubeboot.pki.profiles import PKI_DIRECTORY, Profile
 from tests.config import support as config_support
@@ -118,6 +118,7 @@ PUT_RIGHT: Mapping[str, Callable[[FakeHost], None]] = {
     "image": lambda host: host.image_table.update(
         {name: Image(name, "") for name in (f"{REGISTRY}/etcd:3.7.3-0", f"{REGISTRY}/kube-proxy:v1.37.1")}
     ),
+    "cilium-agent": lambda host: host.process_table.update({7: Process(7, "cilium-agent")}),
     "cni-subnet": lambda host: host.write("/run/flannel/subnet.env", b""),
     "cni": lambda host: host.write("/etc/cni/net.d/10-flannel.conflist", b"{}"),
     **dict.fromkeys(

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
 
+from kubeboot.actions.doctor.causes import NeverCause
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.components.optional_addons.health_check import AddonWorks
 from kubeboot.config import addons
@@ -31,3 +33,27 @@ def enabled_addons(context: DoctorContext) -> Iterable[Finding]:
             yield Finding(f"Addon-{record.name}", f"the addon {record.name} is unhealthy: {problem}", hint)
         if record.name == GATEWAY and uses_node_addresses(record.options):
             yield from host_port_conflicts(context.api, gateway_nodes(record.options, context.api))
+
+
+def addon_certificates(context: DoctorContext) -> Iterable[Finding]:
+    """Report the certificates in addons' Secrets that have expired, or will soon."""
+    for each in context.status.addon_certificates:
+        if each.level and each.days_left is not None:
+            expiry = f"expires in {math.floor(each.days_left)} days" if each.days_left >= 0 else "has expired"
+            message = f"a certificate of the addon {each.addon}, in the {each.path}, {expiry}"
+            name = f"AddonCertificate-{each.name.replace('/', '-')}"
+            yield NeverCause(name, message, _renewal_hint(context, each.addon), each.level)
+
+
+def _renewal_hint(context: DoctorContext, addon: str) -> str:
+    if addon in addon_records.read_unmanaged(context.api):
+        return "renew it with the tool to which the addon was handed over"
+    if addon == context.spec.networking.traits.addon:
+        return (
+            "run `kubeboot up`, or `sudo kubeboot init` on a control plane: this renews what the chart has "
+            f"generated; replace a certificate of your own in addons.{addon}.values"
+        )
+    return (
+        "import the chart again with --replace, which renews what it has generated, or else replace "
+        f"the certificate in the addon's files or options; then run `kubeboot addon enable {addon}`"
+    )

@@ -94,6 +94,7 @@ _HAPROXY_WAITS = "Drift-load-balancer/ready Drift-load-balancer/listens Drift-lo
 _MANIFESTS = f"File-{path_to_name(MANIFEST_DIR)}-* Drift-etcd/* Drift-control-plane/*"
 _FLANNEL = "Pod-kube-flannel-*"
 _TUNNEL = "Flannel Route-* Neighbour-* Overlay-* TunnelRoute"
+_AGENT = "Pod-cilium-????? Missing-Pod-cilium-on-*"
 _POD_TRAFFIC = "NodeUnreachable PodUnreachable-*"
 _NO_TUNNEL = "Dropped-*put Dropped-*routing PodLink-flannel*"
 _NO_FORWARDING = (
@@ -126,9 +127,9 @@ RULES = (
     Rule("File-*-kubelet File-var-lib-kubelet-* Drift-kubelet/binary Drift-kubelet/*config", "Unit-kubelet"),
     # Its services
     Rule(_RUNTIME, "Drift-runtime/service Drift-runtime/unpacked-images Drift-images/*"),
-    Rule(_RUNTIME, "Check-images Check-free_addresses"),
+    Rule(_RUNTIME, "Check-images Check-free_addresses Check-network_agent"),
     Rule("Unit-kubelet", f"Drift-kubelet/service {_KUBELET_CERTIFICATE}"),
-    Rule(_SERVICES, _NODE),
+    Rule(_SERVICES, f"{_NODE} NetworkAgent"),
     Rule("Unit-kubeboot-certificates", "Drift-renewal/timer"),
     Rule("Unit-kubeboot-approver", "Drift-approver/service"),
     Rule("NftCrash", "RestrictedPorts Drift-ports/service Drift-packet-rules/service Unchecked-firewalls"),
@@ -184,6 +185,14 @@ RULES = (
     Rule("Missing-*coredns Missing-Service-kube-dns PodRefused-coredns-*", _DNS, "cluster"),
     Rule("Pod-kube-proxy-*", f"Drift-proxy/ready {_DNS}"),
     Rule(_FLANNEL, f"Drift-network/ready NetworkUnavailable-* {_NODE} {_TUNNEL}"),
+    Rule("Drift-addons/cilium/daemonset-* Missing-DaemonSet-cilium", "NetworkAgent Addon-cilium", "cluster"),
+    Rule("Missing-DaemonSet-cilium PodRefused-cilium", f"{_AGENT} NetworkAgent Addon-cilium", "cluster"),
+    Rule(_AGENT, "NetworkAgent"),
+    Rule(
+        f"{_AGENT} NetworkAgent NetworkConfig",
+        f"NetworkUnavailable-* {_NODE} {_POD_TRAFFIC} {_DNS} Pod-coredns-*",
+    ),
+    Rule("Pod-cilium-* Missing-*-cilium-*", "Addon-cilium", "cluster"),
     Rule("Hung-kube-network-policies", "NetworkPolicies"),
     Rule("Hung-coredns DNSLoop", "Pod-coredns-* Restarts-coredns-*"),
     Rule("DNSLoop", "Resolver Drift-kubelet/resolv-conf"),

@@ -16,6 +16,7 @@ from kubeboot.actions.doctor import (
     kubelets,
     mixed_clusters,
     network,
+    network_agent,
     packet_filters,
     packet_sockets,
     packets,
@@ -49,7 +50,7 @@ from kubeboot.steps import waits
 UNITS = (containerd.UNIT, "kubelet.service")
 PRESSURES = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable")
 RESTARTS = 10
-_NEEDED_FOR_DNS = ("coredns", "kube-dns", "kube-proxy", "kube-flannel-ds")
+_NEEDED_FOR_DNS = ("coredns", "kube-dns", "kube-proxy", "kube-flannel-ds", "cilium")
 _ROTATE = "kubeboot certs rotate-ca {}, with --config FILE if there are more machines"
 _ROTATE_BY_HAND = (
     "kubeboot cannot rotate this CA; follow "
@@ -314,5 +315,6 @@ CHECKS: tuple[Callable[[DoctorContext], Iterable[Finding]], ...] = (
     stale_inputs.changed_files, stale_inputs.changed_memory, mixed_clusters.backend_clusters,
     crashes.own_pods, dropped_packets.dropped_packets, pod_paths.links, pod_paths.routes,
     hung_programs.hung_programs, registrations.unannounced_nodes, peers.routes_to_dns,
-    protections.machine_lock, protections.cluster_rights,
+    protections.machine_lock, protections.cluster_rights, network_agent.network_agent,
+    network_agent.other_nodes, addons.addon_certificates,
 )  # fmt: skip

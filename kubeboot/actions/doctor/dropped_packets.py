@@ -1,4 +1,4 @@
-"""Checks whether the loaded firewall rules drop the traffic of pods, or of flannel's tunnel."""
+"""Checks whether the loaded firewall rules drop the traffic of pods, or of their tunnel."""
 
 from __future__ import annotations
 
@@ -31,14 +31,15 @@ _OPEN = "run init, join or up with --open-firewall"
 def dropped_packets(context: DoctorContext) -> Iterable[Finding]:
     """Report, for each hook, the first rule or policy that is certain to drop such packets."""
     backend = network.backend(context)
-    if backend is None:
+    if backend is None and providers.of(context.spec).agent is None:
         return ()
     try:
         loaded = packet_filter.read(context.host)
     except CommandFailed:  # Preflight reports an nft that fails.
         return ()
     found: dict[str, Finding] = {}
-    for traffic, packet in _packets(context, backend) if loaded.chains else ():
+    packets = _packets(context, backend) if backend else _agent_packets(context)
+    for traffic, packet in packets if loaded.chains else ():
         if packet.hook not in found and (culprit := loaded.find_drop(packet)):
             message, fix = f"{_describe(culprit)} drops {traffic}", _fix(context, culprit)
             if _belongs_to_ufw(context.host, culprit):
@@ -84,7 +85,22 @@ def _packets(context: DoctorContext, backend: Backend) -> Iterator[tuple[str, Pa
             for way, packet in ways:
                 yield f"{kind} {way}", dataclasses.replace(packet, protocol=protocol, port=port)
     if others:
-        yield from _tunnel_packets(context, backend)
+        port = backend.device_for(context.address).port
+        yield from _tunnel_packets(
+            context, f"flannel's {backend.title} packets", port, is_vxlan=backend is VXLAN
+        )
+
+
+def _agent_packets(context: DoctorContext) -> Iterator[tuple[str, Packet]]:
+    """Its pods' own packets may bypass netfilter, so only the tunnel's are certain to meet a rule."""
+    pods = providers.of(context.spec)
+    has_peers = len(context.fleet_nodes or context.nodes) > 1 or (
+        pods.agent and pods.agent.routers(context.host)
+    )
+    for port in pods.udp_ports() if has_peers else ():
+        yield from _tunnel_packets(
+            context, f"{pods.describe()}'s packets", port, is_vxlan=port == pods.vxlan_port
+        )
 
 
 def _both_ways(own: str, other: str, backend: Backend) -> tuple[Packet, Packet]:
@@ -92,15 +108,16 @@ def _both_ways(own: str, other: str, backend: Backend) -> tuple[Packet, Packet]:
     return Packet("forward", own, other, BRIDGE, device), Packet("forward", other, own, device, BRIDGE)
 
 
-def _tunnel_packets(context: DoctorContext, backend: Backend) -> Iterator[tuple[str, Packet]]:
+def _tunnel_packets(
+    context: DoctorContext, title: str, port: int, *, is_vxlan: bool
+) -> Iterator[tuple[str, Packet]]:
     """VXLAN's packets are never replies, because their source ports vary. WireGuard's may be."""
     own, link = context.address, pod_mtu.find_interface(context.host.links(), context.address)
     nodes = (
         each for each in context.fleet_nodes or context.nodes if each["metadata"]["name"] != context.name
     )
     peers = [each for node in nodes for each in node_addresses(node)[:1] if (":" in each) == (":" in own)]
-    port, name = backend.device_for(own).port, link.name if link else ""
-    traffic, state = f"flannel's {backend.title} packets (UDP {port})", "new" if backend is VXLAN else ""
+    name, traffic, state = link.name if link else "", f"{title} (UDP {port})", "new" if is_vxlan else ""
     for peer in ("", *peers[:_SAMPLED_NODES]):
         whom = peer or "other Nodes"
         for hook in ("prerouting", "input"):

@@ -17,30 +17,33 @@ _MACHINE = f"{_SERVICES} Address Clock ClockSkew Image-* *Pressure-{{machine}} {
 _ETCD = f"Etcd EtcdData UnfinishedRepair ExternalEtcd-* {_FULL_ETCD}"
 _API = f"API APIEndpoint* APICredentials LoadBalancer VirtualIP {_FULL_ETCD}"
 _FLANNEL = "Flannel FlannelNode-* PodRange-* Drift-node/flannel-address *-kube-flannel-*"
-_NODE = f"{_MACHINE} {_API} {_FLANNEL} NodeReady-*"
+_AGENT = "NetworkAgent NetworkConfig *-cilium *-cilium-*"
+_NODE = f"{_MACHINE} {_API} {_FLANNEL} {_AGENT} NodeReady-*"
 _CONTROLLERS = "Pod-kube-controller-manager-* Pod-kube-scheduler-*"
 _FORWARDING = (
     "Dropped-forward Forwarding-* Drift-kernel/sysctl-*forward* PodLink-* BridgeRoute FirewallBypass"
 )
-_TUNNEL = f"{_FLANNEL} Route-* PodRoute-* Neighbour-* Overlay-* Tunnel* RestrictedPorts* Hung-flannel"
+_TUNNEL = (
+    f"{_FLANNEL} {_AGENT} Route-* PodRoute-* Neighbour-* Overlay-* Tunnel* RestrictedPorts* Hung-flannel"
+)
 _BRIDGE_FILTER = "Drift-kernel/*bridge* Drift-kernel/*netfilter"
-_PROXY = f"{_FORWARDING} {_BRIDGE_FILTER} PacketRules *-kube-proxy Pod-kube-proxy-*"
+_PROXY = f"{_FORWARDING} {_BRIDGE_FILTER} {_AGENT} PacketRules *-kube-proxy Pod-kube-proxy-*"
 _DNS = f"{_PROXY} DNS* Drift-dns/* *-coredns* KubeletOverride-cluster-d*"
 _KUBELET = f"{_SERVICES} KubeletCertificate-* KubeletRequest-*"
 
 FINDINGS: Mapping[str, str] = {
     # The checks of `verify`, and the hops of the check that ends other commands
-    "pod": f"{_SERVICES} NodeReady-* *Pressure-* {_FLANNEL} PodAddresses Image-* *-cni-*",
+    "pod": f"{_SERVICES} NodeReady-* *Pressure-* {_FLANNEL} {_AGENT} PodAddresses Image-* *-cni-*",
     "logs": _KUBELET,
     "exec": _KUBELET,
-    "same-node": f"{_FORWARDING} PodRange-*",
+    "same-node": f"{_FORWARDING} {_AGENT} PodRange-*",
     "across-nodes": f"{_FORWARDING} {_TUNNEL} Dropped-* NodeUnreachable",
     "full-size": "PacketSize *MTU Drift-*mtu",
     "service": _PROXY,
     "node-port": _PROXY,
     "dns": _DNS,
     "api": f"{_PROXY} APIServer",
-    "network-policy": f"{_BRIDGE_FILTER} NetworkPolicies Policy* *-kube-network-policies*",
+    "network-policy": f"{_BRIDGE_FILTER} {_AGENT} NetworkPolicies Policy* *-kube-network-policies*",
     "volume": "Addon-local-path Pod-local-path-* Pod-kube-scheduler-*",
     "gateway": "Addon-gateway Pod-contour-*",
     # Requests and health checks
@@ -56,6 +59,7 @@ FINDINGS: Mapping[str, str] = {
     "proxy/*": f"{_MACHINE} {_API} {_CONTROLLERS} *-kube-proxy Pod-kube-proxy-*",
     "dns/*": f"{_MACHINE} {_API} {_CONTROLLERS} {_TUNNEL} {_DNS}",
     "addons/*/delete-*": f"{_API} Pod-kube-controller-manager-* APIService-*",
+    "addons/cilium/*": f"{_NODE} {_CONTROLLERS}",
     "addons/*": f"{_API} {_CONTROLLERS}",
     "*/*": f"{_NODE} {_CONTROLLERS} APIServer",
 }

@@ -10,6 +10,7 @@ from collections.abc import Container, Iterable, Iterator
 from kubeboot import errors, read_only
 from kubeboot.artifacts.api import LATER_IMAGES
 from kubeboot.components.cluster import addons
+from kubeboot.components.network import providers
 from kubeboot.components.network.flannel import POLICY_KEYS
 from kubeboot.components.optional_addons.handover import has_substitute
 from kubeboot.config.spec import ClusterSpec
@@ -17,6 +18,7 @@ from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
 from kubeboot.kube.objects import cluster, configmaps
 from kubeboot.kube.records import addon_records
+from kubeboot.steps import waits
 from kubeboot.steps.objects import object_key
 
 Key = tuple[str, str, str, str | None]
@@ -31,6 +33,8 @@ _FOR_JOINING: tuple[Key, ...] = (
 _ADDON_KINDS = (*addons.WORKLOADS, "StatefulSet", "Service")
 _MIRROR_DELAY = datetime.timedelta(minutes=2)
 """A static pod that started before the API server gets its mirror pod only at the kubelet's next resync."""
+_SCHEDULING_DELAY = datetime.timedelta(seconds=30)
+_RERUN = "run `sudo kubeboot init` on a control plane, or `kubeboot up`"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -40,7 +44,7 @@ class MissingPart:
     kind: str
     name: str
     problem: str
-    hint: str = "run `sudo kubeboot init` on a control plane, or `kubeboot up`"
+    hint: str = _RERUN
     node: str = ""
 
 
@@ -71,7 +75,10 @@ def find(api: ApiView, pods: Container[str], at: datetime.datetime) -> tuple[Mis
             key for name, key in _addon_objects(api) if api.get(*key) or not has_substitute(api, name, key)
         )
         keys = (*_FOR_JOINING, *_system_objects(api, spec), *of_addons)
-        return (*_absent(api, keys), *_static_pods(api, spec, pods, at))
+        absent = tuple(_absent(api, keys))
+        named = {(part.kind, part.name) for part in absent}
+        network = (part for part in _network_agents(api, spec, at) if (part.kind, part.name) not in named)
+        return (*absent, *network, *_static_pods(api, spec, pods, at))
     except (ApiAccessDenied, errors.ConfigInvalid):
         return ()
 
@@ -104,6 +111,42 @@ def _absent(api: ApiView, keys: Iterable[Key]) -> Iterator[MissingPart]:
             yield MissingPart(kind, name, f"{subject} does not exist")
         elif (kind, name) == ("Deployment", "coredns") and live["spec"].get("replicas") == 0:
             yield MissingPart(kind, name, f"{subject} is scaled to zero")
+
+
+def _network_agents(api: ApiView, spec: ClusterSpec, at: datetime.datetime) -> Iterator[MissingPart]:
+    """These are also needed after a hand-over. Pods that exist but are not ready are reported as pods."""
+    if (agent := providers.of(spec).agent) is None:
+        return
+    hint = _RERUN
+    if spec.networking.traits.addon in addon_records.read_unmanaged(api):
+        hint = "restore it with the tool to which the pod network was handed over"
+    namespace = agent.namespace
+    operator = api.get("apps/v1", "Deployment", agent.operator, namespace)
+    subject = f"Deployment {namespace}/{agent.operator}"
+    if operator is None:
+        yield MissingPart("Deployment", agent.operator, f"{subject} does not exist", hint)
+    elif operator["spec"].get("replicas") == 0:
+        scale = f"kubectl -n {namespace} scale deployment {agent.operator} --replicas 1"
+        yield MissingPart("Deployment", agent.operator, f"{subject} is scaled to zero", scale)
+    subject = f"DaemonSet {namespace}/{agent.daemon_set}"
+    if (agents := api.get("apps/v1", "DaemonSet", agent.daemon_set, namespace)) is None:
+        yield MissingPart("DaemonSet", agent.daemon_set, f"{subject} does not exist", hint)
+        return
+    placed = set(api.list("v1", "Pod", namespace, agent.labels, keep=lambda pod: pod["spec"].get("nodeName")))
+    hint = (
+        f"`kubectl -n {namespace} describe daemonset {agent.daemon_set}` shows any rejection; "
+        "its node selector, affinity and tolerations must admit every Node"
+    )
+    for node in api.list("v1", "Node", keep=cluster.without_images):
+        name = node["metadata"]["name"]
+        is_up = waits.is_ready(node) or waits.lacks_network(node)
+        if is_up and name not in placed and min(_age(node, at), _age(agents, at)) > _SCHEDULING_DELAY:
+            problem = f"{name} has no pod of {agent.title}, so no pod can start there"
+            yield MissingPart("Pod", f"{agent.daemon_set}-on-{name}", problem, hint, name)
+
+
+def _age(obj: Object, at: datetime.datetime) -> datetime.timedelta:
+    return at - datetime.datetime.fromisoformat(obj["metadata"]["creationTimestamp"])
 
 
 def _static_pods(

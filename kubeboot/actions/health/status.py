@@ -11,7 +11,7 @@ from typing import Any
 from kubeboot import errors, read_only, waiting
 from kubeboot.actions.etcd import scheduled
 from kubeboot.actions.etcd.scheduled import SnapshotStatus
-from kubeboot.actions.health import missing_parts
+from kubeboot.actions.health import addon_certificates, missing_parts
 from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.components.cluster import drill_machine
 from kubeboot.components.credentials import renewal
@@ -97,6 +97,8 @@ class CertificateStatus:
     starts: datetime.datetime | None = None
     is_early: bool = False
     """Whether the certificate is not valid yet."""
+    addon: str = ""
+    """The addon that has it. It is then in the Secret `path`, and not on this machine."""
 
     @property
     def level(self) -> Level | None:
@@ -139,6 +141,7 @@ class Status:
     """Pods that are being replaced, and their starting replacements, while another replica is ready."""
     skew: datetime.timedelta = datetime.timedelta()
     """How far this computer's clock is ahead of the API server's, by which the age of an object counts."""
+    addon_certificates: tuple[CertificateStatus, ...] = ()
 
     @property
     def unready_pods(self) -> tuple[PodStatus, ...]:
@@ -151,7 +154,7 @@ class Status:
         parts: Iterable[bool] = (
             *(node.ready for node in self.nodes),
             not self.unready_pods,
-            *(certificate.level != "error" for certificate in self.certificates),
+            *(certificate.level != "error" for certificate in (*self.certificates, *self.addon_certificates)),
             self.snapshot is None or self.snapshot.problem is None,
             *(not request.refusal for request in self.requests),
             self.missing_data is None,
@@ -200,6 +203,7 @@ def _request_cluster(api: ApiView) -> None:
             lambda: _read_uid(api),
             lambda: _read_skew(api),
             lambda: serving_requests.read(api, ()),
+            lambda: tuple(addon_certificates.read(api)),
         )
 
 
@@ -257,6 +261,7 @@ def _read_cluster(host: HostView | None, api: ApiView, at: datetime.datetime) ->
         moving=_find_moving(replicas),
         missing=() if change or is_by_kubeadm else missing_parts.find(api, {p.name for p in pods}, at - skew),
         skew=skew,
+        addon_certificates=read_addon_certificates(api, at),
     )
 
 
@@ -389,6 +394,16 @@ def _detail(pod: Object, status: Mapping[str, Any]) -> str:
 def read_certificates(host: HostView, at: datetime.datetime) -> tuple[CertificateStatus, ...]:
     """Read the certificates on this machine. This does not need the API."""
     return tuple(_certificate(certificate, at) for certificate in renewal.read_certificates(host))
+
+
+def read_addon_certificates(api: ApiView, at: datetime.datetime) -> tuple[CertificateStatus, ...]:
+    """Read the certificates in the addons' Secrets. A chart's are valid from the second of its rendering."""
+    found = ((each.addon, _certificate(each.certificate, at)) for each in addon_certificates.read(api))
+    limit = addon_certificates.WARNING_DAYS
+    return tuple(
+        dataclasses.replace(each, addon=addon, warning_days=min(each.warning_days, limit), is_early=False)
+        for addon, each in found
+    )
 
 
 def _certificate(certificate: renewal.MachineCertificate, at: datetime.datetime) -> CertificateStatus:

@@ -8,19 +8,24 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from kubeboot.config import addons
+from kubeboot.config.network_traits import TRAITS
 from kubeboot.config.secret_settings import HIDDEN
 
 ReadYaml = Callable[[str], object]
 """Returns the document in a file whose path is written in the configuration, or None."""
 Field = tuple[dict[str, Any], str]
 """A mapping, and one of its keys."""
+_NETWORK_ADDONS = frozenset(each.addon for each in TRAITS.values() if each.addon)
+_VALUES = "values"
+_SHORTEST_KEY = 20
+"""A shorter value of a chart is removed from logs only if its name suggests a secret."""
 
 
 def hide(document: object, read: ReadYaml) -> object:
     """Return the document without its declared secrets, and without templates, which may contain Secrets."""
     cleaned = copy.deepcopy(document)
     templates = ((each, "objects") for each in _at(cleaned, "addonTemplates", "inline").values() if _at(each))
-    for parent, key in (*_fields(cleaned, read), *templates):
+    for parent, key in (*_fields(cleaned, read), *_chart_values(cleaned), *templates):
         parent[key] = HIDDEN
     return cleaned
 
@@ -28,7 +33,16 @@ def hide(document: object, read: ReadYaml) -> object:
 def find(document: object, read: ReadYaml) -> Iterator[str]:
     """Yield the text of each declared secret."""
     values = _descendants([parent[key] for parent, key in _fields(document, read)])
-    return (str(value) for value in values if not isinstance(value, dict | list | bool | None))
+    yield from (str(value) for value in values if not isinstance(value, dict | list | bool | None))
+    settings = _descendants([parent[key] for parent, key in _chart_values(document)])
+    yield from (value for value in settings if isinstance(value, str) and len(value) >= _SHORTEST_KEY)
+
+
+def _chart_values(document: object) -> Iterator[Field]:
+    """Yield the values of a pod network's chart. Most are words such as `native`, which logs must keep."""
+    for name in _NETWORK_ADDONS:
+        rendering = _at(document, "addonTemplates", "inline", name, "description", "rendering")
+        yield from ((each, _VALUES) for each in (_at(document, "addons", name), rendering) if _VALUES in each)
 
 
 def _fields(document: object, read: ReadYaml) -> Iterator[Field]:
@@ -43,7 +57,8 @@ def _fields(document: object, read: ReadYaml) -> Iterator[Field]:
     enabled = _at(document, "addons")
     yield from _unless_public(_at(document), "addons", *enabled)
     for name in enabled:
-        yield from _unless_public(enabled, name, *_public_options(document, name, read))
+        known = ("version", _VALUES, addons.MANAGED) if name in _NETWORK_ADDONS else ()
+        yield from _unless_public(enabled, name, *known, *_public_options(document, name, read))
 
 
 def _unless_public(parent: dict[str, Any], key: str, *public: str) -> Iterator[Field]:

@@ -20,11 +20,12 @@ import kubeboot
 from kubeboot import log, render
 from kubeboot.actions.health import status
 from kubeboot.actions.support import redact
+from kubeboot.components.network import providers
 from kubeboot.config import containerd, cri, versions
 from kubeboot.engine import journal
 from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
-from kubeboot.kube.clients.api import ApiView, NoApiServer, Object
+from kubeboot.kube.clients.api import ApiView, NoApiServer, Object, get_if_allowed
 
 
 @dataclasses.dataclass(frozen=True)
@@ -245,12 +246,21 @@ def _images(context: SupportContext) -> Iterator[Part]:
 def _cluster(context: SupportContext) -> Iterator[Part]:
     cluster_status = status.read_status(context.host, context.api, context.at)
     yield "cluster/status.json", _json(dataclasses.asdict(cluster_status))
+    if cluster_status.problem is None:
+        yield from _network_settings(context)
 
 
 def _events(context: SupportContext) -> Iterator[Part]:
     with contextlib.suppress(NoApiServer):  # The machine has not joined a cluster.
         lists = (context.api.list("v1", "Event", namespace, keep=_event) for namespace in SYSTEM_NAMESPACES)
         yield "cluster/events.json", _json([event for events in lists for event in events])
+
+
+def _network_settings(context: SupportContext) -> Iterator[Part]:
+    """The settings of a pod network's agent. A worker may not read them."""
+    for agent in filter(None, (each.agent for each in providers.IMPLEMENTATIONS.values())):
+        if found := get_if_allowed(context.api, "v1", "ConfigMap", agent.settings, agent.namespace):
+            yield f"cluster/{agent.settings}.json", _json(redact.without_secrets(found.get("data")))
 
 
 def _event(event: Object) -> Object:

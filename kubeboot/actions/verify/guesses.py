@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from kubeboot.actions.verify.model import Check
+from kubeboot.components.network.interface import PodNetwork
 
 _FILTERS = "`sudo nft list ruleset` and `sudo iptables-save`"
 _PROXY = f"kube-proxy's log on the Node may show it, or a rule in {_FILTERS} may drop the packets"
@@ -27,3 +28,21 @@ GUESSES: Mapping[Check, str] = {
     Check.VOLUME: "the log of the provisioner that `kubectl get storageclasses` names may show it",
     Check.GATEWAY: "`kubectl -n projectcontour logs -l app=contour-controller` may show it",
 }
+
+
+def of_network(network: PodNetwork) -> Mapping[Check, str]:
+    """Return the guesses that differ if the pod network has an agent, which does all the forwarding."""
+    if (agent := network.agent) is None:
+        return {}
+    log = f"the log of {agent.title} on the Node may show it (its pod: `{agent.pod_command('get', 'NODE')}`)"
+    ports = " and ".join(map(str, network.udp_ports()))
+    path = (
+        f"a firewall between the machines may block UDP {ports}"
+        if ports
+        else "the machines' network may not route the pods' addresses"
+    )
+    return {
+        **dict.fromkeys((Check.SAME_NODE, Check.SERVICE, Check.POLICY), log),
+        Check.ACROSS_NODES: f"{path}; or {log}",
+        Check.NODE_PORT: f"{GUESSES[Check.NODE_PORT]}; or {log}",
+    }

@@ -91,6 +91,8 @@ class Report:
     network: str
     platforms: tuple[tuple[str, str], ...]
     """Each Node's name, with its operating system, kernel and runtime."""
+    guesses: tuple[tuple[Check, str], ...] = ()
+    """Where to look after a failure, if that differs for this pod network."""
 
     @property
     def failures(self) -> tuple[Outcome, ...]:

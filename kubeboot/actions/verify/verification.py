@@ -5,7 +5,18 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-from kubeboot.actions.verify import blame, forwarding, hops, objects, pods, prober, survey, volume, workspace
+from kubeboot.actions.verify import (
+    blame,
+    forwarding,
+    guesses,
+    hops,
+    objects,
+    pods,
+    prober,
+    survey,
+    volume,
+    workspace,
+)
 from kubeboot.actions.verify.model import Check, Outcome, Probe, Report, Result
 from kubeboot.actions.verify.pods import Pair
 from kubeboot.actions.verify.survey import Survey
@@ -48,7 +59,8 @@ def verify(api: Client, say: Callable[[str], None]) -> Report:
     with workspace.opened(api, say) as opened:
         outcomes = _Run(opened, cluster, say).check_all()
     platforms = tuple((node.name, node.platform) for node in cluster.nodes)
-    return Report(outcomes, cluster.version, cluster.network, platforms)
+    own = tuple(guesses.of_network(providers.of(cluster.spec)).items())
+    return Report(outcomes, cluster.version, cluster.network, platforms, own)
 
 
 class _Run:

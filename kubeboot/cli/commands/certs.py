@@ -91,7 +91,7 @@ def certificate_key(ctx: click.Context) -> int:
 )
 @click.pass_context
 def status(ctx: click.Context) -> int:
-    """Print the certificates and, if the API is reachable, the kubelets that are waiting for one."""
+    """Print the certificates and, if the API is reachable, those of addons and the waiting kubelets."""
     from kubeboot import errors, retries, unknown
     from kubeboot.actions.health import status as status_action
     from kubeboot.actions.machine import cluster_access
@@ -104,21 +104,32 @@ def status(ctx: click.Context) -> int:
     foreign = unknown.attempt(lambda: foreign_cluster.find(host))  # only root can read all the files
     if isinstance(foreign, foreign_cluster.ForeignCluster):
         runtime.say(f"this machine is {foreign}, not kubeboot")
-    found = status_action.read_certificates(host, datetime.datetime.now(datetime.UTC))
+    now = datetime.datetime.now(datetime.UTC)
+    found = status_action.read_certificates(host, now)
     with retries.as_brief_command():
         api = cluster_access.lazy_api(host, (ADMIN_CONF,)) if host.stat(ADMIN_CONF) else None
-        read = unknown.attempt(lambda: status_action.read_requests(api) if api else (), errors.Unreachable)
+        read = unknown.attempt(
+            lambda: (
+                (status_action.read_requests(api), status_action.read_addon_certificates(api, now))
+                if api
+                else ((), ())
+            ),
+            errors.Unreachable,
+        )
     if isinstance(read, unknown.Unknown):
-        runtime.say(f"note: the kubelets' requests cannot be read: {read.why}")
-    requests = () if isinstance(read, unknown.Unknown) else read
-    is_healthy = all(certificate.level != "error" for certificate in found)
+        runtime.say(f"note: the addons' certificates and the kubelets' requests cannot be read: {read.why}")
+    requests, of_addons = ((), ()) if isinstance(read, unknown.Unknown) else read
+    is_healthy = all(certificate.level != "error" for certificate in (*found, *of_addons))
     is_healthy = is_healthy and not any(request.refusal for request in requests)
     data = {
         "healthy": is_healthy,
         "certificates": [results.certificate_data(each) for each in found],
+        "addonCertificates": list(map(results.addon_certificate_data, of_addons)),
         "requests": [results.request_data(request) for request in requests],
     }
-    text = printable.blocks(_table(found), results.format_requests(requests, merges=runtime.summarizes))
+    text = printable.blocks(
+        _table((*found, *of_addons)), results.format_requests(requests, merges=runtime.summarizes)
+    )
     command_output.print_output(runtime, "CertificateStatus", data, lambda: text)
     return 0 if is_healthy else 1
 
@@ -128,7 +139,7 @@ def _table(found: tuple[CertificateStatus, ...]) -> str:
         return "this machine has no cluster certificates"
     rows = [
         (
-            certificate.name,
+            certificate.path if certificate.addon else certificate.name,
             results.format_time(certificate.expires) if certificate.expires else "damaged",
             results.format_days_left(certificate),
             certificate.signer,

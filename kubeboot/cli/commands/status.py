@@ -103,6 +103,7 @@ def _data(cluster: Status) -> dict[str, Any]:
         "nodes": [dataclasses.asdict(node) for node in cluster.nodes],
         "pods": [dataclasses.asdict(pod) for pod in cluster.pods],
         "certificates": [results.certificate_data(certificate) for certificate in cluster.certificates],
+        "addonCertificates": list(map(results.addon_certificate_data, cluster.addon_certificates)),
         "certificateRequests": [results.request_data(request) for request in cluster.requests],
         "snapshot": _snapshot_data(cluster.snapshot) if cluster.snapshot else None,
         "missingEtcdData": _missing_data(cluster.missing_data) if cluster.missing_data else None,
@@ -140,7 +141,8 @@ def _text(cluster: Status, machine: str = "this machine", *, merges: bool = Fals
     if merges:
         nodes, pods = _merged(nodes, _node_kind), _merged(pods, _pod_kind)
     certificates = [
-        (c.path, results.format_days_left(c), results.format_attention(c)) for c in cluster.certificates
+        (c.path, results.format_days_left(c), results.format_attention(c))
+        for c in (*cluster.certificates, *cluster.addon_certificates)
     ]
     snapshots = [_snapshot_row(cluster.snapshot)] if cluster.snapshot else []
     tables = (

@@ -187,6 +187,13 @@ def certificate_data(certificate: CertificateStatus) -> dict[str, Any]:
     }
 
 
+def addon_certificate_data(certificate: CertificateStatus) -> dict[str, Any]:
+    """Return the certificate in an addon's Secret as JSON data."""
+    data = certificate_data(certificate)
+    shared = ("daysLeft", "validFrom", "expires", "authority", "level")
+    return {"addon": certificate.addon, "secret": certificate.name, **{key: data[key] for key in shared}}
+
+
 def request_data(request: ServingRequest) -> dict[str, Any]:
     """Return a kubelet's certificate signing request as JSON data."""
     return {

@@ -111,7 +111,8 @@ class Presentation:
         examined = self.diagnosis.machines if self.diagnosis else ()
         others = self._nodes(each.node for each in failures if each.node not in examined)
         doctor = f"`sudo kubeboot doctor` on {others} may find it; " if others else ""
-        return f"the cause is unknown; {doctor}{GUESSES[failures[0].check]}"
+        guesses = {**GUESSES, **dict(self.report.guesses)}
+        return f"the cause is unknown; {doctor}{guesses[failures[0].check]}"
 
     @property
     def _shown(self) -> int | None:

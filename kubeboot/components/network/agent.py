@@ -20,6 +20,10 @@ class Agent(abc.ABC):
     container: ClassVar[str]
     operator: ClassVar[str]
     """The Deployment without which no new agent becomes ready."""
+    settings: ClassVar[str]
+    """The ConfigMap with its settings."""
+    interfaces: ClassVar[tuple[str, ...]]
+    """Regular expressions for the names of the interfaces that it creates."""
     start_seconds: ClassVar[float]
     """How long a sound agent may take to start on a busy machine."""
 
@@ -34,6 +38,10 @@ class Agent(abc.ABC):
     @abc.abstractmethod
     def may_have_policies(self, api: ApiView, namespace: str) -> bool:
         """Return whether something other than a NetworkPolicy may isolate this namespace or the probe."""
+
+    def owns(self, pod: str) -> bool:
+        """Return whether this is the name of one of its pods."""
+        return pod.rpartition("-")[0] == self.daemon_set
 
     def pod_command(self, verb: str, node: str) -> str:
         """Return the kubectl command that gets, describes or deletes its pod on a Node."""

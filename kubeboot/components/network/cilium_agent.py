@@ -13,7 +13,6 @@ from kubeboot.kube.clients.api import ApiView
 NODES_FILE = "/var/run/cilium/state/nodes.json"
 """The agent rewrites it at most once a minute."""
 SETTINGS_FILE = "/var/run/cilium/state/agent-runtime-config.json"
-CONFIG_MAP = "cilium-config"
 _RESPONDER = "cilium-health-r"
 """cilium-health-responder, as the kernel shortens it."""
 _HEALTH_SWITCHES = ("EnableHealthChecking", "EnableEndpointHealthChecking")
@@ -28,6 +27,8 @@ class CiliumAgent(Agent):
     labels = "k8s-app=cilium"
     container = "cilium-agent"
     operator = "cilium-operator"
+    settings = "cilium-config"
+    interfaces = ("cilium_.*", "lxc.*")
     start_seconds = 180.0
 
     def probe_process(self, host: HostView) -> str:
@@ -50,7 +51,7 @@ class CiliumAgent(Agent):
             return {}
 
     def may_have_policies(self, api: ApiView, namespace: str) -> bool:
-        settings = (api.get("v1", "ConfigMap", CONFIG_MAP, self.namespace) or {}).get("data") or {}
+        settings = (api.get("v1", "ConfigMap", self.settings, self.namespace) or {}).get("data") or {}
         return bool(
             settings.get("enable-policy") == "always"
             or api.list("cilium.io/v2", "CiliumNetworkPolicy", namespace)

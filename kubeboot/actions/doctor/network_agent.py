@@ -1,0 +1,70 @@
+"""Checks of a pod network that has an agent. They also work with a worker's credentials."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor
+
+from kubeboot.actions.doctor import peers, probes, tunnel
+from kubeboot.actions.doctor.context import DoctorContext
+from kubeboot.components.kubelet import serving
+from kubeboot.components.network import providers
+from kubeboot.engine import cause_checks
+from kubeboot.kube.clients.api import get_if_allowed
+from kubeboot.preflight.model import Finding
+from kubeboot.steps import waits
+
+
+def network_agent(context: DoctorContext) -> Iterable[Finding]:
+    """Check that the agent works on this machine, and that its CNI configuration exists."""
+    if (agent := providers.of(context.spec).agent) is None:
+        return
+    containers = (each for each in context.host.containers() if each.namespace == agent.namespace)
+    running = next((each for each in containers if each.name == agent.container and each.pid), None)
+    can_read = running is not None and context.api_ready
+    pod = (
+        get_if_allowed(context.api, "v1", "Pod", running.pod, agent.namespace)
+        if running and can_read
+        else None
+    )
+    if running is None or (pod and not waits.is_ready(pod)):
+        if not any(
+            each.node == context.name and agent.owns(each.name) for each in context.status.unready_pods
+        ):
+            yield Finding(
+                "NetworkAgent",
+                f"{agent.title} {'is not ready' if running else 'does not run'} on this machine, so no pod "
+                "can start here, and changes of Services and NetworkPolicies have no effect",
+                "run `sudo kubeboot doctor` on a control plane, or: "
+                f"{agent.pod_command('describe', context.name)}",
+            )
+    elif cause_checks.lacks_cni_config(context.host, ""):
+        yield Finding(
+            "NetworkConfig",
+            f"{cause_checks.CNI_DIR} has no CNI configuration, so no pod can start here",
+            f"{agent.title} writes it when it starts: {agent.pod_command('delete', context.name)}",
+        )
+
+
+def other_nodes(context: DoctorContext) -> Iterable[Finding]:
+    """Connect to other Nodes through the pod network. A refusal is a response too."""
+    if (agent := providers.of(context.spec).agent) is None:
+        return
+    nodes = {node["metadata"]["name"]: node for node in context.fleet_nodes or context.nodes}
+    knows_all = context.control_plane or bool(context.fleet_nodes)
+    known = (
+        peers.Peer(name, address, 0, is_ready=name in nodes)
+        for name, addresses in agent.routers(context.host).items()
+        if (waits.is_ready(nodes[name]) if name in nodes else not knows_all)
+        for address in addresses
+    )
+    tested = sorted(known, key=lambda peer: (peer.name < context.name, peer.name))[
+        : tunnel.MAX_PEERS_OVER_SSH
+    ]
+    with ThreadPoolExecutor(tunnel.MAX_PEERS_OVER_SSH) as pool:
+        errors = pool.map(
+            lambda peer: probes.connection_error(context.host, peer.address, serving.PORT), tested
+        )
+    failed = (each for each in zip(tested, errors, strict=True) if each[1])
+    if silent := [peer for peer, error in failed if not isinstance(error, ConnectionRefusedError)]:
+        yield peers.unreachable(context, silent)
