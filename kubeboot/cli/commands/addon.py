@@ -80,9 +80,8 @@ def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 @click.argument("name", metavar="NAME")
 @click.option(
     "--values",
-    "prints_values",
+    "print_values",
     is_flag=True,
-    envvar="KUBEBOOT_PRINT_VALUES",
     help="print the effective values of Cilium's chart for Helm, including secret ones",
 )
 @_templates_option
@@ -93,7 +92,7 @@ def show(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN40
     from kubeboot.actions.addons import addon as action
 
     runtime = command_output.open_log(ctx, dry_run=True)
-    if params["prints_values"]:
+    if params["print_values"]:
         return _print_values(ctx, name)
     state = _read_catalogue(ctx, lambda spec, api: action.show(spec, name, api))
     data = {**_data(state), "problem": state.problem, "addresses": list(state.addresses)}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from kubeboot.components.network import cilium_cleanup
+from kubeboot.components.network import cilium_cleanup, cilium_operator
 from kubeboot.components.network.cilium_agent import CiliumAgent
 from kubeboot.components.network.interface import KernelNeeds, LinkNames, PodNetwork
 from kubeboot.config import cilium
@@ -32,7 +32,7 @@ class Cilium(PodNetwork):
     config_file = cilium_cleanup.CONFIG_FILE
     metrics_ports = (9962, 9963, 9964)
     ready_seconds = 900.0  # The Node pulls a large image, and the agent compiles its datapath.
-    before_ready = frozenset({"@cluster:addons/cilium/daemonset-kube-system-cilium"})
+    before_ready = frozenset({"@cluster:addons/cilium/"})
     agent = CiliumAgent()
 
     def describe(self) -> str:
@@ -78,6 +78,9 @@ class Cilium(PodNetwork):
 
     def machine_steps(self, node: NodeSettings) -> tuple[Step, ...]:
         return (cilium_cleanup.record_step(node.name),) if node.is_node else ()
+
+    def node_steps(self, node: NodeSettings) -> tuple[Step, ...]:
+        return cilium_operator.steps(node)
 
     def _ports(self, names: Iterable[CiliumPort]) -> Mapping[CiliumPort, int]:
         used = cilium.ports(self.spec)
