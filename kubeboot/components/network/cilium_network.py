@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from kubeboot.components.network import cilium_cleanup, cilium_operator
+from kubeboot.components.network import cilium_addresses, cilium_cleanup, cilium_operator
 from kubeboot.components.network.cilium_agent import CiliumAgent
 from kubeboot.components.network.interface import KernelNeeds, LinkNames, PodNetwork
 from kubeboot.config import cilium
@@ -80,7 +80,7 @@ class Cilium(PodNetwork):
         return (cilium_cleanup.record_step(node.name),) if node.is_node else ()
 
     def node_steps(self, node: NodeSettings) -> tuple[Step, ...]:
-        return cilium_operator.steps(node)
+        return (cilium_addresses.step(node), *cilium_operator.steps(node))
 
     def _ports(self, names: Iterable[CiliumPort]) -> Mapping[CiliumPort, int]:
         used = cilium.ports(self.spec)

@@ -49,19 +49,28 @@ def reset(target: HostTarget) -> None:
     The kubelet must not run meanwhile. flannel's sandbox is stopped too, so that its init containers run
     again: until a cluster is fully adopted, one of them writes the CNI configuration.
     """
-    if endpoint := target.cri_socket():
-        # CRI-O's sandboxes have no process to kill. Stopping them needs the CNI configuration.
-        for sandbox in (each for each in _containers_to_stop(target) if each.sandbox and not each.pid):
-            target.stop_sandbox(endpoint, sandbox.id)
+    stop_sandboxes_without_process(target)
     if config := target.read(cni_config.PATH):
         target.write(cni_config.SAVED, config)
     for path in (cni_config.PATH, SUBNET_FILE):
         target.remove(path)
+    kill_pods(target)
+    if any(link.name == BRIDGE for link in target.links()):
+        target.delete_link(BRIDGE)
+
+
+def stop_sandboxes_without_process(target: HostTarget) -> None:
+    """Stop CRI-O's sandboxes, which cannot be killed. This needs the CNI configuration."""
+    if endpoint := target.cri_socket():
+        for sandbox in (each for each in _containers_to_stop(target) if each.sandbox and not each.pid):
+            target.stop_sandbox(endpoint, sandbox.id)
+
+
+def kill_pods(target: HostTarget) -> None:
+    """Kill the sandboxes that have addresses of the pod network. The kubelet creates them again."""
     for container in _containers_to_stop(target):
         if container.pid:
             target.kill(container.pid, signal.SIGKILL)
-    if any(link.name == BRIDGE for link in target.links()):
-        target.delete_link(BRIDGE)
 
 
 def _containers_to_stop(host: HostView) -> list[Container]:

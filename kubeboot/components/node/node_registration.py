@@ -281,7 +281,7 @@ def _wait_until_ready(spec: ClusterSpec, node: NodeSettings, step: type[waits.Aw
         title=f"Wait for {node.name} to be Ready",
         on=node.name,
         requires=frozenset({"node/registered"}),
-        condition=condition(node.name),
+        condition=condition(node.name, deadline=providers.of(spec).ready_seconds),
         rollback_on_failure=True,
         cost=4.0,
     )

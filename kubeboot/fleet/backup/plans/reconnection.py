@@ -21,7 +21,10 @@ from kubeboot.plans.pause import Pause
 from kubeboot.steps import waits
 
 _CREDENTIALS = ("pki/", "kubeconfig/", "kubelet/certificate-request", "kubelet/client-certificate")
-_NODE = ("node/registered", "node/ready", "node/mark", "node/address", "node/flannel-address")
+_NODE = (
+    "node/registered", "node/ready", "node/mark", "node/address", "node/flannel-address",
+    "node/cilium-addresses",
+)  # fmt: skip
 _ENDPOINT = ("virtual-ip/", "load-balancer/serves")
 _BACKEND = ("kernel/", "firewall/", "ports/", "runtime/forwarding", "node/mtu", "node/backend")
 """The steps that depend on flannel's backend."""
