@@ -45,6 +45,24 @@ class Await(Step):
         """
 
 
+@dataclasses.dataclass(frozen=True)
+class Relaxed:
+    """A condition with the words and the deadline of another one. A subclass decides when it is met."""
+
+    condition: Condition
+
+    @property
+    def sentence(self) -> str:
+        return self.condition.sentence
+
+    @property
+    def deadline(self) -> float:
+        return self.condition.deadline
+
+    def explain(self, view: View) -> str:
+        return self.condition.explain(view)
+
+
 # Conditions on API objects.
 
 _LINES = 15

@@ -84,6 +84,16 @@ def test_no_minor_version_is_skipped(cluster: Cluster, options: dict[str, Any], 
     assert cluster.centre.renderings == []
 
 
+def test_without_its_record_it_is_left_alone_until_the_user_takes_it_back(cluster: Cluster) -> None:
+    cluster.run("up", addon(version="1.21.0", **DEBUG)).require_success()
+    del cluster.store.tables["configmaps"]["kube-system/kubeboot-addon-cilium"]
+    report = cluster.run("up").require_success()
+    assert any("no record of its values" in each for each in report.warnings)
+    assert setting(cluster, "debug") == "true"
+    cluster.run("up", addon(managed=True)).require_success()
+    assert (setting(cluster, "debug"), agent_tag(cluster)) == ("false", "v1.21.0")
+
+
 def test_taking_it_back_skips_no_minor_version_either(cluster: Cluster) -> None:
     cluster.run("up", addon(managed=False)).require_success()
     agents = cluster.store.get("daemonsets", "kube-system/cilium")

@@ -15,10 +15,15 @@ from kubeboot.config import addons, cilium, cilium_values, derived, existing_clu
 from kubeboot.config.addons import Rendering
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
-from kubeboot.kube.clients.api import ApiView
+from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.records import addon_records
 
 RENEWAL = datetime.timedelta(days=30)
 """The chart is rendered again this long before a certificate that it has generated expires."""
+_FORGOTTEN = (
+    "Cilium is left as it is, because the cluster has no record of its values; to let kubeboot manage it"
+    " again, set them in addons.cilium.values, together with `addons.cilium.managed: true`"
+)
 _TAG = re.compile(rf":{cilium.VERSION_PATTERN.pattern}")
 
 
@@ -35,6 +40,10 @@ def with_rendering(
     stored = cilium.rendering(spec)
     if stored and not addons.is_managed(spec, cilium.NAME):
         return spec
+    if api and not stored and spec.addons[cilium.NAME].get(addons.MANAGED) is not True and _is_forgotten(api):
+        emit(Notice("warning", _FORGOTTEN))
+        others = {name: options for name, options in spec.addons.items() if name != cilium.NAME}
+        return spec.model_copy(update={"addons": others})
     keys = (*taints, *(key for key, _ in controllers.configured_taints(spec)))
     values, running = cilium_values.effective(spec, keys), _running_version(api) if api else ""
     version = cilium.version(spec) or running or tools.available_chart_version(spec.artifacts)
@@ -52,6 +61,15 @@ def with_rendering(
     return spec.model_copy(update={"addon_templates": templates.model_copy(update={"inline": inline})})
 
 
+def _is_forgotten(api: ApiView) -> bool:
+    """Return whether someone has deleted the record, which precedes the agents in every installation."""
+    return addon_records.read(api, cilium.NAME) is None and _agents(api) is not None
+
+
+def _agents(api: ApiView) -> Object | None:
+    return api.get("apps/v1", "DaemonSet", cilium.NAME, cilium.NAMESPACE)
+
+
 def _must_renew(stored: Rendering) -> bool:
     today = datetime.datetime.now(datetime.UTC).date()
     return stored.expires is not None and stored.expires - today <= RENEWAL
@@ -59,7 +77,7 @@ def _must_renew(stored: Rendering) -> bool:
 
 def _running_version(api: ApiView) -> str:
     """Return the agents' version, which another tool may have changed, or "" if their image has none."""
-    agents = api.get("apps/v1", "DaemonSet", cilium.NAME, cilium.NAMESPACE)
+    agents = _agents(api)
     return _version_of(agents["spec"]["template"]["spec"]["containers"][0]["image"]) if agents else ""
 
 

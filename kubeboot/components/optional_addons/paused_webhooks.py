@@ -8,7 +8,7 @@ from __future__ import annotations
 import dataclasses
 
 from kubeboot.components.optional_addons.removal import CUSTOM, stage
-from kubeboot.engine.step import Check, Condition, Ok, Step, View, recast
+from kubeboot.engine.step import Check, Ok, Step, View, recast
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiError, ApiView, Object
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
@@ -38,24 +38,12 @@ def _is_paused(api: ApiView, refusal: str) -> bool:
 
 
 @dataclasses.dataclass(frozen=True)
-class _UnlessPaused:
-    condition: Condition
+class _UnlessPaused(waits.Relaxed):
     key: ObjectKey
-
-    @property
-    def sentence(self) -> str:
-        return self.condition.sentence
-
-    @property
-    def deadline(self) -> float:
-        return self.condition.deadline
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
         reason = self.condition.unmet_reason(view, values)
         return None if reason and _is_paused(view.api, reason) and view.api.get(*self.key) else reason
-
-    def explain(self, view: View) -> str:
-        return self.condition.explain(view)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

@@ -12,11 +12,12 @@ from typing import ClassVar
 
 from kubeboot.config.addons import MANAGED, Addon, removal_hint
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.step import CLUSTER, Blocked, Check, Condition, Drift, Ok, Step, StepRef, Target, View
+from kubeboot.engine.step import CLUSTER, Blocked, Check, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.records import addon_records
 from kubeboot.kube.records.addon_records import Record
+from kubeboot.steps import waits
 from kubeboot.steps.objects import ApiStep, check_api
 
 
@@ -97,23 +98,11 @@ class _WaitUnlessInstalled(UnlessInstalled):
 
 
 @dataclasses.dataclass(frozen=True)
-class _OrInstalled:
-    condition: Condition
+class _OrInstalled(waits.Relaxed):
     addon: str
-
-    @property
-    def sentence(self) -> str:
-        return self.condition.sentence
-
-    @property
-    def deadline(self) -> float:
-        return self.condition.deadline
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
         return None if _is_installed(view.api, self.addon) else self.condition.unmet_reason(view, values)
-
-    def explain(self, view: View) -> str:
-        return self.condition.explain(view)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
