@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import ipaddress
-import json
+import re
 import signal
 
 from kubeboot import waiting
@@ -16,6 +16,8 @@ from kubeboot.host.api import HostView
 from kubeboot.steps import objects
 
 _ROUTER = "cilium_host"
+_NODE_FILE = "/run/cilium/state/globals/node_config.h"
+_ANNOUNCED = re.compile(r"^ cilium\.v[46]\.external\.str ([0-9a-f.:]+)$", re.MULTILINE)
 _STOP_SECONDS = 30.0
 
 
@@ -60,21 +62,11 @@ class RestartOutdated(Step):
     def _lost_address(self, host: HostView) -> str | None:
         """The file counts only if the running agent has written it."""
         current = {address.partition("/")[0] for link in host.links() for address in link.addresses}
-        announced = _announced(host, self.on)
+        announced: list[str] = _ANNOUNCED.findall((host.read(_NODE_FILE) or b"").decode(errors="replace"))
         if not announced or current.intersection(announced):
             return None
-        is_current = any(host.changed_since_start(pid, (cilium_agent.NODES_FILE,)) for pid in _agents(host))
+        is_current = any(host.changed_since_start(pid, (_NODE_FILE,)) for pid in _agents(host))
         return announced[0] if is_current else None
-
-
-def _announced(host: HostView, name: str) -> list[str]:
-    try:
-        own = (
-            node for node in json.loads(host.read(cilium_agent.NODES_FILE) or b"[]") if node["Name"] == name
-        )
-        return [each["IP"] for node in own for each in node["IPAddresses"] if each["Type"] == "InternalIP"]
-    except (KeyError, TypeError, ValueError):  # The format is not a stable interface.
-        return []
 
 
 def _agents(host: HostView) -> set[int]:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-
 import pytest
 
 from kubeboot.components.network import cilium_addresses, docker_forwarding, firewall, restricted_ports
@@ -20,7 +18,7 @@ from tests.fakes.host import FakeHost
 pytestmark = pytest.mark.sim
 
 NODE = NodeSettings("worker-1", "192.0.2.92", "worker", has_docker=True)
-NODES_FILE = "/var/run/cilium/state/nodes.json"
+NODE_FILE = "/run/cilium/state/globals/node_config.h"
 
 
 def cluster(**ports: int) -> ClusterSpec:
@@ -72,9 +70,9 @@ def running(announced: str, router: str) -> tuple[FakeHost, Target]:
     host.container_table["web"] = Container("web", "pause", pod="web", sandbox=True, pid=8)
     for pid in (1, 8):
         host.symlink(f"/proc/{pid}/ns/net", f"net:[{pid}]")
-    nodes = [{"Name": NODE.name, "IPAddresses": [{"Type": "InternalIP", "IP": announced}]}]
-    host.write(NODES_FILE, json.dumps(nodes).encode())
-    host.later_changes.add((7, NODES_FILE))
+    header = f"/*\n cilium.v4.external.str {announced}\n cilium.v4.internal.str {router}\n */\n"
+    host.write(NODE_FILE, header.encode())
+    host.later_changes.add((7, NODE_FILE))
     return host, Target(host, api)
 
 
