@@ -185,7 +185,7 @@ def test_a_worker_has_the_agents_rights_and_not_the_operators(lab: Lab, cp: Mach
 
 def test_a_changed_value_reaches_the_agents(cp: Machine, operator: Operator) -> None:
     operator.configure_cilium({"hubble": {"enabled": True}})
-    print(plan := operator.run("plan", "--diff", code=10).out)
+    plan = operator.run("plan", "-v", code=10).out
     assert "enable-hubble" in plan and hubble_states(cp) == ["Disabled"] * 3
     operator.run("up")
     eventually("Hubble", 60, lambda: hubble_states(cp) == ["Ok"] * 3)
