@@ -30,7 +30,8 @@ def _parse_routes(out: bytes) -> tuple[DeviceRoute, ...]:
 
 def change_routes() -> Command:
     """Apply the lines of `route_changes` from standard input."""
-    return Command(("ip", "-force", "-batch", "-"), (b"No such process", b"FIB table does not exist"))
+    absent = (b"No such process", b"FIB table does not exist", b"No such file or directory")
+    return Command(("ip", "-force", "-batch", "-"), absent)
 
 
 def route_changes(verb: str, changed: Iterable[DeviceRoute]) -> bytes:

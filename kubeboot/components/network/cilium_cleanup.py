@@ -21,6 +21,7 @@ _CONFIG_DIR, _RENAMED = "/etc/cni/net.d", ".cilium_bak"
 _RECORD_STEP = "trees/cilium"
 _RUN_DIR = "/run/cilium"
 _FILES = (CONFIG_FILE, "/opt/cni/bin/cilium-cni", "/etc/sysctl.d/99-zzz-override_cilium.conf")
+_IPTABLES_LOCK = "/run/xtables.lock"
 _SYSCTLS = (
     "net.ipv4.conf.all.rp_filter", "net.ipv4.fib_multipath_use_neigh", "net.ipv4.ip_early_demux",
     "net.core.bpf_jit_enable", "kernel.timer_migration",
@@ -50,6 +51,7 @@ class RecordState(Step):
             *(() if is_mounted else (Unmount(_BPF),)),
             *(RestoreSysctl(key, value) for key in _SYSCTLS if (value := view.host.sysctl(key))),
             *map(RemovePath, _FILES),
+            *(() if view.host.stat(_IPTABLES_LOCK) else (RemovePath(_IPTABLES_LOCK),)),
             RemoveTree(_RUN_DIR),
         )
 

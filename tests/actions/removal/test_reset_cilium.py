@@ -52,6 +52,7 @@ def run_agent(host: FakeHost) -> None:
         "/etc/cni/net.d/05-cilium.conflist",
         "/opt/cni/bin/cilium-cni",
         "/run/cilium/state/nodes.json",
+        "/run/xtables.lock",
         "/sys/fs/bpf/cilium/socketlb/links/cgroup/cil_sock4_connect",
         f"{MAPS}/cilium_calls_netdev_00002",
     ):
