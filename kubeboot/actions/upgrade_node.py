@@ -13,6 +13,7 @@ from kubeboot.actions.pod_traffic.check import TrafficCheck
 from kubeboot.actions.setup import existing_settings
 from kubeboot.actions.workloads import health_check
 from kubeboot.components.kubelet.kubeconfig import PATH
+from kubeboot.components.network import providers
 from kubeboot.components.upgrade import upgrade_steps
 from kubeboot.config import versions
 from kubeboot.config.node import NodeSettings
@@ -161,4 +162,4 @@ def _plan(
     spec, node = settings.resolve_machine(spec, machine)
     source = artifact_source.select(spec, facts.arch, emit, role="worker", dry=dry)
     plan = join_plan.plan_worker(spec, node, source, cluster)
-    return node, plans.plan_machine(plan, node, version)
+    return node, plans.plan_machine(plan, node, version, agents=providers.of(spec).daemon_sets())

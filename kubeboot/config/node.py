@@ -60,6 +60,8 @@ class NodeSettings:
     """The names of the `labels` that only the kubelet's flags specify. They apply when a Node registers."""
     former_labels: tuple[str, ...] = ()
     """The names of labels that the configuration removes from an existing Node."""
+    mislabelled: frozenset[str] = frozenset()
+    """The workers whose Nodes have the control plane's label, which this run removes."""
     taints: tuple[tuple[str, str, str], ...] = ()
     """(key, value, effect)."""
     keeps_taints: bool = False

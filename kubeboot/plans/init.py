@@ -173,7 +173,12 @@ def _cluster_info(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
 
 
 def _after_components(spec: ClusterSpec, steps: Iterable[Step]) -> Iterator[Step]:
-    before_ready = _BEFORE_NODE_READY | providers.of(spec).before_ready
+    """A spec from a machine's own files lacks the pod network's addon, which only the cluster stores."""
+    steps = tuple(steps)
+    planned = {f"{step.on}:{step.id}" for step in steps}
+    network = providers.of(spec)
+    needed = network.before_ready & planned if spec.networking.traits.addon else network.before_ready
+    before_ready = _BEFORE_NODE_READY | needed
     for step in steps:
         required = before_ready if step.id == "node/ready" else frozenset()
         yield dataclasses.replace(step, requires=step.requires | required)

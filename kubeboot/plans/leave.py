@@ -7,6 +7,7 @@ import dataclasses
 from kubeboot import errors
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes, registration
 from kubeboot.components.network import providers
+from kubeboot.components.network.interface import PodNetwork
 from kubeboot.components.node import cleanup, server_clients, volumes
 from kubeboot.components.node import drain as drain_component
 from kubeboot.components.node import leave as leave_component
@@ -38,6 +39,7 @@ class LeavingMachine:
     `authority`: the cluster's CA certificate (PEM). `stacked`: etcd runs on the control planes.
     `clients`: set for a control plane whose clients must be able to use another one.
     `may_be_endpoint`: false for a worker, whose Node can claim any address.
+    `network`: the cluster's pod network, if it is known.
     """
 
     node: str
@@ -47,6 +49,7 @@ class LeavingMachine:
     stacked: bool = True
     clients: server_clients.CheckedClients | None = None
     may_be_endpoint: bool = True
+    network: PodNetwork | None = None
 
 
 @dataclasses.dataclass(frozen=True)
@@ -122,15 +125,18 @@ def leave_steps(prefix: str, leaving: LeavingMachine) -> tuple[Step, ...]:
         authority=leaving.authority,
     )
     haproxy_servers = haproxy_kubeadm_nodes.remove_server_step(prefix, node, requires)
+    adapting = leaving.network.departure_steps(prefix, node) if leaving.network else ()
+    network = tuple(dataclasses.replace(step, requires=requires) for step in adapting)
     delete_node = leave_component.DeleteNode(
         id=f"{prefix}/node",
         title=f"Delete Node {node}",
         on=CLUSTER,
         requires=frozenset({endpoint.id, haproxy_servers.id}),
+        after=frozenset(step.id for step in network),
         node=node,
         machine_id=identity.machine_id,
     )
-    return (*release, *etcd, endpoint, haproxy_servers, delete_node)
+    return (*release, *etcd, endpoint, haproxy_servers, *network, delete_node)
 
 
 def _release_clients(prefix: str, leaving: LeavingMachine) -> tuple[Step, ...]:

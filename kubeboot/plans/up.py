@@ -10,7 +10,7 @@ from kubeboot.artifacts.api import Source
 from kubeboot.components.cluster import addons
 from kubeboot.components.credentials import kubeconfigs
 from kubeboot.components.kubelet import config
-from kubeboot.components.network import coredns
+from kubeboot.components.network import coredns, providers
 from kubeboot.components.node import node_registration
 from kubeboot.config import endpoint, existing_cluster
 from kubeboot.config.etcd_access import EtcdInvitation, with_local_etcd
@@ -100,7 +100,13 @@ def plan_worker(spec: ClusterSpec, node: NodeSettings, source: Source, cluster: 
     plan = join.plan_worker(spec, node, source, cluster)
     uncordon = upgrade.leftover_cordon_step(node.name, spec.kubernetes_version)
     labels = (*_label_steps(node), _address_step(node))
-    steps = (*plan.steps, *labels, dataclasses.replace(uncordon, after=step_order.ids(labels)))
+    network, marked = providers.of(spec), step_order.ids(labels)
+    readers = step_order.ids(network.node_steps(node) if network.agent else ())
+    joining = (
+        dataclasses.replace(step, after=step.after | marked) if step.id in readers else step
+        for step in plan.steps
+    )
+    steps = (*joining, *labels, dataclasses.replace(uncordon, after=marked))
     return dataclasses.replace(plan, steps=steps).without(_VERIFIED_ON_TRANSFER)
 
 

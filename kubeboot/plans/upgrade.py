@@ -120,11 +120,13 @@ def plan_machine(
     *,
     restarts_pods: bool = False,
     phase: str = PHASE,
+    agents: frozenset[tuple[str, str]] = frozenset(),
 ) -> Plan:
     """Replace the kubelet, and everything else on the machine but the control plane's pods.
 
     `restarts_pods`: a kubelet of another minor version restarts all static pods. So they are stopped first,
     all but the API server are replaced too, and the API server (at `port`) restarts once etcd responds.
+    `agents`: see `NodeUpgraded`.
     """
     plan = checkpoint_change.with_handling(plan, checkpoint_change.Handling.WARNS)
     kept = version_change.permit(plan).only(
@@ -143,7 +145,7 @@ def plan_machine(
         title=f"Wait for {node.name} to run {version}",
         on=node.name,
         requires=frozenset({"kubelet/service"}),
-        condition=upgrade_steps.NodeUpgraded(node.name, version=version),
+        condition=upgrade_steps.NodeUpgraded(node.name, version=version, agents=agents),
         cost=10.0,
     )
     return _upgrade(kept, (*steps, ready))

@@ -11,10 +11,11 @@ from kubeboot.actions.machine import cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.removal import load_balancer, own_cluster, quorum
 from kubeboot.actions.setup import existing_settings
-from kubeboot.components.cluster import drill_machine
+from kubeboot.components.cluster import cluster_description, drill_machine
 from kubeboot.components.etcd import etcd_machine, external_etcd, local_member
 from kubeboot.components.etcd.stored_members import read_stored_members
 from kubeboot.components.load_balancer import haproxy, haproxy_machine, registration
+from kubeboot.components.network import providers
 from kubeboot.components.node.server_clients import CheckedClients
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Blocked, Step
@@ -103,7 +104,11 @@ def _leave_control_plane(host: HostView, dialler: http.Dialler, force: bool) -> 
         identity = dataclasses.replace(identity, addresses=(*own, *_hosts((member,) if member else (), own)))
     successor = next((address for address in remaining if address not in identity.addresses), remaining[0])
     authority, clients = own_cluster.read_authority(host), None if force else CheckedClients()
-    leaving = leave.LeavingMachine(node_name(host), identity, successor, authority, is_stacked, clients)
+    spec = unknown.attempt(lambda: cluster_description.read_description(host), errors.ConfigInvalid)
+    network = providers.of(spec) if isinstance(spec, ClusterSpec) else None
+    leaving = leave.LeavingMachine(
+        node_name(host), identity, successor, authority, is_stacked, clients, network=network
+    )
     return LeavePlan(leave.leave_steps("leave", leaving), access)
 
 

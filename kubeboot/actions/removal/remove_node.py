@@ -15,6 +15,7 @@ from kubeboot.actions.setup import existing_settings
 from kubeboot.actions.workloads.guard import WorkloadGuard
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.etcd import external_etcd, local_member
+from kubeboot.components.network import providers
 from kubeboot.components.node.local_volumes import claims_on
 from kubeboot.components.node.server_clients import CheckedClients
 from kubeboot.components.workloads.turns import Turn
@@ -150,11 +151,13 @@ def _plan(
     serves = not {*removed.identity.addresses}.isdisjoint(cluster.control_planes)
     clients = CheckedClients() if serves else None
     is_server = serves or not removed.is_worker
+    spec = cluster_spec(cluster.api)
     leaving = leave.LeavingMachine(
-        removed.name, removed.identity, successor, cluster.authority, cluster.stacked, clients, is_server
-    )
+        removed.name, removed.identity, successor, cluster.authority, cluster.stacked, clients, is_server,
+        providers.of(spec) if is_server else None,
+    )  # fmt: skip
     draining = leave.Draining(options.drain_timeout.total_seconds(), options.ignore_preflight, turn)
-    title = f"{removed.name}: remove it from {affiliation.describe(cluster_spec(cluster.api))}"
+    title = f"{removed.name}: remove it from {affiliation.describe(spec)}"
     plan = leave.plan_removal(cluster.host.name, leaving, None if options.force else draining)
     return dataclasses.replace(plan, title=title)
 

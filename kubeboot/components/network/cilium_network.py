@@ -76,6 +76,9 @@ class Cilium(PodNetwork):
             commands=("tc",),
         )
 
+    def departure_steps(self, prefix: str, leaving: str = "") -> tuple[Step, ...]:
+        return (cilium_operator.departure_step(prefix, leaving),)
+
     def machine_steps(self, node: NodeSettings) -> tuple[Step, ...]:
         return (cilium_cleanup.record_step(node.name),) if node.is_node else ()
 

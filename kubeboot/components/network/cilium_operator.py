@@ -27,25 +27,37 @@ def steps(node: NodeSettings) -> tuple[Step, ...]:
         on=node.name,
         requires=frozenset({"node/mark"}),
         after=frozenset({f"{CLUSTER}:addons/{cilium.NAME}/"}),
+        ignored=node.mislabelled,
     )
     return (step,) if node.role == "control_plane" else ()
+
+
+def departure_step(prefix: str, leaving: str) -> Step:
+    """Return the step that removes a replica which would find no control plane."""
+    title = "Match the replicas of Cilium's operator to the remaining control planes"
+    return ScaleOperator(
+        id=f"{prefix}/cilium-operator", title=title, on=CLUSTER, ignored=frozenset({leaving})
+    )
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class ScaleOperator(ApiStep):
     """Gives the operator two replicas if two control planes accept it, unless the user decides the number."""
 
+    ignored: frozenset[str] = frozenset()
+    """The Nodes that do not count, although they have the control plane's label."""
+
     def _check(self, view: View) -> Check:
-        replicas = missing_replicas(view.api)
+        replicas = missing_replicas(view.api, self.ignored)
         return Ok() if replicas is None else Drift(f"scale {cilium.OPERATOR} to {replicas}", "change")
 
     def apply(self, target: Target, values: Values) -> None:
-        if (replicas := missing_replicas(target.api)) is not None:
+        if (replicas := missing_replicas(target.api, self.ignored)) is not None:
             patch = {"spec": {"replicas": replicas}}
             target.api.patch_merge("apps/v1", "Deployment", cilium.OPERATOR, patch, cilium.NAMESPACE)
 
 
-def missing_replicas(api: ApiView) -> int | None:
+def missing_replicas(api: ApiView, ignored: frozenset[str] = frozenset()) -> int | None:
     """Return the number of replicas that the operator should get, or None if it needs no change."""
     record = addon_records.read(api, cilium.NAME)
     operator = api.get("apps/v1", "Deployment", cilium.OPERATOR, cilium.NAMESPACE)
@@ -54,9 +66,14 @@ def missing_replicas(api: ApiView) -> int | None:
     if derived.value_at(record.options.get(cilium.VALUES), cilium_values.REPLICAS) is not None:
         return None
     tolerations = operator["spec"]["template"]["spec"].get("tolerations") or ()
-    planes = api.list("v1", "Node", labels=CONTROL_PLANE_LABEL, keep=lambda node: node.get("spec") or {})
+    listed = api.list("v1", "Node", labels=CONTROL_PLANE_LABEL, keep=_name_and_spec)
+    planes = (spec for name, spec in listed if name not in ignored)
     wanted = max(1, min(_MOST, sum(_accepts(each, tolerations) for each in planes)))
     return None if operator["spec"].get("replicas", 1) == wanted else wanted
+
+
+def _name_and_spec(node: Object) -> tuple[str, Object]:
+    return node["metadata"]["name"], node.get("spec") or {}
 
 
 def _accepts(node_spec: Object, tolerations: Iterable[Object]) -> bool:

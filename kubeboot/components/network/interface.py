@@ -111,6 +111,14 @@ class PodNetwork:
         """Return the steps that prepare any machine, before its kubelet starts."""
         return ()
 
+    def daemon_sets(self) -> frozenset[tuple[str, str]]:
+        """Return the namespace and name of its agents' DaemonSet, which is not a built-in one."""
+        return frozenset({(self.agent.namespace, self.agent.daemon_set)} if self.agent else ())
+
+    def departure_steps(self, prefix: str, leaving: str = "") -> tuple[Step, ...]:
+        """Return the steps that adapt it to fewer control planes. The Node `leaving` no longer counts."""
+        return ()
+
     def file_steps(self, node: NodeSettings) -> tuple[Step, ...]:
         """Return those of `node_steps` that precede the Node's registration, which may remove their files."""
         return ()

@@ -24,16 +24,21 @@ _KINDS = ("DaemonSet", "Deployment")
 class RestartSystemPods(ApiStep):
     """Restarts the pods of system namespaces and addons that started before this CA was published.
 
-    If `manages_network` is false, the pods of the user-managed pod network are restarted too.
+    If `manages_network` is false, the pods of the user-managed pod network are restarted too. So are those
+    of the pod network's `addon` after a hand-over, because no pod starts without them. `only` limits the step
+    to these DaemonSets.
     """
 
     authority: str
     manages_network: bool = True
+    addon: str | None = None
+    only: frozenset[tuple[str, str]] = frozenset()
 
     def _check(self, view: View) -> Check:
         names = ", ".join(each["metadata"]["name"] for each in self._older(view.api))
         warning = ""
-        if left := shortened(addon_records.read_unmanaged(view.api)):
+        unmanaged = () if self.only else addon_records.read_unmanaged(view.api)
+        if left := shortened([name for name in unmanaged if name != self.addon]):
             warning = (
                 f"the pods of addons that are handed over are not restarted: {left}; restart them after the"
                 " rotation with `kubectl rollout restart`, so that they read the new CA"
@@ -54,10 +59,15 @@ class RestartSystemPods(ApiStep):
             **dict.fromkeys(SYSTEM_NAMESPACES),
             **({} if self.manages_network else dict.fromkeys(other_pod_network.list_namespaces(api))),
         }
-        unmanaged = {record.name: record.objects for record in records if not record.is_managed}
+        unmanaged = {each.name: each.objects for each in records if not each.is_managed}
+        unmanaged.pop(self.addon or "", None)
         for namespace in sorted(labels):
             for kind in _KINDS:
                 for each in api.list("apps/v1", kind, namespace, labels[namespace]):
+                    if self.only and (
+                        kind != "DaemonSet" or (namespace, each["metadata"]["name"]) not in self.only
+                    ):
+                        continue
                     annotations = each["spec"]["template"].get("metadata", {}).get("annotations") or {}
                     if annotations.get(ANNOTATION) != self.authority and not _is_of(unmanaged, each):
                         yield each

@@ -245,6 +245,8 @@ class NodeUpgraded(waits.NodeReady):
     """Waits until the Node is Ready with this kubelet version and its network pods are Ready too."""
 
     version: str = ""
+    agents: frozenset[tuple[str, str]] = frozenset()
+    """The pod network's DaemonSets, apart from built-in ones."""
 
     @property
     def sentence(self) -> str:
@@ -257,7 +259,8 @@ class NodeUpgraded(waits.NodeReady):
         return super().check_node(node, view) or self._waiting_pod(view)
 
     def _waiting_pod(self, view: View) -> str | None:
-        pods = (pod for pod, owner in daemon_pods(view.api, self.name) if owner in addons.daemon_sets())
+        own = addons.daemon_sets() | self.agents
+        pods = (pod for pod, owner in daemon_pods(view.api, self.name) if owner in own)
         waiting = next((pod for pod in pods if not waits.is_ready(pod)), None)
         return f"{full_name(waiting)} is not Ready" if waiting else None
 
@@ -277,22 +280,24 @@ class DaemonSetsRolledOut:
 
     deadline: float = 600.0
     sentence: str = "kube-proxy and flannel to be replaced on every Node"
+    names: frozenset[tuple[str, str]] = frozenset()
+    """The DaemonSets to wait for instead of the built-in ones."""
 
     def unmet_reason(self, view: View, values: Values) -> str | None:
-        return next(_unfinished_rollouts(view.api, own=True), None)
+        return next(_unfinished_rollouts(view.api, self.names or addons.daemon_sets(), own=True), None)
 
     def explain(self, view: View) -> str:
         return "see `kubectl get daemonsets,pods -A -o wide`"
 
 
-def _unfinished_rollouts(api: ApiView, *, own: bool) -> Iterator[str]:
-    """Describe the unfinished rollouts in system namespaces, of kubeboot's DaemonSets or of all others."""
+def _unfinished_rollouts(api: ApiView, names: frozenset[tuple[str, str]], *, own: bool) -> Iterator[str]:
+    """Describe the unfinished rollouts in system namespaces, of these DaemonSets or of all others."""
     silent = waits.count_silent_nodes(api)
     for each in (
         each for namespace in SYSTEM_NAMESPACES for each in api.list("apps/v1", "DaemonSet", namespace)
     ):
         meta, status = each["metadata"], each.get("status", {})
-        if ((meta["namespace"], meta["name"]) in addons.daemon_sets()) is not own:
+        if ((meta["namespace"], meta["name"]) in names) is not own:
             continue
         wanted = status.get("desiredNumberScheduled", 0) - silent
         done = min(status.get("updatedNumberScheduled", 0), status.get("numberAvailable", 0))
@@ -309,7 +314,7 @@ def _unfinished_rollouts(api: ApiView, *, own: bool) -> Iterator[str]:
 
 def describe_other_daemon_sets(api: ApiView) -> str:
     """Describe the unfinished rollouts of user-managed DaemonSets in system namespaces, or return ""."""
-    return "; ".join(_unfinished_rollouts(api, own=False))
+    return "; ".join(_unfinished_rollouts(api, addons.daemon_sets(), own=False))
 
 
 def describe_other_pods(api: ApiView, node: str) -> str:

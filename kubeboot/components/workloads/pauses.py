@@ -12,11 +12,16 @@ _WORK = {
     "local-path": "creating and deleting volumes",
     "metallb": "assigning LoadBalancer addresses",
 }
+_OTHER_WORK = {("io.cilium/app", "operator"): "removing Cilium's unused identities and endpoints"}
+"""By a label of the pod, for the charts that kubeboot renders."""
 
 
 def work_of(pod: Object) -> str:
     """Return what this pod does if it is such a controller, or else ""."""
-    return work_of_addon(pod) if controllers.selects_control_planes(pod) else ""
+    if not controllers.selects_control_planes(pod):
+        return ""
+    labels = (pod["metadata"].get("labels") or {}).items()
+    return next((_OTHER_WORK[label] for label in labels if label in _OTHER_WORK), work_of_addon(pod))
 
 
 def work_of_addon(pod: Object) -> str:

@@ -118,7 +118,7 @@ class RestoredCluster(NewCluster):
         elif name != self._first.name and name not in self._factory.survivors:
             yield StepFinished("join", name, "Join the restored cluster", "later", 0.0, 0.0)
         if name == self._control_plane.name:
-            yield from report.later(restore.plan_removal(name, self.lost_nodes), name)
+            yield from report.later(restore.plan_removal(name, self.lost_nodes, self._factory.spec), name)
 
     def record_start(self) -> None:
         """Record the restore and the cluster ID first, so that a later run recognizes the other machines."""
@@ -186,7 +186,7 @@ class RestoredCluster(NewCluster):
     def _remove(self, cluster: Cluster, lost: Iterable[NodeInfo]) -> None:
         current = {node.name: node.machine_id for node in cluster.surroundings.peers}
         unclaimed = (node for node in lost if current.get(node.name, node.machine_id) == node.machine_id)
-        self._run_on_first(cluster, restore.plan_removal(cluster.lead.name, unclaimed))
+        self._run_on_first(cluster, restore.plan_removal(cluster.lead.name, unclaimed, self._factory.spec))
 
     def wait_for_addons(self) -> None:
         """Wait for DNS and the addons, unless their pods may be on a machine that is not connected."""

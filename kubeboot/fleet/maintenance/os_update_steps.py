@@ -120,11 +120,14 @@ class ReleaseVirtualIp(waits.Await):
 class NodeWorks(waits.NodeReady):
     """The Node is Ready, and so are the network's pods on it. Their status may be from before the reboot."""
 
+    agents: frozenset[tuple[str, str]] = frozenset()
+    """The pod network's DaemonSets, apart from built-in ones."""
+
     def check_node(self, node: Object, view: View) -> str | None:
         return super().check_node(node, view) or self._waiting_pod(view)
 
     def _waiting_pod(self, view: View) -> str | None:
-        own = addons.daemon_sets()
+        own = addons.daemon_sets() | self.agents
         pods = [pod for pod, owner in upgrade_steps.daemon_pods(view.api, self.name) if owner in own]
         waiting = [pod for pod in pods if not waits.is_ready(pod)]
         if not waiting:

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from kubeboot.components.control_plane import availability, control_plane_pods
 from kubeboot.components.etcd import etcd_version
 from kubeboot.components.load_balancer import haproxy
+from kubeboot.components.network import providers
 from kubeboot.components.node import drain, volumes
 from kubeboot.components.workloads.turns import Turn
 from kubeboot.components.workloads.view import ClusterView
@@ -97,6 +98,7 @@ def plan_return(spec: ClusterSpec, node: NodeSettings, *, is_updated: bool) -> P
     """Wait until everything on the machine is healthy, then uncordon its Node."""
     name, is_node = node.name, node.is_node
     balancer = haproxy.ApiServerAnswers(addresses.loopback(node.address), spec.load_balancer.port)
+    works = os_update_steps.NodeWorks(name, agents=providers.of(spec).daemon_sets())
     table: tuple[tuple[bool, str, str, Condition], ...] = (
         (runs_etcd(spec, node), "etcd", "etcd", etcd_version.MemberRuns(name)),
         (
@@ -105,7 +107,7 @@ def plan_return(spec: ClusterSpec, node: NodeSettings, *, is_updated: bool) -> P
             "the API server",
             control_plane_pods.ApiServerReady(name, was_stopped=True),
         ),
-        (is_node, "node", name, os_update_steps.NodeWorks(name)),
+        (is_node, "node", name, works),
         (node.role == "load_balancer", "haproxy", "haproxy", balancer),
     )
     steps: list[Step] = [

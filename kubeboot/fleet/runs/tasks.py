@@ -13,7 +13,7 @@ from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import endpoint_network, existing_settings, preflight
 from kubeboot.components.cluster import identity
 from kubeboot.components.etcd import etcd_machine, local_member
-from kubeboot.config import etcd_access
+from kubeboot.config import etcd_access, existing_cluster
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.spec import ClusterSpec, NodeOptions, Taint
 from kubeboot.engine.plan import Plan
@@ -136,7 +136,7 @@ class TaskFactory:
         is_member = machine.name in etcd.members and etcd.invitation is not None
         spec, node = self._settings(machine, None, hosts[0] if hosts else None, is_running=is_member)
         merged = etcd_member.merge_existing_settings(machine.view(), spec, upgrading=self.upgrading)
-        spec = etcd_access.with_machine_settings(spec, merged)
+        spec = _with_pod_network(etcd_access.with_machine_settings(spec, merged), spec)
         plan = self._complete(
             machine,
             node,
@@ -176,7 +176,9 @@ class TaskFactory:
             return Task(machine, node.name, plan, cluster.api, others, node, is_member, former)
         is_lead = machine.name == cluster.lead.name
         node = dataclasses.replace(
-            node, other_addresses=(*node.other_addresses, *cluster.second_addresses(machine.facts))
+            node,
+            other_addresses=(*node.other_addresses, *cluster.second_addresses(machine.facts)),
+            mislabelled=cluster.mislabelled,
         )
         has_api_server = restarts.has_api_server(machine.view())
         plan = up.plan_control_plane(
@@ -355,3 +357,13 @@ def _is_member(machine: ConnectedMachine, cluster: Cluster, role: Role) -> bool:
 
 
 _PLANS = {"worker": up.plan_worker, "load_balancer": up.plan_load_balancer}
+
+
+def _with_pod_network(machine: ClusterSpec, cluster: ClusterSpec) -> ClusterSpec:
+    """An etcd machine does not store the pod network, which decides what the cluster's artifacts include."""
+    wanted = cluster.networking
+    if machine.networking.pod_network == wanted.pod_network:
+        return machine
+    return existing_cluster.with_networking(
+        machine, pod_network=wanted.pod_network, kube_proxy=wanted.kube_proxy
+    )

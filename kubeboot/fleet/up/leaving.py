@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 from kubeboot import errors
 from kubeboot.components.etcd import local_member, snapshots
+from kubeboot.components.network import providers
 from kubeboot.components.node import volumes
 from kubeboot.components.node.server_clients import CheckedClients
 from kubeboot.components.other_software import scope as reset_scope
@@ -208,8 +209,9 @@ def _leave_cluster(
     authority, has_stacked_etcd = cluster.shared_files["ca.crt"], cluster.facts.spec.etcd.external is None
     identity = MachineIdentity(node.name, addresses=node.addresses)
     is_server = departure.role == "control_plane"
+    network = providers.of(cluster.facts.spec) if is_server else None
     going = leave.LeavingMachine(
-        node.name, identity, staying, authority, has_stacked_etcd, clients, is_server
+        node.name, identity, staying, authority, has_stacked_etcd, clients, is_server, network
     )
     plan = leave.plan_removal(lead.name, going, None if departure.abandoned_node else draining)
     plan = dataclasses.replace(plan, title="leaving the cluster")

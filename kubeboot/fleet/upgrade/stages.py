@@ -14,6 +14,7 @@ from kubeboot import waiting
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.etcd import etcd_version, raft_snapshot, stacked_etcd, v2_store
 from kubeboot.components.kubelet import version_change
+from kubeboot.components.network import providers
 from kubeboot.components.node import drain
 from kubeboot.components.upgrade import upgrade_steps
 from kubeboot.components.workloads.turns import Turn
@@ -329,18 +330,23 @@ class ClusterUpgrade(StagedRun):
             )
 
     def _wait_for_proxies(self) -> None:
-        """Wait until a user-managed Service proxy watches again, or it would send traffic to evicted pods.
+        """Wait until another Service proxy watches again, or it would send traffic to evicted pods.
 
         Proxies do not report the state of their watches. kubeboot's kube-proxy has just been restarted.
         """
         if seconds := self._stale_proxies.remaining:
-            self._announce(f"waiting {seconds:.0f} s for your Service proxy to reconnect to the API server")
+            agent = providers.of(self._run.factory.spec).agent
+            proxy = agent.title if agent else "your Service proxy"
+            self._announce(f"waiting {seconds:.0f} s for {proxy} to reconnect to the API server")
             self._run.runner.stop.wait(seconds)
             self._require_healthy()
 
     def _plan_machine(self, task: Task) -> Plan:
         version, restarts = self._run.factory.spec.kubernetes_version, self._restarts_pods
-        return plans.plan_machine(task.plan, node_of(task), version, self._port, restarts_pods=restarts)
+        agents = providers.of(self._run.factory.spec).daemon_sets()
+        return plans.plan_machine(
+            task.plan, node_of(task), version, self._port, restarts_pods=restarts, agents=agents
+        )
 
     def _replace_kubelet(self, task: Task, turn: Turn | None, drains: bool, has_changes: bool) -> None:
         """Replace everything on one machine."""

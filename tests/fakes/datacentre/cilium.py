@@ -11,7 +11,7 @@ import ipaddress
 import json
 from typing import TYPE_CHECKING, Any
 
-from kubeboot.host.model import DeviceRoute, IptablesTable, Link, Mount, RoutingRule
+from kubeboot.host.model import Chain, DeviceRoute, Link, Mount, RoutingRule, Rule
 from kubeboot.kube.clients.http import Endpoint
 from tests.fakes.datacentre import pods
 from tests.fakes.datacentre.cilium_chart import AGENT_LABELS, NOT_READY, OPERATOR_LABELS
@@ -26,6 +26,8 @@ SETTINGS = {"networking": {"podNetwork": "cilium"}}
 CONFIG = "/etc/cni/net.d/05-cilium.conflist"
 TUNNEL = "cilium_vxlan"
 _NODES = "/run/cilium/state/nodes.json"
+_HEADER = "/run/cilium/state/globals/node_config.h"
+_PIDS = 2 * 10**6
 _FILES = {
     CONFIG: b'{"cniVersion": "1.0.0", "name": "cilium", "plugins": [{"type": "cilium-cni"}]}',
     "/opt/cni/bin/cilium-cni": b"program",
@@ -38,7 +40,9 @@ _FILES = {
 _PINS = ("/sys/fs/bpf/cilium", "/sys/fs/bpf/tc")
 _CGROUPS = Mount("none", "/run/cilium/cgroupv2", "cgroup2", ("rw",))
 _RULE = RoutingRule(4, 9, 2004, "fwmark 0x200/0xf00")
-_CHAINS = {"filter": ("INPUT", "FORWARD"), "nat": ("POSTROUTING",), "raw": ("PREROUTING",)}
+_HOOKS = (("filter", "INPUT"), ("filter", "FORWARD"), ("nat", "POSTROUTING"))
+_CHAINS = tuple(Chain("ip", table, f"CILIUM_{hook}") for table, hook in _HOOKS)
+_JUMPS = tuple(Rule("ip", table, hook, f"jump CILIUM_{hook}") for table, hook in _HOOKS)
 _KINDS = {
     "CiliumNode": "Cluster",
     "CiliumClusterwideNetworkPolicy": "Cluster",
@@ -52,6 +56,7 @@ class Agent:
 
     pod: str
     """The uid of its pod."""
+    pid: int
     client: Endpoint
     address: str
     ranges: tuple[str, ...]
@@ -105,7 +110,8 @@ def run_agent(machine: Machine, store: Store, node: Any, pod: Any) -> bool:
         if not (config and has_kinds and "podCIDRs" in node["spec"] and _is_connected(machine, client)):
             return False
         address, ranges = node["status"]["addresses"][0]["address"], tuple(node["spec"]["podCIDRs"])
-        agent = machine.cilium_agent = Agent(pod["metadata"]["uid"], client, address, ranges)
+        pid = _PIDS + store.revision
+        agent = machine.cilium_agent = Agent(pod["metadata"]["uid"], pid, client, address, ranges)
         _set_up(machine, agent, config["data"])
     if not works(machine):
         return False
@@ -123,6 +129,9 @@ def _routers(ranges: tuple[str, ...]) -> list[str]:
 def _set_up(machine: Machine, agent: Agent, config: dict[str, str]) -> None:
     for path, data in _FILES.items():
         machine.leave(path, data)
+    machine.leave(_HEADER)
+    machine.files[_HEADER] = File(f"/*\n cilium.v4.external.str {agent.address}\n */\n".encode())
+    machine.later_changes.add((agent.pid, _HEADER))
     machine.dirs[_CGROUPS.point] = Dir()
     machine.mount_table = list(dict.fromkeys((*machine.mount_table, _CGROUPS)))
     machine.rule_table = list(dict.fromkeys((*machine.rule_table, _RULE)))
@@ -132,13 +141,8 @@ def _set_up(machine: Machine, agent: Agent, config: dict[str, str]) -> None:
         Link(TUNNEL, "vxlan"),
     )
     machine.link_table |= {link.name: link for link in links}
-    tables = {(each.tool, each.name): each for each in machine.iptables_tables}
-    for name, hooks in _CHAINS.items():
-        old = tables.get(("iptables-nft", name), IptablesTable("iptables-nft", name))
-        chains = dict.fromkeys((*old.chains, *(f"CILIUM_{hook}" for hook in hooks)))
-        rules = dict.fromkeys((*old.rules, *(f"{hook} -j CILIUM_{hook}" for hook in hooks)))
-        tables[old.tool, name] = dataclasses.replace(old, chains=tuple(chains), rules=tuple(rules))
-    machine.iptables_tables = list(tables.values())
+    machine.chains = list(dict.fromkeys((*machine.chains, *_CHAINS)))
+    machine.earlier_rules = list(dict.fromkeys((*machine.earlier_rules, *_JUMPS)))
     enforces = config["enable-k8s-networkpolicy"] == "true"
     machine.cilium_datapath = Datapath(agent.ranges[0], int(config["tunnel-port"]), enforces, frozenset())
 
@@ -179,14 +183,8 @@ def power_off(machine: Machine) -> None:
     for table in (machine.files, machine.dirs):
         for path in [path for path in table if below(path, (*_PINS, "/run/cilium"))]:
             del table[path]
-    machine.iptables_tables = [
-        dataclasses.replace(
-            table,
-            chains=tuple(each for each in table.chains if "CILIUM" not in each),
-            rules=tuple(each for each in table.rules if "CILIUM" not in each),
-        )
-        for table in machine.iptables_tables
-    ]
+    machine.chains = [each for each in machine.chains if each not in _CHAINS]
+    machine.earlier_rules = [each for each in machine.earlier_rules if each not in _JUMPS]
 
 
 def datapath_of(machine: Machine) -> Datapath | None:
@@ -210,7 +208,8 @@ def leftovers(machine: Machine) -> list[str]:
         *machine.link_table,
         *(each.point for each in machine.mount_table),
         *(route.device for route in machine.route_table),
-        *(each for table in machine.iptables_tables for each in (*table.chains, *table.rules)),
+        *(each.name for each in machine.chains),
+        *(each.text for each in machine.earlier_rules),
     )
     found = [name for name in names if "cilium" in name.lower() or name.startswith("lxc")]
     return found + ["routing rule"] * (_RULE in machine.rule_table)

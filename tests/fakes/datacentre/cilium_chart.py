@@ -15,8 +15,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from kubeboot import artifacts
 from kubeboot.actions.charts.helm import Chart, HelmFailed
+from kubeboot.artifacts import tools
 from kubeboot.config.derived import value_at
 
 if TYPE_CHECKING:
@@ -55,9 +55,8 @@ def replacements(centre: DataCentre) -> Iterator[tuple[object, str, object]]:
         found = objects(chart.path.removeprefix(_ARCHIVE), json.loads(chart.files[0].content or b"{}"))
         return "".join(f"---\n{json.dumps(each)}\n" for each in found).encode()
 
-    if tools := getattr(artifacts, "tools", None):
-        yield tools, "open_chart", open_chart
-        yield tools, "open_helm", lambda *_, **__: contextlib.nullcontext(Path("/nonexistent/helm"))
+    yield tools, "open_chart", open_chart
+    yield tools, "open_helm", lambda *_, **__: contextlib.nullcontext(Path("/nonexistent/helm"))
     yield Chart, "render", render
 
 

@@ -225,7 +225,9 @@ class Etcd(Program):
         entry = self.machine.centre.values[base64.b64decode(data["value"])]
         resource, name = locate(_key(data["key"]))
         self.store.revision += 1
-        self.store.commit(resource, name, entry.at(self.store.revision))
+        written = entry.at(self.store.revision)
+        vars(written)["value"] = entry.value  # etcd keeps the bytes that it is given
+        self.store.commit(resource, name, written)
 
     def _deleterange(self, data: Any) -> Any:
         revision = self.store.revision

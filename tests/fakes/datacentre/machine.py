@@ -487,6 +487,7 @@ class Machine(FakeHost):
         return (
             super().processes()
             + flanneld
+            + ((Process(self.cilium_agent.pid, "cilium-agent"),) if self.cilium_agent and running else ())
             + tuple(
                 Process(
                     _POD_PIDS + each.number, "main", f"/kubepods.slice/pod{uid}.slice/{each.id}.scope", ()
@@ -535,6 +536,9 @@ class Machine(FakeHost):
         with self._change("kill", str(pid)):
             if pid == _FLANNEL_PID:
                 self.flannel_pod = {}
+            if self.cilium_agent and pid == self.cilium_agent.pid:
+                self.cilium_agent = None
+                self.centre.invalidate()
             for name, program in tuple(self.programs.items()):
                 if program.pid == pid and number == signal.SIGUSR2:
                     self._reload_haproxy()

@@ -12,7 +12,7 @@ from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.credentials import shared_certs
 from kubeboot.components.etcd import data, etcd_machine, stacked_etcd
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
-from kubeboot.components.network import coredns
+from kubeboot.components.network import coredns, providers
 from kubeboot.components.node import drain, leave
 from kubeboot.components.optional_addons import enabled_addons
 from kubeboot.config.node import NodeSettings
@@ -162,7 +162,7 @@ def without_pending(plan: Plan, host: str) -> Plan:
     return with_last_step(plan, step)
 
 
-def plan_removal(host: str, lost: Iterable[NodeInfo]) -> Plan:
+def plan_removal(host: str, lost: Iterable[NodeInfo], spec: ClusterSpec) -> Plan:
     """Delete the Nodes of lost machines, and their pods, which their controllers then create elsewhere."""
     steps: list[Step] = []
     for node in lost:
@@ -185,6 +185,8 @@ def plan_removal(host: str, lost: Iterable[NodeInfo]) -> Plan:
         for step in tuple(steps)
         if isinstance(step, leave.DeleteNode)
     )
+    adapting = providers.of(spec).departure_steps(COMMAND) if steps else ()
+    steps += (dataclasses.replace(step, requires=deleted) for step in adapting)
     return Plan(COMMAND, "remove the lost machines", tuple(steps), {host: "control_plane"})
 
 

@@ -16,6 +16,8 @@ from kubeboot.components.control_plane.static_pod import EnsureStaticPod, PodRea
 from kubeboot.components.credentials import certificates
 from kubeboot.components.kubelet import serving
 from kubeboot.components.load_balancer import haproxy
+from kubeboot.components.network import providers
+from kubeboot.components.network.interface import PodNetwork
 from kubeboot.components.rotation import rotation_steps, system_pods
 from kubeboot.components.rotation.rotation_steps import Use
 from kubeboot.components.upgrade import upgrade_steps
@@ -187,7 +189,10 @@ def plan_restarts(host: str, signer: build.KeyPair, spec: ClusterSpec) -> Plan:
         on=CLUSTER,
         authority=rotation_steps.fingerprint(signer),
         manages_network=spec.networking.traits.is_managed,
+        addon=spec.networking.traits.addon,
     )
+    agents = _restart_agents(restart, providers.of(spec))
+    restart = dataclasses.replace(restart, requires=frozenset(step.id for step in agents))
     held = ReplaceHeldPods(
         id="rotation/held-pods",
         title="Replace pods that have not been restarted yet",
@@ -203,5 +208,30 @@ def plan_restarts(host: str, signer: build.KeyPair, spec: ClusterSpec) -> Plan:
         condition=upgrade_steps.DaemonSetsRolledOut(),
         cost=30.0,
     )
-    steps = (restart, held, replaced)
+    steps = (*agents, restart, held, replaced)
     return Plan(COMMAND, "restart the system pods", steps, {host: "control_plane"})
+
+
+def _restart_agents(restart: system_pods.RestartSystemPods, network: PodNetwork) -> tuple[Step, ...]:
+    """Restart the pod network's agents first: while one is down, no new pod starts on its Node."""
+    if network.agent is None:
+        return ()
+    names, title = network.daemon_sets(), network.agent.title
+    first = dataclasses.replace(restart, id="rotation/agents", title=f"Restart {title}", only=names)
+    held = ReplaceHeldPods(
+        id="rotation/held-agents",
+        title="Replace agents that have not been restarted yet",
+        on=CLUSTER,
+        requires=frozenset({first.id}),
+        daemon_sets=names,
+    )
+    sentence = f"{title} to be replaced on every Node"
+    replaced = waits.Await(
+        id="rotation/agents-ready",
+        title=f"Wait for {title} on every Node",
+        on=CLUSTER,
+        requires=frozenset({held.id}),
+        condition=upgrade_steps.DaemonSetsRolledOut(network.ready_seconds, sentence, names),
+        cost=30.0,
+    )
+    return (first, held, replaced)
