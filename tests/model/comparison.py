@@ -7,7 +7,8 @@ from collections.abc import Iterator
 
 from kubeboot.components.network import handover
 from kubeboot.engine.journal import STATE_DIR
-from tests.fakes.datacentre import pod_network
+from tests.fakes.datacentre import cilium, pod_network, pods
+from tests.fakes.datacentre.cilium_chart import OPERATOR_LABELS
 from tests.fakes.datacentre.machine import Machine
 from tests.fakes.datacentre.programs import Haproxy
 from tests.model import facts
@@ -28,14 +29,15 @@ def differences(estate: Estate, cluster: Cluster) -> Iterator[str]:
     for name in cluster.having(CONTROL_PLANE):
         if estate.centre[name].content(_VACANCY):
             yield f"{name} still records that it has no cluster"
-    for compare in (_members, _load_balancers, _pod_network) if serving else ():
+    for compare in (
+        (_members, _load_balancers, _cilium if cluster.has_cilium else _flannel) if serving else ()
+    ):
         yield from compare(estate, cluster)
 
 
 def is_reset(machine: Machine) -> bool:
-    return not (
-        machine.programs or STATE_DIR in machine.dirs or machine.content("/etc/kubernetes/kubelet.conf")
-    )
+    has_files = STATE_DIR in machine.dirs or machine.content("/etc/kubernetes/kubelet.conf")
+    return not (machine.programs or has_files or cilium.leftovers(machine))
 
 
 def _facts(estate: Estate, cluster: Cluster) -> Iterator[str]:
@@ -81,7 +83,7 @@ def _load_balancers(estate: Estate, cluster: Cluster) -> Iterator[str]:
                     yield f"the haproxy of {name} cannot use {server.machine.name}"
 
 
-def _pod_network(estate: Estate, cluster: Cluster) -> Iterator[str]:
+def _flannel(estate: Estate, cluster: Cluster) -> Iterator[str]:
     encryption = facts.ENCRYPTION.fact
     behind = {each.machine for each in cluster.behind if each.fact == encryption}
     nodes = [estate.centre[name] for name in cluster.nodes if name not in behind]
@@ -92,3 +94,18 @@ def _pod_network(estate: Estate, cluster: Cluster) -> Iterator[str]:
     for node in nodes:
         if node.rule_table or handover.NFT_TABLE in node.nft:
             yield f"{node.name} still has the temporary rules of a switch"
+
+
+def _cilium(estate: Estate, cluster: Cluster) -> Iterator[str]:
+    store, nodes = estate.api_servers(cluster)[0].store, [estate.centre[name] for name in cluster.nodes]
+    yield from (f"Cilium does not work on {each.name}" for each in nodes if not cilium.works(each))
+    for source, target in itertools.permutations(nodes, 2):
+        if not cilium.delivers(source, target):
+            yield f"{source.name} does not reach the pods of {target.name}"
+    for name in store.tables["daemonsets"]:
+        if any(each in name for each in ("kube-proxy", "flannel", "network-policies")):
+            yield f"{name} runs beside Cilium"
+    if not cluster.stale_nodes and cluster.wanted[facts.CILIUM_IS_HANDED_OVER] == {False}:
+        operators = pods.selected(store, "kube-system", {"matchLabels": OPERATOR_LABELS})
+        if (found := list(map(pods.is_ready, operators))) != [True] * len(cluster.having(CONTROL_PLANE)[:2]):
+            yield f"the readiness of Cilium's operators is {found}"

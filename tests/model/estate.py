@@ -36,6 +36,7 @@ class Estate:
     def _describe(self, cluster: Cluster, topology: sites.Topology) -> None:
         cluster.members = topology.roles(cluster.label)
         cluster.wanted[facts.VERSION] = frozenset({facts.minor(topology.version)})
+        cluster.has_cilium = topology.pod_network == "cilium"
         if topology.origin == "addresses":
             self.copy_saved_file(cluster)
         if topology.origin == "cloud-init":
@@ -51,8 +52,8 @@ class Estate:
         self.clusters.append(cluster)
         self.deploy(cluster, "shop")
 
-    def new_cluster(self, name: str = "kubernetes") -> Cluster:
-        self.clusters.append(Cluster(chr(ord("a") + len(self.clusters)), name))
+    def new_cluster(self, name: str = "kubernetes", *, has_cilium: bool = False) -> Cluster:
+        self.clusters.append(Cluster(chr(ord("a") + len(self.clusters)), name, has_cilium=has_cilium))
         return self.clusters[-1]
 
     def copy_saved_file(self, cluster: Cluster) -> None:

@@ -161,7 +161,7 @@ def _raises_file_limit(machine: Machine) -> list[bool]:
 
 def _restricts_metrics(machine: Machine) -> list[bool]:
     script = machine.content(restricted_ports.SCRIPT)
-    return [b"{ 10249 }" in script] if script else []
+    return [bool(re.search(rb"\{ (10249|9962)\b", script))] if script else []
 
 
 ISSUER = "https://login.example.org"
@@ -246,10 +246,31 @@ SETTINGS = (
 )
 
 
+# --- Cilium ---
+
+CILIUM_CONFIG = "kube-system/cilium-config"
+
+
+def _in_cilium_config(key: str, value: str) -> Reader:
+    return _in_data(
+        lambda store: (store.get("configmaps", CILIUM_CONFIG) or {}).get("data", {}).get(key) == value
+    )
+
+
+CILIUM_VALUE = Setting(
+    Fact("addons.cilium.values.debug.enabled", Home.DATA, _in_cilium_config("debug", "true")),
+    True,
+    (False, None),
+)
+CILIUM_IS_HANDED_OVER = Fact("Cilium is handed over", Home.DATA, lambda _: [])
+FOREIGN_MTU = Fact("another tool's change to Cilium lasts", Home.DATA, _in_cilium_config("mtu", "1400"))
+NOT_WITH_CILIUM = (ENCRYPTION, DUAL_STACK, GATEWAY)
+
+
 def requested_by(document: Any) -> dict[Fact, bool]:
     """Return the facts that the settings of a Cluster file ask for."""
     found = {}
-    for setting in SETTINGS:
+    for setting in (*SETTINGS, CILIUM_VALUE):
         value = functools.reduce(lambda part, key: part.get(key, {}), setting.fact.name.split("."), document)
         if value == setting.on or value in setting.off:
             found[setting.fact] = value == setting.on

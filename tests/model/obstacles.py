@@ -35,7 +35,7 @@ _NO_API = "KB_API|KB_UNREACHABLE|KB_NO_CONTROL_PLANE|KB_ETCD_SILENT|quorum"
 
 
 def find(estate: Estate, command: Command) -> list[Obstacle]:
-    finders = (_contradictions, _wrong_machines, _outages, _unfinished_changes, _pending_settings)
+    finders = (_contradictions, _wrong_machines, _outages, _unfinished_changes, _pending_settings, _cilium)
     return [*command.obstacles, *(each for finder in finders for each in finder(estate, command))]
 
 
@@ -141,6 +141,13 @@ def _unfinished_changes(estate: Estate, command: Command) -> Iterator[Obstacle]:
             # A kubelet is stopped to delete its checkpoint, and its Node looks Ready for a while afterwards.
             stops_kubelets = "cpuManagerPolicy" in str(each.settings)
             yield dataclasses.replace(obstacle, force=Force.MAY_STOP) if stops_kubelets else obstacle
+
+
+def _cilium(estate: Estate, command: Command) -> Iterator[Obstacle]:
+    for each in facts.NOT_WITH_CILIUM if command.cluster.has_cilium else ():
+        if command.requests.get(each.fact):
+            evidence = "encryption|IPv6|podSubnet|nodeAddresses"
+            yield Obstacle(f"Cilium does not allow {each.fact.name}", evidence, Force.FORBIDS)
 
 
 def _pending_settings(estate: Estate, command: Command) -> Iterator[Obstacle]:

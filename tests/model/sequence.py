@@ -22,6 +22,8 @@ REPEAT = "pytest --chaos -m chaos -s tests/model/test_sequences.py"
 _MAX_RULES = 4
 _INTRUDERS = 0.25
 """The share of the sequences at whose end a worker claims to be a control plane."""
+_CILIUM = 0.3
+"""The share of the sequences with Cilium, among those whose topology allows it."""
 _BUDGETS = (150, 150, 300, 800)
 """No rule begins after this many changes. Unlike seconds, they are the same in every run."""
 
@@ -30,6 +32,8 @@ def site_of(seed: int) -> tuple[str, str]:
     """Return the topologies of the two clusters. Only etcd machines need a neighbour that has one too."""
     dice = random.Random(f"site {seed}")  # noqa: S311
     topology = dice.choice([name for name, each in sites.TOPOLOGIES.items() for _ in range(each.weight)])
+    if random.Random(f"pod network {seed}").random() < _CILIUM:  # noqa: S311
+        topology = sites.WITH_CILIUM.get(topology, topology)
     return topology, dice.choice(list(sites.NEIGHBOURS)) if "dedicated" in topology else "small"
 
 

@@ -86,6 +86,7 @@ class Session:
     def _run(self, command: Command, kill: KillPoint | None) -> tuple[Result, Result]:
         invocation = Invocation.of(self.centre, command)
         self.log.append(str(invocation))
+        renderings = len(self.centre.renderings)
         preview = invocation.preview()
         require_none(f"the dry run changed something: {op} {subject}" for _, op, subject in preview.changes)
         witness = invariants.Witness(self.estate, command)
@@ -102,6 +103,8 @@ class Session:
         elif result.code:
             self.log.extend(f"    {line}" for line in output.summary(result))
         require_none(witness.violations(preview, result))
+        if len(self.centre.renderings) > renderings and not _may_render(command):
+            raise Violation("it needed Cilium's chart, although neither the version nor a value changed")
         return preview, result
 
     def _choose_fault(self) -> faults.Plan:
@@ -162,6 +165,17 @@ class Session:
         require_none(
             f"the plan is not empty: {each}" for each in pending if has_same_logins or _LOGINS not in each
         )
+
+
+def _may_render(command: Command) -> bool:
+    cluster, value = command.cluster, facts.CILIUM_VALUE.fact
+    wanted = (
+        cluster.wanted[value] | {command.requests[value]}
+        if value in command.requests
+        else cluster.wanted[value]
+    )
+    is_creation = not cluster.having(CONTROL_PLANE)
+    return command.name in ("up", "init", "addon enable") and (is_creation or len(wanted) > 1)
 
 
 def _reopened(command: Command) -> Iterator[Command]:

@@ -33,6 +33,7 @@ class Topology:
     """A virtual IP, or the owner's load balancer if kubeadm created the cluster."""
     weight: int = 1
     """Small clusters are drawn more often, because they cost less."""
+    pod_network: str = "flannel"
 
     @property
     def by_kubeadm(self) -> bool:
@@ -55,6 +56,16 @@ TOPOLOGIES = {
     "adopted stacked": Topology("cp-1 cp-2 cp-3 w-1", "adoption", has_shared_endpoint=True),
     "adopted external etcd": Topology("cp-1 e-1 w-1", "adoption"),
     "kubeadm": Topology("cp-1 w-1", "kubeadm"),
+}
+WITH_CILIUM = {
+    name: f"{name} with Cilium"
+    for name, each in TOPOLOGIES.items()
+    if not each.by_kubeadm and "lb-" not in each.machines
+}
+"""The variant of each topology that can have Cilium. Other dice choose it, so it has no weight."""
+TOPOLOGIES |= {
+    variant: dataclasses.replace(TOPOLOGIES[name], weight=0, pod_network="cilium")
+    for name, variant in WITH_CILIUM.items()
 }
 NEIGHBOURS = {"small": "kubernetes", "small dedicated": "staging"}
 """The topologies of the second cluster, and its name. The first one is always named `kubernetes`."""
@@ -89,21 +100,27 @@ def _create(centre: DataCentre, prefix: str, name: str, topology: Topology) -> N
         install(centre, each)
     if topology.by_kubeadm:
         kubeadm.create(centre, machines, version, BALANCER if topology.has_shared_endpoint else "")
+    network = (
+        {} if topology.pod_network == "flannel" else {"networking": {"podNetwork": topology.pod_network}}
+    )
     match topology.origin:
         case "adoption":
             centre.run(f"adopt --yes --config {centre.config(machines)}").require_success()
         case "addresses":
             options = f"{address_options(centre, machines)} --kubernetes-version {version}"
+            options += f" --pod-network {topology.pod_network}" if network else ""
             centre.run(f"up {options} --save-to {prefix}").require_success()
         case "cloud-init":
-            _boot_unattended(centre, machines, version)
+            _boot_unattended(centre, machines, version, **network)
         case "file":
             balancer = {"virtualIP": {"address": VIRTUAL_IP}} if topology.has_shared_endpoint else {}
-            file = centre.config(machines, clusterName=name, kubernetesVersion=version, loadBalancer=balancer)
+            file = centre.config(
+                machines, clusterName=name, kubernetesVersion=version, loadBalancer=balancer, **network
+            )
             centre.run(f"up --config {file}").require_success()
 
 
-def _boot_unattended(centre: DataCentre, machines: dict[str, str], version: str) -> None:
+def _boot_unattended(centre: DataCentre, machines: dict[str, str], version: str, **settings: object) -> None:
     addresses = {role: centre[name].address for name, role in machines.items()}
     file = centre.config(
         {},
@@ -111,6 +128,7 @@ def _boot_unattended(centre: DataCentre, machines: dict[str, str], version: str)
         controlPlaneEndpoint=addresses.get("lb", addresses["control-plane"]),
         loadBalancer={"mode": "machines" if "lb" in addresses else "local"},
         node={"advertiseAddress": addresses["control-plane"]},
+        **settings,
     )
     centre.run(f"cloud-init --token-ttl 0 --config {file}").require_success()
     documents = {"control-plane": "first-control-plane", "lb": "load-balancer", "worker": "worker"}

@@ -34,6 +34,12 @@ def test_a_few_sequences_agree_with_the_model() -> None:
     assert outcomes >= set(Outcome) - {Outcome.FAILED}
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("seed", [37, 45, 65, 115])
+def test_a_sequence_with_cilium_agrees_with_the_model(seed: int) -> None:
+    assert sequence.run(seed).estate.clusters[0].has_cilium
+
+
 @pytest.mark.slow
 def test_a_sequence_without_commands_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Operator, "apply", lambda *_: None)

@@ -72,6 +72,7 @@ class Cluster:
     endpoint: str = ""
     """The machine or virtual IP that the operator chose as the endpoint."""
     has_user_data: bool = False
+    has_cilium: bool = False
     by_kubeadm: bool = False
     is_managed: bool = True
     is_converged: bool = True

@@ -14,8 +14,9 @@ from tests.model.truth import Cluster
 
 
 @rule("init", "etcd init")
-def init(op: Operator, _: Cluster) -> None:
-    cluster, line = op.estate.new_cluster(), "init"
+def init(op: Operator, model: Cluster) -> None:
+    cluster = op.estate.new_cluster(has_cilium=model.has_cilium)
+    line = "init --pod-network cilium" if model.has_cilium else "init"
     name, member = op.estate.spares(2)
     if op.chance(0.4):
         op.local("etcd init", cluster, [member], members={member: ETCD})
@@ -45,7 +46,7 @@ def reuse_machines_and_file(op: Operator, old: Cluster) -> None:
         op.estate.deploy(new, "shop")
     for line in op.dice.sample(("up", "down", "os reboot", "token create", "certs rotate-ca sa"), 3):
         if line == "up" and is_vacant:
-            successor = op.estate.new_cluster(old.name)
+            successor = op.estate.new_cluster(old.name, has_cilium=old.has_cilium)
             successor.saved_file, successor.is_successor = old.saved_file, True
             op.type(Command(line, successor, (Source(Way.SAVED, successor, machines),), members=machines))
             op.estate.deploy(successor, "shop")

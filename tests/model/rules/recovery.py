@@ -17,6 +17,8 @@ _ETCD_MANIFEST = "/etc/kubernetes/manifests/etcd.yaml"
 _CHANGES = (
     settings.deploy,
     settings.change_protection,
+    dataclasses.replace(settings.change_cilium, weight=2),
+    dataclasses.replace(settings.hand_over_cilium, weight=2),
     members.drop_from_inventory,
     members.join,
     maintenance.upgrade,
@@ -42,7 +44,7 @@ def _outdated(op: Operator, cluster: Cluster, *, is_snapshot: bool) -> Backup:
     """Return a backup since which the cluster has changed."""
     if (old := [each for each in cluster.backups if each.is_snapshot == is_snapshot]) and op.chance(0.7):
         return op.pick(old)
-    switches = op.chance(0.4)
+    switches = op.chance(0.4) and not cluster.has_cilium
     if switches and op.chance(0.3):
         settings.toggle(op, cluster, facts.ENCRYPTION)
     withdrawal, fact = settings.grant(op, cluster)
@@ -179,7 +181,8 @@ def restore_backup(op: Operator, cluster: Cluster) -> None:
 def restore_beside(op: Operator, original: Cluster) -> None:
     """Restore a copy while the original runs. It has the same CA, but none of the original's machines."""
     backup = _save(op, original, is_snapshot=False)
-    copy, (name,) = op.estate.new_cluster(original.name), op.estate.spares(1)
+    copy = op.estate.new_cluster(original.name, has_cilium=original.has_cilium)
+    (name,) = op.estate.spares(1)
     line, own = f"restore {backup.file} {PASSPHRASE}", {name: CONTROL_PLANE}
     mixed = own | original.without(*original.having(CONTROL_PLANE))
     if original.having(ETCD, LB) or original.endpoint or op.chance(0.15):

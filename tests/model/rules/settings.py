@@ -102,6 +102,33 @@ def hand_over_addon(op: Operator, cluster: Cluster) -> None:
         op.anywhere("addon disable headlamp", cluster, obstacles=(handed_over,))
 
 
+def _manages_cilium(cluster: Cluster) -> bool:
+    return cluster.has_cilium and cluster.wanted[facts.CILIUM_IS_HANDED_OVER] == {False}
+
+
+@rule("up", when=_manages_cilium, weight=8)
+def change_cilium(op: Operator, cluster: Cluster) -> None:
+    for _ in range(op.pick((1, 2))):
+        toggle(op, cluster, facts.CILIUM_VALUE)
+
+
+@rule("addon enable", "addon disable", when=_manages_cilium, weight=6)
+def hand_over_cilium(op: Operator, cluster: Cluster) -> None:
+    if op.chance(0.2):
+        needed = Obstacle("Cilium is the pod network", "KB_ADDON", Force.FORBIDS)
+        op.anywhere("addon disable cilium", cluster, obstacles=(needed,))
+    line = "addon enable cilium --set managed="
+    op.anywhere(f"{line}false", cluster, wants={facts.CILIUM_IS_HANDED_OVER: True})
+    server = op.pick(op.estate.api_servers(cluster))
+    live = server.store.get("configmaps", facts.CILIUM_CONFIG)
+    server.write("configmaps", {**live, "data": {**live["data"], "mtu": "1400"}})
+    cluster.wanted[facts.FOREIGN_MTU] = frozenset({True})
+    op.up(cluster)
+    if op.chance(0.3):
+        wants = dict.fromkeys((facts.CILIUM_IS_HANDED_OVER, facts.FOREIGN_MTU), False)
+        op.anywhere(f"{line}true", cluster, wants=wants)
+
+
 @rule("verify")
 def verify(op: Operator, cluster: Cluster) -> None:
     """Whatever has happened before, the pods of a converged cluster reach each other."""
