@@ -637,6 +637,13 @@ NODES = (
         "remove it, and flannel generates another: rm /var/lib/kubeboot-wireguard/key",
     ),
     cause(
+        "cilium-start",
+        r'level=fatal msg="unable to run agent: ',
+        "Cilium's agent exits while it starts, with the error in the log line",
+        "if it names a setting, correct addons.cilium.values, and run `kubeboot up`; otherwise, see "
+        "`kubectl -n kube-system logs --previous POD`",
+    ),
+    cause(
         "loop",
         r"Loop \(\S+ -> \S+\) detected",
         "CoreDNS is in a loop: its name server is a loopback address, or sends queries back to it",
