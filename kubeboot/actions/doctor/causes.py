@@ -185,7 +185,6 @@ RULES = (
     Rule("Missing-*coredns Missing-Service-kube-dns PodRefused-coredns-*", _DNS, "cluster"),
     Rule("Pod-kube-proxy-*", f"Drift-proxy/ready {_DNS}"),
     Rule(_FLANNEL, f"Drift-network/ready NetworkUnavailable-* {_NODE} {_TUNNEL}"),
-    Rule("Drift-addons/cilium/daemonset-* Missing-DaemonSet-cilium", "NetworkAgent Addon-cilium", "cluster"),
     Rule("Missing-DaemonSet-cilium PodRefused-cilium", f"{_AGENT} NetworkAgent Addon-cilium", "cluster"),
     Rule(_AGENT, "NetworkAgent"),
     Rule(

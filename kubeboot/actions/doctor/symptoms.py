@@ -17,8 +17,8 @@ _MACHINE = f"{_SERVICES} Address Clock ClockSkew Image-* *Pressure-{{machine}} {
 _ETCD = f"Etcd EtcdData UnfinishedRepair ExternalEtcd-* {_FULL_ETCD}"
 _API = f"API APIEndpoint* APICredentials LoadBalancer VirtualIP {_FULL_ETCD}"
 _FLANNEL = "Flannel FlannelNode-* PodRange-* Drift-node/flannel-address *-kube-flannel-*"
-_AGENT = "NetworkAgent NetworkConfig *-cilium *-cilium-*"
-_NODE = f"{_MACHINE} {_API} {_FLANNEL} {_AGENT} NodeReady-*"
+_AGENT = "NetworkAgent NetworkConfig *-cilium Pod-cilium-????? Missing-Pod-cilium-on-*"
+_NODE = f"{_MACHINE} {_API} {_FLANNEL} {_AGENT} *-cilium-operator* NodeReady-*"
 _CONTROLLERS = "Pod-kube-controller-manager-* Pod-kube-scheduler-*"
 _FORWARDING = (
     "Dropped-forward Forwarding-* Drift-kernel/sysctl-*forward* PodLink-* BridgeRoute FirewallBypass"
