@@ -17,7 +17,7 @@ from lablib import cache, machine_state
 from tests.e2e.support.harness import LAB, TOP, Done, Lab
 
 INVENTORY = TOP / "inventories" / "lab"
-_GROUPS = ("backup", "certs", "os", "upgrade")
+_GROUPS = ("addon", "backup", "certs", "os", "upgrade")
 ANYBODY = """\
 Host *
   IdentityFile {key}
