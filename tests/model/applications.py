@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tests.fakes.datacentre.centre import DataCentre, Result
+from tests.fakes.datacentre.etcd import Etcd
 from tests.fakes.datacentre.kubelet import Kubelet
 from tests.fakes.datacentre.store import Store
 from tests.model.commands import Command
@@ -30,6 +31,8 @@ def losses(centre: DataCentre, command: Command, result: Result, cramped: set[St
     if lacks_rights or command.name in _NEVER_WAIT or any(each in command.line for each in _WITHOUT_WAITING):
         return
     for (store, name), (before, lowest, after) in result.availability.items():
+        if not any(member.store is store for member in centre.running(Etcd)):
+            continue  # A restore has replaced this data, which still lists the same pods.
         if lowest < before - 1 and store not in cramped:
             yield f"{name} lost {before - lowest} of its {before} replicas at once"
         if result.code == 0 and after < before and store not in without_room(centre):
