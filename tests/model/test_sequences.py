@@ -35,7 +35,7 @@ def test_a_few_sequences_agree_with_the_model() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", [37, 45, 65, 115])
+@pytest.mark.parametrize("seed", [37, 45, 65, 115, 290])
 def test_a_sequence_with_cilium_agrees_with_the_model(seed: int) -> None:
     assert sequence.run(seed).estate.clusters[0].has_cilium
 

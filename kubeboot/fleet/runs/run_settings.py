@@ -63,6 +63,8 @@ def with_pod_network(
     spec: ClusterSpec, inventory: Inventory, found: Discovery, emit: Emit, *, dry_run: bool
 ) -> ClusterSpec:
     """Return the spec with the pod network's addon, if it has one."""
+    if found.cluster and found.cluster.facts.spec.networking.pod_ranges != spec.networking.pod_ranges:
+        return spec  # Preflight refuses the new range, which must not depend on Helm or the chart.
     taints = [taint.key for each in inventory.with_role("control_plane") for taint in each.node.taints or ()]
     api = found.cluster.api if found.cluster else None
     return rendering.with_rendering(spec, emit, dry_run=dry_run, api=api, taints=taints)
