@@ -23,6 +23,8 @@ from tests.fakes.signer import sign_cluster_info
 
 _MAX_ROUNDS = 20
 """Two kubelets with the same name would never stop."""
+_AUTHORITIES = ("client-ca-file", "requestheader-client-ca-file")
+"""An API server reads these files again when they change, and publishes them."""
 NODE_GRACE = 50.0
 """Seconds after which the state of a silent Node is Unknown."""
 TOLERATION = 300.0
@@ -49,6 +51,7 @@ def settle(
         [each.machine.shows_flannel and not each.machine.flannel_pod for each in kubelets],
         [cilium.works(each.machine) for each in kubelets],
         [each.pid for each in servers],
+        [servers[0].file(flag) for flag in _AUTHORITIES],
         manager and manager.pid,
         [now - last > NODE_GRACE for last in store.heard.values()],
     )
@@ -89,9 +92,7 @@ def _publish_api_servers(store: Store, servers: list[ApiServer]) -> None:
         store.delete("masterleases", address)
     for address in addresses:
         store.ensure("v1", "MasterLease", {"name": address}, cluster=store.id)
-    authorities = {
-        flag: servers[0].file(flag).decode() for flag in ("client-ca-file", "requestheader-client-ca-file")
-    }
+    authorities = {flag: servers[0].file(flag).decode() for flag in _AUTHORITIES}
     store.ensure(
         "v1",
         "ConfigMap",
