@@ -58,6 +58,8 @@ AGENT_CHANGES = {
     "ciliumbgpnodeconfigs/status", "ciliuml2announcementpolicies/status",
 }  # fmt: skip
 """The chart's rights, as docs/security.md lists them."""
+OTHERS_FILES = re.compile(r"files: /run/(xtables\.lock|cluster[-_]user)")
+"""The lock that all users of iptables share, and the client that has measured the traffic."""
 CONNECT = "import socket, sys; print(socket.socket(type=socket.SOCK_DGRAM).connect_ex((sys.argv[1], 9)))"
 """This sends no packet, so only a program at the socket can know that the Service has no endpoints."""
 
@@ -266,7 +268,7 @@ def test_helm_takes_cilium_over_without_interrupting_traffic(
     kubeconfig.write_text(cp.run("kubeboot", "kubeconfig").out)
     chart = cilium_bundle.directory() / cilium_bundle.CHART
     helm = (cilium_bundle.helm(), "upgrade", "--install", "cilium", chart, "--namespace", "kube-system")
-    helm += ("--kubeconfig", kubeconfig, "--values", values, "--take-ownership", "--wait")
+    helm += ("--kubeconfig", kubeconfig, "--values", values, "--wait")
     kubectl(cp, "rollout", "restart", "deployment/web")  # The drains may have gathered its pods on one Node.
     await_application(lab)
     web = items(cp, "pods", "-l", "app=web")
@@ -281,15 +283,15 @@ def test_helm_takes_cilium_over_without_interrupting_traffic(
     with using(lab[client], "web", f"http://{addresses[server]}/", "5", network_of=pod) as seen:
         operator.run("up")
         values.write_text(operator.run("addon", "show", "cilium", "--values").out)
-        subprocess.run(helm, check=True)
+        subprocess.run((*helm, "--take-ownership", "--server-side=false"), check=True)
         operator.assert_up_changes_nothing()
         assert cilium_pods(cp) == running
-        subprocess.run((*helm, "--set", "podAnnotations.owner=helm"), check=True)
+        subprocess.run((*helm, "--set", "hubble.enabled=false"), check=True)
         operator.assert_up_changes_nothing()
     print(f"{len(seen.good)} requests between pods, longest gap {seen.gap:.1f} s")
     assert seen.failed == [] and len(seen.good) > 100
-    template = get(cp, "daemonset/cilium", "-n", "kube-system")["spec"]["template"]
-    assert template["metadata"]["annotations"]["owner"] == "helm"
+    assert hubble_states(cp) == ["Disabled"] * 3
+    assert "hubble-listen-address" not in get(cp, "configmap/cilium-config", "-n", "kube-system")["data"]
     verify(cp, skipped=("volume",))
     await_health(*lab.machines)
 
@@ -298,7 +300,8 @@ def test_down_leaves_nothing_of_cilium(lab: Lab, operator: Operator, before: Any
     assert all(cilium.programs(machine) for machine in lab.machines)
     operator.run("down", "--yes")
     for machine in lab.machines:
-        assert difference(before[machine.name], snapshot(machine)) == []
+        changes = difference(before[machine.name], snapshot(machine))
+        assert [line for line in changes if not OTHERS_FILES.search(line)] == []
         assert cilium.programs(machine) == []
         assert "CILIUM" not in machine.run("iptables-save").out
         assert machine.run("ip", "rule").out.split()[4::5] == ["local", "main", "default"]

@@ -143,10 +143,15 @@ def images(directory: Path) -> Iterator[bundle_writer.Image]:
 
 
 def programs(machine: Machine) -> list[str]:
-    """Return the machine's pinned BPF objects, and the filters of its interfaces, which `snapshot` omits."""
+    """Return the machine's pinned BPF objects, and the filters of its interfaces, which `snapshot` omits.
+
+    The kernel itself provides maps.debug and progs.debug.
+    """
     filters = "for link in $(ls /sys/class/net); do for way in ingress egress; do"
     filters += ' tc filter show dev "$link" "$way"; done; done'
-    return machine.run("sh", "-c", f"find /sys/fs/bpf -mindepth 1; {filters}").out.splitlines()
+    return machine.run(
+        "sh", "-c", f"find /sys/fs/bpf -mindepth 1 ! -name '*.debug'; {filters}"
+    ).out.splitlines()
 
 
 def _source() -> Path:
