@@ -243,12 +243,15 @@
       Missing-…: This object or static pod belongs to the configuration, but does not exist.
       Hung-…: A signal has stopped this network program, or kube-proxy does not answer its health check.
       Addon-…: This addon is unhealthy. It is a warning if kubeboot lacks the files to check it.
+      AddonCertificate-…: A certificate in this Secret of a user-defined addon or of Cilium has expired, or expires within 30 days.
       Unprotected-…: flannel, this addon or the machine's lock lacks [a protection](security.md#missing-protections) against workers, pods or local users.
     Pod network and DNS:
       DNS: The cluster's DNS does not resolve the Service `kubernetes`.
       DNSLoop: CoreDNS forwards queries to itself.
       StaleInput-coredns: CoreDNS's name servers differ from the machine's current ones. It is an error if they have none in common.
       ExternalNames: CoreDNS cannot resolve names outside the cluster.
+      NetworkAgent: Cilium's agent does not run on this machine, or is not ready.
+      NetworkConfig: Cilium's agent runs, but the machine has no CNI configuration.
       Flannel: flannel's tunnel interface is missing.
       FlannelNode-…: This Node lacks flannel's annotations, usually because it was deleted and has registered again.
       PodRange-…: Pods on this Node have addresses outside its pod range.
@@ -264,7 +267,7 @@
       PacketSize: Full-size packets are lost between Nodes, so large transfers hang. It is a warning if they cannot be tested.
       PodAddresses: The Node's pod range has no free address. Leaked addresses alone are a warning.
     Packet filters:
-      Dropped-…: A rule or policy at this netfilter hook drops packets of pods or of flannel's tunnel.
+      Dropped-…: A rule or policy at this netfilter hook drops packets of pods or of their tunnel.
       PacketRules: The nftables rules of the cluster's network programs are missing, usually after a firewall restart.
       NetworkPolicies: kube-network-policies does not respond, or has no rules on this machine.
       PolicyLabels: The table for [connection labels](security.md#connection-labels) is missing or empty, so ingress policies can cut outgoing connections.

@@ -90,12 +90,12 @@ class Question(Model):
 class Rendering(Model):
     """The version and the values from which kubeboot has rendered a pod network's chart.
 
-    `expires` is the day on which the first of the certificates that the chart has generated expires.
+    From the time `renewal` on, the chart is rendered again, because it has generated certificates.
     """
 
     version: str
     values: dict[str, Any]
-    expires: datetime.date | None = None
+    renewal: datetime.datetime | None = None
 
 
 class Description(Model):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import json
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -145,9 +146,12 @@ def test_generated_certificates_are_renewed_before_they_expire(
     cluster.run("up", addon(values={"hubble": {"enabled": True}})).require_success()
     first = certificate()
     assert not cluster.run("up").require_success().changed
-    monkeypatch.setattr(rendering, "RENEWAL", datetime.timedelta(days=365))
-    cluster.run("up").require_success()
-    assert certificate() != first
+    for days, is_renewed in ((330, False), (340, True)):
+        later = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=days)
+        clock = SimpleNamespace(UTC=datetime.UTC, datetime=SimpleNamespace(now=lambda _, later=later: later))
+        monkeypatch.setattr(rendering, "datetime", clock)
+        cluster.run("up").require_success()
+        assert (certificate() != first) == is_renewed
 
 
 def test_a_value_that_reaches_a_secret_is_shown_only_on_request(

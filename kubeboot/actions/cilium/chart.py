@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime
 import json
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping
@@ -13,6 +14,7 @@ from kubeboot.actions.charts import chart_secrets, helm, import_chart
 from kubeboot.actions.charts.chart_objects import Release
 from kubeboot.actions.charts.chart_values import ValuesFile
 from kubeboot.actions.charts.other_addons import OtherAddons
+from kubeboot.actions.health import addon_certificates
 from kubeboot.artifacts import tools
 from kubeboot.artifacts.download import ProgressCallbacks
 from kubeboot.config import cilium, cilium_values, derived
@@ -20,6 +22,7 @@ from kubeboot.config.addons import Rendering
 from kubeboot.config.spec import AddonTemplate, ClusterSpec
 from kubeboot.kube.clients.api import Object
 
+RENEWAL = datetime.timedelta(days=addon_certificates.WARNING_DAYS)
 _VALUES = "addons.cilium.values"
 _TITLE = "Cilium, the pod network"
 _START_SECONDS = 600
@@ -49,7 +52,7 @@ def render(
                 reason="KB_ADDON",
                 output=error.output,
             ) from None
-    ends = (end.date() for end in renderings.generated.expiry.values())
+    renewal = min(map(_renewal, renderings.generated.expiry.values()), default=None)
     is_secret = _reach_secrets(cilium.given_values(spec), renderings.objects({}).values())
     options = {
         cilium.VERSION: cilium.OPTIONS[cilium.VERSION].model_copy(update={"default": version}),
@@ -59,11 +62,17 @@ def render(
         update={
             "options": options,
             "question": addon.description.question.model_copy(update={"seconds": _START_SECONDS}),
-            "rendering": Rendering(version=version, values=values, expires=min(ends, default=None)),
+            "rendering": Rendering(version=version, values=values, renewal=renewal),
         }
     )
     data = description.model_dump(mode="json", by_alias=True, exclude_unset=True)
     return AddonTemplate(description=data, objects=addon.template)
+
+
+def _renewal(expiry: datetime.datetime) -> datetime.datetime:
+    """Return when a new certificate is due for renewal, which is before `doctor` warns of it."""
+    lifetime = expiry - datetime.datetime.now(datetime.UTC)
+    return expiry - min(RENEWAL, lifetime / 2)
 
 
 class _Release(Release):

@@ -12,14 +12,11 @@ from kubeboot.actions.machine import artifact_source
 from kubeboot.artifacts import tools
 from kubeboot.components.optional_addons import controllers
 from kubeboot.config import addons, cilium, cilium_values, derived, existing_cluster
-from kubeboot.config.addons import Rendering
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.records import addon_records
 
-RENEWAL = datetime.timedelta(days=30)
-"""The chart is rendered again this long before a certificate that it has generated expires."""
 _FORGOTTEN = (
     "Cilium is left as it is, because the cluster has no record of its values; to let kubeboot manage it"
     " again, set them in addons.cilium.values, together with `addons.cilium.managed: true`"
@@ -50,9 +47,9 @@ def with_rendering(
     _require_next_minor(running or (stored.version if stored else ""), _agent_version(values) or version)
     spec = existing_cluster.with_networking(spec, cilium_ports=cilium_values.ports(values))
     if stored and (stored.version, stored.values) == (version, values):
-        if not _must_renew(stored):
+        if stored.renewal is None or datetime.datetime.now(datetime.UTC) < stored.renewal:
             return spec
-        emit(Notice("info", f"the certificates of Cilium's chart expire on {stored.expires}; renewing them"))
+        emit(Notice("info", "the certificates that Cilium's chart has generated are due for renewal"))
     from kubeboot.actions.cilium import chart  # It loads the whole import of charts, which is slow.
 
     files = chart.render(spec, version, values, artifact_source.progress(emit), dry_run=dry_run)
@@ -68,11 +65,6 @@ def _is_forgotten(api: ApiView) -> bool:
 
 def _agents(api: ApiView) -> Object | None:
     return api.get("apps/v1", "DaemonSet", cilium.NAME, cilium.NAMESPACE)
-
-
-def _must_renew(stored: Rendering) -> bool:
-    today = datetime.datetime.now(datetime.UTC).date()
-    return stored.expires is not None and stored.expires - today <= RENEWAL
 
 
 def _running_version(api: ApiView) -> str:
