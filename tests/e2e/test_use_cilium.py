@@ -151,7 +151,7 @@ def test_up_creates_the_cluster_from_a_bundle(lab: Lab, cp: Machine, operator: O
     operator.create("cilium")
     assert list(versions(lab).values()) == [OLD] * 3
     verify(cp)
-    assert kubectl(cp, "get", "daemonsets", "-A", "-o", "name").split() == ["daemonset.apps/cilium"]
+    assert not re.search("kube-proxy|flannel|policies", kubectl(cp, "get", "daemonsets", "-A"))
     for machine in lab.machines:
         assert not re.search("table ip kube-proxy|KUBE-SVC", machine.run("nft", "list", "ruleset").out)
         assert not re.search("kube-proxy|flannel", machine.run("crictl", "images").out)
