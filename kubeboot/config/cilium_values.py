@@ -19,6 +19,8 @@ _IMAGES = (
     "hubble.ui.backend.image", "hubble.ui.frontend.image", "nodeinit.image", "operator.image",
 )  # fmt: skip
 _DEFAULTS: Mapping[str, object] = {
+    # kubeboot adds this label to all objects and pods of an addon. Helm must keep it after a hand-over.
+    "commonLabels": {"kubeboot.io/addon": cilium.NAME},
     "envoy.enabled": False,
     "hubble.enabled": False,
     "rollOutCiliumPods": True,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import difflib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from http import HTTPStatus
 from types import MappingProxyType
 from typing import Any, TypeVar
 
@@ -20,7 +21,7 @@ from kubeboot.steps import former_wording, hidden_values
 T = TypeVar("T")
 
 MAX_READS = 5
-"""How often an object is read if others keep changing it between the read and the dry run."""
+"""How often an object is read if others keep changing it between the read and the next request."""
 _MISSING = object()
 _SERVER_METADATA = ("managedFields", "resourceVersion", "generation", "creationTimestamp", "uid")
 
@@ -137,6 +138,17 @@ class ApiStep(Step):
 
     def _check(self, view: View) -> Check:
         raise NotImplementedError
+
+
+def repeat_on_conflict(change: Callable[[], object]) -> None:
+    """Call a function that reads objects and patches them, and call it again if one has changed meanwhile."""
+    for attempts_left in reversed(range(MAX_READS)):
+        try:
+            change()
+            return
+        except ApiError as error:
+            if error.status != HTTPStatus.CONFLICT or not attempts_left:
+                raise
 
 
 def ensure_object(

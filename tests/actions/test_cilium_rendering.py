@@ -183,6 +183,14 @@ def test_the_printed_values_render_the_objects_that_run(cluster: Cluster) -> Non
     assert rendered["Deployment"]["spec"]["replicas"] == 1
 
 
+def test_helm_manages_the_fields_only_while_it_is_handed_over(cluster: Cluster) -> None:
+    for is_managed, manager in ((False, "helm"), (True, "kubeboot")):
+        cluster.run("up", addon(managed=is_managed)).require_success()
+        entries = cluster.store.get("daemonsets", "kube-system/cilium")["metadata"]["managedFields"]
+        assert [(each["manager"], each["operation"]) for each in entries] == [(manager, "Apply")]
+        assert not cluster.run("up").require_success().changed
+
+
 def test_the_operator_runs_on_a_control_plane_with_the_users_taint() -> None:
     cluster = clusters.created(SINGLE, **cilium.SETTINGS)
     cluster.run("up", {"node": {"taints": [{"key": "dedicated", "effect": "NoSchedule"}]}}).require_success()

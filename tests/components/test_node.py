@@ -70,7 +70,7 @@ def test_a_single_machine_schedules_pods_and_serves_load_balancers() -> None:
     assert node_registration.NO_EXTERNAL_BALANCER not in live["metadata"]["labels"]
 
 
-@pytest.mark.parametrize(("races", "fails"), [(2, False), (node_registration.TRIES, True)])
+@pytest.mark.parametrize(("races", "fails"), [(2, False), (5, True)])
 def test_a_conflict_while_updating_the_taints_is_retried(races: int, fails: bool) -> None:
     api = Racing(a_node(NOT_READY), races=races)
     if fails:

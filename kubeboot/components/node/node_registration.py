@@ -20,6 +20,7 @@ from kubeboot.engine.step import Check, Drift, Later, Ok, Step, StepRef, Target,
 from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap import removed_nodes
 from kubeboot.kube.clients.api import (
+    Api,
     ApiAccessDenied,
     ApiError,
     ApiUnavailable,
@@ -30,7 +31,6 @@ from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
 from kubeboot.steps import objects, restarts, waits
 
 NO_EXTERNAL_BALANCER = "node.kubernetes.io/exclude-from-external-load-balancers"
-TRIES = 5
 
 Taint = tuple[str, str, str]
 """(key, value, effect)."""
@@ -65,16 +65,13 @@ class MarkNode(Step):
 
     def apply(self, target: Target, values: Values) -> None:
         """Retry on conflicts, because the taints are a single list that controllers also change."""
-        for attempts_left in reversed(range(TRIES)):
-            node = target.api.get("v1", "Node", self.node)
-            if node is None:
-                raise ApiError(f"Node {self.node} does not exist", status=404)
-            try:
-                target.api.patch_merge("v1", "Node", self.node, self.patch(node))
-                return
-            except ApiError as error:
-                if error.status != 409 or not attempts_left:
-                    raise
+        objects.repeat_on_conflict(lambda: self._mark(target.api))
+
+    def _mark(self, api: Api) -> None:
+        node = api.get("v1", "Node", self.node)
+        if node is None:
+            raise ApiError(f"Node {self.node} does not exist", status=404)
+        api.patch_merge("v1", "Node", self.node, self.patch(node))
 
     def _wanted_taints(self, node: Object) -> tuple[Taint, ...]:
         labels = node["metadata"].get("labels") or {}

@@ -13,13 +13,13 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.kube.clients.api import ApiError, ApiView, Object
+from kubeboot.kube.clients.api import Api, ApiView, Object
 from kubeboot.kube.objects import resources
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
 from kubeboot.kube.objects.names import full_name, shortened
 from kubeboot.kube.records.addon_records import LABEL, ObjectKey
 from kubeboot.steps import waits
-from kubeboot.steps.objects import ApiStep
+from kubeboot.steps.objects import ApiStep, repeat_on_conflict
 
 Taint = tuple[str, str]
 """(key, effect)."""
@@ -28,7 +28,6 @@ NODE_SELECTOR = {"kubernetes.io/os": "linux", CONTROL_PLANE_LABEL: ""}
 STANDARD_TAINT = (CONTROL_PLANE_LABEL, "NoSchedule")
 _OF_CONTROLLERS = ("node.kubernetes.io/", "node.cloudprovider.kubernetes.io/")
 """The prefixes of the taints that stand for a Node's state, such as a cordon."""
-_CONFLICT, _TRIES = 409, 5
 
 
 def is_controller(obj: Object) -> bool:
@@ -111,17 +110,14 @@ class TolerateTaints(ApiStep):
 
     def apply(self, target: Target, values: Values) -> None:
         """Retry on conflicts, because the tolerations are a single list, and machines join concurrently."""
-        for attempts_left in reversed(range(_TRIES)):
-            try:
-                for live in self._intolerant(target.api):
-                    key, version = ObjectKey.of(live), live["metadata"]["resourceVersion"]
-                    pod = {"tolerations": _tolerations(tolerating(live, self.taints))}
-                    patch = {"metadata": {"resourceVersion": version}, "spec": {"template": {"spec": pod}}}
-                    target.api.patch_merge(key.api_version, key.kind, key.name, patch, key.namespace)
-                return
-            except ApiError as error:
-                if error.status != _CONFLICT or not attempts_left:
-                    raise
+        repeat_on_conflict(lambda: self._patch(target.api))
+
+    def _patch(self, api: Api) -> None:
+        for live in self._intolerant(api):
+            key, version = ObjectKey.of(live), live["metadata"]["resourceVersion"]
+            pod = {"tolerations": _tolerations(tolerating(live, self.taints))}
+            patch = {"metadata": {"resourceVersion": version}, "spec": {"template": {"spec": pod}}}
+            api.patch_merge(key.api_version, key.kind, key.name, patch, key.namespace)
 
 
 def toleration_steps(node: NodeSettings) -> tuple[Step, ...]:

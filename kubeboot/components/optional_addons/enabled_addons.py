@@ -15,6 +15,7 @@ from kubeboot.components.optional_addons import (
     apply,
     controllers,
     dependencies,
+    helm_fields,
     mutual_tls,
     newer_images,
     paused_webhooks,
@@ -63,7 +64,8 @@ def steps(
     found: list[Step] = []
     for addon in enabled:
         before = (*requires, *_preceding_steps(order[addon.name], objects))
-        found += _steps(addon, spec, names, objects, before, receivers)
+        own = _steps(addon, spec, names, objects, before, receivers)
+        found += _as_pod_network(own, addon, spec) if addon.name == spec.networking.traits.addon else own
     disabled = [name for name in spec.addons if not addons.is_enabled(spec, name)]
     for name in disabled:
         guard = unmanaged.removal_guard(spec, name, f"{GROUP}/{name}", requires)
@@ -228,6 +230,15 @@ def _object_steps(
         step = ensure_object(obj, group, before, apply.STEPS.get(key.kind, EnsureObject))
         found.append(dataclasses.replace(step, id=ids[key], secret=secret, alternative=alternative))
     return tuple(found)
+
+
+def _as_pod_network(steps: tuple[Step, ...], addon: Addon, spec: ClusterSpec) -> tuple[Step, ...]:
+    """Add the step that lets Helm take the addon over, or that takes its fields back."""
+    group = f"{GROUP}/{addon.name}"
+    if not addons.is_managed(spec, addon.name):
+        return (*steps, helm_fields.step(addon.name, group, {f"{group}/recorded"}, is_managed=False))
+    fields = helm_fields.step(addon.name, group, {f"{group}/applicable"}, is_managed=True)
+    return (*(_after(step, fields) if step.id == f"{group}/record" else step for step in steps), fields)
 
 
 def _awaiting_agents(step: Step, addon: Addon) -> Step:
