@@ -315,9 +315,7 @@ def find(spec: ClusterSpec, name: str) -> Addon:
 def core_component_hint(name: str) -> str:
     """Return the hint for the name of a core component that is mistaken for an addon, or else ""."""
     if networks := [network for network, traits in TRAITS.items() if traits.addon == name]:
-        return (
-            f"only a cluster that was created with `--pod-network {networks[0]}` has it; see docs/{name}.md"
-        )
+        return f"only a cluster with `networking.podNetwork: {networks[0]}` has it; see docs/{name}.md"
     if name.lower() not in _CORE:
         return ""
     return (

@@ -301,7 +301,9 @@ class Networking(Model):
     restrict_metrics: bool | None = None
     restrict_vxlan: bool | None = None
     trusted_ranges: tuple[str, ...] = ()
-    cilium_ports: dict[CiliumPort, int] | None = Field(default=None, exclude_if=lambda ports: ports is None)
+    cilium_ports: dict[CiliumPort, Annotated[int, Field(ge=0, le=65535)]] | None = Field(
+        default=None, exclude_if=lambda ports: ports is None
+    )
 
     @property
     def traits(self) -> Traits:

@@ -98,7 +98,7 @@ def _network(given: Variables) -> Iterator[Translated]:
         if plugin == "cilium":
             remark = (
                 "Nodes are not Ready until you install Cilium yourself; to let kubeboot install it, create"
-                " the cluster with `networking.podNetwork: cilium` or `--pod-network cilium`"
+                " the cluster with `networking.podNetwork: cilium`; see docs/cilium.md"
             )
         yield Translated("kube_network_plugin", "networking.podNetwork", "none", remark=remark)
     switches = _WITHOUT_PROXY if plugin == "cilium" else _WITHOUT_PROXY[:1]

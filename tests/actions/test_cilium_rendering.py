@@ -131,9 +131,9 @@ def test_an_impossible_change_is_refused_beforehand(
 def test_a_cluster_with_flannel_cannot_get_cilium() -> None:
     cluster = clusters.created(SMALL)
     cluster.run("up --pod-network cilium").require_refusal("KB_IMMUTABLE", "it is flannel, not cilium")
-    cluster.run("up", addon(**DEBUG)).require_refusal("KB_CONFIG", "--pod-network cilium")
-    cluster.run("addon enable cilium").require_refusal("KB_ADDON", "--pod-network cilium")
-    cluster.run("addon show cilium --values").require_refusal("KB_ADDON", "podNetwork: cilium")
+    cluster.run("up", addon(**DEBUG)).require_refusal("KB_CONFIG", "podNetwork: cilium")
+    cluster.run("addon enable cilium").require_refusal("KB_ADDON", "podNetwork: cilium")
+    cluster.run("addon show cilium --print-values").require_refusal("KB_ADDON", "podNetwork: cilium")
     assert cluster.centre.renderings == []
 
 
@@ -168,13 +168,13 @@ def test_a_value_that_reaches_a_secret_is_shown_only_on_request(
     for line in ("plan -v", "up -v", "addon show cilium", "addon list", "doctor"):
         assert password not in cluster.run(line, settings).text
     assert password not in json.dumps(list(cluster.store.list("configmaps")))
-    assert password in cluster.run("addon show cilium --values").text
+    assert password in cluster.run("addon show cilium --print-values").text
 
 
 def test_the_printed_values_render_the_objects_that_run(cluster: Cluster) -> None:
     cluster.run("up", addon(**DEBUG)).require_success()
     cluster.run("up", addon(managed=False, values={"debug": {"enabled": False}})).require_success()
-    printed = cluster.centre.run("addon show cilium --values", on="cp-1").require_success().out
+    printed = cluster.centre.run("addon show cilium --print-values", on="cp-1").require_success().out
     assert "1.20.5" in printed.splitlines()[0]
     rendered = {obj["kind"]: obj for obj in cilium_chart.objects("1.20.5", yaml.safe_load(printed))}
     assert (

@@ -100,6 +100,7 @@ def test_the_effective_values_are_accepted_as_the_users_own() -> None:
         ({"ipv4NativeRoutingCIDR": "fd00::/8"}, {}, "does not contain the pod range"),
         ({"policyEnforcementMode": "never"}, {}, "networkPolicies.enforced"),
         ({}, {"networking": {"encryption": "wireguard"}}, "type: wireguard}` in addons.cilium.values"),
+        ({}, {"networking": {"ciliumPorts": {"vxlan": 70000}}}, "at most 65535"),
         ({}, {"networking": {"kubeProxy": True}}, "podNetwork: none"),
         ({}, {"loadBalancer": {"mode": "external"}, "controlPlaneEndpoint": "k8s.test"}, "use `local`"),
         ({}, {"loadBalancer": {"mode": "machines"}, "controlPlaneEndpoint": "k8s.test"}, "use `local`"),
@@ -148,7 +149,7 @@ def test_the_values_of_an_existing_cluster_can_change_without_repeating_its_netw
     text = HEAD + "addons: {cilium: {values: {debug: {enabled: true}}}}\n"
     with pytest.raises(ConfigProblems) as caught:
         load(text)
-    assert "--pod-network cilium" in str(caught.value.problems[0])
+    assert "podNetwork: cilium" in str(caught.value.problems[0])
     sources = loader.Sources(files=["-"], read=lambda _: [("-", text.encode(), None)])
     asked = loader.load(sources, loader.Purpose(cluster_may_exist=True)).spec
     merged = existing_cluster.apply_changes(cluster({"l7Proxy": False}), asked)

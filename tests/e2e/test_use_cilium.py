@@ -282,7 +282,7 @@ def test_helm_takes_cilium_over_without_interrupting_traffic(
     running = cilium_pods(cp)
     with using(lab[client], "web", f"http://{addresses[server]}/", "5", network_of=pod) as seen:
         operator.run("up")
-        values.write_text(operator.run("addon", "show", "cilium", "--values").out)
+        values.write_text(operator.run("addon", "show", "cilium", "--print-values").out)
         subprocess.run((*helm, "--take-ownership"), check=True)
         operator.assert_up_changes_nothing()
         assert cilium_pods(cp) == running

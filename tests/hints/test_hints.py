@@ -42,6 +42,16 @@ EXCEPTIONS = {
         "components.etcd.repair.ForceSingleMember --force-new-cluster",
         "components.etcd.repair.SingleMember --force-new-cluster",
     ),
+    "the rendering of Cilium's chart replaces the hints of an import": (
+        "actions.charts.chart_objects.Release --values",
+        "actions.charts.chart_options._look_up --values",
+        "actions.charts.chart_options.choose --option",
+        "actions.charts.helm.LEAVE_PARTS_OUT --values",
+        *(f"actions.charts.helm._HINTS --{flag}" for flag in ("api-versions", "kubernetes-version")),
+        *(f"actions.charts.helm.{name} --set" for name in ("_HINTS", "_VALUES_HINT")),
+        *(f"actions.charts.helm.{name} --values" for name in ("_HINTS", "_VALUES_HINT")),
+        "actions.charts.import_chart._make_template --set",
+    ),
     "it is part of the manual": ("config.reference._INTRO --config", "config.reference.markdown --config"),
     "`up` refers to this code without running it": (
         "cli.commands.init._certificate_key --upload-certs",

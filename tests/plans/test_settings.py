@@ -51,6 +51,7 @@ def resolve(*changes: dict[str, Any], spec: ClusterSpec = NEW) -> ClusterSpec:
 
 def test_every_setting_of_the_schema_has_a_value_for_the_generated_tests() -> None:
     known = {*VALUES, *INCLUDED, *(fixed.field for fixed in existing_cluster.FIXED)}
+    known.add("networking.ciliumPorts")  # kubeboot derives it, and the generated clusters have flannel.
     assert [name for name in fields() if name not in known and not name.startswith(NOT_STORED)] == []
 
 

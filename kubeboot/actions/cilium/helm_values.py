@@ -13,7 +13,7 @@ def read(name: str, api: ApiView | None) -> Rendering:
     """Return the addon's last rendering, with the current number of the operator's replicas."""
     if api is None:
         raise errors.UsageProblem(
-            "--values reads the values from a cluster, but none was found",
+            "--print-values reads the values from a cluster, but none was found",
             hint="name the cluster with --config FILE, or run the command with sudo on a control plane",
             reason="KB_ADDON",
         )
@@ -22,7 +22,7 @@ def read(name: str, api: ApiView | None) -> Rendering:
     if rendering is None:
         raise errors.UsageProblem(
             f"the cluster has no rendered chart named {name}",
-            hint="--values needs a cluster with `podNetwork: cilium`, the name cilium, and an administrator",
+            hint="--print-values needs a cluster with `podNetwork: cilium`, and the name cilium",
             reason="KB_ADDON",
         )
     operator = api.get("apps/v1", "Deployment", cilium.OPERATOR, cilium.NAMESPACE)

@@ -54,6 +54,6 @@ def _renewal_hint(context: DoctorContext, addon: str) -> str:
             f"generated; replace a certificate of your own in addons.{addon}.values"
         )
     return (
-        "import the chart again with --replace, which renews what it has generated, or else replace "
+        "run `kubeboot addon import --replace`, which renews what the chart has generated, or else replace "
         f"the certificate in the addon's files or options; then run `kubeboot addon enable {addon}`"
     )

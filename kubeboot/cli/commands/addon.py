@@ -74,13 +74,12 @@ def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
     outputs=("text", "json"),
     examples=(
         "kubeboot addon show metrics-server --config cluster.yaml",
-        "kubeboot addon show cilium --config cluster.yaml --values > values.yaml",
+        "kubeboot addon show cilium --config cluster.yaml --print-values > values.yaml",
     ),
 )
 @click.argument("name", metavar="NAME")
 @click.option(
-    "--values",
-    "print_values",
+    "--print-values",
     is_flag=True,
     help="print the effective values of Cilium's chart for Helm, including secret ones",
 )

@@ -20,6 +20,9 @@ def check(spec: ClusterSpec) -> Iterator[Problem]:
     if cilium.is_used(spec):
         for rule in (_cluster, _addon, _dictated_values, _native_ranges):
             yield from rule(spec)
+    elif spec.networking.cilium_ports is not None:
+        message = "applies only to `podNetwork: cilium`"
+        yield Problem(("networking", "ciliumPorts"), message, "remove it", related_paths=(_NETWORK,))
 
 
 def _cluster(spec: ClusterSpec) -> Iterator[Problem]:

@@ -28,6 +28,9 @@ class Source:
 
     image_parts = image
 
+    def tools(self) -> tuple[Binary, ...]:
+        return ()
+
     def places(self, artifact: Binary | Image) -> Places:
         (data,) = self.binary(artifact) if isinstance(artifact, Binary) else self.image(artifact)
         site = "files.example" if isinstance(artifact, Binary) else artifact.name.partition("/")[0]
