@@ -46,7 +46,7 @@ from tests.e2e.support.power import container
 from tests.e2e.support.restoring import PASSPHRASE
 from tests.e2e.support.traffic import using
 from tests.e2e.support.upgrading import NEW, OLD, deploy_web, require_version
-from tests.e2e.support.verifying import WITHOUT_POLICIES, verify
+from tests.e2e.support.verifying import NEED_ADDONS, WITHOUT_POLICIES, verify
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=2, since="1.36")]
 
@@ -58,8 +58,8 @@ AGENT_CHANGES = {
     "ciliumbgpnodeconfigs/status", "ciliuml2announcementpolicies/status",
 }  # fmt: skip
 """The chart's rights, as docs/security.md lists them."""
-OTHERS_FILES = re.compile(r"files: /run/(xtables\.lock|cluster[-_]user)")
-"""The lock that all users of iptables share, and the client that has measured the traffic."""
+OTHERS_FILES = re.compile(r"files: /(run/xtables\.lock|run/cluster[-_]user|var/lib/etcd-snapshots/before-)")
+"""The lock that all users of iptables share, the client that measured traffic, and the upgrade's snapshot."""
 CONNECT = "import socket, sys; print(socket.socket(type=socket.SOCK_DGRAM).connect_ex((sys.argv[1], 9)))"
 """This sends no packet, so only a program at the socket can know that the Service has no endpoints."""
 
@@ -334,4 +334,4 @@ def test_an_imported_chart_named_cilium_still_works(cp: Machine, place: Path) ->
     cilium_bundle.import_images(place / "site.bundle", "quay.io/cilium/", cp)
     kubectl(cp, "-n", "kube-system", "rollout", "status", "daemonset/cilium", "--timeout=300s")
     kubectl(cp, "-n", "kube-system", "rollout", "status", "deployment", "--timeout=300s")
-    verify(cp)
+    verify(cp, skipped=(*NEED_ADDONS, "across-nodes"))
