@@ -23,12 +23,14 @@ def power(lab: Lab, machine: Machine, verb: str) -> None:
 def answers(machine: Machine) -> bool:
     try:
         return machine.run("true").code == 0
-    except KubebootError:
+    except KubebootError as error:
+        print(error.message)
         return False
 
 
 def boot(lab: Lab, *names: str) -> None:
     """Power machines on in this order, and wait until each accepts SSH connections."""
     for machine in (lab[name] for name in names):
+        machine.host.close()  # A power cut leaves the old connection half open.
         subprocess.run(("docker", "start", container(lab, machine)), check=True, stdout=subprocess.DEVNULL)
     eventually("SSH", 120, lambda: all(answers(lab[name]) for name in names))
