@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import subprocess
 
 from kubeboot.errors import KubebootError
@@ -14,23 +15,32 @@ def container(lab: Lab, machine: Machine) -> str:
 
 def power(lab: Lab, machine: Machine, verb: str) -> None:
     """Power a machine off or on. After powering it on, wait until it has booted."""
+    cable = _cable(container(lab, machine)) if verb != "start" else ""
     subprocess.run(("docker", verb, container(lab, machine)), check=True, stdout=subprocess.DEVNULL)
+    if cable:  # Orphaned sockets can keep the old network namespace alive, where it would refuse connections.
+        subprocess.run(("ip", "link", "delete", cable), check=False, stderr=subprocess.DEVNULL)
     if verb == "start":
         inside = ("docker", "exec", container(lab, machine), "systemctl", "is-system-running", "--wait")
         subprocess.run(inside, check=False, stdout=subprocess.DEVNULL)
 
 
+def _cable(name: str) -> str:
+    """Return the host's end of a running container's link to the lab's network, or else an empty string."""
+    peer = ("docker", "exec", name, "cat", "/sys/class/net/eth1/iflink")
+    index = subprocess.run(peer, check=False, capture_output=True, text=True).stdout.strip()
+    link = socket.if_indextoname(int(index)) if index else ""
+    return link if link.startswith("veth") else ""
+
+
 def answers(machine: Machine) -> bool:
     try:
         return machine.run("true").code == 0
-    except KubebootError as error:
-        print(error.message)
+    except KubebootError:
         return False
 
 
 def boot(lab: Lab, *names: str) -> None:
     """Power machines on in this order, and wait until each accepts SSH connections."""
     for machine in (lab[name] for name in names):
-        machine.host.close()  # A power cut leaves the old connection half open.
         subprocess.run(("docker", "start", container(lab, machine)), check=True, stdout=subprocess.DEVNULL)
     eventually("SSH", 120, lambda: all(answers(lab[name]) for name in names))
