@@ -28,7 +28,7 @@ def has_haproxy(machine: Machine) -> bool:
 def run_nginx(machine: Machine, control_planes: list[str]) -> None:
     """Install Debian's nginx, and configure it as described in docs/ha.md."""
     text = (TOP / "docs/ha.md").read_text()
-    path, config = re.findall(r"^`(/etc/nginx/\S+)`\n+```\n(.*?)```", text, re.MULTILINE | re.DOTALL)[0]
+    path, config = re.findall(r"^`(/etc/nginx/\S+)`\n+```nginx\n(.*?)```", text, re.MULTILINE | re.DOTALL)[0]
     servers = re.findall(r"^ *server \S+:6443 .*\n", config, re.MULTILINE)
     wanted = [re.sub(r"\S+:6443", f"{address}:6443", servers[0]) for address in control_planes]
     debian_packages.install(machine, "nginx", "libnginx-mod-stream")
