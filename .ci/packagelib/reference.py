@@ -84,7 +84,7 @@ def _summary(ctx: click.Context) -> str:
 def variables(ctx: click.Context, option: click.Option) -> list[str]:
     """Return the environment variables that set an option."""
     named = [option.envvar] if isinstance(option.envvar, str) else list(option.envvar or ())
-    is_automatic = option.allow_from_autoenv and option.name not in ("help", "version")
+    is_automatic = option.allow_from_autoenv and not {"--help", "--version"} & {*option.opts}
     return [f"{ctx.auto_envvar_prefix}_{option.name}".upper(), *named] if is_automatic else named
 
 

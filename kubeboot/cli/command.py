@@ -12,7 +12,7 @@ import click
 from click.core import ParameterSource
 
 from kubeboot import errors, printable
-from kubeboot.cli import node_commands
+from kubeboot.cli import node_commands, waivers
 from kubeboot.cli.advice import Advice
 from kubeboot.cli.effects import BRIEF, EFFECTS, THOROUGH, Effect
 from kubeboot.cli.runtime import current_runtime
@@ -189,6 +189,7 @@ class Command(_WithHelp):
         name = ctx.command_path.partition(" ")[2]
         node_commands.require_supported(name)
         current_runtime(ctx).advice = Advice(flag for param in self.params for flag in param.opts)
+        waivers.confirm_variables(ctx)
         if name == "up" and ctx.params["dry_run"]:
             name = "plan"
         from kubeboot import read_only, retries, waiting
