@@ -4,7 +4,7 @@ The first cluster's machines would trust it, and their kubelets would stop all p
 The endpoint may be this machine itself. The other machines still reveal themselves, because their haproxy and
 etcd keep connecting to the lost control plane's address. A certificate from the same CA is the proof.
 A dedicated load balancer has none, but it can run only after it has joined a control plane at this address.
-A cluster whose machines are all switched off leaves no such evidence, so old user data creates no cluster.
+A cluster whose machines are all switched off leaves no such evidence, so old user data needs an override.
 """
 
 from __future__ import annotations
@@ -32,6 +32,17 @@ _TIMEOUT = 4.0
 """An unused address in the local network is reported after three seconds."""
 _PARALLEL = 32
 _USER_DATA_LIFETIME = datetime.timedelta(hours=24)
+_AGE_CHECK = "UserDataAge"
+"""Only this name waives the age; `all` does not, because existing user data may contain it."""
+_REPLACE = (
+    "to replace a control plane, run `sudo kubeboot node remove NAME` on another one, and then "
+    "`sudo kubeboot join ... --control-plane` here; if none is left, use `kubeboot restore FILE`; "
+    "a new cluster needs its own CA, for example from a new run of `kubeboot cloud-init`"
+)
+_OVERRIDE = (
+    f"if this user data has no cluster, add `--ignore-preflight-errors {_AGE_CHECK}` to its line "
+    "with `kubeboot init`, and boot a new machine with it"
+)
 
 
 def refuse(options: InitOptions, host: LocalView, address: str) -> None:
@@ -42,14 +53,11 @@ def refuse(options: InitOptions, host: LocalView, address: str) -> None:
     authority = host.read(f"{profiles.PKI_DIRECTORY}/ca.crt")
     if not (options.token and authority) or host.stat(f"{profiles.PKI_DIRECTORY}/sa.key"):
         return
-    if found := _find_evidence(options.spec, host, address, authority) or _find_age(host, authority):
-        raise errors.Occupied(
-            f"{found}; no second cluster is created",
-            hint="to replace a control plane, run `sudo kubeboot node remove NAME` on another one, and then "
-            "`sudo kubeboot join ... --control-plane` here; if none is left, use `kubeboot restore FILE`; "
-            "a new cluster needs its own CA, for example from a new run of `kubeboot cloud-init`",
-            reason="KB_CLUSTER_EXISTS",
-        )
+    found, hint = _find_evidence(options.spec, host, address, authority), _REPLACE
+    if not found and _AGE_CHECK.lower() not in {name.lower() for name in options.ignore_preflight}:
+        found, hint = _find_age(host, authority), f"{_REPLACE}; {_OVERRIDE}"
+    if found:
+        raise errors.Occupied(f"{found}; no second cluster is created", hint=hint, reason="KB_CLUSTER_EXISTS")
 
 
 def _find_age(host: LocalView, authority: bytes) -> str | None:

@@ -16,10 +16,11 @@ pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 FIRST = "first-control-plane"
 KEY = "--certificate-key-file user-data/certificate-key"
+OVERRIDE = " --ignore-preflight-errors UserDataAge"
 OTHERS = {"cp-2": "control-plane", "cp-3": "control-plane", "w-1": "worker"}
 
 
-def boot(centre: DataCentre, name: str, role: str) -> Result:
+def boot(centre: DataCentre, name: str, role: str, flags: str = "") -> Result:
     """Do what the user data's script does."""
     for file in render.load(Path(centre.directory, "user-data", f"{role}.yaml").read_text())["write_files"]:
         base = Path(file["path"]).name
@@ -27,7 +28,7 @@ def boot(centre: DataCentre, name: str, role: str) -> Result:
         path = f"/etc/kubernetes/pki/{base}" if base.startswith("ca.") else file["path"]
         centre[name].write(path, file["content"].encode())
     script = Path(centre.directory, "run.sh").read_text()
-    return centre.run(script.splitlines()[-2].removeprefix("kubeboot "), on=name)
+    return centre.run(script.splitlines()[-2].removeprefix("kubeboot ") + flags, on=name)
 
 
 @functools.cache
@@ -58,10 +59,21 @@ def test_any_running_member_prevents_a_second_cluster(off: str) -> None:
     assert_refused(boot(reinstalled(*off.split()), "cp-1", FIRST))
 
 
-def test_old_user_data_creates_no_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_old_user_data_needs_the_override(monkeypatch: pytest.MonkeyPatch) -> None:
     centre, later = reinstalled(*OTHERS), build.utc_now() + datetime.timedelta(hours=25)
     monkeypatch.setattr(build, "utc_now", lambda: later)
-    assert_refused(boot(centre, "cp-1", FIRST))
+    refused = boot(centre, "cp-1", FIRST, " --ignore-preflight-errors all")
+    assert_refused(refused)
+    assert OVERRIDE.strip() in " ".join(refused.err.split())
+    boot(centre, "cp-1", FIRST, OVERRIDE).require_success()
+
+
+def test_the_override_does_not_apply_to_a_running_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+    centre, later = reinstalled(), build.utc_now() + datetime.timedelta(hours=25)
+    monkeypatch.setattr(build, "utc_now", lambda: later)
+    refused = boot(centre, "cp-1", FIRST, OVERRIDE)
+    assert_refused(refused)
+    assert "UserDataAge" not in refused.err
 
 
 def test_the_file_is_refused_at_another_address() -> None:
