@@ -253,7 +253,12 @@ _ROLLBACK: Mapping[StageName, str] = {
 
 def stages_left(record: Rotation) -> Mapping[StageName, str]:
     """Return the name and title of each remaining stage. A rollback reverts the stages that have begun."""
+    titles = {**(_ROLLBACK if record.undone else _FORWARD)}
+    if record.subject == rotation_steps.ENCRYPTION:
+        titles["sign"] = (
+            f"the {'old' if record.undone else 'new'} key is used, and all Secrets are re-encrypted"
+        )
     if record.undone:
         begun = () if record.has_begun("clean") else filter(record.has_begun, _ROLLBACK)
-        return {name: _ROLLBACK[name] for name in begun}
-    return {name: _FORWARD[name] for name in STAGES[STAGES.index(record.stage) :] if name in _FORWARD}
+        return {name: titles[name] for name in begun}
+    return {name: titles[name] for name in STAGES[STAGES.index(record.stage) :] if name in titles}
