@@ -37,7 +37,11 @@ class Entry:
     mirror: str = ""
     """The mirror that supplied the checksum, unless another source confirms it."""
     reported: Mapping[str, Entry] = dataclasses.field(default_factory=dict)
-    """Members as a control plane found them in the verified file. `members` replace them."""
+    """Members as a control plane found them in the verified file. `members` replace them.
+
+    Machines extract only from a verified file. A false report can therefore fail an installation, or keep a
+    binary that a machine already has, but it cannot supply other bytes.
+    """
 
     @property
     def digest(self) -> str:

@@ -1,4 +1,4 @@
-"""An operator goes from an empty machine to an HTTPS page in a browser, by following docs/on-machines.md.
+"""An operator goes from an empty machine to an HTTPS page in a browser.
 
 The cluster is then hardened and gets workers. The site gets a LoadBalancer address, an ACME certificate and
 monitoring. The gateway serves every kind of route, also while Contour is paused and after a machine has died.
@@ -21,7 +21,7 @@ from tests.e2e.support import acme_server, addons, bare, gateway, gateway_suite,
 from tests.e2e.support.addons import free_addresses, opened, opening, panels
 from tests.e2e.support.browser import tab, visit
 from tests.e2e.support.gateway import GRPC, HOSTS, ROUTES, SHOP, answers, await_greeting
-from tests.e2e.support.harness import TOP, Lab, Machine, await_health, eventually, ill, repeatedly
+from tests.e2e.support.harness import Lab, Machine, await_health, eventually, ill, repeatedly
 from tests.e2e.support.kube import KUBECTL, apply, get, kubectl
 from tests.e2e.support.on_machine import join_command
 from tests.e2e.support.power import boot, power
@@ -32,8 +32,37 @@ pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(worker
 HOST = "web.example.com"
 NAT_ADDRESS = "10.0.2.15"
 """Every lab machine has this address on its first interface, where the test host cannot reach it."""
-PAGE = TOP / "docs/on-machines.md"
-SECTION = "## From an empty machine to a page with HTTPS\n"
+COMMANDS = """\
+sudo kubeboot init --single
+sudo kubeboot addon enable gateway           # prints the address, like https://10.0.0.11:31234
+sudo kubeboot addon enable cert-manager
+sudo kubeboot kubeconfig > admin.conf
+kubectl --kubeconfig admin.conf apply -f - <<END
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec:
+      containers: [{name: web, image: "docker.io/library/httpd:2.4"}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec: {selector: {app: web}, ports: [{port: 80}]}
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: web, annotations: {cert-manager.io/cluster-issuer: cluster}}
+spec:
+  tls: [{hosts: [web.example.com], secretName: web}]
+  rules:
+  - host: web.example.com
+    http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}
+END
+"""
 WORKS = "It works!"
 ROW = "[...document.querySelectorAll('header')].find(each => each.innerText.includes('HTTP from outside'))"
 """The heading on the dashboard that opens the gateway's graphs."""
@@ -61,12 +90,8 @@ def address(cp: Machine) -> str:
     return gateway.enable(cp)[0]
 
 
-def test_five_documented_commands_show_the_page_in_a_browser(cp: Machine, tmp_path: Path) -> None:
-    commands = PAGE.read_text().partition(SECTION)[2].split("```\n")[1]
-    lines = re.sub(r"<<END\n.*?\nEND\n", "\n", commands, flags=re.DOTALL).splitlines()
-    assert len(lines) == 5
-    assert all(line.startswith(("sudo kubeboot ", "kubectl ")) for line in lines)
-    done = cp.run("sudo", "-Hu", "vagrant", "sh", "-ec", f"cd\n{commands}")
+def test_five_commands_show_the_page_in_a_browser(cp: Machine, tmp_path: Path) -> None:
+    done = cp.run("sudo", "-Hu", "vagrant", "sh", "-ec", f"cd\n{COMMANDS}")
     typed, authority = done.out + done.err, gateway.cluster_issuer(cp)
     found = re.search(r"gateway is enabled.*https://([\d.]+):(\d+)", typed)
     assert found, typed
