@@ -19,6 +19,7 @@ from kubeboot.cli.options import read_workload_options
 from kubeboot.cli.runtime import Examined, Runtime, current_runtime
 from kubeboot.fleet.options import FleetOptions
 from kubeboot.host.local import LocalView
+from kubeboot.inventory import model
 from kubeboot.inventory.model import Access, Inventory, Machine
 
 if TYPE_CHECKING:
@@ -59,6 +60,7 @@ def select(ctx: click.Context, only: Callable[[Inventory], Sequence[Machine]] | 
     prompter = lists.use_logins(inventory, loaded.spec.cluster_name)
     runtime.examined = lambda: Examined(loaded.spec, (inventory, prompter))
     if ctx.command.name in ("up", "plan", "adopt"):
+        _report_without_role(runtime, inventory)
         _report_kubespray(runtime, inventory, loaded)
     options = options_for(ctx, inventory, loaded)
     resolver.verify_lists(inventory, is_new=only is not None and Trait.CREATES in resolver.traits)
@@ -132,6 +134,18 @@ def options_for(ctx: click.Context, inventory: Inventory, loaded: LoadedConfig) 
         ignore_preflight=frozenset(params.get("ignore_preflight_errors", ())),
     )
     return _with_limits(options, params)
+
+
+def _report_without_role(runtime: Runtime, inventory: Inventory) -> None:
+    """An inventory may list a whole site, so other hosts are a warning only if they seem to be workers."""
+    if not inventory.without_role:
+        return
+    text = f"these hosts have no role, and are ignored: {model.describe_without_role(inventory)}"
+    has_workers = any("worker" in machine.roles for machine in inventory.machines)
+    if has_workers and inventory.without_role.keys().isdisjoint(inventory.groups.get("k8s_cluster", ())):
+        runtime.say(f"note: {text}")
+    else:
+        runtime.say(f"{runtime.stderr.paint('warn', 'warning:')} {text}; {model.role_advice(inventory)}")
 
 
 def _report_kubespray(runtime: Runtime, inventory: Inventory, loaded: LoadedConfig) -> None:

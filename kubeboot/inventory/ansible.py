@@ -117,6 +117,7 @@ def parse(listed: Mapping[str, Any], path: Path) -> Inventory:
         cluster,
         str(path.absolute()),
         added_to_groups=kubespray_groups.additions(groups),
+        without_role=_without_role(groups),
     )
     return _with_kubespray(inventory, variables) if machines else inventory
 
@@ -171,6 +172,16 @@ def _host_variables(listed: Mapping[str, Any]) -> HostVariables:
 def _cluster_hosts(groups: Mapping[str, tuple[str, ...]]) -> tuple[str, ...]:
     """Return the hosts of all groups that have a role."""
     return tuple(dict.fromkeys(host for group in GROUPS for host in groups.get(group, ())))
+
+
+def _without_role(groups: Mapping[str, tuple[str, ...]]) -> dict[str, tuple[str, ...]]:
+    """Return the other hosts with their groups, except for the jump host and Ansible's own machine."""
+    used = {*_cluster_hosts(groups), _bastion(groups), "localhost"}
+    hosts: dict[str, tuple[str, ...]] = {}
+    for group, members in sorted(groups.items()):
+        for host in dict.fromkeys(member for member in members if member not in used):
+            hosts[host] = hosts.get(host, ()) + (() if group in ("all", "ungrouped") else (group,))
+    return hosts
 
 
 def _with_bastion(

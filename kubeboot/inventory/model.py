@@ -22,6 +22,8 @@ GROUPS: Mapping[Role, str] = {
 """Each role's group in a Cluster file and in the cluster's record. A machine's main role is the first."""
 _LISTED = 20
 """The most machines that a hint names."""
+_ROLE_WORDS = (("kube_control_plane", "master|control"), ("kube_node", "worker|agent|^nodes?$"))
+"""Ansible's groups for control planes and workers, and the words with which users name their own."""
 _FINGERPRINT = re.compile(r"SHA256:[A-Za-z0-9+/]{43}")
 
 
@@ -110,6 +112,8 @@ class Inventory:
     """Whether the cluster has listed the machines, so that omitting one does not request its removal."""
     strangers: frozenset[str] = frozenset()
     """The members that the cluster has listed, but whose addresses are invalid or lead to other machines."""
+    without_role: Mapping[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
+    """The hosts of an Ansible inventory that are not among `machines`, each with its groups."""
 
     def with_role(self, role: Role) -> tuple[Machine, ...]:
         """Return the machines with this main role."""
@@ -180,8 +184,30 @@ def parse_host_key(text: str) -> str:
 
 def require_usable(inventory: Inventory) -> Inventory:
     """Return the inventory. Raise ConfigInvalid (KB_INVENTORY) with all its problems if it is unusable."""
-    raise_for_problems(inventory.source, tuple(_problems(inventory)))
+    problems = tuple(_problems(inventory))
+    if inventory.without_role and not inventory.with_role("control_plane"):
+        output = "\n".join((*problems, f"these hosts have no role: {describe_without_role(inventory)}"))
+        raise inventory_error(inventory.source, "cannot be used", role_advice(inventory), output)
+    raise_for_problems(inventory.source, problems)
     return inventory
+
+
+def describe_without_role(inventory: Inventory) -> str:
+    """List the hosts that have no role, with their groups."""
+    hosts = [f"{name} (in {', '.join(own) or 'no group'})" for name, own in inventory.without_role.items()]
+    return ", ".join(hosts[:_LISTED]) + (f" and {len(hosts) - _LISTED} more" if hosts[_LISTED:] else "")
+
+
+def role_advice(inventory: Inventory) -> str:
+    """Return the lines of an INI file that give hosts a role. A group is proposed only if its name fits."""
+    has_control_plane = bool(inventory.with_role("control_plane"))
+    groups = dict.fromkeys(group for own in inventory.without_role.values() for group in own)
+    lines = []
+    for parent, pattern in _ROLE_WORDS[1:] if has_control_plane else _ROLE_WORDS:
+        fitting = (group for group in groups if re.search(pattern, group, re.IGNORECASE))
+        child = next((each for each in fitting if {*inventory.groups[each]} <= {*inventory.without_role}), "")
+        lines.append(f"`[{parent}:children]` and `{child or 'GROUP'}`")
+    return f"to assign roles, add the lines {', then '.join(lines)}; in YAML, use `children:`"
 
 
 def raise_for_problems(source: str, problems: Sequence[str]) -> None:
