@@ -10,7 +10,7 @@ from kubeboot import errors, unknown
 from kubeboot.engine import journal
 from kubeboot.engine.edits import detect
 from kubeboot.engine.events import Emit, RunFinished, RunStarted, State, StepFinished
-from kubeboot.engine.plan import Plan, StepKey, predecessors, step_key, topological_order
+from kubeboot.engine.plan import Plan, StepKey, predecessors, require_known_hosts, step_key, topological_order
 from kubeboot.engine.step import (
     CLUSTER,
     Blocked,
@@ -41,6 +41,7 @@ def preview(
 
     `fetch` loads, in one batch, the data for which the views raised NotFetchedYet. Those checks are repeated.
     """
+    require_known_hosts(plan, views)
     began = time.monotonic()
     hosts = tuple(host for host in views if host != CLUSTER)
     emit(RunStarted(plan.command, plan.title, len(plan.steps), hosts))

@@ -88,6 +88,14 @@ def step_key(step: Step) -> StepKey:
     return (step.on, step.id)
 
 
+def require_known_hosts(plan: Plan, hosts: Iterable[str]) -> None:
+    """Raise ValueError if a step is on none of these hosts, so that the run cannot fail halfway for it."""
+    known = sorted(hosts)
+    if strays := {step.on: step.id for step in plan.steps if step.on not in known}:
+        steps = ", ".join(f"{host}:{step}" for host, step in strays.items())
+        raise ValueError(f"the plan runs on {', '.join(known)}, but has steps on other machines: {steps}")
+
+
 def predecessors(plan: Plan) -> Mapping[StepKey, frozenset[StepKey]]:
     """Return the steps that must finish before each step. Raise ValueError for an unknown reference."""
     return plan._predecessors

@@ -24,7 +24,15 @@ from kubeboot.engine.execute import (
 )
 from kubeboot.engine.failpoints import NO_FAILPOINTS, FailpointHook
 from kubeboot.engine.journal import Journal
-from kubeboot.engine.plan import Plan, StepKey, predecessors, remaining_seconds, required_steps, step_key
+from kubeboot.engine.plan import (
+    Plan,
+    StepKey,
+    predecessors,
+    remaining_seconds,
+    require_known_hosts,
+    required_steps,
+    step_key,
+)
 from kubeboot.engine.step import CLUSTER, Drift, Semaphore, Step, Target, effective_impact
 from kubeboot.engine.values import Values
 from kubeboot.host import repeats
@@ -57,6 +65,7 @@ def run(
     all other steps of that machine: each would wait again, or act on a state that is unknown. Any error other
     than KubebootError is a bug, and is raised when the running steps have finished.
     """
+    require_known_hosts(plan, hosts)
     context = RunContext(values or Values(), emit, stop or threading.Event(), failpoints)
     names = tuple(name for name in hosts if name != CLUSTER)
     emit(RunStarted(plan.command, plan.title, len(plan.steps), names))

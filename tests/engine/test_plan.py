@@ -122,3 +122,13 @@ def test_skipping_an_unknown_step_is_rejected_in_strict_mode_unless_other_plans_
     assert caught.value.hint == "did you mean `etcd/manifest`?"
     assert whole.without(["etcd/manifst"]) == whole
     assert not whole.without(["etcd", "pki/ca", "dns/answers", "pki/etcd-ca"], strict=True).steps
+
+
+def test_a_plan_with_a_step_on_an_unknown_machine_is_rejected_before_any_step() -> None:
+    host, events = FakeHost(), list[Event]()
+    steps = (put("a"), Says(id="b", title="B", on="cp1", requires=frozenset({"a/"})))
+    with pytest.raises(ValueError, match="on other machines: cp1:b"):
+        go(host, *steps)
+    with pytest.raises(ValueError, match="on other machines: cp1:b"):
+        preview(plan(*steps), {"cp-1": View(host, NoApi())}, events.append)
+    assert (host.read(put("a").path), events) == (None, [])

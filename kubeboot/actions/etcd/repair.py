@@ -7,6 +7,7 @@ from kubeboot.actions.etcd import local
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import EtcdRecoverOptions, EtcdRepairResult
+from kubeboot.actions.removal import leave_cluster
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.engine.events import Emit
@@ -36,15 +37,16 @@ def recover(options: EtcdRecoverOptions, emit: Emit) -> EtcdRepairResult:
     record = unfinished or local.new_repair_note(host, RECOVER, "", member)
     authority = cluster_access.read_shared_files(host).get("ca.crt", b"")
     lost_addresses = (*others, *filter(None, (former_address,)))
-    plan = etcd_plans.plan_recovery(host.name, member, record, lost_addresses, authority, former_address)
+    name = leave_cluster.node_name(host)  # The logs of static pods are found by the Node's name.
+    plan = etcd_plans.plan_recovery(name, member, record, lost_addresses, authority, former_address)
     if options.dry_run:
-        dry_run(plan, host.name, host, api or NoApi(), emit, cluster=ClusterAccess(api, etcd))
+        dry_run(plan, name, host, api or NoApi(), emit, cluster=ClusterAccess(api, etcd))
         return EtcdRepairResult(0, 0, 0.0, "", tuple(others.values()))
     outcome = run_plan(
-        plan, LocalHost(host.name), api or NoApi(), emit,
+        plan, LocalHost(name), api or NoApi(), emit,
         cluster=ClusterAccess(api, etcd),
     )  # fmt: skip
-    lost = _lost(api, member.name) if api is not None else ()
+    lost = _lost(api, name) if api is not None else ()
     return EtcdRepairResult(
         outcome.changed, outcome.ok, outcome.seconds, record.kept, lost, member.control_plane
     )
@@ -82,7 +84,7 @@ def _require_lost_quorum(host: HostView, member: LocalMember, etcd: Client, othe
     if not others:
         raise errors.PreflightFailed(
             "etcd has only one member, so it cannot have lost quorum: it is down for another reason",
-            hint=f"see /var/log/pods/kube-system_etcd-{member.name}_*, and `kubeboot doctor`",
+            hint="see /var/log/pods/kube-system_etcd-*, and `kubeboot doctor`",
             reason="KB_ETCD_ALONE",
         )
 

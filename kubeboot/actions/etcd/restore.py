@@ -15,24 +15,26 @@ from kubeboot.actions.etcd import local, protections, remote_control_planes, sch
 from kubeboot.actions.etcd import snapshot as etcd_snapshot
 from kubeboot.actions.machine import cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
-from kubeboot.actions.options import EtcdRepairResult, EtcdRestoreOptions
+from kubeboot.actions.options import EtcdRepairResult, EtcdRestoreOptions, EtcdSnapshot
 from kubeboot.actions.pod_traffic.check import TrafficCheck
 from kubeboot.actions.protections import report
+from kubeboot.actions.removal import leave_cluster
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.cluster import foreign_cluster, identity
 from kubeboot.components.credentials.shared_certs import ENCRYPTION_CONFIG
 from kubeboot.components.etcd import local_member, nodes, repair
-from kubeboot.components.etcd.local_member import LocalMember
+from kubeboot.components.etcd.local_member import LocalMember, Note
 from kubeboot.components.rotation.rotation_steps import ENCRYPTION, Use, current_pair
 from kubeboot.components.runtime.external_runtime import advice
 from kubeboot.config import existing_cluster, versions
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.events import Emit, Notice
+from kubeboot.engine.events import Emit, Notice, UndoneProtection
+from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER
 from kubeboot.host.api import HostView
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.kube.clients.api import ApiView, NoApi
-from kubeboot.kube.etcd.etcd_api import Member
+from kubeboot.kube.etcd.etcd_api import Etcd, Member
 from kubeboot.kube.etcd.stored_objects import StoredCluster
 from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.kube.objects import personal_access
@@ -51,6 +53,27 @@ _NEW_MACHINE_HINT = (
 )
 
 
+@dataclasses.dataclass(frozen=True)
+class _Situation:
+    """The snapshot, and the state of this machine's member before the restore."""
+
+    path: str
+    snapshot: EtcdSnapshot
+    stored: StoredCluster
+    current: StoredCluster
+    member: LocalMember
+    has_leader: bool
+    unfinished: Note | None
+    revision: int
+    """The last revision that the member has seen."""
+    others: dict[str, str]
+    """The names of the other current members, by address."""
+    former: dict[str, str]
+    """The same for the members in the snapshot."""
+    is_new: bool
+    """Whether this machine was not a member of the snapshot's cluster."""
+
+
 def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
     """Restore the cluster from a snapshot, with this machine's member alone.
 
@@ -58,7 +81,42 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
     """
     host = LocalView()
     foreign_cluster.require_none(host, hint=local.OTHERS_ETCD)
-    path = _find_snapshot(host, options.path)
+    found, access = _read_situation(host, _find_snapshot(host, options.path))
+    record = found.unfinished or local.new_repair_note(host, RESTORE, found.path, found.member)
+    control_plane = _control_plane(host, found)
+    node = control_plane.node if control_plane else None
+    name = node.name if node else leave_cluster.node_name(host)
+    plan = _plan(host, name, found, record, control_plane)
+    undone = _warn_of_losses(host, found, access.etcd, emit)
+    api = access.api
+    if options.dry_run:
+        dry_run(plan, name, host, api or NoApi(), emit, cluster=access)
+        return EtcdRepairResult(0, 0, 0.0, "")
+    target = LocalHost(name)
+    outcome = run_plan(plan, target, api or NoApi(), emit, cluster=access)
+    others = found.former | found.others if found.is_new else found.others
+    for notice in (*_old_data_warnings(others), *report.reminder(undone)):
+        emit(notice)
+    lost, workers = _stranded_nodes(api, name) if api and found.is_new else ((), ())
+    if api and control_plane and control_plane.spec:
+        check = TrafficCheck(control_plane.spec, api, emit, absent={*others.values(), *lost, *workers})
+        # An error would invite a second restore, and hide the steps that must follow this one.
+        for error in check.run({name: target}).failures.values():
+            emit(Notice("warning", f"{error.message}; run `kubeboot up`; if that fails too, {error.hint}"))
+    return EtcdRepairResult(
+        outcome.changed,
+        outcome.ok,
+        outcome.seconds,
+        record.kept if record.had_data else "",
+        tuple(others.values()),
+        found.member.control_plane,
+        lost,
+        workers,
+    )
+
+
+def _read_situation(host: HostView, path: str) -> tuple[_Situation, ClusterAccess]:
+    """Read the snapshot and the member. Raise KubebootError if the snapshot cannot be restored here."""
     snapshot = etcd_snapshot.status(path)
     stored, members = etcd_snapshot.read_cluster(path)
     member = _find_member(host)
@@ -69,69 +127,65 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
     current = local.read_cluster(member, etcd if has_leader else None, unfinished, stored.prefix)
     require_same_cluster(host, stored, current)
     others = local.other_members(host, member, local.known_members(member, etcd))
-    former = local.other_members(host, member, members)
-    is_new = bool(members) and not _was_member(host, members, member)
     _require_image(host, member)
     if unfinished is None and not has_leader:
         require_silent_members(host, others)
-    record = unfinished or local.new_repair_note(host, RESTORE, path, member)
-    revision = local.last_revision(member, unfinished)
-    bump = repair.revision_bump(snapshot.revision, revision, time.time())
-    control_plane = _control_plane(host, member, stored, current, (*others, *former), is_new=is_new)
-    token = f"kubeboot-{snapshot.sha256[:16]}-{bump}"  # etcd derives the new IDs from it.
+    found = _Situation(
+        path, snapshot, stored, current, member, has_leader, unfinished,
+        revision=local.last_revision(member, unfinished),
+        others=others,
+        former=local.other_members(host, member, members),
+        is_new=bool(members) and not _was_member(host, members, member),
+    )  # fmt: skip
+    return found, ClusterAccess(api, etcd)
+
+
+def _plan(
+    host: HostView, name: str, found: _Situation, record: Note, control_plane: RestoredControlPlane | None
+) -> Plan:
+    """`name` is that of the machine's Node, because the steps that register the Node are on that name."""
+    bump = repair.revision_bump(found.snapshot.revision, found.revision, time.time())
+    token = f"kubeboot-{found.snapshot.sha256[:16]}-{bump}"  # etcd derives the new IDs from it.
     plan = etcd_plans.plan_restore(
-        host.name, member, record, token, has_leader=has_leader,
-        revision_bump=bump, nodes=nodes.kept_nodes(current, stored),
+        name, found.member, record, token, has_leader=found.has_leader,
+        revision_bump=bump, nodes=nodes.kept_nodes(found.current, found.stored),
         control_plane=control_plane,
     )  # fmt: skip
-    if member.control_plane and stored.settings and (cluster_id := identity.read(host)):
+    if found.member.control_plane and found.stored.settings and (cluster_id := identity.read(host)):
         # The snapshot may have no ID, or that of the cluster from which this one was restored.
-        publish = identity.publish_step(cluster_id, {f"{host.name}:restore/finished"})
+        publish = identity.publish_step(cluster_id, {f"{name}:restore/finished"})
         publish = dataclasses.replace(publish, after=frozenset({f"{CLUSTER}:restore/"}))  # the same ConfigMap
-        plan = dataclasses.replace(plan, steps=(*plan.steps, publish))
-    if not member.control_plane:
-        for warning in remote_control_planes.check(stored, current, etcd if has_leader else None):
+        return dataclasses.replace(plan, steps=(*plan.steps, publish))
+    return plan
+
+
+def _warn_of_losses(
+    host: HostView, found: _Situation, etcd: Etcd, emit: Emit
+) -> tuple[UndoneProtection, ...]:
+    """Report what the restore undoes. Return the warnings about protections, for a reminder at the end."""
+    stored, current = found.stored, found.current
+    if not found.member.control_plane:
+        for warning in remote_control_planes.check(stored, current, etcd if found.has_leader else None):
             emit(Notice("warning", warning))
     # Without a leader, this member may have missed a revocation, or even be behind the snapshot.
-    is_complete = has_leader and unfinished is None
-    is_newer = current.uid == stored.uid and (is_complete or revision >= snapshot.revision)
+    is_complete = found.has_leader and found.unfinished is None
+    is_newer = current.uid == stored.uid and (is_complete or found.revision >= found.snapshot.revision)
     compared = protections.compare(
-        host, stored, current if is_newer else None, is_complete=is_complete, is_new=is_new
+        host, stored, current if is_newer else None, is_complete=is_complete, is_new=found.is_new
     )
     undone = report.warnings(compared)
     for notice in (*undone, *(_lost_access(stored, current) if is_newer else ())):
         emit(notice)
     if is_newer and stored.settings and current.settings and stored.settings != current.settings:
         emit(Notice("info", _EARLIER_SETTINGS))
-    access = ClusterAccess(api, etcd)
-    if options.dry_run:
-        dry_run(plan, host.name, host, api or NoApi(), emit, cluster=access)
-        return EtcdRepairResult(0, 0, 0.0, "")
-    target = LocalHost(host.name)
-    outcome = run_plan(plan, target, api or NoApi(), emit, cluster=access)
-    others = former | others if is_new else others
+    return undone
+
+
+def _old_data_warnings(others: dict[str, str]) -> Iterable[Notice]:
     for address, name in others.items():
-        emit(
-            Notice("warning", f"{name} ({address}) still has the old data: reset it before it is used again")
+        yield Notice(
+            "warning", f"{name} ({address}) still has the old data: reset it before it is used again"
         )
-    for notice in report.reminder(undone):
-        emit(notice)
-    lost, workers = _stranded_nodes(api, host.name) if api and is_new else ((), ())
-    if api and control_plane and control_plane.spec and control_plane.node:
-        check = TrafficCheck(control_plane.spec, api, emit, absent={*others.values(), *lost, *workers})
-        # An error would invite a second restore, and hide the steps that must follow this one.
-        for error in check.run({control_plane.node.name: target}).failures.values():
-            emit(Notice("warning", f"{error.message}; run `kubeboot up`; if that fails too, {error.hint}"))
-    return EtcdRepairResult(
-        outcome.changed,
-        outcome.ok,
-        outcome.seconds,
-        record.kept if record.had_data else "",
-        tuple(others.values()),
-        member.control_plane,
-        lost,
-        workers,
-    )
 
 
 def _lost_access(stored: StoredCluster, current: StoredCluster) -> Iterable[Notice]:
@@ -210,16 +264,9 @@ def require_silent_members(host: HostView, others: dict[str, str]) -> None:
 # The control plane on this machine, with the cluster of the snapshot.
 
 
-def _control_plane(
-    host: HostView,
-    member: LocalMember,
-    stored: StoredCluster,
-    current: StoredCluster,
-    others: Iterable[str],
-    *,
-    is_new: bool,
-) -> RestoredControlPlane | None:
-    """Return None on a dedicated etcd machine. `others` has the addresses of the other control planes."""
+def _control_plane(host: HostView, situation: _Situation) -> RestoredControlPlane | None:
+    """Return None on a dedicated etcd machine."""
+    member, stored = situation.member, situation.stored
     if not member.control_plane:
         return None
     encryption = find_encryption_keys(host, stored.encrypted)
@@ -227,10 +274,10 @@ def _control_plane(
     if not stored.settings or own is None:
         return RestoredControlPlane(encryption)
     spec = kube_cluster.parse_spec(stored.settings, "the snapshot's ConfigMap kubeboot-config")
-    if stored.uid != current.uid:
+    if stored.uid != situation.current.uid:
         # A member that has lost its data may have taken part in a network switch since the snapshot.
         unswitched = existing_cluster.with_networking(own, encryption=spec.networking.encryption)
-        require_same_settings(own if is_new else unswitched, spec)
+        require_same_settings(own if situation.is_new else unswitched, spec)
     spec = spec.model_copy(update={"kubernetes_version": own.kubernetes_version})
     facts, found = host.facts(), membership.find(host)
     machine = settings.Machine(
@@ -238,7 +285,8 @@ def _control_plane(
     )
     _, node = settings.resolve_machine(spec, machine, stored=own)
     authority = cluster_access.read_shared_files(host)["ca.crt"]
-    return RestoredControlPlane(encryption, spec, node, authority, frozenset(others))
+    others = frozenset({*situation.others, *situation.former})
+    return RestoredControlPlane(encryption, spec, node, authority, others)
 
 
 def require_same_settings(own: ClusterSpec, stored: ClusterSpec) -> None:
