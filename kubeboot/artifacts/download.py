@@ -15,7 +15,7 @@ from typing import TypeVar
 from urllib.parse import urlsplit
 
 from kubeboot import errors, retries
-from kubeboot.artifacts import http
+from kubeboot.artifacts import chosen_versions, http
 from kubeboot.artifacts.cache import Cache, PartialDownload
 from kubeboot.artifacts.http import (
     ChecksumMismatch,
@@ -255,13 +255,15 @@ def unavailable(
     """Return one error with the reasons of all servers, in the order of the requests. `done`: what failed."""
     name = f"{prefix}{artifact}"
     lines = [f"{_without_query(url)} {failure.message}" for url, failure in failures]
-    hint = next((failure.hint for _, failure in failures if failure.hint), _CHECK_NETWORK)
+    is_missing = all(isinstance(failure, http.NotPublished) for _, failure in failures)
+    usual = chosen_versions.hint_for_missing((artifact,)) if is_missing else _CHECK_NETWORK
+    hint = next((failure.hint for _, failure in failures if failure.hint), usual)
     if any(isinstance(failure, ChecksumMismatch) for _, failure in failures):
         hint = "compare the checksum with the one that upstream publishes; avoid mirrors that change files"
         return invalid_artifact(f"{name} has a wrong checksum: {'; '.join(lines)}", hint)
     error = http.Unavailable(f"{name} cannot be {done}: {'; '.join(lines)}", hint=hint)
     error.artifact = artifact
-    error.is_missing = all(isinstance(failure, http.NotPublished) for _, failure in failures)
+    error.is_missing = is_missing
     return error
 
 

@@ -115,6 +115,12 @@ releases:
     coredns: v1.12.0 # manifest: kubeadm's constants
     pause: "3.10" # manifest: kubeadm's constants
 
+# The release before the pin, where public repositories prove that it is published. If the pin is missing, the error
+# offers it for artifacts.versions. It is never used without that setting, because it lacks the pin's security fixes.
+previous:
+  containerd: v2.3.7 # in use
+  runc: v1.5.3 # in use
+
 # With podNetwork: cilium only, by project. They are used where kubeboot runs, and no machine gets them.
 tools:
   cilium-chart:

@@ -50,12 +50,13 @@ def image_digests(catalog: Catalog, unless_in: LockData) -> LockData:
 def from_lock(release: Release, lock_data: LockData, exact: frozenset[str] = frozenset()) -> Release:
     """Return the release with the newest locked version of everything whose pinned version is not locked.
 
-    Kubernetes' own binaries and images keep their version, and so do the components in `exact`. An optional
-    binary without any locked version is left out.
+    Kubernetes' own binaries and images keep their version, and so do the projects and components in
+    `exact`. An optional binary without any locked version is left out.
     """
 
     def executable(pinned: Executable) -> Executable:
-        if pinned.version == release.kubernetes_version or _is_locked(pinned, release.arch, lock_data):
+        is_fixed = releases.project_of(pinned.name) in exact or pinned.version == release.kubernetes_version
+        if is_fixed or _is_locked(pinned, release.arch, lock_data):
             return pinned
         return next(iter(_locked_executables(pinned.name, release.arch, lock_data)), pinned)
 

@@ -111,7 +111,8 @@ def status_failure(reply: Response) -> DownloadError | None:
     """Return the DownloadError for an unsuccessful status, including the registry's own messages."""
     failure = http.status_failure(reply)
     if failure is not None and (words := _error_messages(reply)):
-        return failure.reworded(f"{failure.message}: {words}")
+        why = f"{failure.message}: {words}"
+        return http.NotPublished(why) if isinstance(failure, http.NotPublished) else failure.reworded(why)
     return failure
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import re
 from collections.abc import Callable, Mapping
 from importlib import resources
 from types import MappingProxyType
@@ -138,6 +139,30 @@ def pinned_versions(version: str) -> Mapping[str, str]:
 def project_of(binary: str) -> str:
     """Return the project that publishes a binary, or "" if kubeboot does not install it."""
     return str(_lock_file()["binaries"].get(binary, {}).get("project", ""))
+
+
+def project_of_image(component: str) -> str:
+    """Return the project that publishes a component's image, or "" for an addon's."""
+    return str(_lock_file()["images"].get(component, {}).get("project", ""))
+
+
+def identify(artifact: str) -> tuple[str, str]:
+    """Return the project and the version, without its `v`, of a URL or an image name; else empty strings."""
+    table = _lock_file()
+    places = [(name, each.get("url") or each["image"]) for name, each in table["projects"].items()]
+    places += [(each["project"], each["name"]) for each in table["images"].values()]
+    for project, place in places:
+        # The last part is enough, and artifacts.imageRepository changes the rest of an image's name.
+        tail = place if "://" in place else place.rpartition("/")[2]
+        pattern = re.escape(_fill(tail, "@", arch="%", name="%")).replace("@", "v?([^/]+)")
+        if match := re.fullmatch(f"(?:.*/)?{pattern.replace('%', '[^/]+')}", artifact):
+            return project, match[1]
+    return "", ""
+
+
+def previous_version(project: str) -> str:
+    """Return the proven release before a project's pin, or "" if none is known."""
+    return str(_lock_file()["previous"].get(project, ""))
 
 
 def find_executable(name: str, version: str, arch: str) -> Executable:

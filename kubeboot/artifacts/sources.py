@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from kubeboot import errors
-from kubeboot.artifacts import cache, directory, recorded, registry, releases, signatures
+from kubeboot.artifacts import cache, chosen_versions, directory, recorded, registry, releases, signatures
 from kubeboot.artifacts.api import LATER_IMAGES, Binary, Catalog
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.download import ProgressCallbacks
@@ -151,6 +151,12 @@ def open_bundle(path: Path, version: str, arch: str, settings: Artifacts) -> Bun
             f" but {version} for {arch} is needed",
             f"create a matching one: `kubeboot bundle create --kubernetes-version {version} --arch {arch}`",
         )
+    for project, other in chosen_versions.differing(catalog, settings.versions).items():
+        raise invalid_artifact(
+            f"bundle {path} contains {project} {other}, but artifacts.versions.{project} is"
+            f" {settings.versions[project]}",
+            "set it to null, or run `kubeboot bundle create --config FILE` with this setting in FILE",
+        )
     release = recorded.from_catalog(releases.find_release(version, arch), catalog)
     executables = {executable.name: executable for executable in release.executables}
     for binary in catalog.binaries:
@@ -239,15 +245,18 @@ def release_source(
     release = _pinned_release(spec, arch, settings.image_repository)
     if stored is not None:
         release = recorded.from_catalog(release, stored)
+    chosen_versions.require_paired_etcd(spec)
+    release = chosen_versions.apply(release, chosen_versions.of(spec))
     of_own_addons = frozenset(name for addon in addons.enabled(spec) if addon.own for name in addon.images)
+    exact = of_own_addons | frozenset(settings.versions)
     if (root := settings.directory or settings.bundle) is not None:
         depot = open_directory(root, settings)
-        release = recorded.from_lock(release, depot.contents(), of_own_addons)
+        release = recorded.from_lock(release, depot.contents(), exact)
         return ReleaseSource(depot.without_missing(release, LATER_IMAGES), depot)
     upstream = upstream_settings(settings, progress or ProgressCallbacks())
     upstream = dataclasses.replace(upstream, publishers=publishers(spec), inspect=inspect)
     if settings.locked:
-        release = recorded.from_lock(release, upstream.shipped.merge(upstream.lock.read()), of_own_addons)
+        release = recorded.from_lock(release, upstream.shipped.merge(upstream.lock.read()), exact)
     elif stored is not None:
         digests = recorded.image_digests(stored, upstream.shipped.merge(upstream.lock.read()))
         upstream = dataclasses.replace(upstream, shipped=upstream.shipped.merge(digests))

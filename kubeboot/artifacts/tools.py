@@ -99,9 +99,9 @@ def open_helm(
     if system.PLATFORM != "linux" or arch not in releases.ARCHITECTURES:
         raise _no_helm(f"kubeboot provides it only for Linux on {' and '.join(releases.ARCHITECTURES)}")
     sources.require_paths(settings)
-    if settings.is_offline and not _held_versions(settings, HELM, arch):
-        raise _no_helm(f"{_describe(settings)} has none for {arch}")
     helm = releases.find_tool(HELM, _available_version(settings, HELM, arch), arch)
+    if settings.is_offline and helm.version not in (held := _held_versions(settings, HELM, arch)):
+        raise _no_helm(f"{_describe(settings)} has {f'no {helm.version}' if held else 'none'} for {arch}")
     with _private_directory(_place_for_programs()) as directory:
         _copy(settings, helm, arch, directory / HELM, dry_run=dry_run, progress=progress)
         (directory / HELM).chmod(0o700)
@@ -110,7 +110,7 @@ def open_helm(
 
 def _available_version(settings: Artifacts, name: str, arch: str) -> str:
     held, pinned = _held_versions(settings, name, arch), releases.pinned_tools()[name]
-    return pinned if pinned in held or not held else held[0]
+    return settings.versions.get(name) or (pinned if pinned in held or not held else held[0])
 
 
 def _held_versions(settings: Artifacts, name: str, arch: str) -> tuple[str, ...]:

@@ -15,7 +15,7 @@ from typing import TypeVar
 from urllib.parse import urlsplit
 
 from kubeboot import errors
-from kubeboot.artifacts import http, oci, provenance, source
+from kubeboot.artifacts import chosen_versions, http, oci, provenance, source
 from kubeboot.artifacts.cache import Cache, file_sha256
 from kubeboot.artifacts.download import (
     Downloader,
@@ -416,9 +416,12 @@ def map_all(ask: Callable[[Item], Result], items: Sequence[Item]) -> dict[Item, 
 
 def _combined_error(failures: Sequence[errors.KubebootError]) -> errors.KubebootError:
     first = next((error for error in failures if isinstance(error, errors.ConfigInvalid)), failures[0])
+    missing = [
+        error.artifact for error in failures if isinstance(error, http.Unavailable) and error.is_missing
+    ]
     return type(first)(
         f"{len(failures)} artifacts cannot be obtained",
-        hint=first.hint,
+        hint=chosen_versions.hint_for_missing(missing) if len(missing) == len(failures) else first.hint,
         reason=first.reason,
         output="\n".join(error.message for error in failures),
     )

@@ -127,7 +127,10 @@ def shared_settings(spec: ClusterSpec) -> dict[str, Any]:
 
 def recorded_settings(spec: ClusterSpec) -> dict[str, Any]:
     """Return the settings that a machine stores: the shared ones, and its own non-default ones."""
-    include: dict[str, Any] = {**dict.fromkeys(_PER_MACHINE, True), "artifacts": {"image_repository"}}
+    include: dict[str, Any] = {
+        **dict.fromkeys(_PER_MACHINE, True),
+        "artifacts": {"image_repository", "versions"},
+    }
     own = spec.model_dump(mode="json", by_alias=True, exclude_defaults=True, include=include)
     return shared_settings(spec) | {name: value for name, value in own.items() if value}
 

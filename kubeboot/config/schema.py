@@ -244,6 +244,7 @@ DESCRIPTIONS: Mapping[str, str] = {
     "Artifacts.bundleKeyFile": "a file with SSH public keys, one of which must have signed the bundle",
     "Artifacts.directory": "a directory with all artifacts",
     "Artifacts.imageRepository": "the repository of the Kubernetes images",
+    "Artifacts.versions": "maps a pinned project, such as `runc`, to the version to use instead",
     "Artifacts.mirrors": "maps a URL prefix to its mirrors, which are tried in order",
     "Artifacts.caFile": "additional CAs for downloads",
     "Artifacts.credentialsFile": "a file with passwords for downloads",

@@ -415,13 +415,15 @@ class Artifacts(Model):
     URL prefix to replacements that are tried in order. `locked` rejects artifacts that no lock file lists.
     `delivery` selects whether `up` sends each machine its missing files (`push`) or the whole `bundle`, or
     lets the machines download the files (`fetch`). With `auto`, the default for a new cluster without a
-    bundle or directory, machines download what they can, and are sent the rest.
+    bundle or directory, machines download what they can, and are sent the rest. `versions` replaces the
+    pinned version of a project, such as `runc: v1.5.3`, and the cluster keeps it.
     """
 
     bundle: str | None = None
     bundle_key_file: str | None = None
     directory: str | None = None
     image_repository: str = "registry.k8s.io"
+    versions: dict[str, str] = {}
     mirrors: dict[str, tuple[str, ...]] = {}
     ca_file: str | None = None
     credentials_file: str | None = None

@@ -39,8 +39,9 @@ def versions(context: PreflightContext) -> Iterable[Finding]:
     if context.node.cri_socket:
         return
     installed = context.host.installed_versions()
+    wanted = {**pinned_versions(context.spec.kubernetes_version), **context.spec.artifacts.versions}
     for name, minimum in (("containerd", OLDEST_CONTAINERD), ("runc", MIN_RUNC)):
-        version, own = _minor(installed.get(name, "")), pinned_versions(context.spec.kubernetes_version)[name]
+        version, own = _minor(installed.get(name, "")), wanted[name]
         if version and version < minimum:
             yield Finding(
                 f"Old-{name}",

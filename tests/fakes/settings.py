@@ -75,6 +75,7 @@ VALUES: Mapping[str, Any] = {
     "certificates.validityDays": 400,
     "certificates.caValidityDays": 4000,
     "artifacts.imageRepository": "images.example.org",
+    "artifacts.versions": {"runc": "v1.5.3"},
     "registries": [{"host": "images.example.org:5000", "mirrors": ["https://mirror.example.org"]}],
     "registryCredentialsFile": "/root/registry.json",
     "featureGates": {"LoggingAlphaOptions": True},

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from urllib.parse import urlsplit
 
 from kubeboot.config import syntax
@@ -16,6 +17,14 @@ _DOCKER_HUB = frozenset(
 )
 """Host names of Docker Hub, which containerd knows as docker.io."""
 _LIKE = "use a URL such as https://mirror.example.org/k8s"
+VERSION_PREFIXES: Mapping[str, str] = {
+    **dict.fromkeys(("containerd", "runc", "cri-tools", "cni-plugins", "flannel", "flannel-cni-plugin"), "v"),
+    **dict.fromkeys(("coredns", "kube-network-policies", "helm"), "v"),
+    **dict.fromkeys(("etcd", "pause", "haproxy", "keepalived"), ""),
+}
+"""The projects of artifacts/lock.yaml that have no setting of their own, and how their versions begin."""
+_OWN_SETTINGS = {"kubernetes": "kubernetesVersion", "cilium-chart": "addons.cilium.version"}
+_VERSION = r"[0-9]+(\.[0-9]+){1,2}(-[0-9A-Za-z.]+)?"
 
 
 def _files(spec: ClusterSpec) -> Iterator[Problem]:
@@ -44,6 +53,19 @@ def _mirrors(spec: ClusterSpec) -> Iterator[Problem]:
         for n, text in enumerate(mirrors):
             if wrong := _check_url(text):
                 yield Problem((*path, n), f"`{_masked(text)}` {wrong}", _LIKE)
+
+
+def _versions(spec: ClusterSpec) -> Iterator[Problem]:
+    for project, version in spec.artifacts.versions.items():
+        path, prefix = ("artifacts", "versions", project), VERSION_PREFIXES.get(project)
+        if project in _OWN_SETTINGS:
+            yield Problem(path, "has a setting of its own", f"use {_OWN_SETTINGS[project]}")
+        elif prefix is None:
+            yield Problem(
+                path, "is not a pinned project", f"use one of {', '.join(sorted(VERSION_PREFIXES))}"
+            )
+        elif not re.fullmatch(prefix + _VERSION, version):
+            yield Problem(path, f"`{version}` is not a version of {project}", f"use the form {prefix}1.2.3")
 
 
 def _delivery(spec: ClusterSpec) -> Iterator[Problem]:
@@ -109,6 +131,7 @@ def _masked(text: str) -> str:
 ARTIFACT_RULES: tuple[Callable[[ClusterSpec], Iterable[Problem]], ...] = (
     _files,
     _mirrors,
+    _versions,
     _delivery,
     _registries,
 )

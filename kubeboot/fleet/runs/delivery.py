@@ -11,7 +11,7 @@ from types import MappingProxyType
 
 from kubeboot import errors, read_only, unknown
 from kubeboot.actions.machine import artifact_source
-from kubeboot.artifacts import sources
+from kubeboot.artifacts import chosen_versions, sources
 from kubeboot.artifacts.api import Binary, Catalog, Image, Source
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.lock import Entry
@@ -176,7 +176,7 @@ class ArtifactSources:
         control_plane: ConnectedMachine | None = None,
     ) -> None:
         self._control_plane = control_plane
-        self._spec = spec
+        self._spec = chosen_versions.without(spec) if prefers_stored else spec
         self._emit = emit
         self._dry_run = dry_run
         self._stored_catalogs = {} if spec.artifacts.is_offline and not prefers_stored else stored_catalogs
@@ -236,6 +236,8 @@ class ArtifactSources:
     def _find_source(self, arch: str) -> Source:
         catalog = self._stored_catalogs.get(arch)
         if catalog is not None and self._is_complete(catalog):
+            if chosen_versions.differing(catalog, chosen_versions.of(self._spec)):
+                return self._open_source(arch, catalog)
             known = KnownCatalog(catalog, read_only.cached(lambda: self._open_source(arch, catalog)))
             return self._with_later_images(known, arch)
         return self._open_source(arch)

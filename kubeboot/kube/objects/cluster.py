@@ -27,7 +27,9 @@ NOT_KUBEBOOT = "KB_NOT_KUBEBOOT"
 IDENTITY_ANNOTATION = "kubeboot.io/cluster-id"
 _NEVER_READ = ("apiVersion", "kind", "clusterID", "clusterState", "node", "hosts", "hooks", "addons")
 _PARTLY_READ: Mapping[str, Callable[[str, object], bool]] = {
-    "artifacts": lambda key, value: key == "imageRepository" or (key, value) == ("delivery", "auto"),
+    "artifacts": lambda key, value: (
+        key in ("imageRepository", "versions") or (key, value) == ("delivery", "auto")
+    ),
     "addonTemplates": lambda key, value: key == "directory",  # --from refuses it; nothing else reads it.
 }
 R = TypeVar("R", bound=ChangeRecord)

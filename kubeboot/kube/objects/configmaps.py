@@ -136,6 +136,8 @@ def cluster_document(spec: ClusterSpec, control_plane: str) -> dict[str, Any]:
         del fields["networking"]["trustedRanges"]
     if spec.dns.managed:
         del fields["dns"]["managed"]
+    if spec.artifacts.versions:
+        fields["artifacts"]["versions"] = dict(spec.artifacts.versions)
     if spec.artifacts.delivery == "auto":  # the other values depend on the workstation's bundle
         fields["artifacts"]["delivery"] = "auto"
     return {"apiVersion": API_VERSION, "kind": "Cluster", **fields}

@@ -6,7 +6,7 @@ import dataclasses
 import functools
 import hashlib
 
-from kubeboot.artifacts import recorded, releases
+from kubeboot.artifacts import chosen_versions, recorded, releases
 from kubeboot.artifacts.api import Binary, Catalog, Image
 from kubeboot.artifacts.source import Places, RemoteFile
 from kubeboot.config import addons, endpoint
@@ -56,7 +56,8 @@ def select(spec: ClusterSpec, arch: str, *, stored: Catalog | None = None, **_: 
         addons.images(spec),
         endpoint.unused_components(spec),
     )
-    return _source(recorded.from_catalog(release, stored) if stored else release)
+    release = recorded.from_catalog(release, stored) if stored else release
+    return _source(chosen_versions.apply(release, chosen_versions.of(spec)))
 
 
 @functools.cache
