@@ -17,6 +17,8 @@ if TYPE_CHECKING:
     from kubeboot.config.spec import ClusterSpec
 
 ADMIN_CONF = "/etc/kubernetes/admin.conf"
+ADMIN_KUBECONFIGS = ("/etc/kubernetes/super-admin.conf", ADMIN_CONF)
+"""The first one is authorised before the API server has its RBAC roles."""
 PackageOffer = Callable[[str, tuple[str, ...]], bool]
 """Asks whether to install these packages on the named machine."""
 

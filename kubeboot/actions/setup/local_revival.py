@@ -12,7 +12,8 @@ from kubeboot.actions.machine import artifact_source, cluster_access, membership
 from kubeboot.actions.machine.run_plan import dry_run, run_and_report
 from kubeboot.actions.options import InitOptions
 from kubeboot.actions.removal import own_cluster
-from kubeboot.actions.setup import packages
+from kubeboot.actions.setup import existing_settings, init_settings, packages
+from kubeboot.actions.setup.init_settings import Settings
 from kubeboot.actions.state import advice, damage, holding, lost_keys
 from kubeboot.actions.state.holding import ETCD, Holding, Listed, Past, Program
 from kubeboot.components.etcd.data import MissingData
@@ -29,6 +30,15 @@ from kubeboot.kube.clients.api import Api, LazyApi
 from kubeboot.kube.etcd import etcd_api, etcd_client
 from kubeboot.pki import addresses
 from kubeboot.plans import init, revival
+
+
+@dataclasses.dataclass(frozen=True)
+class Revived:
+    """The API server that responds again, the settings resolved with it, and the number of changes."""
+
+    api: Api
+    settings: Settings
+    changed: int
 
 
 def read(host: HostView, facts: Facts, role: Role = "control_plane") -> Holding:
@@ -82,22 +92,40 @@ def connect(host: HostView, spec: ClusterSpec, node: NodeSettings) -> Api:
 
 
 def revive(
+    options: InitOptions, wanted: Settings, own: Holding, host: LocalView, facts: Facts, emit: Emit
+) -> Revived | None:
+    """Start the API server, and resolve the settings again with its cluster's. A dry run returns None."""
+    former = existing_settings.former_addresses(host, facts)
+    unchanged = dataclasses.replace(options, spec=revival.with_stored_settings(options.spec))
+    stored = init_settings.resolve(unchanged, host, facts, None, emit)
+    installation = init_settings.run_preflight(options, wanted, host, facts, emit)
+    changed = _start(options, own, stored, wanted, installation, emit, has_moved=bool(former))
+    if options.dry_run:
+        return None
+    api = connect(host, wanted.spec, wanted.node)
+    with errors.after_changes("this run has started the API server again" if changed else ""):
+        return Revived(api, init_settings.resolve(options, host, facts, api, emit, former), changed)
+
+
+def _start(
     options: InitOptions,
     own: Holding,
-    stored: tuple[ClusterSpec, NodeSettings],
-    node: NodeSettings,
+    stored: Settings,
+    wanted: Settings,
     installation: Step | None,
     emit: Emit,
     *,
     has_moved: bool,
 ) -> int:
-    """Return the number of changes. `options` and `node` have the requested settings."""
+    """Try the stored settings, and then the wanted ones. Return the number of changes."""
+    node = wanted.node
     host, target = LocalView(), LocalHost(node.name)
-    source = artifact_source.select(options.spec, host.facts().arch, emit, dry=options.dry_run)
-    whole, api = init.plan(*stored, source, ()).without(options.skip), connect(host, *stored)
+    source = artifact_source.select(wanted.spec, host.facts().arch, emit, dry=options.dry_run)
+    whole = init.plan(stored.spec, stored.node, source, ()).without(options.skip)
+    api = connect(host, stored.spec, stored.node)
     found = damage.read(whole, host, own, has_moved=has_moved)
     plan = packages.with_installation(
-        _as_its_kind(revival.plan(whole, stored[1], found, waits=True), host), installation
+        _as_its_kind(revival.plan(whole, stored.node, found, waits=True), host), installation
     )
     if options.dry_run:
         emit(Notice("warning", damage.NOT_COMPARED.format("init")))
@@ -107,7 +135,7 @@ def revive(
     outcome = run_and_report(plan, target, api, emit)
     changed = outcome.changed
     if outcome.failures and not outcome.interrupted:
-        whole = init.plan(options.spec, node, source, ()).without(options.skip)
+        whole = init.plan(wanted.spec, node, source, ()).without(options.skip)
         if wrong := damage.read_settings(whole, host, own):
             emit(Notice("info", damage.TRYING_SETTINGS))
             plan = _as_its_kind(revival.plan(whole, node, wrong, waits=True, rolls_back=True), host)

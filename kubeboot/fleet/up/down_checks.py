@@ -9,9 +9,9 @@ from collections.abc import Callable, Mapping, Sequence
 from kubeboot import errors, unknown
 from kubeboot.actions.machine import affiliation, cluster_access, endpoint_check
 from kubeboot.actions.machine.affiliation import MachineFiles
+from kubeboot.actions.options import ADMIN_KUBECONFIGS
 from kubeboot.actions.removal import own_cluster
 from kubeboot.actions.setup import existing_settings
-from kubeboot.actions.setup.init import ADMIN_KUBECONFIGS
 from kubeboot.components.cluster import cluster_description, foreign_cluster, identity
 from kubeboot.components.etcd import etcd_machine, local_member
 from kubeboot.config.node import NODE_ROLES
