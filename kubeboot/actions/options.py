@@ -61,8 +61,9 @@ class InitOptions(RunOptions):
 
 @dataclasses.dataclass(frozen=True)
 class InitResult(RunResult):
-    """The result of `init`. `join_command` is None in a dry run, or if `token` was skipped.
+    """The result of `init`. `join_command` is None in a dry run, if `token` was skipped, or if `is_full`.
 
+    `is_full`: the pod subnet holds only this Node.
     `lacks_pod_network`: the Node becomes Ready only after the user installs a pod network.
     """
 
@@ -78,6 +79,7 @@ class InitResult(RunResult):
     """Why the control plane endpoint does not work, if it was tested."""
     unchecked: str = ""
     """Why pod traffic and DNS could not be confirmed."""
+    is_full: bool = False
 
 
 @dataclasses.dataclass(frozen=True)

@@ -37,6 +37,11 @@ def node_prefix_length(spec: ClusterSpec, version: int) -> int | None:
     return chosen[0] if len(chosen) == 1 and 0 < chosen[0] <= LONGEST_PREFIX[version] else None
 
 
+def has_room_for_second_node(spec: ClusterSpec) -> bool:
+    """Return whether every pod range holds two Nodes. Without a range, there is no limit."""
+    return all(max_nodes(spec, ipaddress.ip_network(pods)) > 1 for pods in spec.networking.pod_ranges)
+
+
 def max_nodes(spec: ClusterSpec, pods: Network) -> int:
     """Return the number of nodes for which a pod range is large enough."""
     length = node_prefix_length(spec, pods.version) or DEFAULTS[pods.version]

@@ -129,8 +129,7 @@ def capacity(context: PreflightContext) -> Iterable[Finding]:
     joining = context.cluster.joining if context.cluster else 0
     # In a running cluster, the warning comes only when no further Node fits.
     wanted = len(others) + joining + 2 if is_fixed else max(MIN_NODES, 2 * planned)
-    # Without `single`, ordinary pods need a Node besides the control plane.
-    is_too_small = not is_fixed and max_nodes < max(planned, 1 if spec.single else 2)
+    is_too_small = not is_fixed and max_nodes < max(planned, 1)
     size = f"the pod subnet {spec.networking.pod_subnet} is large enough for"
     recreate = f"{_CANNOT_GROW}, so for more Nodes, {RECREATE}"
     if context.cluster is not None and len(others) + joining >= max_nodes:
@@ -145,9 +144,14 @@ def capacity(context: PreflightContext) -> Iterable[Finding]:
         larger = [_free(context, net, wanted) if room < wanted else net for net, room in rooms.items()]
         choose = "choose a larger subnet with --pod-network-cidr"
         choose += f", such as {','.join(map(str, larger))}" if all(larger) else ""
+        message = f"{size} only {max_nodes} node{'' if max_nodes == 1 else 's'}"
+        if planned > 1:
+            message += f"; {planned} are planned"
+        elif max_nodes == 1 and not is_fixed:
+            message += ", so no worker can join, and ordinary pods run only with `single: true`"
         yield Finding(
             "CIDRCapacity",
-            f"{size} only {max_nodes} nodes{f'; {planned} are planned' if planned > 1 else ''}",
+            message,
             choose if is_too_small else recreate if is_fixed else f"{choose}; {recreate}",
             "error" if is_too_small else "warning",
             member_hint=f"{_CANNOT_GROW}, so plan for no further Nodes",

@@ -98,16 +98,17 @@ def test_down_and_up_apply_an_immutable_setting(change: dict[str, object]) -> No
     ],
     ids=["IPv4", "IPv6"],
 )
-def test_a_range_for_one_node_is_refused_before_any_change(flags: str) -> None:
+def test_a_range_for_one_node_gets_a_warning_and_no_join_command(flags: str) -> None:
     centre = DataCentre(has_ipv6=True)
-    refused = centre.run(f"init {flags}", on="cp-1")
-    assert refused.code and "[ERROR CIDRCapacity]" in refused.text and not refused.changes
-    (larger,) = re.findall(r"--pod-network-cidr, such as (\S+)", refused.text)
-    assert (
-        "CIDR"
-        not in centre.run(f"init {flags} --pod-network-cidr {larger}", on="cp-1").require_success().text
-    )
-    join(centre, "w-1").require_success()
+    warned = centre.run(f"init {flags}", on="cp-1").require_success()
+    assert "CIDRCapacity" in warned.text and tells_how_to_recreate(warned.text)
+    assert "no other Node can join" in warned.text and "join-command" not in warned.text
+    assert not warned.out.strip()
+    (larger,) = re.findall(r"--pod-network-cidr, such as ([^\s;]+)", warned.text)
+    centre.run("reset", on="cp-1", answers="yes\n").require_success()
+    again = centre.run(f"init {flags} --pod-network-cidr {larger}", on="cp-1").require_success()
+    assert "CIDR" not in again.text
+    centre.run(again.out.partition("kubeboot ")[2], on="w-1").require_success()
 
 
 @pytest.mark.slow
@@ -124,9 +125,10 @@ def test_no_deletion_is_advised_during_an_adoption_or_a_restore() -> None:
 
 
 @pytest.mark.slow
-def test_single_does_not_hide_that_the_planned_nodes_do_not_fit() -> None:
+@pytest.mark.parametrize("flag", ["", "--single"])
+def test_up_is_refused_if_the_planned_nodes_do_not_fit(flag: str) -> None:
     centre = DataCentre()
-    refused = centre.run(f"up --single --pod-network-cidr 10.244.0.0/24 --config {centre.config('cp-1 w-1')}")
+    refused = centre.run(f"up {flag} --pod-network-cidr 10.244.0.0/24 --config {centre.config('cp-1 w-1')}")
     assert refused.code and "CIDRCapacity" in refused.text and not refused.changes
 
 
@@ -163,9 +165,9 @@ def test_every_fix_for_a_range_that_fills_up_can_be_followed() -> None:
 def test_a_cluster_with_a_range_for_one_node_can_still_be_updated_and_restored() -> None:
     centre = DataCentre()
     config = f"--config {centre.config('cp-1', single=False, networking={'podSubnet': '10.244.0.0/24'})}"
-    centre.run(f"up {config} --ignore-preflight-errors CIDRCapacity").require_success()
     centre.run(f"up {config}").require_success()
-    centre.run("init", on="cp-1").require_success()
+    centre.run(f"up {config}").require_success()
+    assert not centre.run("init --upload-certs", on="cp-1").require_success().out.strip()
     centre.run(f"backup create site.backup {PASSPHRASE} {config}").require_success()
     centre.install("cp-1")
     centre.run(f"restore site.backup --yes {PASSPHRASE} {config}").require_success()

@@ -33,7 +33,7 @@ from kubeboot.artifacts import sources
 from kubeboot.components.credentials import bootstrap_token
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.network import other_pod_network
-from kubeboot.config import endpoint
+from kubeboot.config import endpoint, node_cidrs
 from kubeboot.engine.events import Emit
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.scheduler import Outcome
@@ -147,7 +147,7 @@ def _previewed(wanted: Settings) -> InitResult:
 
 
 def _result(run: Prepared, outcome: Outcome) -> InitResult:
-    """Build the result, with the join commands for other machines unless the token was skipped."""
+    """Build the result, with the join commands that can work, unless the token was skipped."""
     spec, node, api, key = run.settings.spec, run.settings.node, run.api, run.options.certificate_key
     result = InitResult(
         outcome.changed,
@@ -156,6 +156,7 @@ def _result(run: Prepared, outcome: Outcome) -> InitResult:
         endpoint=endpoint.control_plane_endpoint(spec, node.address),
         single=spec.single,
         lacks_pod_network=other_pod_network.is_missing(api, spec, node.name),
+        is_full=not node_cidrs.has_room_for_second_node(spec),
     )
     created = outcome.values.get(bootstrap_token.TOKEN)
     if created is None:
@@ -171,8 +172,8 @@ def _result(run: Prepared, outcome: Outcome) -> InitResult:
     has_load_balancers = endpoint.runs_haproxy(spec, "load_balancer")
     return dataclasses.replace(
         result,
-        join_command=command(),
-        control_plane_join_command=command(key.reveal()) if key is not None else None,
+        join_command=None if result.is_full else command(),
+        control_plane_join_command=None if key is None or result.is_full else command(key.reveal()),
         load_balancer_join_command=command(balancer_by=own_server) if has_load_balancers else None,
         token_expires=token.expires,
     )

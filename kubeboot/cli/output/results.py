@@ -41,6 +41,12 @@ def format_init_result(result: InitResult, terminal: Terminal, now: datetime.dat
         f"  {'mkdir -p ~/.kube && sudo kubeboot kubeconfig > ~/.kube/config':<64}# as yourself",
         "",
     ]
+    if result.is_full:
+        lines += ["no other Node can join, because the pod subnet is large enough only for this one"]
+        if result.load_balancer_join_command is not None:
+            lines += ["", "to add a load balancer, run this on it as root",
+                      f"(the token is secret; {_expiry(result, now)}):"]  # fmt: skip
+        return printable.lines(*lines)
     if result.join_command is None:
         return printable.lines(
             *lines, "to add a machine, print a join command with", f"  {_PRINT_JOIN_COMMAND}"
