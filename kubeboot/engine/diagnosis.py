@@ -16,7 +16,7 @@ from collections.abc import Iterable, Iterator
 
 from kubeboot import errors, timeouts, unknown
 from kubeboot.engine.known_causes import CAUSES, Cause
-from kubeboot.host import pod_logs
+from kubeboot.host import last_words, pod_logs
 from kubeboot.host.api import HostView
 from kubeboot.host.cri.logs import parse_line
 from kubeboot.host.no_machine import NO_MACHINE
@@ -107,6 +107,10 @@ class LikelyCause:
     cause: Cause
     line: LogLine
 
+    def with_fix(self, fix: str) -> LikelyCause:
+        """Return the cause with a more exact fix."""
+        return LikelyCause(dataclasses.replace(self.cause, fix=fix), self.line)
+
     def __str__(self) -> str:
         return (
             f"likely cause: {self.cause.meaning}\n"
@@ -137,6 +141,8 @@ def find_cause(lines: Iterable[LogLine], host: HostView | None = None) -> Likely
     matches: dict[str, LikelyCause] = {}
     for line in lines:
         for cause in CAUSES:
+            if cause.logged_by not in (None, line.source):
+                continue
             if cause.pattern.search(line.text) and (host is None or cause.is_possible(host, line.text)):
                 matches[cause.id] = LikelyCause(cause, line)
                 break
@@ -158,10 +164,12 @@ def _read_logs(host: HostView, wait: FailedWait) -> Iterator[LogLine]:
         is_active = host.unit(f"{unit}.service").active == "active"
         if is_active and unit == "containerd":
             continue  # the kubelet logs containerd's errors too, with the pod that they are about
-        age = running_age if is_active else stopped_age
-        for text in host.journal_tail(f"{unit}.service", MAX_LINES, age).splitlines():
-            if _is_relevant(text, wait):
-                yield LogLine(unit, text)
+        if is_active:
+            texts = host.journal_tail(f"{unit}.service", MAX_LINES, running_age).splitlines()
+        else:
+            journal = host.journal_tail(f"{unit}.service", last_words.MAX_LINES, stopped_age)
+            texts = last_words.of_unit(journal, MAX_LINES)
+        yield from (LogLine(unit, text) for text in texts if _is_relevant(text, wait))
     now = host.facts().clock
     running = _running_containers(host)
     for pod in host.listdir(LOG_DIR):
@@ -245,14 +253,17 @@ def _running_containers(host: HostView) -> frozenset[str]:
     return frozenset(_CONTAINERS.get(name, name) for name in running)
 
 
-def read_pod_logs(host: HostView, directory: str, since: float, newest: int = 2) -> Iterator[LogLine]:
-    """Yield the end of each container's newest logs. After a restart, the last one may still be empty."""
+def read_pod_logs(
+    host: HostView, directory: str, since: float, newest: int = 2, count: int = MAX_LINES
+) -> Iterator[LogLine]:
+    """Yield the last words in each container's newest logs. After a restart, the last may still be empty."""
     for container in host.listdir(directory):
         logs = sorted(host.listdir(f"{directory}/{container}"), key=lambda name: (len(name), name))[-newest:]
         for log in logs:
-            data = host.read(f"{directory}/{container}/{log}") or b""
-            for line in data.decode(errors="replace").splitlines()[-MAX_LINES:]:
-                timestamp, message = parse_line(line)
+            data = host.read_end(f"{directory}/{container}/{log}", last_words.MAX_BYTES) or b""
+            lines = [parse_line(line) for line in data.decode(errors="replace").splitlines()]
+            for number in last_words.positions([message for _, message in lines], count):
+                timestamp, message = lines[number]
                 if _parse_timestamp(timestamp) >= since:
                     yield LogLine(container, message)
 

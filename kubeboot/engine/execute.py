@@ -19,9 +19,11 @@ from kubeboot.engine.step import (
     Blocked,
     Check,
     Condition,
+    Crashing,
     Drift,
     GivesUp,
     Later,
+    NeedsEtcd,
     Ok,
     Operation,
     Step,
@@ -223,7 +225,9 @@ def wait_for(
             deadline.shorten(GRACE)
         if may_give_up and isinstance(condition, GivesUp) and not next_check.remaining:
             next_check = waiting.Deadline(FAILURE_CHECK_INTERVAL)
-            return condition.give_up(target.view) or waiting.NotYet(state)
+            failure = condition.give_up(target.view)
+            is_earlier = isinstance(failure, Crashing) and failure.age > deadline.elapsed
+            return waiting.NotYet(state) if failure is None or is_earlier else failure
         return waiting.NotYet(state)
 
     def report(state: str) -> None:
@@ -256,6 +260,14 @@ def _timed_out(
     is_silent = unread is not None and not isinstance(unread, ApiAccessDenied | EtcdRefused)
     wait = diagnosis.FailedWait(condition.sentence, expired.state, logs, expired.waited, is_silent)
     found = diagnosis.diagnose(view.host, wait, view.api)
+    if (
+        found
+        and found.cause.id in known_causes.DAMAGED_ETCD
+        and found.line.source != "kube-apiserver"
+        and isinstance(condition, NeedsEtcd)
+    ):
+        fix = unknown.attempt(lambda: condition.fix_damaged_etcd(view))
+        found = found if isinstance(fix, unknown.Unknown) else found.with_fix(fix)
     symptom = errors.Symptom(
         step.id if "/" in step.id else f"{step.id}/", () if step.on == CLUSTER else (step.on,)
     )

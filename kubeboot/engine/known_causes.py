@@ -28,6 +28,8 @@ class Cause:
     """Checks on the machine whether the cause is possible."""
     fix_on_machine: Callable[[Facts], str] | None = None
     """The fix with the commands of a machine's distribution."""
+    logged_by: str | None = None
+    """The only program in whose log the pattern has this meaning."""
 
     def for_machine(self, host: HostView) -> Cause:
         """Return the cause with the fix for this machine."""
@@ -53,9 +55,10 @@ def cause(
     still: Still | None = None,
     *,
     on_machine: Callable[[Facts], str] | None = None,
+    logged_by: str | None = None,
 ) -> Cause:
     """Return a cause whose pattern ignores case."""
-    return Cause(id, re.compile(pattern, re.IGNORECASE), meaning, fix, still, on_machine)
+    return Cause(id, re.compile(pattern, re.IGNORECASE), meaning, fix, still, on_machine, logged_by)
 
 
 # Images, certificates and etcd.
@@ -64,6 +67,21 @@ _OWN_CERTIFICATES = (
     r"^(?!.*(Unable to authenticate the request|TLS handshake error from|call(ing)? webhook)).*"
 )
 """Excludes the messages that an API server logs about the certificates of its clients and of webhooks."""
+
+_DAMAGED_BOLT = (
+    r"freepages: failed|invalid freelist page|assertion failed: [Pp]age |panic: (invalid page type|page \d+ "
+    r'already freed)|(error="|"error":")(invalid database|checksum error)|\[signal SIGBUS'
+)
+"""The messages of bbolt, the database of etcd and containerd. A truncated file ends in a bus error."""
+DAMAGED_ETCD = frozenset({"etcd-corrupt", "etcd-database"})
+REPLACE_MEMBER = (
+    "replace this member while a majority of the members work: run `sudo kubeboot reset` on its machine, and "
+    "then `kubeboot up`, or the machine's join command with a new token"
+)
+_RESTORE_OR_REPLACE = (
+    "if this is the only member, run `sudo kubeboot etcd snapshot restore latest`; otherwise, "
+    f"{REPLACE_MEMBER}"
+)
 
 CLUSTER = (
     cause(
@@ -219,7 +237,14 @@ CLUSTER = (
         r"freepages: failed|invalid freelist page|found data inconsistency with peers|"
         r"etcdserver: corrupt cluster",
         "etcd's data is damaged",
-        "restore the last snapshot, or remove the member and join again",
+        _RESTORE_OR_REPLACE,
+    ),
+    cause(
+        "etcd-database",
+        rf"{_DAMAGED_BOLT}|failed to unmarshal mvccpb\.KeyValue",
+        "etcd's data is damaged",
+        _RESTORE_OR_REPLACE,
+        logged_by="etcd",
     ),
     cause(
         "etcd-leader",
@@ -237,6 +262,28 @@ _RESTART_APPARMOR = "systemctl restart apparmor containerd"
 _RESTORE_LABELS = "restorecon -R /var/lib/etcd /etc/kubernetes"
 
 MACHINE = (
+    cause(
+        "containerd-database",
+        _DAMAGED_BOLT,
+        "containerd's database is damaged",
+        f"systemctl stop kubelet containerd; move containerd's data (by default {containerd.DATA_DIR}) "
+        "elsewhere, reboot, and run the same init or join again: it imports the cluster's images",
+        logged_by="containerd",
+    ),
+    cause(
+        "kubelet-checkpoint",
+        r"could not restore state from checkpoint: .*checkpoint file",
+        "a checkpoint file of the kubelet is damaged, or does not fit its settings",
+        "drain this Node, delete the file that `journalctl -u kubelet` names, then systemctl restart kubelet",
+        logged_by="kubelet",
+    ),
+    cause(
+        "kubelet-claims",
+        r"please drain node and remove DRA state file",
+        "the kubelet's checkpoint of resource claims cannot be read",
+        "drain this Node, delete /var/lib/kubelet/dra_manager_state, then systemctl restart kubelet",
+        logged_by="kubelet",
+    ),
     cause(
         "swap",
         r"running with swap on is not supported",

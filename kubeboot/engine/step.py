@@ -165,6 +165,20 @@ class Condition(Protocol):
         ...
 
 
+class Crashing(errors.KubebootError):
+    """A process crashes repeatedly. This ends a wait only if the crashes happened during that wait."""
+
+    age = 0.0
+    """Seconds since the start of the earliest run that is evidence of it."""
+
+
+@runtime_checkable
+class NeedsEtcd(Protocol):
+    """A condition that cannot be met while the data of the machine's etcd member is damaged."""
+
+    def fix_damaged_etcd(self, view: View) -> str: ...
+
+
 @runtime_checkable
 class GivesUp(Protocol):
     """A condition that can fail before its deadline."""

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import dataclasses
 import datetime
 import math
 from collections.abc import Sequence
 
+from kubeboot.host import last_words
 from kubeboot.host.api import HostView
 from kubeboot.host.cri.logs import parse_line
 
@@ -26,20 +28,29 @@ def last_log_lines(host: HostView, node: str, components: Sequence[str]) -> str:
     return "\n".join(parts)
 
 
-def count_crashes(host: HostView, node: str, component: str, since: float = 0.0) -> int:
-    """Return how often a static pod's container restarted, if its last runs were short; otherwise 0.
+@dataclasses.dataclass(frozen=True)
+class Crashes:
+    """How often a container has restarted, and when the earlier of its last two runs began."""
+
+    restarts: int = 0
+    began: float = 0.0
+
+
+def count_crashes(host: HostView, node: str, component: str) -> Crashes:
+    """Return the restarts of a static pod's container, if its last runs were short.
 
     Each start has its own log file, and the last ones are kept. A component that has run for a while does
     not crash because of its settings: it exits whenever the only API server is briefly unavailable.
-    Runs before the time `since` prove nothing: the count includes reboots, and a healthy log can be short.
+    Each manifest has its own pod, and only the pod that has logged last counts.
     """
-    paths = _log_files(host, node, component)
-    starts = sorted((_start_time(host, path), *_start_order(path)) for path in paths)[-2:]
-    if not starts or starts[0][0] < since:
-        return 0
-    if any(_seconds(host, f"{pod}/{number}.log") > BRIEF for _, pod, number in starts):
-        return 0
-    return starts[-1][2]
+    starts = sorted(
+        (_start_time(host, path), *_start_order(path)) for path in _log_files(host, node, component)
+    )
+    current = next((pod for time, pod, _ in reversed(starts) if time < math.inf), None)
+    starts = sorted((start for start in starts if start[1] == current), key=lambda start: start[2])[-2:]
+    if not starts or any(_seconds(host, f"{pod}/{number}.log") > BRIEF for _, pod, number in starts):
+        return Crashes()
+    return Crashes(starts[-1][2], min(time for time, _, _ in starts))
 
 
 def _start_time(host: HostView, path: str) -> float:
@@ -67,12 +78,13 @@ def _time(line: bytes) -> float | None:
 
 
 def tail_log(host: HostView, node: str, component: str, lines: int = _LINES) -> str:
-    """The end of a static pod's newest log that is not empty, without what the runtime adds to each line."""
+    """The last words in a static pod's newest log that is not empty, without what the runtime adds."""
     files = sorted(_log_files(host, node, component), key=_start_order)
-    logs = [data for path in files if (data := host.read(path))]
+    logs = [data for path in files if (data := host.read_end(path, last_words.MAX_BYTES))]
     if not logs:
         return ""
-    return "\n".join(parse_line(line)[1] for line in logs[-1].decode(errors="replace").splitlines()[-lines:])
+    texts = [parse_line(line)[1] for line in logs[-1].decode(errors="replace").splitlines()]
+    return "\n".join(last_words.of(texts, lines))
 
 
 def _log_files(host: HostView, node: str, component: str) -> list[str]:

@@ -11,9 +11,9 @@ from typing import Any
 
 from kubeboot import errors, render
 from kubeboot.engine.journal import STATE_DIR
-from kubeboot.engine.step import View
+from kubeboot.engine.step import Crashing, View
 from kubeboot.engine.values import Values
-from kubeboot.host import batch_reads
+from kubeboot.host import batch_reads, last_words
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import Object
 from kubeboot.steps import pod_logs
@@ -78,25 +78,40 @@ def unit_crash_error(host: HostView, unit: str) -> errors.KubebootError | None:
     state = host.unit(unit)
     if state.active == "active" or state.restarts < MAX_RESTARTS:
         return None
-    return _crash_error(unit.removesuffix(".service"), host.journal_tail(unit, _LINES), state.restarts)
+    log = "\n".join(last_words.of_unit(host.journal_tail(unit, last_words.MAX_LINES), _LINES))
+    return _crash_error(unit.removesuffix(".service"), log, state.restarts)
 
 
 def pod_crash_error(host: HostView, node: str, component: str) -> errors.KubebootError | None:
-    """Return the error of a static pod that crashes repeatedly, with the last error in its log."""
-    restarts = pod_logs.count_crashes(host, node, component)
-    if restarts >= MAX_RESTARTS and (since := process_start_time(host, host.unit(KUBELET_UNIT).pid)):
-        restarts = pod_logs.count_crashes(host, node, component, since)
-    if restarts < MAX_RESTARTS:
+    """Return the error of a static pod that crashes repeatedly, with the last error in its log.
+
+    Runs before the kubelet's start prove nothing: the count includes reboots, and a healthy log can be short.
+    """
+    crashes = pod_logs.count_crashes(host, node, component)
+    if crashes.restarts < MAX_RESTARTS or crashes.began < (start_time(host, KUBELET_UNIT) or 0.0):
         return None
-    return _crash_error(component, pod_logs.tail_log(host, node, component, _LINES), restarts)
+    error = _crash_error(component, pod_logs.tail_log(host, node, component, _LINES), crashes.restarts)
+    error.age = now(host) - crashes.began
+    return error
 
 
-def _crash_error(name: str, log: str, restarts: int) -> errors.KubebootError:
+def _crash_error(name: str, log: str, restarts: int) -> Crashing:
+    from kubeboot.engine import diagnosis  # a hundred patterns, only needed after a failure
+
     message = last_error(log)
-    return errors.KubebootError(
+    found = diagnosis.find_cause(diagnosis.LogLine(name, text) for text in log.splitlines())
+    if found and found.cause.logged_by:
+        message, hint = f"{found.cause.meaning} ({found.line.text.strip()[:300]})", found.cause.hint
+    elif message:
+        hint = (
+            "correct the setting that the message mentions, then run the same command again; a setting that "
+            "you omit keeps its current value in the cluster"
+        )
+    else:
+        hint = "fix the cause that the log shows, then run the same command again"
+    return Crashing(
         f"{name} crashes repeatedly ({restarts} restarts){f': {message}' if message else ''}",
-        hint="correct the setting that the message mentions, then run the same command again; a setting that "
-        "you omit keeps its current value in the cluster",
+        hint=hint,
         reason="KB_NOT_CONVERGED",
         output=None if message else log,
     )

@@ -121,7 +121,14 @@ class RestartUnit(Step):
 
     def apply(self, target: Target, values: Values) -> None:
         target.host.daemon_reload()
-        target.host.restart(self.unit)
+        restart(target.host, self.unit)
+
+
+def restart(host: api.HostTarget, unit: str) -> None:
+    """Restart a unit. systemd's count of its crashes would otherwise include those before this change."""
+    if host.unit(unit).restarts:
+        host.reset_failed(unit)
+    host.restart(unit)
 
 
 class FileReader(Protocol):
@@ -200,6 +207,8 @@ class EnsureUnit(Step):
             target.host.daemon_reload()  # systemd does not notice a new directory of drop-ins by itself
         if unit.active == "active" and self.compare_process(target.host, unit) is None:
             return
+        if unit.restarts:
+            target.host.reset_failed(self.unit)  # as in `restart`
         try:
             # restart also a unit that has failed, or waits for its automatic restart
             (target.host.start if unit.active == "inactive" else target.host.restart)(self.unit)

@@ -1,4 +1,4 @@
-"""Adds the known cause to the findings about system pods that crash or cannot start."""
+"""Adds the known cause to the findings about units and system pods that crash or cannot start."""
 
 from __future__ import annotations
 
@@ -9,9 +9,10 @@ from collections.abc import Iterable, Iterator
 
 from kubeboot import unknown
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.engine import diagnosis
+from kubeboot.components.etcd import damaged_data
+from kubeboot.engine import diagnosis, known_causes
 from kubeboot.engine.diagnosis import LikelyCause, LogLine
-from kubeboot.host import pod_logs
+from kubeboot.host import last_words, pod_logs
 from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
 from kubeboot.kube.clients.api import ApiAccessDenied, Object
 from kubeboot.kube.clients.client import READYZ_TIMEOUT, Client
@@ -20,8 +21,8 @@ from kubeboot.preflight.model import Finding
 
 _PROBED = {"Etcd": "etcd", "APIServer": "kube-apiserver", "LoadBalancer": "haproxy"}
 """The static pod behind each probe. While one of them is down, the API may not know of its crashes."""
+_UNITS = {"Unit-containerd": "containerd", "Unit-kubelet": "kubelet"}
 _LAST_LINES = 10
-"""A program has survived the errors that it logged earlier."""
 _LONGEST_BACK_OFF = 360.0
 _REMOTE_PODS = 3
 """The number of pods on other Nodes whose logs are fetched."""
@@ -37,6 +38,8 @@ def with_causes(context: DoctorContext, findings: Iterable[Finding]) -> Iterator
     def cause_of(name: str) -> LikelyCause | None:
         if pod := examined.get(name):
             return _cause_of_pod(context, pod.namespace, pod.name)
+        if name in _UNITS:
+            return _cause_of_unit(context, _UNITS[name])
         return _cause_of_static_pod(context, _PROBED[name]) if name in _PROBED else None
 
     for finding in findings:
@@ -64,7 +67,25 @@ def _explained(finding: Finding, found: LikelyCause) -> Finding:
 def _cause_of_static_pod(context: DoctorContext, program: str) -> LikelyCause | None:
     if any(process.name == program for process in context.host.processes()):
         return None
-    return diagnosis.find_cause(_local_log(context, f"{program}-{context.name}", program), context.host)
+    return _local_cause(context, _local_log(context, f"{program}-{context.name}", program))
+
+
+def _cause_of_unit(context: DoctorContext, program: str) -> LikelyCause | None:
+    """Only a unit that systemd restarts or has given up on has crashed. Effects are left to other checks."""
+    if context.host.unit(f"{program}.service").active == "inactive":
+        return None
+    journal = context.host.journal_tail(f"{program}.service", last_words.MAX_LINES, _LONGEST_BACK_OFF)
+    found = _local_cause(
+        context, (LogLine(program, text) for text in last_words.of_unit(journal, _LAST_LINES))
+    )
+    return found if found and found.cause.id not in known_causes.EFFECTS else None
+
+
+def _local_cause(context: DoctorContext, lines: Iterable[LogLine]) -> LikelyCause | None:
+    found = diagnosis.find_cause(lines, context.host)
+    if found and found.cause.id in known_causes.DAMAGED_ETCD and found.line.source == "etcd":
+        return found.with_fix(damaged_data.fix(context.host))
+    return found
 
 
 def _cause_of_pod(context: DoctorContext, namespace: str, name: str) -> LikelyCause | None:
@@ -77,13 +98,13 @@ def _cause_of_pod(context: DoctorContext, namespace: str, name: str) -> LikelyCa
     ):
         return None
     if pod["spec"].get("nodeName") == context.name:
-        return diagnosis.find_cause(_evidence(context, pod), context.host)
+        return _local_cause(context, _evidence(context, pod))
     found = diagnosis.find_cause(_evidence(context, pod))
     return found if found and found.cause.is_still_true is None else None
 
 
 def _evidence(context: DoctorContext, pod: Object) -> Iterator[LogLine]:
-    """Yield the kubelet's messages about each failed container, and the end of its log."""
+    """Yield the kubelet's messages about each failed container, and its last words."""
     status, meta = pod.get("status", {}), pod["metadata"]
     for container in (*status.get("initContainerStatuses", ()), *status.get("containerStatuses", ())):
         name, state = container.get("name", ""), container.get("state", {})
@@ -99,14 +120,15 @@ def _evidence(context: DoctorContext, pod: Object) -> Iterator[LogLine]:
         elif isinstance(context.api, Client):
             place = Container(meta["namespace"], meta["name"], name)
             lines = unknown.attempt(
-                functools.partial(context.api.log_tail, place, _LAST_LINES, READYZ_TIMEOUT)
+                functools.partial(context.api.log_tail, place, last_words.MAX_LINES, READYZ_TIMEOUT)
             )
-            yield from () if isinstance(lines, unknown.Unknown) else (LogLine(name, text) for text in lines)
+            if not isinstance(lines, unknown.Unknown):
+                yield from (LogLine(name, text) for text in last_words.of(lines, _LAST_LINES))
 
 
 def _local_log(context: DoctorContext, pod: str, container: str) -> Iterator[LogLine]:
     since = context.host.facts().clock - _LONGEST_BACK_OFF
     for each in pod_logs.list_pods(context.host):
         if each.name == pod:
-            lines = diagnosis.read_pod_logs(context.host, each.directory, since, newest=1)
-            yield from [line for line in lines if line.source == container][-_LAST_LINES:]
+            lines = diagnosis.read_pod_logs(context.host, each.directory, since, newest=1, count=_LAST_LINES)
+            yield from (line for line in lines if line.source == container)

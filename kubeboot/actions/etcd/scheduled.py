@@ -201,12 +201,4 @@ def _age_problem(settings: Snapshots, newest: snapshots.SavedSnapshot, at: datet
     age = at - newest.time
     if age <= pause + _TOLERANCE:
         return None
-    return f"it is {format_age(age)} old, but a snapshot is due every {format_age(pause)}"
-
-
-def format_age(age: datetime.timedelta) -> str:
-    """Format an age as kubectl does: `45m`, `12h`, `3d`. A time in the future counts as now."""
-    minutes = max(0, int(age.total_seconds() // 60))
-    return (
-        f"{minutes}m" if minutes < 120 else f"{minutes // 60}h" if minutes < 2880 else f"{minutes // 1440}d"
-    )
+    return f"it is {snapshots.format_age(age)} old, but a snapshot is due every {snapshots.format_age(pause)}"

@@ -366,6 +366,11 @@ class ApiServerReady:
     def explain(self, view: View) -> str:
         return pod_logs.last_log_lines(view.host, self.node, ("kube-apiserver", "etcd"))
 
+    def fix_damaged_etcd(self, view: View) -> str:
+        from kubeboot.components.etcd import damaged_data  # it depends on this module
+
+        return damaged_data.fix(view.host)
+
     def _mirror_pod(self, view: View) -> Object | None:
         """Return the mirror pod, or None if it does not exist or cannot be read yet."""
         return get_if_allowed(view.api, "v1", "Pod", f"{_API_SERVER}-{self.node}", "kube-system")

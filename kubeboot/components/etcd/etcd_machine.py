@@ -86,6 +86,11 @@ class MemberReady:
     def explain(self, view: View) -> str:
         return pod_logs.last_log_lines(view.host, self.node, ("etcd",))
 
+    def fix_damaged_etcd(self, view: View) -> str:
+        from kubeboot.components.etcd import damaged_data  # it depends on this module
+
+        return damaged_data.fix(view.host)
+
 
 def ready_step(node: NodeSettings) -> Step:
     """Return the step that waits for etcd once the kubelet is running."""

@@ -90,6 +90,14 @@ def list_snapshots(view: HostView, directory: str) -> tuple[SavedSnapshot, ...]:
     return named[next((index for index, saved in enumerate(named) if saved.name in recorded), 0) :]
 
 
+def format_age(age: datetime.timedelta) -> str:
+    """Format an age as kubectl does: `45m`, `12h`, `3d`. A time in the future counts as now."""
+    minutes = max(0, int(age.total_seconds() // 60))
+    return (
+        f"{minutes}m" if minutes < 120 else f"{minutes // 60}h" if minutes < 2880 else f"{minutes // 1440}d"
+    )
+
+
 def _read_names(view: HostView, directory: str) -> tuple[SavedSnapshot, ...]:
     found = filter(None, map(_parse_name, view.listdir(directory)))
     return tuple(sorted(found, key=lambda saved: saved.number, reverse=True))

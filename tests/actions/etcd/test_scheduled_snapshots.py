@@ -195,4 +195,4 @@ def test_the_list_shows_the_revision_and_size_of_each_snapshot(
     ("minutes", "text"), [(-9, "0m"), (5, "5m"), (119, "119m"), (720, "12h"), (2880, "2d")]
 )
 def test_an_age_is_formatted_as_in_kubectl(minutes: int, text: str) -> None:
-    assert scheduled.format_age(datetime.timedelta(minutes=minutes)) == text
+    assert snapshots.format_age(datetime.timedelta(minutes=minutes)) == text
