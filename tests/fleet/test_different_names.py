@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.fakes.datacentre import clusters
-from tests.fakes.datacentre.centre import DataCentre
+from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
 from tests.fakes.datacentre.clusters import OLD, SMALL, Cluster
 from tests.fakes.datacentre.store import name_of
 from tests.faults.scenes import SCENES
@@ -78,3 +78,41 @@ def test_a_restore_can_be_previewed_and_reports_no_lost_machine() -> None:
     report = cluster.run_on("cp-1", "etcd snapshot restore ./a.db --yes")
     assert (report.code, report.warnings) == (0, [])
     assert report.ran("restore/data") == ["node-cp-1"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("line", "on"),
+    [
+        ("status", "cp-1"),
+        ("status", "w-1"),
+        ("doctor", "cp-1"),
+        ("verify", "cp-1"),
+        ("addon enable local-path", "cp-1"),
+        ("token create", "cp-1"),
+        ("certs rotate-ca sa --yes", "cp-1"),
+        (f"backup create shop.backup {PASSPHRASE}", "cp-1"),
+    ],
+)
+def test_a_command_without_an_inventory_finds_its_node(line: str, on: str) -> None:
+    created(SMALL).centre.run(line, on=on).require_success()
+
+
+@pytest.mark.long
+def test_a_recovery_does_not_count_its_own_node_as_lost() -> None:
+    _, result = dataclasses.replace(SCENES["etcd recover"], create=created).run()
+    assert "node remove node-cp-2" in result.text and "node remove node-cp-1" not in result.text
+
+
+@pytest.mark.long
+def test_a_restore_on_a_new_machine_does_not_count_its_own_node_as_lost() -> None:
+    cluster = created(SMALL)
+    cluster.run_on("cp-1", "etcd snapshot save ./a.db").require_success()
+    old, new = cluster["cp-1"], cluster["cp-2"]
+    for path, file in old.files.items():
+        if path.endswith(("a.db", "ca.crt", "ca.key", "sa.key", "sa.pub", "encryption.yaml")):
+            new.write(path, file.data, file.mode)
+    old.power_off()
+    cluster.run_on("cp-2", f"init --node-name spare --kubernetes-version {OLD}").require_success()
+    text = cluster.centre.run("etcd snapshot restore ./a.db --yes", on="cp-2").require_success().text
+    assert "node remove node-cp-1" in text and "node remove spare" not in text
