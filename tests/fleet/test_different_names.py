@@ -116,3 +116,14 @@ def test_a_restore_on_a_new_machine_does_not_count_its_own_node_as_lost() -> Non
     cluster.run_on("cp-2", f"init --node-name spare --kubernetes-version {OLD}").require_success()
     text = cluster.centre.run("etcd snapshot restore ./a.db --yes", on="cp-2").require_success().text
     assert "node remove node-cp-1" in text and "node remove spare" not in text
+
+
+@pytest.mark.long
+def test_local_commands_work_if_the_member_has_yet_another_name() -> None:
+    cluster = Cluster(Renaming(), SMALL)
+    flags = {"name": "member", "initial-cluster": f"member=https://{cluster['cp-1'].address}:2380"}
+    arguments = [{"name": name, "value": value} for name, value in flags.items()]
+    cluster.run("up", {"etcd": {"extraArgs": arguments}}).require_success()
+    snapshot = ("etcd snapshot save ./a.db", "etcd snapshot restore ./a.db --yes")
+    for line in ("doctor", "status", "etcd status", *snapshot, "init", "certs renew", "reset --yes"):
+        cluster.centre.run(line, on="cp-1").require_success()
