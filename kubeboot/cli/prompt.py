@@ -39,9 +39,6 @@ def ask_hidden(runtime: Runtime, question: str) -> str:
 
 def agrees(runtime: Runtime, question: str) -> bool:
     """Ask about an optional part of a command, which goes on without it. Return whether the answer is yes."""
-    if runtime.question_note:
-        with runtime.pause_output():
-            runtime.console.say(runtime.question_note)
     return ask(runtime, question + " type `yes`: ") in ("yes", "y")
 
 

@@ -62,7 +62,6 @@ class Runtime:
         self.console = Console(self.environ)
         self.command = "kubeboot"
         self.advice = Advice()
-        self.question_note = ""
         self.examined: Callable[[], Examined] | None = None
         self.log: Log | None = None
         self.pause_output: Callable[[], AbstractContextManager[None]] = contextlib.nullcontext

@@ -10,8 +10,8 @@ import click
 import pytest
 
 from kubeboot import errors
-from kubeboot.cli import app, prompt
-from kubeboot.cli.runtime import Runtime, current_runtime
+from kubeboot.cli import app
+from kubeboot.cli.runtime import Runtime
 
 
 def commands_with(name: str, group: click.Group = app.cli, path: str = "") -> Iterator[object]:
@@ -36,8 +36,6 @@ def received(command: click.Command, name: str, stdin: io.StringIO, *flags: str)
     """Return the value that the command gets for a flag whose variable is set."""
 
     def body(**params: object) -> object:
-        if name == "yes" and not params[name]:
-            prompt.agrees(current_runtime(click.get_current_context()), "continue?")
         return params[name]
 
     arguments = ["x" for param in command.params if isinstance(param, click.Argument) and param.required]
@@ -68,10 +66,5 @@ def test_yes_does_not_confirm_the_variable_of_force(command: click.Command) -> N
 
 
 @pytest.mark.parametrize("command", CONFIRMED)
-def test_the_variable_of_yes_answers_only_without_a_terminal(
-    command: click.Command, capsys: pytest.CaptureFixture[str]
-) -> None:
-    assert not received(command, "yes", Keyboard("\n"))
-    assert "KUBEBOOT_YES" in capsys.readouterr().err
-    assert received(command, "yes", Keyboard(), "--yes")
-    assert received(command, "yes", io.StringIO())
+def test_the_variable_of_yes_means_the_same_everywhere_and_needs_no_question(command: click.Command) -> None:
+    assert received(command, "yes", Keyboard())
