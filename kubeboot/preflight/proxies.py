@@ -55,7 +55,8 @@ def command(context: PreflightContext) -> Iterable[Finding]:
         value = ",".join(dict.fromkeys(parts))
         yield Finding(
             "ProxyBypass",
-            f"{name} is set, so requests to the cluster's own addresses would go through that proxy",
+            f"{name} is set, so requests to the cluster's own addresses would go through that proxy; sudo "
+            f"passes the variables on only with `sudo --preserve-env={name},NO_PROXY,no_proxy`",
             f"export NO_PROXY={value} no_proxy={value}",
             "error" if lacks_ranges else "warning",
         )

@@ -29,6 +29,8 @@ CONTAINER_POLICY_FILES = (
 _PROBLEM = re.compile(rf"{PROBLEM}.*(\n *- .*|(?<=:)\n (?!Problem).*)*", re.MULTILINE)
 """A problem with its details, which follow as a list or after a colon."""
 _NOT_OFFERED = re.compile(r"(?:No match for argument:|No package|Unable to locate package) (\S+)")
+_EXCLUDED = re.compile(r"exclude filtering for argument: (\S+)|Argument '(\S+)' matches only excluded")
+"""The words of dnf 4, and of dnf 5."""
 _UNREACHABLE = re.compile("Failed to (download|fetch)|Curl error|Status code")
 
 
@@ -129,6 +131,11 @@ class InstallPackages(Step):
 
 def _install_hint(facts: Facts, error: CommandFailed) -> str:
     output, modules = error.output or "", distributions.modules_package(facts)
+    if excluded := _EXCLUDED.search(output):
+        return (
+            f"dnf's configuration hides {excluded[1] or excluded[2]}: remove the `exclude` or `excludepkgs` "
+            "in /etc/dnf/dnf.conf or /etc/yum.repos.d, or the version lock, that matches it"
+        )
     if modules in _NOT_OFFERED.findall(output) and not _UNREACHABLE.search(output):
         return f"the repositories have no modules for this kernel: {distributions.current_kernel_hint(facts)}"
     otherwise = "check the machine's package repositories and its proxy, or install the packages by hand"

@@ -10,6 +10,7 @@ import pytest
 from kubeboot import errors
 from kubeboot.engine import journal
 from kubeboot.engine.events import Event, Notice, StepFinished
+from kubeboot.host.api import CommandFailed
 from tests.actions.setup.test_existing_cluster import a_cluster
 from tests.every import every
 from tests.fakes.commands import a_worker, go, reset_plan
@@ -203,3 +204,23 @@ def test_ip_is_not_installed_on_a_machine_with_other_errors() -> None:
     world = without_ip(DEBIAN, "iproute2")
     change_facts(world.host, memory=1 << 30)
     assert "[ERROR Mem]" in (refusal(world, **FLAG).output or "")
+
+
+@pytest.mark.parametrize(
+    "output",
+    [
+        "All matches were filtered out by exclude filtering for argument: nftables\n"
+        "Error: Unable to find a match: nftables",
+        "Failed to resolve the transaction:\nArgument 'nftables' matches only excluded packages.",
+    ],
+    ids=["dnf4", "dnf5"],
+)
+def test_an_excluded_package_is_not_blamed_on_the_repositories(output: str) -> None:
+    def fail(host: FakeHost) -> None:
+        raise CommandFailed("dnf failed", output=output)
+
+    world = machine(ROCKY)
+    world.host.repository["nftables"] = fail
+    with pytest.raises(errors.KubebootError) as caught:
+        type_init(world, **FLAG)
+    assert "hides nftables: remove the `exclude`" in str(caught.value.hint)
