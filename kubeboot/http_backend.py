@@ -15,6 +15,7 @@ from typing import TypeVar
 
 import httpcore2
 
+from kubeboot import connections
 from kubeboot.answer_limits import AnswerLimits
 
 T = TypeVar("T")
@@ -137,14 +138,10 @@ def _connect_errors() -> Iterator[None]:
         raise httpcore2.ConnectError(str(error)) from error
 
 
-def _dial_directly(address: str, port: int, timeout: float) -> socket.socket:
-    return socket.create_connection((address, port), timeout)
-
-
 class Backend(httpcore2.NetworkBackend):
     """Opens connections with `dial(address, port, timeout)`; by default, directly from this machine."""
 
-    def __init__(self, dial: Callable[[str, int, float], socket.socket] = _dial_directly) -> None:
+    def __init__(self, dial: Callable[[str, int, float], socket.socket] = connections.dial) -> None:
         self._dial = dial
 
     def connect_tcp(

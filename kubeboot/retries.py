@@ -42,9 +42,11 @@ def period(*, has_responded: bool, may_last: bool, is_hurried: bool) -> float:
     | the server          | its error                        | the request                     | period |
     |---------------------|----------------------------------|---------------------------------|--------|
     | has never responded | any                              | any                             | SHORT  |
-    | has responded       | a refused or broken connection   | any                             | SHORT  |
+    | has responded       | a refused connection, no route   | any                             | SHORT  |
     | has responded       | a timeout, "busy" or "not ready" | optional, or of a brief command | SHORT  |
     | has responded       | a timeout, "busy" or "not ready" | any other                       | LONG   |
+
+    A connection that is accepted and then closed counts as "not ready": load balancers report it so.
     """
     return LONG if has_responded and may_last and not is_hurried else SHORT
 

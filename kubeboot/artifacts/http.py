@@ -19,7 +19,7 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING
 from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit
 
-from kubeboot import answer_limits, errors, retries, system, timeouts, tls, waiting
+from kubeboot import answer_limits, connections, errors, retries, system, timeouts, tls, waiting
 from kubeboot.answer_limits import AnswerLimits
 from kubeboot.artifacts.proxy_variables import is_exempt, proxy_variable
 
@@ -322,6 +322,8 @@ def _failure(error: Exception) -> DownloadError:
         if isinstance(cause, ssl.SSLCertVerificationError):
             hint = _KEYCHAIN_HINT if system.PLATFORM == "darwin" else None
             return DownloadError(f"has a certificate that is not trusted: {cause.verify_message}", hint=hint)
+        if isinstance(cause, connections.TLS_CLOSED):
+            return DownloadError("closed the connection", retryable=True)
         if isinstance(cause, ssl.SSLError):
             return DownloadError(f"caused a TLS error: {cause.reason or cause}")
     if isinstance(error, httpcore2.ConnectTimeout):

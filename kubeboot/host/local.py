@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import IO, cast
 
-from kubeboot import read_only, system, timeouts
+from kubeboot import connections, read_only, system, timeouts
 from kubeboot.host import (
     callers,
     commands,
@@ -127,7 +127,7 @@ class LocalView(CommandView):
 
     def dial(self, address: str, port: int, timeout: float = 5.0) -> socket.socket:
         """Open a TCP connection; OSError if that fails."""
-        return socket.create_connection((address, port), timeouts.scaled(timeout))
+        return connections.dial(address, port, timeouts.scaled(timeout))
 
     def callers(self, address: str, ports: tuple[int, ...], seconds: float) -> tuple[str, ...]:
         """Return the addresses that connect to these unused ports of this machine within the time."""

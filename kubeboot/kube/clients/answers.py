@@ -99,6 +99,11 @@ def is_denied_by_admission(reason: str) -> bool:
     return is_by_policy or (" is forbidden: " in reason and " cannot " not in reason)
 
 
+def refuses_administrator(answer: Response) -> bool:
+    """Return whether RBAC has refused admin.conf, as it also does until a starting server has loaded it."""
+    return answer.status == 403 and _ADMINISTRATOR_REFUSED in status_message(answer.body)
+
+
 def is_denied_by_webhook(answer: Response) -> bool:
     """Return whether a webhook has denied the request. It chooses the status itself."""
     return re.match(r'admission webhook "[^"]+" denied the request', status_message(answer.body)) is not None
@@ -113,11 +118,19 @@ def not_kubernetes(server: str) -> ApiUnavailable:
 
 NAMESPACE_TERMINATING = "NamespaceTerminating"
 """A cause type in a Status (k8s.io/api, core/v1)."""
-_LEADER_ERRORS = tuple(
-    f"etcdserver: {words}"
-    for words in ("no leader", "leader changed", "server stopped", "request timed out", "too many requests")
+_LEADER_ERRORS = (
+    "etcdserver: no leader",
+    "etcdserver: leader changed",
+    "etcdserver: server stopped",
+    "etcdserver: request timed out",
+    "etcdserver: too many requests",
+    "raft proposal dropped",
+    "raft: stopped",
 )
-"""etcd's errors during a leader election; API servers return them with status 500."""
+"""The errors of an election or a restart (etcd's rpctypes, and raft); API servers return them with 500."""
+_MEMBER_LOST = "rpc error: code = Unavailable"
+"""etcd's client repeats no write whose connection broke. Within a longer message, this is about another
+service, such as a KMS plugin."""
 
 
 def status_message(body: bytes) -> str:
@@ -146,8 +159,8 @@ def cause_reasons(body: bytes) -> frozenset[str]:
 
 
 def is_election_error(text: str) -> bool:
-    """Return whether an error comes from etcd's leader election, and so is temporary."""
-    return any(words in text for words in _LEADER_ERRORS)
+    """Return whether an error comes from an election or a restart of etcd, and so is temporary."""
+    return text.startswith(_MEMBER_LOST) or any(words in text for words in _LEADER_ERRORS)
 
 
 def readyz_failure(url: str, status: int, body: bytes) -> str:

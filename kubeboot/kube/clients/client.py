@@ -25,6 +25,7 @@ from kubeboot.kube.clients.answers import (
     not_kubernetes,
     readyz_failure,
     refused_login,
+    refuses_administrator,
     response_error,
 )
 from kubeboot.kube.clients.api import (
@@ -398,10 +399,20 @@ class Client:
             retries.record_response(self._session.route)
             if is_temporary(answer) and not is_final(answer):
                 raise response_error(self.server, answer)
+            if refuses_administrator(answer) and self._may_be_starting():
+                refusal = response_error(self.server, answer)
+                refusal.is_temporary, refusal.may_last = True, False
+                raise refusal
             return answer
 
         route = self._session.route
         return retries.call(attempt, route, is_optional=is_optional, ends_outage=lambda _: needs_etcd)
+
+    def _may_be_starting(self) -> bool:
+        """A ready server's refusal is final, so that a missing binding is reported or restored at once."""
+        return (
+            self._session.request("GET", "/readyz", timeout=READYZ_TIMEOUT, max_size=MAX_READYZ).status != 200
+        )
 
     def _write(
         self, send: Callable[[], Response], path: str, is_done: Callable[[Response], bool]

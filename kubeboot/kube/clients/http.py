@@ -21,6 +21,7 @@ from urllib.parse import unquote, urlsplit
 
 from kubeboot import errors, outages, timeouts, tls
 from kubeboot.answer_limits import AnswerLimits, TooLarge, TooSlow, from_socket
+from kubeboot.connections import TLS_CLOSED, dial
 from kubeboot.kube.clients.api import (
     AnswerTooLarge,
     ApiConnectionError,
@@ -44,9 +45,7 @@ Dialler = Callable[[str, int, float], socket.socket]
 """Connects to (address, port) within a timeout in seconds; OSError or errors.Unreachable when it cannot."""
 
 
-def dial_directly(address: str, port: int, timeout: float) -> socket.socket:
-    """Connect from this machine."""
-    return socket.create_connection((address, port), timeout)
+dial_directly: Dialler = dial
 
 
 def via_proxy(proxy: str, dialler: Dialler) -> Dialler:
@@ -59,7 +58,7 @@ def via_proxy(proxy: str, dialler: Dialler) -> Dialler:
         else ""
     )
 
-    def dial(address: str, port: int, timeout: float) -> socket.socket:
+    def tunnel(address: str, port: int, timeout: float) -> socket.socket:
         sock = dialler(url.hostname or "", url.port or 80, timeout)
         try:
             target = addresses.join(address, port)
@@ -74,7 +73,7 @@ def via_proxy(proxy: str, dialler: Dialler) -> Dialler:
             raise
         return sock
 
-    return dial
+    return tunnel
 
 
 def _read_head(sock: socket.socket, limits: AnswerLimits) -> bytes:
@@ -443,8 +442,6 @@ _CHECK_ROUTE = (
 _CHECK_ROUTE_OR_LOAD = f"{_CHECK_ROUTE}; if it was only overloaded, run the same command again"
 _CHECK_NAME = "check the name with `getent hosts {}`; if it is correct, add it to DNS or /etc/hosts"
 _CHECK_NETWORK = "check the network between this machine and that address, and which server listens there"
-_CLOSED = (ssl.SSLEOFError, ssl.SSLZeroReturnError)
-"""OpenSSL's errors for a closed connection; haproxy closes them while it has no backend."""
 
 
 def request_error(server: str, error: Exception) -> Exception:
@@ -459,7 +456,7 @@ def request_error(server: str, error: Exception) -> Exception:
             return AnswerTooLarge(f"{server} sent {cause} in one response", hint=_CHECK_ADDRESS)
         if isinstance(cause, TooSlow):
             return _no_answer(ApiTimeout, server, f"it is too slow, {cause}", hint=_CHECK_NETWORK)
-        if isinstance(cause, ssl.SSLError) and not isinstance(cause, _CLOSED):
+        if isinstance(cause, ssl.SSLError) and not isinstance(cause, TLS_CLOSED):
             if "ALERT" in (cause.reason or "") and "CERTIFICATE" in cause.reason:
                 why = "it requires a client certificate, as etcd does"
                 return _no_answer(CertificateRequired, server, why, hint=_CHECK_ADDRESS, reason=TLS_FAILED)
@@ -476,21 +473,29 @@ def is_broken_connection(error: BaseException) -> bool:
     """Return whether an established connection broke."""
     import httpcore2
 
-    return isinstance(error, (ConnectionError, httpcore2.RemoteProtocolError, *_CLOSED))
+    return isinstance(error, (ConnectionError, httpcore2.RemoteProtocolError, *TLS_CLOSED))
 
 
 def _network_error(server: str, error: Exception, causes: list[BaseException]) -> ApiUnavailable:
-    """All of these errors are temporary, except for an unknown host name and a forbidden connection."""
-    ended = any(isinstance(c, _CLOSED) for c in causes)
+    """All of these errors are temporary, except for an unknown host name and a forbidden connection.
+
+    A load balancer accepts and then closes connections while no server is ready, which may last.
+    """
+    import httpcore2
+
+    ended = any(isinstance(c, TLS_CLOSED) for c in causes)
     reasons = [c.strerror for c in causes if isinstance(c, OSError) and c.strerror]
     why = "connection closed" if ended else reasons[-1] if reasons else str(error) or "connection closed"
     if lookup := next((c for c in causes if isinstance(c, socket.gaierror)), None):
         kind = ApiConnectionError if lookup.errno == socket.EAI_AGAIN else ApiUnavailable
         return _no_answer(kind, server, why.lower(), hint=_CHECK_NAME.format(urlsplit(server).hostname))
     is_forbidden = any(isinstance(c, PermissionError) for c in causes)
-    return _no_answer(
+    failure = _no_answer(
         ApiUnavailable if is_forbidden else ApiConnectionError, server, why.lower(), _CHECK_ROUTE
     )
+    cut_off = (ConnectionResetError, BrokenPipeError, httpcore2.RemoteProtocolError)
+    failure.may_last = ended or any(isinstance(c, cut_off) for c in causes)
+    return failure
 
 
 def _certificate_error(server: str, cause: ssl.SSLCertVerificationError) -> ApiUnavailable:

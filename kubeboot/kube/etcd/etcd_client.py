@@ -363,9 +363,9 @@ def _is_reusable(path: str, response: http.Response) -> bool:
 
 def _is_unavailable(status: int, reason: str) -> bool:
     """Return whether to try another member. A working member also returns 503, for `unhealthy cluster`."""
-    if "etcdserver: " not in reason:
-        return status in (429, 502, 503, 504)
-    return answers.is_election_error(reason) or _LEARNER_REFUSES in reason
+    if answers.is_election_error(reason):
+        return True
+    return _LEARNER_REFUSES in reason if "etcdserver: " in reason else status in (429, 502, 503, 504)
 
 
 def _snapshot_chunks(chunks: Iterable[bytes]) -> Iterator[bytes]:

@@ -9,10 +9,10 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from kubeboot import waiting
+from kubeboot import retries, waiting
 from kubeboot.kube.clients import client, readiness
-from kubeboot.kube.clients.api import ApiConnectionError, ApiError, ApiUnavailable
-from kubeboot.kube.clients.http import Endpoint
+from kubeboot.kube.clients.api import ApiAccessDenied, ApiConnectionError, ApiError, ApiUnavailable
+from kubeboot.kube.clients.http import Endpoint, Session
 from tests.fakes import tls
 from tests.fakes.tls import Reply, failure, reply
 from tests.kube.support import talking
@@ -37,6 +37,8 @@ def in_turn(*replies: Reply) -> Callable[[tls.Request], Reply]:
         failure(500, "etcdserver: leader changed"),
         failure(500, "etcdserver: request timed out"),
         failure(500, "rpc error: etcdserver: no leader"),
+        failure(500, "rpc error: code = Unknown desc = raft proposal dropped"),
+        failure(500, "rpc error: code = Unavailable desc = error reading from server: EOF"),
         Reply(502, headers={"Retry_After": "2"}),
     ],
 )
@@ -50,6 +52,7 @@ def test_a_read_survives_a_temporary_failure(busy: Reply) -> None:
     [
         failure(500, ""),
         failure(500, "etcdserver: mvcc: database space exceeded"),
+        failure(500, "Internal error occurred: failed to decrypt DEK: rpc error: code = Unavailable"),
         Reply(409, headers={"Retry_After": "1"}),
     ],
 )
@@ -133,6 +136,48 @@ def test_a_load_balancer_without_backends_is_a_connection_error(how: Callable[[s
     with away(how) as url, pytest.raises(ApiConnectionError) as caught:
         client.connect(Endpoint(url, tls.authority().certificate)).create(MAP)
     assert caught.value.reason == ApiUnavailable.reason
+
+
+@pytest.mark.parametrize(
+    ("how", "has_responded", "seconds"),
+    [(reset, True, 150), (closed, True, 150), (closed, False, 15), (None, True, 15)],
+)
+def test_a_closed_connection_is_waited_for_once_as_a_server_that_is_not_ready(
+    how: Callable[[socket.socket], None] | None, has_responded: bool, seconds: int, retry_clock: waiting.Clock
+) -> None:
+    with away(how or closed) as url, socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        refusing = f"https://127.0.0.1:{unused.getsockname()[1]}"
+        session = Session(Endpoint(url if how else refusing, tls.authority().certificate))
+        if has_responded:
+            retries.record_response(session.route)
+        start = retry_clock.now()
+        for _ in range(2):
+            with pytest.raises(ApiConnectionError):
+                client.Client(session).create(MAP)
+    assert seconds - 1 <= retry_clock.now() - start < seconds + 10
+
+
+REFUSED = failure(
+    403, 'configmaps "x" is forbidden: User "kubernetes-admin" cannot get resource "configmaps"'
+)
+
+
+@pytest.mark.parametrize("readyz", [Reply(403), Reply(500, b"[-]informer-sync failed")])
+def test_the_refusal_of_a_starting_server_is_repeated(readyz: Reply) -> None:
+    with talking(in_turn(REFUSED, readyz, REFUSED, readyz, reply(MAP))) as (api, _):
+        assert api.get("v1", "ConfigMap", "x", "here") == MAP
+
+
+@pytest.mark.parametrize(("readyz", "seconds"), [(Reply(200, b"ok"), 1), (Reply(403), 20)])
+def test_a_lasting_refusal_names_the_binding(readyz: Reply, seconds: int, retry_clock: waiting.Clock) -> None:
+    start = retry_clock.now()
+    with (
+        talking(lambda request: readyz if request.path == "/readyz" else REFUSED) as (api, _),
+        pytest.raises(ApiAccessDenied) as caught,
+    ):
+        api.get("v1", "ConfigMap", "x", "here")
+    assert "ClusterRoleBinding" in str(caught.value.hint) and retry_clock.now() - start < seconds
 
 
 def test_a_port_without_a_listener_is_a_connection_error() -> None:
