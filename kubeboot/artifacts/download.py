@@ -10,6 +10,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor, as_completed
+from http import HTTPStatus
 from pathlib import Path
 from typing import TypeVar
 from urllib.parse import urlsplit
@@ -247,6 +248,14 @@ def first_answer(
 # The error when no server has an artifact.
 
 _CHECK_NETWORK = "check the network, the proxy in the environment, and artifacts.mirrors in the configuration"
+_REFUSED = (
+    "the server refuses this computer's address, as registries do for some hosting providers, or it requires"
+    " a login (artifacts.credentialsFile); run `kubeboot up` from a workstation in another network, use a"
+    " bundle that `kubeboot bundle create` has made there, or use a mirror (artifacts.mirrors)"
+)
+_ANSWERED = "the server has answered with an error; try again later, or use a bundle or artifacts.mirrors"
+_STATUS = re.compile(r"\breturned ([0-9]{3})\b")
+"""How `http.status_failure` reports a status."""
 
 
 def unavailable(
@@ -256,7 +265,7 @@ def unavailable(
     name = f"{prefix}{artifact}"
     lines = [f"{_without_query(url)} {failure.message}" for url, failure in failures]
     is_missing = all(isinstance(failure, http.NotPublished) for _, failure in failures)
-    usual = chosen_versions.hint_for_missing((artifact,)) if is_missing else _CHECK_NETWORK
+    usual = chosen_versions.hint_for_missing((artifact,)) if is_missing else _hint_by_status(failures)
     hint = next((failure.hint for _, failure in failures if failure.hint), usual)
     if any(isinstance(failure, ChecksumMismatch) for _, failure in failures):
         hint = "compare the checksum with the one that upstream publishes; avoid mirrors that change files"
@@ -265,6 +274,14 @@ def unavailable(
     error.artifact = artifact
     error.is_missing = is_missing
     return error
+
+
+def _hint_by_status(failures: Sequence[tuple[str, DownloadError]]) -> str:
+    """Blame the network only if a server has not answered with a status."""
+    statuses = {int(found[1]) if (found := _STATUS.search(each.message)) else 0 for _, each in failures}
+    if HTTPStatus.FORBIDDEN in statuses:
+        return _REFUSED
+    return _ANSWERED if all(statuses) else _CHECK_NETWORK
 
 
 def _without_query(url: str) -> str:

@@ -17,6 +17,7 @@ from kubeboot.config.rules.artifacts import VERSION_PREFIXES
 from kubeboot.config.spec import Artifacts, ClusterSpec
 from kubeboot.errors import ConfigInvalid
 from tests.artifacts.test_commands import Desk, data
+from tests.fakes import tls
 from tests.fakes.datacentre.clusters import NEW, SINGLE, Cluster, created
 from tests.fakes.internet import Internet, a_release
 
@@ -62,6 +63,19 @@ def test_the_hint_for_a_missing_tag_names_its_project(tmp_path: Path) -> None:
         assert desk("artifacts", "lock", "--arch", "amd64").code == 0
         listed = data(desk("artifacts", "list", "--arch", "amd64", "-o", "json"))
         assert "ghcr.io/flannel-io/flannel:v0.28.4" in str(listed)
+
+
+@pytest.mark.parametrize(
+    ("status", "advice"), [(403, ("refuses", "workstation", "bundle", "mirror")), (410, ("has answered",))]
+)
+def test_a_registry_that_answers_is_no_network_fault(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, status: int, advice: tuple[str, ...]
+) -> None:
+    for desk in publishing(tmp_path, {}):
+        reply = tls.Reply(status, b'{"errors": [{"code": "DENIED"}]}')
+        monkeypatch.setattr(desk.internet.registry, "answer", lambda request, reply=reply: reply)
+        said = " ".join(desk("artifacts", "lock", "--arch", "amd64").err.split())
+        assert all(words in said for words in advice) and "check the network" not in said
 
 
 def test_a_release_that_is_missing_is_not_offered() -> None:
