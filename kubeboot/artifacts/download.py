@@ -254,8 +254,6 @@ _REFUSED = (
     " bundle that `kubeboot bundle create` has made there, or use a mirror (artifacts.mirrors)"
 )
 _ANSWERED = "the server has answered with an error; try again later, or use a bundle or artifacts.mirrors"
-_STATUS = re.compile(r"\breturned ([0-9]{3})\b")
-"""How `http.status_failure` reports a status."""
 
 
 def unavailable(
@@ -278,7 +276,7 @@ def unavailable(
 
 def _hint_by_status(failures: Sequence[tuple[str, DownloadError]]) -> str:
     """Blame the network only if a server has not answered with a status."""
-    statuses = {int(found[1]) if (found := _STATUS.search(each.message)) else 0 for _, each in failures}
+    statuses = {each.status for _, each in failures}
     if HTTPStatus.FORBIDDEN in statuses:
         return _REFUSED
     return _ANSWERED if all(statuses) else _CHECK_NETWORK

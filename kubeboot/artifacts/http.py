@@ -390,12 +390,16 @@ def origin(url: str) -> str:
 
 def status_failure(reply: Response) -> DownloadError | None:
     """Return the DownloadError for an unsuccessful status, or None."""
+    if reply.status < 300:
+        return None
+    failure = _failure_for(reply)
+    failure.status = reply.status
+    return failure
+
+
+def _failure_for(reply: Response) -> DownloadError:
     if reply.status < 400:
-        return (
-            None
-            if reply.status < 300
-            else DownloadError(f"returned {_status(reply.status)} without a redirect target")
-        )
+        return DownloadError(f"returned {_status(reply.status)} without a redirect target")
     why, after = f"returned {_status(reply.status)}", _parse_retry_after(reply.headers.get("retry-after", ""))
     hint = _RATE_LIMIT_HINT if reply.status == HTTPStatus.TOO_MANY_REQUESTS else None
     if after is not None and after > LONGEST_WAIT:
@@ -460,6 +464,8 @@ class DownloadError(errors.Unreachable):
     """
 
     reason = Unavailable.reason
+    status = 0
+    """The HTTP status, if the server has answered with an unsuccessful one."""
 
     def __init__(
         self,
@@ -475,17 +481,21 @@ class DownloadError(errors.Unreachable):
 
     def reworded(self, why: str) -> DownloadError:
         """Return the same failure with another message."""
-        return DownloadError(
+        failure = DownloadError(
             why,
             retryable=self.is_temporary,
             may_last=self.may_last,
             retry_after=self.retry_after,
             hint=self.hint,
         )
+        failure.status = self.status
+        return failure
 
 
 class NotPublished(DownloadError):
     """The server has answered that it does not have the file."""
+
+    status = HTTPStatus.NOT_FOUND
 
 
 class TooSlow(DownloadError):
