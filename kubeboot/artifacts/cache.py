@@ -112,7 +112,7 @@ class Cache:
         path = self.path(sha256).with_suffix(".part")
         while True:
             descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
-            # An earlier version has left a file that every user can lock, or still writes to it.
+            # Version 1.3 or older has left a file that every user can lock, or still writes to it.
             is_public = os.fstat(descriptor).st_mode & 0o044 and path.suffix == ".part"
             try:
                 fcntl.flock(descriptor, fcntl.LOCK_EX | (fcntl.LOCK_NB if is_public else 0))

@@ -1,4 +1,4 @@
-"""Pins that are lower than those of an earlier kubeboot. Whatever has the higher version keeps it.
+"""Pins that are lower than those of kubeboot 1.1 or older. Whatever has the higher version keeps it.
 
 An entry has no effect once its pin is raised.
 """
@@ -18,5 +18,5 @@ ADDON_IMAGES: Mapping[str, str] = {
 
 
 def is_lowered(binary: Binary) -> bool:
-    """Return whether an earlier kubeboot may have installed a newer version of this binary."""
+    """Return whether kubeboot 1.1 or older may have installed a newer version of this binary."""
     return (binary.name, binary.version) in BINARIES

@@ -284,7 +284,7 @@ def publishers(spec: ClusterSpec) -> Publishers:
 
 
 def missing_images(spec: ClusterSpec, catalog: Catalog) -> frozenset[str]:
-    """Return the optional components whose images are missing because an earlier version made the catalog."""
+    """Return the optional components whose images are missing because the catalog is from before 1.0."""
     wanted = endpoint.optional_images(spec) & LATER_IMAGES
     return frozenset(name for name in wanted if not catalog.has_image(name))
 

@@ -32,7 +32,7 @@ class ClusterFile:
     path: str
     id: str = ""
     state: str = ""
-    """`clusterState`, which an earlier version wrote, or `unknown` if the file was saved without an ID."""
+    """`clusterState`, which version 1.2 wrote, or `unknown` if the file was saved without an ID."""
     name: str = ""
     endpoint: str = ""
     machines: frozenset[tuple[str, str]] = frozenset()

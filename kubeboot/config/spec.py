@@ -122,7 +122,7 @@ class Snapshots(Model):
     directory: str = "/var/lib/etcd-snapshots"
     s3: ObjectStore | None = None
     command: str = ""
-    # Earlier versions reject unknown fields, so the stored configuration has this field only if it is set.
+    # Versions before 1.0 reject this field, so the stored configuration has it only if it is set.
     recipients: tuple[str, ...] = Field(default=(), exclude_if=lambda keys: not keys)
 
 

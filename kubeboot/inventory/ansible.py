@@ -320,7 +320,7 @@ def _evaluate(
 ) -> Mapping[str, Any]:
     """Return the listing with these variables, of which those that kubeboot uses are evaluated.
 
-    Earlier versions created clusters without the variables of derived groups. So that those clusters stay
+    Versions before 1.1 created clusters without the variables of derived groups. So that those clusters stay
     usable, a variable that only such a group sets is left out and reported if it cannot be evaluated.
     """
     groups = _groups(listed)

@@ -6,7 +6,7 @@ written before it as an OpenSSH private key that the passphrase protects. The `a
 
 Anyone can encrypt to that key, because its public half is readable. So the plaintext ends with a seal: an
 HMAC that needs the private key, and that `tar` ignores. The private key itself says that a seal must follow,
-so that nobody without the passphrase can make the file look like an unsealed one of an earlier version.
+so that nobody without the passphrase can make the file look like an unsealed one of version 1.3 or older.
 """
 
 from __future__ import annotations

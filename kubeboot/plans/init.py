@@ -96,7 +96,7 @@ def with_member(plan: Plan, node: NodeSettings, ready: StepRef = control_plane_p
 def with_range_check(plan: Plan) -> Plan:
     """Check the pod network again once the Node has its range, and reset it if it has another one.
 
-    An earlier version wrote flannel's files for a predicted range, and its `init` may have been interrupted.
+    Version 1.2 wrote flannel's files for a predicted range, and its `init` may have been interrupted.
     """
     steps = {step.id: step for step in plan.steps}
     if not {"node/registered", "node/mark", "network/pod-cidr"} <= steps.keys():

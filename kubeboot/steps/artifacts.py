@@ -94,7 +94,7 @@ class EnsureBinary(Step):
 
 
 def has_newer(host: HostView, binary: Binary) -> bool:
-    """Return whether the machine has an intact, newer version of the binary from an earlier kubeboot."""
+    """Return whether the machine has an intact, newer version of the binary from kubeboot 1.1 or older."""
     stat = host.stat(binary.path) if lowered_pins.is_lowered(binary) else None
     if stat is None or stat.kind != "file" or (installed := host.sha256(binary.path)) == binary.sha256:
         return False

@@ -86,7 +86,7 @@ def find(api: ApiView, pods: Container[str], at: datetime.datetime) -> tuple[Mis
 def _system_objects(api: ApiView, spec: ClusterSpec) -> Iterator[Key]:
     """Yield the system objects. A cluster created from an older bundle lacks the newer addons entirely.
 
-    A cluster is healthy without flannel's policy, which an earlier version did not create. `doctor` names it.
+    A cluster is healthy without flannel's policy, which versions up to 1.3 did not create. `doctor` names it.
     """
     used = []
     for addon in (each for each in addons.ADDONS if each.is_used(spec)):

@@ -52,7 +52,7 @@ def find_meant(text: str, api: ApiView, spec: ClusterSpec) -> Entry | None:
 
 
 def unregistered(text: str, spec: ClusterSpec) -> Entry | None:
-    """Return the entry for a name or address that may be a load balancer of an earlier version."""
+    """Return the entry for a name or address that may be a load balancer of version 1.1 or older."""
     if not (endpoint.runs_haproxy(spec, "load_balancer") and model.is_name(text)):
         return None
     return Entry(text, text if addresses.is_ip(text) else "")

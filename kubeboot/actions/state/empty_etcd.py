@@ -1,6 +1,6 @@
 """Recognizes an API server whose etcd has started again without its data.
 
-On a machine that an earlier version has set up, the kubelet does that by itself if only etcd's subdirectory
+On a machine that version 1.3 or older set up, the kubelet does that by itself if only etcd's subdirectory
 `member` is deleted. The API is then ready, and lacks the cluster's settings like an unfinished creation.
 """
 

@@ -73,7 +73,7 @@ def _has_dropped(repaired: Holding, other: Holding) -> bool:
         return False  # The other one has dropped this machine too, or has never known it.
     if old.cluster_id != data.cluster_id:
         return repair.has_restored_data
-    # An earlier version gave the same IDs to each restore of one snapshot.
+    # Versions before 1.4 gave the same IDs to each restore of one snapshot.
     is_restored_again = repair.has_restored_data and "" < other.configured_at < repair.at
     return old.id in data.known.removed or (is_restored_again and old.id not in data.known.ids)
 

@@ -53,7 +53,7 @@ _DIFF = re.compile(
     r"(StepFinished\(step='(?:addons/|kubelet/config'|cluster/kube\w+-config'|(?=.*/manifests/))"
     r".*?, diff=).*(?=, reason=)"
 )
-"""In the logs of earlier versions, a diff may contain an addon's secret option or the values of a patch."""
+"""In logs from before version 1.4, a diff may contain an addon's secret option or the values of a patch."""
 _MANIFESTS = "/etc/kubernetes/manifests"
 _YAML_FILES = (
     f"{redact.CONFIG_DIRECTORY}/cluster.yaml",

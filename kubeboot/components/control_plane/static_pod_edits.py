@@ -1,6 +1,6 @@
 """Detection of manual edits to a static pod manifest, which the next run would overwrite.
 
-An unedited manifest is identified by the journal or, for earlier versions, by the digest in its annotation.
+An unedited manifest is identified by the journal or, before version 1.0, by the digest in its annotation.
 """
 
 from __future__ import annotations
@@ -122,7 +122,7 @@ def _shown(flag: str, patched: set[str]) -> str:
 
 
 def _has_digest(pod: StaticPod, host: HostView, text: str) -> bool:
-    # Earlier versions mounted the kubeconfig from the path that it has in the container.
+    # Versions before 1.0 mounted the kubeconfig from the path that it has in the container.
     earlier = {v.path: v.mount_path for v in pod.volumes if v.name == "kubeconfig" and v.path not in text}
     return static_pod.is_as_written(text, [host.sha256(earlier.get(path, path)) for path in pod.inputs])
 

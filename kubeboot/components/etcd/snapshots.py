@@ -64,7 +64,7 @@ _MODE = 0o600
 class SavedSnapshot:
     """A snapshot in the directory. `number` defines the order, because the clock may have been wrong.
 
-    `cluster` is the start of the cluster's UID. Names from earlier versions have neither it nor the machine.
+    `cluster` is the start of the cluster's UID. Names from before 1.0 have neither it nor the machine.
     """
 
     name: str

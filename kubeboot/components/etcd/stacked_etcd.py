@@ -69,7 +69,7 @@ class EnsureDataDir(files.EnsureDir):
 class EnsureEtcd(EnsureStaticPod):
     """etcd's manifest. Its undo also removes the data that etcd writes.
 
-    A manifest from an earlier kubeboot may lack only the data marker, which is no reason to restart etcd.
+    A manifest from before version 1.0 may lack only the data marker, which is no reason to restart etcd.
     The new manifest is then stored as a pending file and installed before etcd's next start.
     """
 
@@ -118,7 +118,7 @@ class EnsureEtcd(EnsureStaticPod):
         return current if _normalized(current, ignored) == _normalized(wanted, ignored) else wanted
 
     def _lacks_marker(self, host: HostView) -> bool:
-        """Return whether the manifest is current except for the marker, as an earlier kubeboot wrote it."""
+        """Return whether the manifest is current except for the marker, as versions before 1.0 wrote it."""
         volumes = tuple(volume for volume in self.pod.volumes if volume.path != data.LINK)
         earlier = dataclasses.replace(self.pod, volumes=volumes)
         current = host.read(self.pod.path)
@@ -130,7 +130,7 @@ class EnsureEtcd(EnsureStaticPod):
 def _normalized(manifest: bytes, ignored_flags: tuple[str, ...]) -> object:
     """Return the pod without its digest and with its flags sorted by name.
 
-    Earlier versions ordered the flags differently in `init` and `up`. The values of a repeated flag keep
+    Versions before 1.0 ordered the flags differently in `init` and `up`. The values of a repeated flag keep
     their order, because the last one wins.
     """
     pod = render.load_untrusted(manifest)

@@ -61,7 +61,7 @@ def _check_revocation(api: ApiView, token: bytes) -> Check:
         account = api.get("v1", "ServiceAccount", rbac.LOAD_BALANCER, rbac.KUBE_SYSTEM)
     except (KeyError, TypeError):
         return Ok()
-    except ApiAccessDenied:  # The cluster of an earlier version does not let a join token read it.
+    except ApiAccessDenied:  # A cluster of version 1.3 or older does not let a join token read it.
         return Ok()
     return Ok() if account and account["metadata"]["uid"] == uid else Drift(f"{TOKEN} was revoked", "change")
 

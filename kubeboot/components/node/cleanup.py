@@ -133,7 +133,7 @@ def steps(
 
 LINKS = ("cni0", *flannel_backends.LINKS, "kube-ipvs0")
 FORMER_TABLE = "kubeboot-first-start"
-"""An interrupted `init` of an earlier version leaves this table, which leads pods to its own API server."""
+"""An interrupted `init` of version 1.2 leaves this table, which leads pods to its own API server."""
 _COMPONENT_TABLES = (
     "kube-proxy",
     "flannel-ipv4",

@@ -91,7 +91,7 @@ def load(
 
 
 def earlier_workloads(addon: Addon, spec: ClusterSpec, images: Mapping[str, str]) -> tuple[Object, ...]:
-    """Return the workloads as earlier versions rendered them, with the credentials of URLs in arguments."""
+    """Return the workloads as versions before 1.2 rendered them, with URLs' credentials in arguments."""
     if addon.own or not url_credentials.are_in(spec.addons[addon.name]):
         return ()
     return tuple(filter(is_workload, load(addon, spec, images, credentials_digest=lambda url: "")))

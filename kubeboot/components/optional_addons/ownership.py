@@ -27,7 +27,7 @@ _NOT_FOUND = 404
 def is_made_by_kubeboot(live: Object) -> bool:
     """Return whether kubeboot created an object for an addon. The label alone does not prove that.
 
-    Earlier versions also put the label on existing objects. The creator of an object owns the map of its
+    Versions before 1.0 also put the label on existing objects. The creator of an object owns the map of its
     labels (`metadata.managedFields`); programs that change a part of it later do not.
     """
     meta = live["metadata"]

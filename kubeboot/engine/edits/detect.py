@@ -53,7 +53,7 @@ def in_file(host: HostView, path: str, written: Sequence[Version], new: Version 
 
 
 def in_unrecorded_file(host: HostView, path: str, new: bytes) -> Edit | None:
-    """Return a possible edit of a configuration file that an earlier kubeboot wrote without recording it."""
+    """Return a possible edit of a configuration file that a version before 1.0 wrote without a record."""
     stat = host.stat(path) if places.holds_settings(path) else None
     if stat is None or stat.kind != "file":
         return None

@@ -46,7 +46,7 @@ class Member:
     role: Role
     addresses: tuple[str, ...] = ()
     machine_id: str = ""
-    """Empty if unknown: etcd does not store it, and earlier versions recorded it only in Nodes."""
+    """Empty if unknown: etcd does not store it, and versions before 1.2 recorded it only in Nodes."""
     node: NodeInfo | None = None
     is_presumed: bool = False
     """Whether only the cluster's settings lead to the machine, so that kubeboot may not have set it up."""
@@ -233,7 +233,7 @@ def _candidates(members: Iterable[Member], machine: Machine) -> list[Member]:
 
 
 def _find_recorded(api: ApiView, listed: Sequence[Member], stored: Machine) -> Member | None:
-    """Return the member that a stored machine is. An earlier version recorded only its name and address."""
+    """Return the member that a stored machine is. Versions before 1.2 recorded only name and address."""
     name, found = recorded_name(stored), _candidates(listed, stored)
     if stored.machine_id and stored.role == "etcd":
         return next((each for each in found if each.name in (name, *each.addresses)), None)
@@ -314,7 +314,7 @@ def _list_etcd(external: ExternalEtcd, plane: HostView) -> tuple[etcd_api.Member
 def _presumed_load_balancers(
     spec: ClusterSpec, plane: HostView | None, known: Sequence[Member], retired: set[str]
 ) -> list[Member]:
-    """Return the load balancers that the settings lead to. An earlier version's `join` registered none."""
+    """Return the load balancers that the settings lead to. Before version 1.2, `join` registered none."""
     if not (endpoint.runs_haproxy(spec, "load_balancer") and spec.control_plane_endpoint):
         return []
     host, port = addresses.split(spec.control_plane_endpoint, endpoint.default_port(spec))

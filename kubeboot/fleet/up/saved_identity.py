@@ -1,4 +1,4 @@
-"""Reads and marks the kubeconfigs beside a Cluster file, and converts the files of earlier versions."""
+"""Reads and marks the kubeconfigs beside a Cluster file, and converts the files of versions before 1.3."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from kubeboot.config import yaml_document
 CLUSTER_FILE = "cluster.yaml"
 HEADER = "# To apply changes, run `kubeboot up --config "
 _EARLIER_HEADER = "# Apply changes with `kubeboot up --config "
-"""How the files began that an earlier version saved without an ID."""
+"""How the files began that versions before 1.2 saved without an ID."""
 _STATE_LINE = re.compile(r"(?m)^clusterState: \w+ *(\r?\n|\Z)")
 _KIND_LINE = re.compile(r"(?m)^kind: Cluster\b.*?(\r?\n)")
 _ENCODINGS = {codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
@@ -49,7 +49,7 @@ def find_kubeconfigs(cluster_file: Path) -> Iterator[SavedKubeconfig]:
 
 
 def read_earlier_id(cluster_file: Path) -> str:
-    """Return the ID of a file that an earlier version saved, which recorded it only in the kubeconfig."""
+    """Return the ID of a file from before version 1.2, which recorded it only in the kubeconfig."""
     with contextlib.suppress(OSError, ValueError):
         if cluster_file.is_file() and _EARLIER_HEADER in _read(cluster_file)[0].partition("\n")[0]:
             links = [each.link for each in find_kubeconfigs(cluster_file)]

@@ -1,7 +1,7 @@
 """Shell functions that keep other users from blocking kubeboot: whoever can open a file can lock it.
 
-A lock file therefore has mode 0600. An earlier version created it with 0644, and `chmod` would not close the
-descriptors that others already have, so such a file is replaced unless that version still holds it.
+A lock file therefore has mode 0600. Versions before 1.4 used 0644, and `chmod` would not close the
+descriptors that others already have, so such a file is replaced unless such a version still holds it.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ make_private() ( # PATH
 """The new file is locked first, so that only one of several runs replaces the old one."""
 
 REPLACE_PUBLIC = f'{MAKE_PRIVATE}make_private "$1"\n'
-"""PATH: replace the lock file of an earlier version."""
+"""PATH: replace the lock file of version 1.3 or older."""
 
 RUN_LOCKED = f'{REPLACE_PUBLIC}(umask 077 && : >>"$1") && exec flock --close "$@"\n'
 """PATH COMMAND...: wait for the lock, and run the command, whose children do not inherit it."""

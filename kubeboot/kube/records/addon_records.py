@@ -4,7 +4,7 @@ The object list shows what a new version of the addon has dropped, and what rema
 If an addon has Secrets or credentials, its options and files are in a Secret of the same name: more people
 may read ConfigMaps.
 
-The ConfigMap of an addon that is handed over has a prefix on its keys. An earlier version therefore sees a
+The ConfigMap of an addon that is handed over has a prefix on its keys. Version 1.3 therefore sees a
 disabled addon without objects, and neither reverts nor deletes what the other tool manages.
 """
 
@@ -152,7 +152,7 @@ def _entries(config_map: Object, field: str) -> dict[str, str]:
 
 
 def _with_restriction(record: Record) -> Record:
-    """Keep a store open that has no NetworkPolicy, as in earlier versions: it may have the user's clients."""
+    """Keep a store open that has no NetworkPolicy, as before version 1.4: it may have the user's clients."""
     has_policy = any(key.kind == "NetworkPolicy" for key in record.objects)
     if has_policy or record.name not in STORES or not record.enabled:
         return record
@@ -165,7 +165,7 @@ def _parse_template(text: str) -> AddonTemplate:
 
 
 def _pack(text: str) -> bytes:
-    """With gzip, which earlier versions read too; with xz if that would nearly fill the record."""
+    """With gzip, which versions before 1.0 read too; with xz if that would nearly fill the record."""
     packed = gzip.compress(text.encode(), compresslevel=6, mtime=0)
     if len(packed) < _MAX_BYTES - _MAX_TEXT:
         return packed

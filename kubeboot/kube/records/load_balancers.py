@@ -49,7 +49,7 @@ def read(api: ApiView) -> tuple[Entry, ...]:
 
 
 def read_if_permitted(api: ApiView) -> tuple[Entry, ...] | None:
-    """Return None if access is denied, as it is to machines in the cluster of an earlier version."""
+    """Return None if access is denied, as it is to machines in a cluster of version 1.1 or older."""
     try:
         return read(api)
     except ApiAccessDenied:

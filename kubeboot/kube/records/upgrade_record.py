@@ -34,7 +34,7 @@ class Upgrade(ChangeRecord):
         return not self.aborted and versions.is_other_minor(self.target, self.kubelet_target)
 
     def encode(self) -> str:
-        """Without the kubelets' versions where there are none, as earlier versions of kubeboot write it."""
+        """Without the kubelets' versions where there are none, as versions before 1.0 write it."""
         fields = dataclasses.asdict(self).items()
         used = {name: value for name, value in fields if value or not name.startswith("kubelet_")}
         return json.dumps(used, sort_keys=True)

@@ -46,7 +46,7 @@ def read_former(api: ApiView) -> FormerObjects | None:
         return None
     data = json.loads(gzip.decompress(base64.b64decode(secret["data"][_KEY])))
     existing, missing = tuple(data["existing"]), tuple(tuple(key) for key in data["missing"])
-    # If an earlier version has adopted the cluster, a later `up` has added flannel's policy.
+    # If version 1.3 or older has adopted the cluster, a later `up` has added flannel's policy.
     saved = {*map(object_key, existing), *missing}
     added = (key for key in flannel.POLICY_KEYS if key not in saved and api.get(*key) is not None)
     return FormerObjects(existing, (*missing, *added))
