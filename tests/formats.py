@@ -21,7 +21,7 @@ import click
 
 import kubeboot
 from kubeboot import errors
-from kubeboot.actions.health import status
+from kubeboot.actions.status import status
 from kubeboot.cli import app
 from kubeboot.cli.output import json_lines
 from kubeboot.config import schema

@@ -174,7 +174,7 @@
 
 - title: Doctor
   text: "[`doctor`](doctor.md) reports these in addition to the [preflight findings](#preflight)."
-  sources: [actions/doctor/, actions/state/, fleet/examine.py]
+  sources: [actions/doctor/, actions/state/, fleet/doctor.py]
   tables:
     Services and files:
       NotExamined: The machine could not be examined over SSH. It is a warning for a machine of the cluster that your list lacks.

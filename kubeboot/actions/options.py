@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from kubeboot import timeouts
 from kubeboot.engine.values import Secret
+from kubeboot.paths import ADMIN_CONF, SUPER_ADMIN_CONF
 
 if TYPE_CHECKING:
     from kubeboot.config.etcd_access import EtcdAccess, EtcdInvitation
@@ -16,8 +17,7 @@ if TYPE_CHECKING:
     from kubeboot.config.problems import Problem
     from kubeboot.config.spec import ClusterSpec
 
-ADMIN_CONF = "/etc/kubernetes/admin.conf"
-ADMIN_KUBECONFIGS = ("/etc/kubernetes/super-admin.conf", ADMIN_CONF)
+ADMIN_KUBECONFIGS = (SUPER_ADMIN_CONF, ADMIN_CONF)
 """The first one is authorised before the API server has its RBAC roles."""
 PackageOffer = Callable[[str, tuple[str, ...]], bool]
 """Asks whether to install these packages on the named machine."""

@@ -21,6 +21,7 @@ from kubeboot.engine.values import Secret
 from kubeboot.host.api import HostView
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.kube.clients.api import NoApi
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import build, inspect, profiles
 from kubeboot.preflight import clock
 
@@ -80,7 +81,7 @@ def read_signers(host: HostView, directory: str | None) -> Mapping[str, build.Ke
     """Return the CAs whose keys are on this machine or in `directory`, by name."""
     signers = {}
     for row in profiles.AUTHORITIES:
-        path = f"{profiles.PKI_DIRECTORY}/{row.file}"
+        path = f"{PKI_DIR}/{row.file}"
         certificate = host.read(f"{path}.crt")
         key = _read_key(f"{directory}/{row.file}.key") if directory else None
         key = key or host.read(f"{path}.key")

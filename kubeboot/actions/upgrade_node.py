@@ -8,7 +8,7 @@ import functools
 from kubeboot import errors
 from kubeboot.actions.machine import artifact_source, cluster_access, membership, unfinished_repair
 from kubeboot.actions.machine.run_plan import dry_run, run_plan, without_frame
-from kubeboot.actions.options import ADMIN_CONF, NO_WAIT, WorkloadOptions
+from kubeboot.actions.options import NO_WAIT, WorkloadOptions
 from kubeboot.actions.pod_traffic.check import TrafficCheck
 from kubeboot.actions.setup import existing_settings
 from kubeboot.actions.workloads import health_check
@@ -27,6 +27,7 @@ from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.kube.records import unfinished_changes
 from kubeboot.kube.records.upgrade_record import Upgrade
+from kubeboot.paths import ADMIN_CONF
 from kubeboot.pki import addresses
 from kubeboot.plans import join as join_plan
 from kubeboot.plans import settings

@@ -10,12 +10,12 @@ from kubeboot.actions.doctor import examination, symptoms
 from kubeboot.actions.doctor.context import MachineAccess
 from kubeboot.actions.doctor.examination import Diagnosis
 from kubeboot.actions.machine import affiliation
-from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.cli.runtime import Examined, Runtime
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.errors import Symptom
 from kubeboot.host.local import LocalView
 from kubeboot.kube.objects.names import shortened
+from kubeboot.paths import ADMIN_CONF
 from kubeboot.preflight.model import Finding
 
 _MOST_EXAMINED = 8
@@ -90,11 +90,11 @@ def _examine(runtime: Runtime, examined: Examined, nodes: Collection[str]) -> Di
     if examined.machines is None:
         access = MachineAccess(LocalView(), api=examined.api)
         return examination.examine(examined.spec, examined.kubeconfig or ADMIN_CONF, access)
-    from kubeboot.fleet import examine
+    from kubeboot.fleet import doctor
     from kubeboot.fleet.discovery.members import node_name
 
     inventory, prompter = examined.machines
     chosen = [each for each in inventory.machines if {each.name, node_name(each)} & {*nodes}][:_MOST_EXAMINED]
     planes = inventory.with_role("control_plane")
     chosen += planes[:1] if chosen else (*planes, *inventory.with_role("etcd"))
-    return examine.diagnose(inventory, prompter, examined.spec, list({each.name: None for each in chosen}))
+    return doctor.diagnose(inventory, prompter, examined.spec, list({each.name: None for each in chosen}))

@@ -21,7 +21,6 @@ from kubeboot import errors, retries, unknown
 from kubeboot.actions.machine import affiliation, named_cluster, user_kubeconfig
 from kubeboot.actions.machine.named_cluster import Found, Named
 from kubeboot.actions.machine.user_kubeconfig import UserKubeconfig
-from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.cli import cluster_files, cluster_sources, config_flags, preloading, unasked_files
 from kubeboot.cli.cluster_files import ClusterFile
 from kubeboot.cli.cluster_sources import BY_KUBECONFIG, BY_SSH, THIS_MACHINE, Choice, Kind, Source, Trait
@@ -35,6 +34,7 @@ from kubeboot.inventory import comparison
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.clients.api import ApiError, ApiUnavailable, ApiView
 from kubeboot.kube.objects import cluster
+from kubeboot.paths import ADMIN_CONF
 
 if TYPE_CHECKING:
     from kubeboot.fleet.access.cluster_probe import Survey

@@ -16,7 +16,6 @@ from kubeboot import errors, read_only, unknown
 from kubeboot.actions.machine import cluster_access, named_cluster, user_kubeconfig
 from kubeboot.actions.machine.named_cluster import Named
 from kubeboot.actions.machine.user_kubeconfig import UserKubeconfig
-from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.cli import cluster_files, config_flags, unasked_files
 from kubeboot.cli.cluster_resolver import Resolver
 from kubeboot.cli.cluster_sources import BY_KUBECONFIG, BY_SSH, Kind
@@ -31,7 +30,7 @@ from kubeboot.inventory.model import Inventory
 from kubeboot.kube.clients import http
 from kubeboot.kube.clients.api import Api, ApiAccessDenied, ApiError, ApiUnavailable
 from kubeboot.kube.clients.client import Client
-from kubeboot.pki import profiles
+from kubeboot.paths import ADMIN_CONF, PKI_DIR
 
 if TYPE_CHECKING:
     from kubeboot.fleet.access.login import LoginPrompter
@@ -107,7 +106,7 @@ class Selection:
 
     def local_api(self) -> Api:
         """Return a client for a command that examines this machine, which may be a worker."""
-        from kubeboot.actions.health import status
+        from kubeboot.actions.status import status
 
         paths = status.kubeconfig_paths(self.host, self.kubeconfig)
         return self.plugin_api() or cluster_access.lazy_api(self.host, paths)
@@ -260,7 +259,7 @@ class Selection:
                 return None
         with contextlib.suppress(CommandFailed, errors.ConfigInvalid):
             found = user_kubeconfig.find(self._runtime.environ)
-            if found is None or found.trusts(self.host.read(f"{profiles.PKI_DIRECTORY}/ca.crt") or b""):
+            if found is None or found.trusts(self.host.read(f"{PKI_DIR}/ca.crt") or b""):
                 return found
             self._runtime.say(
                 f"note: {found.source} is ignored, because this machine belongs to another cluster; "

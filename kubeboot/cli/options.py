@@ -10,6 +10,7 @@ import click
 
 from kubeboot import timeouts
 from kubeboot.cli.runtime import Runtime
+from kubeboot.paths import ADMIN_CONF
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -272,7 +273,7 @@ def read_workload_options(params: Mapping[str, Any]) -> WorkloadOptions:
 
 kubeconfig_option = click.option(
     "--kubeconfig",
-    default="/etc/kubernetes/admin.conf",
+    default=ADMIN_CONF,
     show_default=True,
     metavar="FILE",
     help="the kubeconfig with the API server address and credentials",

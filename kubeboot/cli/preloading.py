@@ -9,9 +9,9 @@ import click
 
 _ALWAYS = ("config.loader", "fleet.access.admin_api", "kube.clients.http_backend")
 _BY_COMMAND: Mapping[str, tuple[str, ...]] = {
-    "doctor": ("fleet.examine",),
+    "doctor": ("fleet.doctor",),
     "plan": ("fleet.up.plan", "cli.output.reporters"),
-    "status": ("actions.health.status",),
+    "status": ("actions.status.status",),
     "up": ("fleet.up.apply",),
     "upgrade plan": ("fleet.upgrade.preview",),
 }

@@ -11,11 +11,12 @@ from typing import Any
 
 from kubeboot.config import component_schema, etcd_flags, security
 from kubeboot.config.spec import ApiServer, Argument, ClusterSpec, Component, Etcd, HostPathMount
+from kubeboot.paths import KUBERNETES_DIR, PKI_DIR
 
-AUDIT_POLICY = "/etc/kubernetes/audit/policy.yaml"
-ADMISSION_CONFIG = "/etc/kubernetes/admission/config.yaml"
-AUTHENTICATION_CONFIG = "/etc/kubernetes/authentication/config.yaml"
-ENCRYPTION_CONFIG = "/etc/kubernetes/pki/encryption.yaml"
+AUDIT_POLICY = f"{KUBERNETES_DIR}/audit/policy.yaml"
+ADMISSION_CONFIG = f"{KUBERNETES_DIR}/admission/config.yaml"
+AUTHENTICATION_CONFIG = f"{KUBERNETES_DIR}/authentication/config.yaml"
+ENCRYPTION_CONFIG = f"{PKI_DIR}/encryption.yaml"
 """The EncryptionConfiguration, which all control planes share, in a directory that API servers mount."""
 AUDIT_STDOUT = "-"
 """The path of an audit log that goes to standard output."""
@@ -173,7 +174,7 @@ def _kubelet_verification_flags(spec: ClusterSpec) -> Flags:
     has_certificates = spec.kubelet.get("tlsCertFile") or not missing_serving_gate(spec)
     if not (spec.api_server.verify_kubelets and has_certificates):
         return ()
-    flags = (("kubelet-certificate-authority", "/etc/kubernetes/pki/ca.crt"),)
+    flags = (("kubelet-certificate-authority", f"{PKI_DIR}/ca.crt"),)
     return security.without_configured(flags, spec.api_server)
 
 

@@ -7,10 +7,11 @@ from collections.abc import Mapping
 from typing import Literal
 
 from kubeboot.config import containerd
+from kubeboot.paths import KUBERNETES_DIR
 
 RESOLVED_RESOLV_CONF = "/run/systemd/resolve/resolv.conf"
 """The name servers behind the stub of systemd-resolved."""
-OWN_RESOLV_CONF = "/etc/kubernetes/resolv.conf"
+OWN_RESOLV_CONF = f"{KUBERNETES_DIR}/resolv.conf"
 AUTOMATIC_RESOLV_CONFS = ("/etc/resolv.conf", RESOLVED_RESOLV_CONF, OWN_RESOLV_CONF)
 """The files among which kubeboot chooses the resolv.conf for pods."""
 Role = Literal["control_plane", "worker", "etcd", "load_balancer"]

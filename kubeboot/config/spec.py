@@ -12,6 +12,7 @@ from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, PrivateAttr
 from pydantic.alias_generators import to_camel
 
 from kubeboot.config.network_traits import TRAITS, Traits
+from kubeboot.paths import PKI_DIR
 
 
 class Model(BaseModel):
@@ -92,9 +93,9 @@ class ExternalEtcd(Model):
 
     endpoints: tuple[str, ...]
     http_endpoints: tuple[str, ...] = ()
-    ca_file: str = "/etc/kubernetes/pki/etcd/ca.crt"
-    cert_file: str = "/etc/kubernetes/pki/apiserver-etcd-client.crt"
-    key_file: str = "/etc/kubernetes/pki/apiserver-etcd-client.key"
+    ca_file: str = f"{PKI_DIR}/etcd/ca.crt"
+    cert_file: str = f"{PKI_DIR}/apiserver-etcd-client.crt"
+    key_file: str = f"{PKI_DIR}/apiserver-etcd-client.key"
 
 
 class ObjectStore(Model):

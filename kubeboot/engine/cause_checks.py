@@ -12,6 +12,7 @@ from kubeboot.config import containerd
 from kubeboot.host import commands
 from kubeboot.host.api import HostView
 from kubeboot.host.model import find_mount
+from kubeboot.paths import KUBELET_CLIENT_CERTIFICATE, KUBELET_DIR, PKI_DIR
 from kubeboot.pki import pem, profiles
 
 SWAPS_FILE = "/proc/swaps"
@@ -22,8 +23,7 @@ MIN_FREE_BYTES = 64 << 20
 """With more free space a small write succeeds."""
 SLOW_SYNC_SECONDS = 0.1
 """etcd fails when a synced write takes this long; 0.01 is recommended."""
-DATA_DIRS = (ETCD_DIR, containerd.DATA_DIR, "/var/lib/kubelet", "/var/log")
-_KUBELET_CERTIFICATE = "/var/lib/kubelet/pki/kubelet-client-current.pem"
+DATA_DIRS = (ETCD_DIR, containerd.DATA_DIR, KUBELET_DIR, "/var/log")
 _CLUSTER_FILE = re.compile(r"/(?:etc/kubernetes|usr/local/bin)/[^\s:\"']+")
 _CNI_PLUGIN = re.compile(r"find plugin \W*([\w-]+)\W* in path \[(/[^\]]+)\]")
 _FULL_PATH = re.compile(r"(/[^\s:\"']+): no space left")
@@ -138,9 +138,9 @@ def has_early_certificate(host: HostView, line: str) -> bool:
     If the CA is not valid yet either, the clock cannot be correct.
     """
     now = datetime.datetime.fromtimestamp(host.facts().clock, datetime.UTC)
-    paths = (f"{profiles.PKI_DIRECTORY}/{row.file}.crt" for row in profiles.CERTIFICATES)
-    leaves = (_start(host, path) for path in (*paths, _KUBELET_CERTIFICATE))
-    authority = _start(host, f"{profiles.PKI_DIRECTORY}/ca.crt")
+    paths = (f"{PKI_DIR}/{row.file}.crt" for row in profiles.CERTIFICATES)
+    leaves = (_start(host, path) for path in (*paths, KUBELET_CLIENT_CERTIFICATE))
+    authority = _start(host, f"{PKI_DIR}/ca.crt")
     return bool(authority and authority <= now) and any(start and now < start for start in leaves)
 
 

@@ -7,7 +7,8 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
 from kubeboot import timeouts
-from kubeboot.actions.options import ADMIN_CONF, PackageOffer, WorkloadOptions
+from kubeboot.actions.options import PackageOffer, WorkloadOptions
+from kubeboot.paths import ADMIN_CONF
 
 if TYPE_CHECKING:
     from kubeboot.artifacts.api import Catalog

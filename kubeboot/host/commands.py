@@ -20,6 +20,7 @@ from kubeboot.config import containerd
 from kubeboot.host import files, model, parse
 from kubeboot.host.command import NOT_FOUND_STATUS, Command, Query
 from kubeboot.host.model import Chain, FileSystemSpace, Link, Rule
+from kubeboot.paths import KUBELET_DIR
 from kubeboot.pki.addresses import is_ip
 
 UNIT_PROPERTIES = ",".join(
@@ -175,7 +176,7 @@ _WRITE_SIZE = 2300
 _SYNCED_WRITES = 20
 MAX_SYNC_SECONDS = 0.5
 """Seconds that a disk's measurement may take."""
-EVICTION_THRESHOLDS = {"/var/lib/kubelet": 0.10, containerd.DATA_DIR: 0.15}
+EVICTION_THRESHOLDS = {KUBELET_DIR: 0.10, containerd.DATA_DIR: 0.15}
 """The share of free bytes below which the kubelet evicts pods (nodefs.available, imagefs.available)."""
 _INODES_BELOW = 0.05
 """The share of free inodes below which the kubelet evicts pods, on both file systems."""

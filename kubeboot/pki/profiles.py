@@ -6,10 +6,9 @@ import dataclasses
 import enum
 from collections.abc import Callable
 
+from kubeboot.paths import KUBERNETES_DIR, PKI_DIR
 from kubeboot.pki import addresses
 
-PKI_DIRECTORY = "/etc/kubernetes/pki"
-KUBECONFIG_DIRECTORY = "/etc/kubernetes"
 SERVER_NAME = "kubernetes"
 """A name in all API servers' certificates, with which clients verify any of them."""
 
@@ -56,7 +55,7 @@ class CertificateSettings:
 
 @dataclasses.dataclass(frozen=True)
 class Authority:
-    """A self-signed CA. `file` is relative to PKI_DIRECTORY and has no suffix."""
+    """A self-signed CA. `file` is relative to PKI_DIR and has no suffix."""
 
     name: str
     file: str
@@ -132,7 +131,7 @@ class Identity:
     @property
     def path(self) -> str:
         """Return the path of the kubeconfig."""
-        return f"{KUBECONFIG_DIRECTORY}/{self.name}.conf"
+        return f"{KUBERNETES_DIR}/{self.name}.conf"
 
     @property
     def profile(self) -> Profile:
@@ -192,7 +191,7 @@ IDENTITIES = (
 
 def component_kubeconfig(name: str) -> str:
     """Return the host path of the kubeconfig that the controller manager's or scheduler's pod mounts."""
-    return f"{PKI_DIRECTORY}/{name}/client.conf"
+    return f"{PKI_DIR}/{name}/client.conf"
 
 
 NODE_USER_PREFIX = "system:node:"

@@ -52,7 +52,7 @@ class ExistingCluster:
     moved: Mapping[str, str | None] = dataclasses.field(default_factory=dict)
     """Maps former control plane addresses to current ones. None stands for the local machine's address."""
     primary_address: str | None = None
-    """The address of the primary control plane, which stores the settings; None for the local machine."""
+    """The address of the lead, which stores the settings; None for the local machine."""
     node_options: NodeOptions | None = None
     """The section `node` that `up` has stored for all machines."""
     staged: ClusterSpec | None = None

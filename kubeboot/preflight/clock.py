@@ -16,6 +16,7 @@ from kubeboot.host import model
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts
 from kubeboot.kube.clients.http import Endpoint, Session
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import addresses, build, pem, profiles
 from kubeboot.preflight.model import CONNECT_TIMEOUT, Finding, PreflightContext, on_member, read_each
 from kubeboot.steps import connections
@@ -61,7 +62,7 @@ def find_problem(host: HostView, facts: Facts, peers: Iterable[tuple[str, int]])
 
 def _newest_ca(host: HostView) -> tuple[str, datetime.datetime]:
     """Return the path of the newest CA certificate on the machine, and the start of its validity."""
-    paths = [f"{profiles.PKI_DIRECTORY}/{row.file}.crt" for row in profiles.AUTHORITIES]
+    paths = [f"{PKI_DIR}/{row.file}.crt" for row in profiles.AUTHORITIES]
     starts = {"": RELEASED}
     for path, data in read_each(host.read, paths).items():
         with contextlib.suppress(ValueError):  # the steps for certificates report a damaged one

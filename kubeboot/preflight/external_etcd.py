@@ -16,7 +16,8 @@ from kubeboot.config.spec import ClusterSpec, ExternalEtcd
 from kubeboot.host.api import HostView
 from kubeboot.kube.etcd import etcd_client
 from kubeboot.kube.etcd.etcd_client import ClientCredentials, ProbeResult, StoredData
-from kubeboot.pki import inspect, profiles
+from kubeboot.paths import PKI_DIR
+from kubeboot.pki import inspect
 from kubeboot.preflight.model import Check, Finding, Level, PreflightContext, on_member
 from kubeboot.preflight.mounts import path_to_name
 from kubeboot.steps import restarts
@@ -124,7 +125,7 @@ def data(context: PreflightContext) -> Iterable[Finding]:
         level: Level = "warning" if context.is_diagnosis else "error"
         yield Finding("Unchecked-data", message, "run the same command again when etcd responds", level)
         return
-    ca = base64.b64encode(context.file(f"{profiles.PKI_DIRECTORY}/ca.crt") or b"-")
+    ca = base64.b64encode(context.file(f"{PKI_DIR}/ca.crt") or b"-")
     uses_this_etcd = context.is_managed and external_etcd.read_manifest(context.host) is not None
     if not content.readable:
         yield Finding(
@@ -139,7 +140,7 @@ def data(context: PreflightContext) -> Iterable[Finding]:
             f"etcd holds another cluster's data under the prefix {prefix(context.spec)}",
             _fix_used_prefix(prefix(context.spec)),
             member_hint="set etcd.external.endpoints and the API server's etcd-prefix back to this cluster's "
-            f"values; if they are unchanged, check that {profiles.PKI_DIRECTORY}/ca.crt is this cluster's CA",
+            f"values; if they are unchanged, check that {PKI_DIR}/ca.crt is this cluster's CA",
         )
 
 

@@ -7,18 +7,19 @@ from collections.abc import Iterable
 
 from kubeboot.config import containerd
 from kubeboot.host.model import Mount, find_mount
+from kubeboot.paths import KUBELET_DIR, KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR
 from kubeboot.preflight.model import Check, Finding, Level, PreflightContext, on_member
 
 EXEC_DIRS = ("/usr/local/bin", "/usr/local/lib", "/opt/cni/bin", containerd.DATA_DIR)
 WRITE_DIRS = (
-    "/etc", "/opt", "/usr/local/bin", "/var/lib", "/usr/libexec", "/var/log", "/run", "/etc/kubernetes",
+    "/etc", "/opt", "/usr/local/bin", "/var/lib", "/usr/libexec", "/var/log", "/run", KUBERNETES_DIR,
     "/etc/cni/net.d", containerd.CONFIG_DIR, "/etc/systemd/system", "/etc/sysctl.d", "/etc/modules-load.d",
-    "/opt/cni/bin", "/usr/local/lib", "/var/lib/kubelet", containerd.DATA_DIR, "/var/lib/cni",
+    "/opt/cni/bin", "/usr/local/lib", KUBELET_DIR, containerd.DATA_DIR, "/var/lib/cni",
     "/var/lib/kubeboot",
 )  # fmt: skip
 DIRECTORIES = (
-    "/etc/kubernetes", "/etc/kubernetes/manifests", "/etc/kubernetes/pki", "/etc/cni", "/etc/cni/net.d",
-    containerd.CONFIG_DIR, "/opt/cni", "/opt/cni/bin", "/usr/local/bin", "/usr/local/lib", "/var/lib/kubelet",
+    KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR, "/etc/cni", "/etc/cni/net.d",
+    containerd.CONFIG_DIR, "/opt/cni", "/opt/cni/bin", "/usr/local/bin", "/usr/local/lib", KUBELET_DIR,
     containerd.DATA_DIR, "/var/lib/cni", "/var/lib/kubeboot", "/var/log/pods", "/var/log/containers",
 )  # fmt: skip
 """Each of these paths must be a directory or not exist yet."""
@@ -72,7 +73,7 @@ def propagation(context: PreflightContext) -> Iterable[Finding]:
 @on_member("skip")
 def left_mounts(context: PreflightContext) -> Iterable[Finding]:
     points = sorted(
-        mount.point for mount in context.host.mounts() if mount.point.startswith("/var/lib/kubelet/")
+        mount.point for mount in context.host.mounts() if mount.point.startswith(f"{KUBELET_DIR}/")
     )
     if points:
         yield Finding(
@@ -85,7 +86,7 @@ def left_mounts(context: PreflightContext) -> Iterable[Finding]:
 
 @on_member("adapt")
 def links(context: PreflightContext) -> Iterable[Finding]:
-    for path in ("/var/lib/kubelet", containerd.DATA_DIR):
+    for path in (KUBELET_DIR, containerd.DATA_DIR):
         stat = context.host.stat(path)
         if stat is not None and stat.kind == "link":
             yield Finding(

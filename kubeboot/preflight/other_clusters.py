@@ -15,11 +15,20 @@ from kubeboot.components.node.cleanup import NFT_TABLES
 from kubeboot.components.rotation import rotation_steps
 from kubeboot.config import containerd, cri
 from kubeboot.host.model import Chain
-from kubeboot.pki import authority_chain, inspect, pem, profiles
+from kubeboot.paths import (
+    ADMIN_CONF,
+    KUBELET_CLIENT_CERTIFICATE,
+    KUBELET_CONF,
+    KUBELET_DIR,
+    KUBERNETES_DIR,
+    MANIFEST_DIR,
+    PKI_DIR,
+    SUPER_ADMIN_CONF,
+)
+from kubeboot.pki import authority_chain, inspect, pem
 from kubeboot.preflight import config_dirs
 from kubeboot.preflight.model import Check, Finding, Level, MachineInUse, PreflightContext, on_member
 from kubeboot.steps import files as file_steps
-from kubeboot.steps.restarts import MANIFEST_DIR
 
 OTHER_DISTRIBUTIONS = {
     "k3s.service": "k3s-uninstall.sh",
@@ -193,23 +202,23 @@ INSTALLER_CHECKS: tuple[Check, ...] = (
 
 # Files, links and packet rules of other clusters. This cluster's own are not reported on its machines.
 
-PKI = f"{profiles.PKI_DIRECTORY}/"
+PKI = f"{PKI_DIR}/"
 AUTHORITY = frozenset({f"{PKI}ca.crt", f"{PKI}ca.key"})
 FILES = (
-    "/etc/kubernetes/admin.conf",
-    "/etc/kubernetes/super-admin.conf",
-    "/etc/kubernetes/controller-manager.conf",
-    "/etc/kubernetes/scheduler.conf",
-    "/etc/kubernetes/kubelet.conf",
-    "/etc/kubernetes/bootstrap-kubelet.conf",
+    ADMIN_CONF,
+    SUPER_ADMIN_CONF,
+    f"{KUBERNETES_DIR}/controller-manager.conf",
+    f"{KUBERNETES_DIR}/scheduler.conf",
+    KUBELET_CONF,
+    f"{KUBERNETES_DIR}/bootstrap-kubelet.conf",
     *sorted(AUTHORITY),
     f"{PKI}sa.key",
     f"{PKI}front-proxy-ca.crt",
-    "/var/lib/kubelet/config.yaml",
-    "/var/lib/kubelet/kubeadm-flags.env",
-    "/var/lib/kubelet/pki/kubelet-client-current.pem",
-    "/var/lib/kubelet/cpu_manager_state",
-    "/var/lib/kubelet/memory_manager_state",
+    f"{KUBELET_DIR}/config.yaml",
+    f"{KUBELET_DIR}/kubeadm-flags.env",
+    KUBELET_CLIENT_CERTIFICATE,
+    f"{KUBELET_DIR}/cpu_manager_state",
+    f"{KUBELET_DIR}/memory_manager_state",
 )
 _LINKS = re.compile(rf"cni0|flannel[.-].+|kube-ipvs0|nodelocaldns|tunl0|{other_pod_network.LINKS.pattern}")
 CNI_DIR = "/etc/cni/net.d"

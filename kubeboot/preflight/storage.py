@@ -9,6 +9,7 @@ from kubeboot.components.effective.kubelet import read_next_value
 from kubeboot.config import containerd, derived
 from kubeboot.host.commands import EVICTION_THRESHOLDS, is_low_on_bytes, is_low_on_inodes
 from kubeboot.host.model import FileSystemSpace, Mount, find_mount
+from kubeboot.paths import KUBELET_DIR
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member, read_each
 from kubeboot.preflight.mounts import path_to_name
 
@@ -25,7 +26,7 @@ class MinFree(NamedTuple):
 MIN_FREE = {
     "/var/lib": MinFree(5120, 256),
     containerd.DATA_DIR: MinFree(3072, 256),
-    "/var/lib/kubelet": MinFree(0, 16),
+    KUBELET_DIR: MinFree(0, 16),
     "/opt": MinFree(256, 1),
     "/usr/local/bin": MinFree(512, 1),
     "/var/log": MinFree(256, 16),
@@ -109,7 +110,7 @@ def _has_own_thresholds(context: PreflightContext) -> bool:
 @on_member("same")
 def inodes(context: PreflightContext) -> Iterable[Finding]:
     """Check for free inodes. Only the first path is reported, as they usually share a file system."""
-    paths = ("/var/lib/kubelet", containerd.DATA_DIR, context.spec.etcd.data_dir, "/etc")
+    paths = (KUBELET_DIR, containerd.DATA_DIR, context.spec.etcd.data_dir, "/etc")
     effect = ", so the kubelet evicts pods" if context.node.is_node else ""
     for path, disk in read_each(context.host.space, paths).items():
         if is_low_on_inodes(disk):

@@ -33,6 +33,7 @@ from kubeboot.engine.undo import RemoveImage, Undo
 from kubeboot.engine.values import Key, Values
 from kubeboot.host import model
 from kubeboot.host.api import HostTarget, HostView
+from kubeboot.paths import MANIFEST_DIR
 from kubeboot.steps import files, kubelet_restart, restarts, units
 from kubeboot.steps.units import UnitReader
 
@@ -182,7 +183,7 @@ class UnpackDamagedImages(Step):
 def _end_api_server_without_etcd(host: HostTarget) -> None:
     """Kill an API server that has no etcd: its requests hang, which stalls a new kubelet for two minutes."""
     pids = {process.name: process.pid for process in host.processes()}
-    has_etcd = host.stat(f"{restarts.MANIFEST_DIR}/etcd.yaml") is not None
+    has_etcd = host.stat(f"{MANIFEST_DIR}/etcd.yaml") is not None
     if has_etcd and "etcd" not in pids and "kube-apiserver" in pids:
         host.kill(pids["kube-apiserver"], signal.SIGKILL)
 

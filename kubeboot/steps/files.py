@@ -27,6 +27,7 @@ from kubeboot.engine.undo import (
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.host.model import DIRECTORY_MODE, Stat
+from kubeboot.paths import KUBELET_DIR, KUBERNETES_DIR
 from kubeboot.steps import former_wording, hidden_values
 from kubeboot.steps.units import FileReader
 
@@ -249,10 +250,10 @@ DATA_DIRS = (
     "/run/nri",
     "/var/lib/cni",
     containerd.DATA_DIR,
-    "/var/lib/kubelet",
+    KUBELET_DIR,
     "/var/log/containers",
     "/var/log/pods",
-    "/etc/kubernetes",
+    KUBERNETES_DIR,
     containerd.CONFIG_DIR,
     "/usr/libexec/kubernetes",
 )
@@ -265,7 +266,7 @@ CONTAINERD_DIRS = (
 )
 """The directories that kubeboot does not manage on a machine with an external runtime."""
 
-KUBELET_DIRS = frozenset({"/var/lib/kubelet", "/var/log/containers", "/var/log/pods"})
+KUBELET_DIRS = frozenset({KUBELET_DIR, "/var/log/containers", "/var/log/pods"})
 """Only the kubelet writes here, so `reset` removes everything that did not exist before."""
 STATES = frozenset({"cpu_manager_state", "memory_manager_state"})
 """These files always belong to kubeboot's kubelet: preflight refuses a machine that already has them."""

@@ -16,9 +16,9 @@ from kubeboot.engine.values import Values
 from kubeboot.host import batch_reads, last_words
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import Object
+from kubeboot.paths import MANIFEST_DIR
 from kubeboot.steps import pod_logs
 
-MANIFEST_DIR = "/etc/kubernetes/manifests"
 API_SERVER = f"{MANIFEST_DIR}/kube-apiserver.yaml"
 PAUSED_API_SERVER = f"{STATE_DIR}/kube-apiserver.yaml"
 """The manifest during a pause. A reset removes it with the journal's directory."""

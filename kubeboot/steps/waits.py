@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import dataclasses
 import re
-from collections.abc import Iterable, Iterator, Mapping
-from typing import Any, ClassVar
+from collections.abc import Iterable
+from typing import ClassVar
 
 from kubeboot import errors
 from kubeboot.engine.step import Check, Condition, Drift, Later, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiUnavailable, ApiView, NoApiServer, Object
 from kubeboot.kube.etcd.etcd_api import EtcdUnavailable, NoEtcdMember
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
 from kubeboot.steps import restarts
 
@@ -130,8 +131,11 @@ class NodeReady(_NodeCondition):
         return f"{self.name} to be Ready"
 
     def check_node(self, node: Object, view: View) -> str | None:
-        if not is_ready(node):
-            return condition_message(node, "Ready") or f"{self.name} has not reported its status yet"
+        if not object_status.is_ready(node):
+            return (
+                object_status.condition_message(node, "Ready")
+                or f"{self.name} has not reported its status yet"
+            )
         return restarts.stale_status_reason(view.host, node)
 
 
@@ -152,7 +156,11 @@ class NodeReadyOrWithoutNetwork(NodeReady):
             return stale
         start = restarts.start_time(view.host, restarts.KUBELET_UNIT)
         is_new = start is not None and restarts.now(view.host) - start < self.patience
-        planes = view.api.list("v1", "Node", labels=CONTROL_PLANE_LABEL, keep=is_ready) if is_new else ()
+        planes = (
+            view.api.list("v1", "Node", labels=CONTROL_PLANE_LABEL, keep=object_status.is_ready)
+            if is_new
+            else ()
+        )
         return reason if any(planes) else None
 
 
@@ -202,22 +210,22 @@ class PodReadyOn:
         pods = view.api.list("v1", "Pod", self.namespace, self.labels)
         current = [pod for pod in pods if is_current(view, pod)]
         on_node = self._on_node(pods)
-        if any(map(is_ready, on_node)) and any(map(is_ready, current)):
+        if any(map(object_status.is_ready, on_node)) and any(map(object_status.is_ready, current)):
             return None
         if old := next((pod for pod in on_node if pod["metadata"].get("deletionTimestamp")), None):
             return f"the previous pod, {old['metadata']['name']}, is still terminating"
         return next(
             (
-                condition_message(pod, "Ready") or "it is not Ready"
+                object_status.condition_message(pod, "Ready") or "it is not Ready"
                 for pod in (*on_node, *current)
-                if not is_ready(pod)
+                if not object_status.is_ready(pod)
             ),
             "it still has the previous template" if on_node else "it does not exist yet",
         )
 
     def explain(self, view: View) -> str:
         pods = self._on_node(view.api.list("v1", "Pod", self.namespace, self.labels))
-        found = (condition for pod in pods for condition in conditions(pod))
+        found = (condition for pod in pods for condition in object_status.conditions(pod))
         return "\n".join(f"{condition['type']}: {condition.get('message', '')}" for condition in found)
 
     def _on_node(self, pods: Iterable[Object]) -> list[Object]:
@@ -239,44 +247,12 @@ def has_template_of(pod: Object, daemon_set: Object) -> bool:
     return generation is None or labels.get("pod-template-generation") == generation
 
 
-def is_observed(workload: Object) -> bool:
-    """Return whether a workload's controller has seen its current spec."""
-    observed = (workload.get("status") or {}).get("observedGeneration", 0)
-    return bool(observed >= workload["metadata"].get("generation", 0))
-
-
-def is_ready(obj: Object) -> bool:
-    """Return whether a Node or a Pod is Ready."""
-    return condition_status(obj, "Ready") == "True"
-
-
-def has_ended(pod: Object) -> bool:
-    """Whether a Pod will never run again. A graceful node shutdown leaves such Pods, also of Deployments."""
-    return pod.get("status", {}).get("phase") in ("Succeeded", "Failed")
-
-
 def lacks_network(node: Object) -> bool:
     """Return whether a Node is not Ready because its machine has no pod network."""
-    message = condition_message(node, "Ready") or ""
-    return not is_ready(node) and _NO_NETWORK.search(message) is not None
+    message = object_status.condition_message(node, "Ready") or ""
+    return not object_status.is_ready(node) and _NO_NETWORK.search(message) is not None
 
 
 def count_silent_nodes(api: ApiView) -> int:
     """Return how many Nodes are not Ready, usually because they are off. DaemonSets still count them."""
-    return sum(not ready for ready in api.list("v1", "Node", keep=is_ready))
-
-
-def condition_status(obj: Object, kind: str) -> str:
-    """Return the status of a condition: `True`, `False` or `Unknown`; empty if it was never reported."""
-    return next((str(c.get("status")) for c in conditions(obj) if c.get("type") == kind), "")
-
-
-def condition_message(obj: Object, kind: str) -> str | None:
-    """Return the message or reason of a Node's or a Pod's condition."""
-    condition = next((condition for condition in conditions(obj) if condition["type"] == kind), {})
-    return condition.get("message") or condition.get("reason")
-
-
-def conditions(obj: Object) -> Iterator[Mapping[str, Any]]:
-    """Yield the conditions in an object's status."""
-    yield from (obj.get("status") or {}).get("conditions") or ()
+    return sum(not ready for ready in api.list("v1", "Node", keep=object_status.is_ready))

@@ -13,9 +13,9 @@ import pytest
 from kubeboot import render
 from kubeboot.actions.doctor import addons, network_agent
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.actions.health import missing_parts, status
 from kubeboot.actions.pod_traffic import failure, hops
 from kubeboot.actions.pod_traffic.targets import Survey
+from kubeboot.actions.status import missing_parts, status
 from kubeboot.actions.support import archive
 from kubeboot.actions.verify import guesses
 from kubeboot.components.network import providers

@@ -10,16 +10,17 @@ from unittest import mock
 import pytest
 
 from kubeboot import errors
-from kubeboot.actions.health import status
 from kubeboot.actions.machine import cluster_access
-from kubeboot.actions.options import ADMIN_CONF, ResetOptions
+from kubeboot.actions.options import ResetOptions
 from kubeboot.actions.removal import leave_cluster, reset
+from kubeboot.actions.status import status
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.engine.events import Event, Notice
 from kubeboot.engine.journal import Journal
 from kubeboot.engine.undo import RemovePath
 from kubeboot.host.model import Facts, Nic
 from kubeboot.kube.clients.api import ApiAccessDenied, NoApi
+from kubeboot.paths import ADMIN_CONF, PKI_DIR
 from kubeboot.pki import build, pem, profiles, sealed
 from tests.fakes import tls
 from tests.fakes.api import FakeApi
@@ -46,8 +47,8 @@ def damaged(keys: dict[str, bytes], file: str, data: bytes = b"") -> FakeHost:
     """Return a control plane with one damaged file and an unreachable second control plane."""
     host = FakeHost("cp-1", Facts(hostname="cp-1", nics=(Nic("eth0", addresses=("192.0.2.11/24",)),)))
     for name in sealed.shared_files(False):
-        host.write(f"{profiles.PKI_DIRECTORY}/{name}", keys[name])
-    host.write(f"{profiles.PKI_DIRECTORY}/{file}", data)
+        host.write(f"{PKI_DIR}/{name}", keys[name])
+    host.write(f"{PKI_DIR}/{file}", data)
     servers = "".join(f"    server 192.0.2.{n}:6443 192.0.2.{n}:6443\n" for n in (11, 12))
     host.write(haproxy.CONFIG, servers.encode())
     journal = Journal(host)

@@ -9,19 +9,18 @@ from unittest import mock
 import pytest
 
 from kubeboot.actions.machine import cluster_access
-from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.components.cluster import default_rbac
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Event, Notice
 from kubeboot.engine.step import Drift, Ok, Target
 from kubeboot.engine.values import Values
-from kubeboot.fleet.runs.tasks import SUPER_ADMIN
 from kubeboot.host.model import Process
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients import answers, client
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.clients.http import Response
+from kubeboot.paths import ADMIN_CONF, SUPER_ADMIN_CONF
 from kubeboot.pki import pem
 from kubeboot.plans import init
 from kubeboot.steps import restarts
@@ -72,13 +71,13 @@ def test_each_deleted_rbac_object_of_the_plan_is_reported_and_restored() -> None
 
 def test_repairs_use_credentials_that_need_no_rbac_object() -> None:
     host = made_with({}).host
-    host.remove(SUPER_ADMIN)
+    host.remove(SUPER_ADMIN_CONF)
     files = cluster_access.read_shared_files(host)
     assert "O=system:masters" in subject_used_by(
         lambda: cluster_access.connect_with_ca_key(files, "https://cp-1")
     )
     assert "O=system:masters" in subject_used_by(
-        cluster_access.lazy_api(host, (SUPER_ADMIN, ADMIN_CONF)).resolve
+        cluster_access.lazy_api(host, (SUPER_ADMIN_CONF, ADMIN_CONF)).resolve
     )
     assert rbac.ADMINISTRATORS in subject_used_by(cluster_access.lazy_api(host, (ADMIN_CONF,)).resolve)
 
@@ -86,22 +85,22 @@ def test_repairs_use_credentials_that_need_no_rbac_object() -> None:
 @pytest.mark.parametrize("is_rotating", [False, True])
 def test_admin_conf_is_used_if_the_key_of_its_issuer_is_unavailable(is_rotating: bool) -> None:
     host, other = made_with({}).host, tls.authority()
-    host.remove(SUPER_ADMIN)
+    host.remove(SUPER_ADMIN_CONF)
     host.write(f"{PKI}/ca.key", other.key if is_rotating else b"")
     if is_rotating:
         host.write(f"{PKI}/ca.crt", other.certificate + (host.read(f"{PKI}/ca.crt") or b""))
-    api = cluster_access.lazy_api(host, (SUPER_ADMIN, ADMIN_CONF))
+    api = cluster_access.lazy_api(host, (SUPER_ADMIN_CONF, ADMIN_CONF))
     assert rbac.ADMINISTRATORS in subject_used_by(api.resolve)
 
 
 def test_restoring_the_admin_binding_warns_and_does_not_recreate_super_admin_conf() -> None:
     world = World("cp-1")
     assert warnings_of_init(world) == []
-    world.host.remove(SUPER_ADMIN)
+    world.host.remove(SUPER_ADMIN_CONF)
     world.api.delete(rbac.API_VERSION, "ClusterRoleBinding", rbac.ADMINISTRATORS)
     (warning,) = warnings_of_init(world)
     assert "old copies of admin.conf work again" in warning
-    assert world.host.stat(SUPER_ADMIN) is None
+    assert world.host.stat(SUPER_ADMIN_CONF) is None
 
 
 @pytest.mark.parametrize("user", ["kubernetes-admin", "system:node:worker-1"])

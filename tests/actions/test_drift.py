@@ -14,9 +14,9 @@ from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Drift, Ok, Target
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import NoApi
+from kubeboot.paths import MANIFEST_DIR
 from kubeboot.pki import build
 from kubeboot.steps import waits as step_waits
-from kubeboot.steps.restarts import MANIFEST_DIR
 from tests.fakes import entries
 from tests.fakes.commands import INIT, after, init_plan
 from tests.fakes.deaths import Killed

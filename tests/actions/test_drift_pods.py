@@ -14,7 +14,7 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import Audit, ClusterSpec, LoadBalancer, VirtualIp
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Step
-from kubeboot.steps.restarts import MANIFEST_DIR
+from kubeboot.paths import MANIFEST_DIR
 from tests.fakes.drift import announced, look, rerun, rerun_until
 from tests.fakes.source import FakeSource
 from tests.fakes.world import World

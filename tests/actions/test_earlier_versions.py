@@ -9,8 +9,8 @@ import pytest
 
 from kubeboot import render
 from kubeboot.actions.doctor import examination
-from kubeboot.actions.health import status
 from kubeboot.actions.machine import artifact_source
+from kubeboot.actions.status import status
 from kubeboot.engine import journal
 from kubeboot.engine.events import Event, StepFinished
 from tests.actions.setup.test_existing_cluster import flags

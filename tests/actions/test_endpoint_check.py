@@ -10,10 +10,10 @@ from unittest import mock
 import pytest
 
 from kubeboot.actions.machine import endpoint_check
-from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.components.cluster import identity
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.objects.cluster import IDENTITY_ANNOTATION
+from kubeboot.paths import ADMIN_CONF
 from kubeboot.pki.kubeconfig import Kubeconfig, encode
 from tests.fakes import tls
 from tests.fakes.datacentre import kubeadm

@@ -13,7 +13,7 @@ from kubeboot import errors
 from kubeboot.actions.doctor import drift
 from kubeboot.actions.etcd import local
 from kubeboot.actions.etcd import status as etcd_status
-from kubeboot.actions.health import status
+from kubeboot.actions.status import status
 from kubeboot.cli import cluster_selection
 from kubeboot.components.etcd import data
 from kubeboot.kube.etcd.etcd_api import EtcdUnavailable

@@ -11,7 +11,7 @@ import pytest
 from kubeboot import errors, render
 from kubeboot.actions.doctor import cluster_checks, network
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.actions.health import status
+from kubeboot.actions.status import status
 from kubeboot.components.cluster import addons
 from kubeboot.components.network import other_pod_network, packet_rules
 from kubeboot.components.other_software import scope as reset_scope
@@ -21,10 +21,11 @@ from kubeboot.engine.step import Drift, Ok, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.model import Chain, Link, Unit
 from kubeboot.kube.clients.api import Object
-from kubeboot.kube.objects import cluster
+from kubeboot.kube.objects import cluster, object_status
+from kubeboot.paths import MANIFEST_DIR
 from kubeboot.plans import leave
 from kubeboot.steps import waits
-from kubeboot.steps.restarts import KUBELET_UNIT, MANIFEST_DIR
+from kubeboot.steps.restarts import KUBELET_UNIT
 from tests.fakes.api import FakeApi
 from tests.fakes.commands import a_worker
 from tests.fakes.host import FakeHost
@@ -70,7 +71,7 @@ def test_init_finishes_when_the_node_is_registered_and_reports_the_missing_netwo
     world = World("cp-1")
     assert type_init(world, OTHER).lacks_pod_network
     node = get(world, "v1", "Node", "cp-1")
-    assert not waits.is_ready(node) and "podCIDR" not in node["spec"]
+    assert not object_status.is_ready(node) and "podCIDR" not in node["spec"]
     assert traces(world) == []
     assert get(world, "apps/v1", "Deployment", "coredns", "kube-system")
 

@@ -9,8 +9,8 @@ import pytest
 
 from kubeboot import errors, render
 from kubeboot.engine.events import Event, Notice
+from kubeboot.paths import MANIFEST_DIR
 from kubeboot.steps import restarts
-from kubeboot.steps.restarts import MANIFEST_DIR
 from tests.fakes.entries import File
 from tests.fakes.pictures import differing, essence
 from tests.fakes.typed import type_init

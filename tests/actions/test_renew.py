@@ -12,8 +12,8 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.actions import renew_certificates
-from kubeboot.actions.health import status
 from kubeboot.actions.options import RenewOptions
+from kubeboot.actions.status import status
 from kubeboot.components.credentials import certificate_timer, certificates, kubeconfigs, renewal
 from kubeboot.engine import journal
 from kubeboot.engine.events import Notice

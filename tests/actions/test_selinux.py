@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from kubeboot import errors
-from kubeboot.components.kubelet.kubelet_service import DATA_DIR, FLAGS, FLAGS_VARIABLE, UNIT
+from kubeboot.components.kubelet.kubelet_service import FLAGS, FLAGS_VARIABLE, UNIT
 from kubeboot.engine.events import Event, StepFinished
+from kubeboot.paths import KUBELET_DIR
 from tests.fakes.distributions import change_facts
 from tests.fakes.typed import type_init
 from tests.fakes.world import World
@@ -34,8 +35,8 @@ def changes(told: list[Event]) -> dict[str, str]:
 def test_files_of_an_earlier_version_are_relabelled_and_the_kubelet_gets_its_flags() -> None:
     world, planned, done = enforcing(), list[Event](), list[Event]()
     type_init(world)
-    volume = f"{DATA_DIR}/pods/1/token"
-    world.host.wrong_labels = {DATA_DIR, FLAGS, "/usr/local/bin/kubelet", volume}
+    volume = f"{KUBELET_DIR}/pods/1/token"
+    world.host.wrong_labels = {KUBELET_DIR, FLAGS, "/usr/local/bin/kubelet", volume}
     world.host.restart(UNIT)
     assert running_flags(world) == ""
     type_init(world, told=planned, dry_run=True)

@@ -14,13 +14,13 @@ from unittest import mock
 from kubeboot.actions.doctor import examination
 from kubeboot.actions.etcd import member, repair, restore, snapshot
 from kubeboot.actions.etcd import status as etcd_status
-from kubeboot.actions.health import status
-from kubeboot.actions.health.status import Status
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.options import InitResult, JoinResult, ResetResult, TokenCreateResult
 from kubeboot.actions.removal import reset
 from kubeboot.actions.setup import init, join
 from kubeboot.actions.setup.preflight import run_preflight
+from kubeboot.actions.status import status
+from kubeboot.actions.status.status import Status
 from kubeboot.actions.support import archive
 from kubeboot.engine.values import Secret
 from kubeboot.fleet import exec as fleet_exec

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from kubeboot.actions.health.status import CertificateStatus, NodeStatus, PodStatus, Status
 from kubeboot.actions.options import TokenCreateResult
+from kubeboot.actions.status.status import CertificateStatus, NodeStatus, PodStatus, Status
 from kubeboot.cli.commands import kubeconfig
 from kubeboot.engine.values import Secret
 from kubeboot.kube.bootstrap.bootstrap_tokens import StoredToken

@@ -17,7 +17,7 @@ from rich.console import Console as RichConsole
 
 import kubeboot
 from kubeboot import errors, printable
-from kubeboot.actions.health.status import NodeStatus, Status
+from kubeboot.actions.status.status import NodeStatus, Status
 from kubeboot.cli import app, prompt
 from kubeboot.cli.commands import status
 from kubeboot.cli.console import Terminal

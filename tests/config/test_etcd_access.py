@@ -26,10 +26,10 @@ from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.objects import configmaps
 from kubeboot.kube.objects.cluster import ClusterFacts
 from kubeboot.kube.objects.machine_identity import MachineIdentity
+from kubeboot.paths import MANIFEST_DIR
 from kubeboot.pki import sealed
 from kubeboot.plans import init, join
 from kubeboot.plans import leave as leave_plan
-from kubeboot.steps import restarts
 from tests.fakes.entries import File
 from tests.fakes.host import FakeHost
 from tests.fakes.source import FakeSource
@@ -73,7 +73,7 @@ def test_etcd_certificates_are_mounted_once_and_a_change_restarts_the_api_server
 @pytest.mark.parametrize("spec", [external(), APART], ids=["usual", "apart"])
 def test_external_etcd_settings_are_read_back_from_the_api_server_manifest(spec: ClusterSpec) -> None:
     host = FakeHost()
-    host.files[f"{restarts.MANIFEST_DIR}/kube-apiserver.yaml"] = File(
+    host.files[f"{MANIFEST_DIR}/kube-apiserver.yaml"] = File(
         control_plane_pods.api_server_pod(spec, NODE, "i").render("x").encode()
     )
     assert external_etcd.read_manifest(host) == spec.etcd.external
@@ -83,7 +83,7 @@ def test_stacked_etcd_is_not_read_as_external_etcd() -> None:
     host = FakeHost()
     assert external_etcd.read_manifest(host) is None
     text = control_plane_pods.api_server_pod(ClusterSpec(), NODE, "i").render("x")
-    host.files[f"{restarts.MANIFEST_DIR}/kube-apiserver.yaml"] = File(text.encode())
+    host.files[f"{MANIFEST_DIR}/kube-apiserver.yaml"] = File(text.encode())
     assert external_etcd.read_manifest(host) is None
 
 

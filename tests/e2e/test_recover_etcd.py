@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from kubeboot.components.etcd import data, local_member
-from kubeboot.fleet.runs.tasks import SUPER_ADMIN
 from kubeboot.kube.bootstrap import rbac, removed_nodes
+from kubeboot.paths import SUPER_ADMIN_CONF
 from tests.e2e.support import etcd
 from tests.e2e.support.etcd import status
 from tests.e2e.support.harness import TOP, Lab, Machine, await_health, eventually, members
@@ -223,11 +223,13 @@ def test_the_reset_machine_and_a_new_one_replace_the_lost_control_planes(lab: La
 def test_init_on_a_joined_control_plane_restores_every_cluster_role_binding(lab: Lab, cp: Machine) -> None:
     joined, bindings = lab["cp-2"], ("get", "clusterrolebindings", "-o", "name")
     before = {name for name in kubectl(joined, *bindings).split() if removed_nodes.PREFIX not in name}
-    cp.run("kubectl", "--kubeconfig", SUPER_ADMIN, "delete", "clusterrolebindings", "--all", "--wait=false")
+    cp.run(
+        "kubectl", "--kubeconfig", SUPER_ADMIN_CONF, "delete", "clusterrolebindings", "--all", "--wait=false"
+    )
     assert f"{rbac.ADMINISTRATORS} is restored" in joined.run("kubeboot", "init").err
     assert set(kubectl(joined, *bindings).split()) == before
     await_health(joined, seconds=180)
-    joined.run("test", "!", "-e", SUPER_ADMIN)
+    joined.run("test", "!", "-e", SUPER_ADMIN_CONF)
 
 
 def test_the_manuals_commands_restore_the_cluster_after_all_machines_are_lost(lab: Lab, cp: Machine) -> None:

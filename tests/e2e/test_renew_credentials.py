@@ -18,8 +18,8 @@ from kubeboot.components.credentials import certificate_approver
 from kubeboot.components.credentials.certificate_timer import SERVICE, TIMER
 from kubeboot.components.kubelet.certificate import CURRENT_LINK, SERVER_LINK
 from kubeboot.components.kubelet.config import ADDRESS
-from kubeboot.fleet.runs.tasks import SUPER_ADMIN
 from kubeboot.kube.bootstrap import rbac
+from kubeboot.paths import SUPER_ADMIN_CONF
 from kubeboot.pki import build, pem, profiles
 from tests.e2e.support import credentials
 from tests.e2e.support.balancers import kubeadm_join
@@ -156,7 +156,7 @@ def test_the_timer_renews_every_certificate_before_it_expires(cp: Machine, start
 def test_a_deleted_administrator_binding_is_reported_and_restored(
     lab: Lab, cp: Machine, command: str
 ) -> None:
-    cp.run("rm", "-f", SUPER_ADMIN)
+    cp.run("rm", "-f", SUPER_ADMIN_CONF)
     kubectl(cp, "delete", "clusterrolebinding", "kubeadm:get-nodes", rbac.ADMINISTRATORS, "--wait=false")
     for examination in ("doctor", "status"):
         done = cp.run("kubeboot", examination, check=False)
@@ -164,7 +164,7 @@ def test_a_deleted_administrator_binding_is_reported_and_restored(
     repaired = cp.run("kubeboot", "init") if command == "init" else kubeboot(lab, "up")
     assert "if a copy was lost" in repaired.err
     await_health(cp)
-    cp.run("test", "!", "-e", SUPER_ADMIN)
+    cp.run("test", "!", "-e", SUPER_ADMIN_CONF)
 
 
 @pytest.mark.parametrize("command", ["join", "up"])

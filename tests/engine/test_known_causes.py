@@ -24,7 +24,8 @@ from kubeboot.engine.step import Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.model import Container, DamagedImage, Image, Listener, Mount, Process
 from kubeboot.kube.clients.api import NoApi, Object
-from kubeboot.pki.profiles import PKI_DIRECTORY, Profile
+from kubeboot.paths import PKI_DIR
+from kubeboot.pki.profiles import Profile
 from tests.config import support as config_support
 from tests.every import every
 from tests.fakes.api import FakeApi
@@ -76,8 +77,8 @@ def _certificates(authority_age: float) -> Callable[[FakeHost], None]:
         now = datetime.datetime.fromtimestamp(NOW, datetime.UTC)
         signer = authority(at=now - datetime.timedelta(days=authority_age))
         early = leaf(Profile("x"), signer, now + datetime.timedelta(days=1))
-        host.write(f"{PKI_DIRECTORY}/ca.crt", signer.certificate)
-        host.write(f"{PKI_DIRECTORY}/apiserver.crt", early.certificate)
+        host.write(f"{PKI_DIR}/ca.crt", signer.certificate)
+        host.write(f"{PKI_DIR}/apiserver.crt", early.certificate)
 
     return do
 

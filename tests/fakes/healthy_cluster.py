@@ -8,7 +8,7 @@ from typing import Any
 
 from kubeboot.actions.doctor import api_path, cluster_checks, control_plane, network
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.actions.health.status import CertificateStatus, NodeStatus, PodStatus, Status
+from kubeboot.actions.status.status import CertificateStatus, NodeStatus, PodStatus, Status
 from kubeboot.components.network.flannel import POLICY_KEYS
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.model import Link

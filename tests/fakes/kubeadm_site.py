@@ -25,6 +25,7 @@ from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.host.model import Process
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.objects import configmaps
+from kubeboot.paths import MANIFEST_DIR
 from kubeboot.steps import restarts
 from kubeboot.steps.objects import comparable
 from tests.fakes import flannel_release
@@ -191,7 +192,7 @@ def _made_by_kubeadm() -> tuple[State, State]:
         node["status"]["nodeInfo"]["kubeletVersion"] = VERSION
         site.api.put(node)
     for name in COMPONENTS:
-        site.write("cp-1", f"{restarts.MANIFEST_DIR}/{name}.yaml", _recorded(name))
+        site.write("cp-1", f"{MANIFEST_DIR}/{name}.yaml", _recorded(name))
     for obj in _objects(site.text("cp-1", "/etc/kubernetes/pki/ca.crt").encode()):
         site.api.put_as("kubeadm", obj)
     site.restart_kubelets()

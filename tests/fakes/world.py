@@ -30,8 +30,9 @@ from kubeboot.host.model import Container, Facts, Link, Mount, Nic, Process, Uni
 from kubeboot.kube.bootstrap import bootstrap_tokens
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.etcd.etcd_api import Member
+from kubeboot.paths import MANIFEST_DIR
 from kubeboot.pki import build, profiles, tokens
-from kubeboot.steps.restarts import INPUTS_ANNOTATION, MANIFEST_DIR
+from kubeboot.steps.restarts import INPUTS_ANNOTATION
 from tests.fakes.api import FakeApi
 from tests.fakes.dns import answer
 from tests.fakes.entries import Dir, File

@@ -10,15 +10,14 @@ from __future__ import annotations
 import dataclasses
 from typing import cast
 
-from kubeboot.components.control_plane.static_pod import PKI
 from kubeboot.components.etcd import prefill
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
 from kubeboot.engine.step import CLUSTER, Target
 from kubeboot.kube.clients.api import Api, NoApi
 from kubeboot.kube.etcd.etcd_api import Member
 from kubeboot.kube.objects.machine_identity import MachineIdentity
+from kubeboot.paths import MANIFEST_DIR, PKI_DIR
 from kubeboot.pki import build
-from kubeboot.steps.restarts import MANIFEST_DIR
 from tests.fakes.entries import File
 from tests.fakes.etcd import FakeEtcd, log_of, member
 from tests.fakes.world import State, World, said_ready
@@ -64,9 +63,9 @@ class FurtherWorld(World):
         self.etcd = LivingEtcd(self)
         self.own_server = OwnServer(self)
         self.given = {
-            path.removeprefix(f"{PKI}/"): file.data
+            path.removeprefix(f"{PKI_DIR}/"): file.data
             for path, file in first.host.files.items()
-            if path.startswith(PKI)
+            if path.startswith(PKI_DIR)
         }
         super().__init__(NAME, build.KeyPair(self.given["ca.crt"], self.given["ca.key"]), ADDRESS)
         self.api.objects = dict(first.api.objects)

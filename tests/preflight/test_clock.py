@@ -11,7 +11,8 @@ from collections.abc import Iterator
 import pytest
 
 from kubeboot.components.load_balancer import haproxy
-from kubeboot.pki import build, profiles
+from kubeboot.paths import PKI_DIR
+from kubeboot.pki import build
 from kubeboot.preflight.model import ClusterToJoin
 from tests.fakes import tls
 from tests.fakes.host import FakeHost
@@ -35,8 +36,8 @@ def found(host: FakeHost, ahead: float, cluster: bool = False) -> list[str]:
 def with_authority(age: float) -> FakeHost:
     made = authority(at=build.utc_now() - datetime.timedelta(seconds=age))
     host = seeds.fit()
-    host.write(f"{profiles.PKI_DIRECTORY}/ca.crt", made.certificate)
-    host.write(f"{profiles.PKI_DIRECTORY}/etcd/ca.crt", b"damaged")
+    host.write(f"{PKI_DIR}/ca.crt", made.certificate)
+    host.write(f"{PKI_DIR}/etcd/ca.crt", b"damaged")
     return host
 
 

@@ -15,10 +15,10 @@ from kubeboot.components.etcd.external_etcd import certificate_files, steps
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd
 from kubeboot.host.model import Facts
+from kubeboot.paths import MANIFEST_DIR
 from kubeboot.pki import build
 from kubeboot.preflight import checks, external_etcd
 from kubeboot.preflight.model import PreflightContext
-from kubeboot.steps import restarts
 from tests.fakes import tls
 from tests.fakes.entries import File
 from tests.fakes.host import FakeHost
@@ -165,7 +165,7 @@ def test_an_etcd_whose_data_cannot_be_inspected_gives_a_warning(server: Server) 
 def with_api_server(spec: ClusterSpec) -> Host:
     host = Host()
     text = control_plane_pods.api_server_pod(spec, NODE, "i").render("x")
-    host.files[f"{restarts.MANIFEST_DIR}/kube-apiserver.yaml"] = File(text.encode())
+    host.files[f"{MANIFEST_DIR}/kube-apiserver.yaml"] = File(text.encode())
     return host
 
 

@@ -12,7 +12,6 @@ from kubeboot.actions.addons import conflicts, plans
 from kubeboot.actions.cilium import rendering
 from kubeboot.actions.machine import affiliation, artifact_source, membership, named_cluster
 from kubeboot.actions.machine.run_plan import dry_run, interruptible, run_plan
-from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.removal.remove_node import local_api_or_endpoint
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.optional_addons import apply, enabled_addons, removal, unmanaged
@@ -36,6 +35,7 @@ from kubeboot.kube.objects import cluster
 from kubeboot.kube.objects.service_addresses import outside_addresses
 from kubeboot.kube.records import addon_records, kubeboot_version
 from kubeboot.kube.records.addon_records import Record
+from kubeboot.paths import ADMIN_CONF
 
 _OPTIONS_IN_ANNOTATIONS = ' " ~ (options | tojson)) | quoted'
 

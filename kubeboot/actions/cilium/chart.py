@@ -14,7 +14,7 @@ from kubeboot.actions.charts import chart_secrets, helm, import_chart
 from kubeboot.actions.charts.chart_objects import Release
 from kubeboot.actions.charts.chart_values import ValuesFile
 from kubeboot.actions.charts.other_addons import OtherAddons
-from kubeboot.actions.health import addon_certificates
+from kubeboot.actions.status import addon_certificates
 from kubeboot.artifacts import tools
 from kubeboot.artifacts.download import ProgressCallbacks
 from kubeboot.config import cilium, cilium_values, derived

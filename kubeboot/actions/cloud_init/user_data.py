@@ -16,7 +16,8 @@ from kubeboot.config import endpoint, removals, schema, versions
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.host import distributions
-from kubeboot.pki import addresses, profiles
+from kubeboot.paths import PKI_DIR
+from kubeboot.pki import addresses
 
 MAX_BYTES = 16_000
 """EC2 accepts 16 KB of user data."""
@@ -122,7 +123,7 @@ def _cloud_config(request: Request, arguments: Sequence[str], files: Mapping[str
         is_first=arguments[0] == "init",
         ca_key_command=request.ca_key_command,
         ca_marker=first_boot.CA_MARKER,
-        pki=profiles.PKI_DIRECTORY,
+        pki=PKI_DIR,
         journal=journal.PATH,
         host=host,
         port=port,

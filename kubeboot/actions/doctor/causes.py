@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from typing import Literal
 
 from kubeboot.components.kubelet import certificate, kubeconfig
+from kubeboot.paths import KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR
 from kubeboot.pki import profiles
 from kubeboot.preflight.model import Finding
 from kubeboot.preflight.mounts import path_to_name
-from kubeboot.steps.restarts import MANIFEST_DIR
 
 Scope = Literal["machine", "observer", "observer's Node", "peer", "named", "object", "cluster", "outage"]
 """Which findings a cause reaches.
@@ -54,12 +54,12 @@ def _unusable(*paths: str) -> str:
 
 
 def _key_pair(*names: str) -> str:
-    return _unusable(*(f"{profiles.PKI_DIRECTORY}/{name}.*" for name in names))
+    return _unusable(*(f"{PKI_DIR}/{name}.*" for name in names))
 
 
 def _certificates() -> Iterator[Rule]:
     for row in (*profiles.AUTHORITIES, *profiles.CERTIFICATES):
-        name = path_to_name(f"{profiles.PKI_DIRECTORY}/{row.file}.crt")
+        name = path_to_name(f"{PKI_DIR}/{row.file}.crt")
         yield Rule(f"Certificate-{name}", f"Drift-pki/{row.name} File-{name}")
     for identity in profiles.IDENTITIES:
         yield Rule(_unusable(identity.path), f"Drift-kubeconfig/{identity.name}*")
@@ -143,7 +143,7 @@ RULES = (
     Rule(_key_pair("etcd/*"), "Etcd"),
     Rule(_key_pair("ca", "sa", "apiserver", "apiserver-etcd-client"), "APIServer"),
     Rule(_key_pair("ca"), f"Backend-* VirtualIP {_API}", "observer"),
-    Rule(_unusable(f"{profiles.KUBECONFIG_DIRECTORY}/admin.conf"), "APICredentials"),
+    Rule(_unusable(f"{KUBERNETES_DIR}/admin.conf"), "APICredentials"),
     Rule(_KUBELET_CREDENTIALS, f"APICredentials Drift-kubelet/*certificate* {_NODE}"),
     Rule(f"{_unusable(certificate.SERVER_LINK)} KubeletRequest-*", "KubeletCertificate-*"),
     Rule("BalancerToken", "Endpoints"),

@@ -31,7 +31,7 @@ from kubeboot.actions.doctor import (
 )
 from kubeboot.actions.doctor.causes import NeverCause, NeverConsequence
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.actions.health.status import CertificateStatus
+from kubeboot.actions.status.status import CertificateStatus
 from kubeboot.components.credentials import certificate_approver, certificate_timer
 from kubeboot.components.network import coredns, other_pod_network
 from kubeboot.config import containerd, versions
@@ -41,6 +41,7 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
 from kubeboot.kube.clients.api import Object
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.records.upgrade_record import held_until
 from kubeboot.pki import addresses
 from kubeboot.preflight import clock
@@ -211,7 +212,7 @@ def nodes(context: DoctorContext) -> Iterable[Finding]:
 
 def _not_ready(context: DoctorContext, node: Object) -> Finding:
     name, kind = node["metadata"]["name"], Finding
-    message = waits.condition_message(node, "Ready") or "its kubelet has not reported a status"
+    message = object_status.condition_message(node, "Ready") or "its kubelet has not reported a status"
     hint = f"on {name}: journalctl -u kubelet"
     if waits.lacks_network(node) and context.spec.networking.traits.is_managed:
         kind = NeverCause  # The Node waits for the pod network's pod, and not the reverse.
@@ -296,7 +297,7 @@ def names(context: DoctorContext) -> Iterable[Finding]:
         details = "".join(f"; {coredns.describe_pod(pod)}" for pod in pods)
         causes = (part.hint for part in context.status.missing if part.name in _NEEDED_FOR_DNS)
         logs = "kubectl -n kube-system logs -l k8s-app=kube-dns; kubectl -n kube-system get pods -o wide"
-        is_down = pods and not any(map(waits.is_ready, pods))
+        is_down = pods and not any(map(object_status.is_ready, pods))
         about = pods[0].get("spec", {}).get("nodeName", "") if is_down else ""
         message = f"cluster DNS does not respond: {problem}{details}"
         yield Finding("DNS", message, next(causes, logs), about=about)

@@ -7,7 +7,7 @@ import functools
 from collections.abc import Callable, Mapping, Sequence
 from types import MappingProxyType
 
-from kubeboot.actions.health.status import Status
+from kubeboot.actions.status.status import Status
 from kubeboot.artifacts.api import Source
 from kubeboot.config import endpoint
 from kubeboot.config.spec import ClusterSpec

@@ -13,7 +13,6 @@ from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.actions.etcd import local as etcd_local
 from kubeboot.actions.etcd import space
 from kubeboot.actions.etcd.space import RoomAdvice
-from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.components.credentials.shared_certs import ENCRYPTION_CONFIG
 from kubeboot.components.etcd import defragmentation, local_member
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
@@ -24,6 +23,7 @@ from kubeboot.kube.etcd import etcd_usage
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, Alarm, Member, knows_leader
 from kubeboot.kube.etcd.etcd_client import ClientCredentials, MemberClient
 from kubeboot.kube.etcd.etcd_usage import Ask
+from kubeboot.paths import ADMIN_CONF
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.preflight import external_etcd

@@ -18,6 +18,7 @@ from kubeboot.engine.events import Event, StepFinished
 from kubeboot.engine.plan import Plan
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiUnavailable, ApiView
+from kubeboot.paths import SUPER_ADMIN_CONF
 from kubeboot.preflight.model import Finding
 
 _IGNORED_STEPS = (
@@ -31,8 +32,6 @@ _IGNORED_STEPS = (
 """Steps whose drift is not reported: join tokens expire, a source is verified during installation, and
 the kubelet may remove images that are not pinned. Pod addresses, name servers and the marker of etcd's data
 have separate findings."""
-_OPTIONAL_FILE = "/etc/kubernetes/super-admin.conf"
-"""An administrator may move this file off the machine."""
 
 
 def by_plan(
@@ -76,7 +75,8 @@ def by_journal(host: HostView, rerun: str) -> Iterator[Finding]:
     if host.facts().uid != 0 or data.find_missing(host) is not None:
         return
     for path, versions in sorted(journal.read_written(host).items()):
-        if path == _OPTIONAL_FILE or not (
+        # An administrator may move super-admin.conf off the machine.
+        if path == SUPER_ADMIN_CONF or not (
             path.startswith("/") and versions and fingerprints.is_tracked(path)
         ):
             continue

@@ -9,10 +9,10 @@ from collections.abc import Callable, Iterable
 from kubeboot.actions.doctor import cluster_checks, control_plane, drift, stale_inputs
 from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext, MachineAccess
 from kubeboot.actions.etcd import member
-from kubeboot.actions.health import status
 from kubeboot.actions.machine import artifact_source
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.setup import preflight
+from kubeboot.actions.status import status
 from kubeboot.components.etcd import etcd_machine, local_member
 from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.node import NodeSettings

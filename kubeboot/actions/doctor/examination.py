@@ -23,11 +23,10 @@ from kubeboot.actions.doctor import (
     workloads,
 )
 from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext, MachineAccess
-from kubeboot.actions.health import status
 from kubeboot.actions.machine import artifact_source, cluster_access, membership, unfinished_repair
 from kubeboot.actions.machine.run_plan import ClusterAccess
-from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import existing_settings, joined_control_plane, preflight
+from kubeboot.actions.status import status
 from kubeboot.components.cluster import drill_machine
 from kubeboot.components.optional_addons import enabled_addons
 from kubeboot.config import existing_cluster
@@ -46,13 +45,14 @@ from kubeboot.kube.clients.api import Api, ApiAccessDenied, ApiUnavailable
 from kubeboot.kube.clients.client import Client
 from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.kube.objects.cluster import ClusterFacts
-from kubeboot.pki import addresses, profiles
+from kubeboot.paths import ADMIN_CONF, KUBELET_CONF, PKI_DIR
+from kubeboot.pki import addresses
 from kubeboot.plans import init, join, settings
 from kubeboot.preflight import checks
 from kubeboot.preflight.model import ClusterToJoin, Finding
 from kubeboot.unknown import Unknown
 
-_API_SERVER_FILES = (f"{profiles.PKI_DIRECTORY}/apiserver.crt", f"{profiles.PKI_DIRECTORY}/apiserver.key")
+_API_SERVER_FILES = (f"{PKI_DIR}/apiserver.crt", f"{PKI_DIR}/apiserver.key")
 _DEFAULT_HINT = "see `kubectl get nodes,pods -A -o wide`; `kubeboot support` collects the logs"
 _MOVED_BY_REPAIR = ("EtcdData", "Drift-etcd/", "File-etc-kubernetes-manifests-")
 _NEED_CONFIGURATION = (
@@ -246,7 +246,7 @@ def _read_cluster(host: HostView, api: Client) -> ClusterFacts | Unknown | None:
     kube_cluster.request_facts(api)
     preflight.request_join_context(api)
     read_only.ahead(lambda: kube_cluster.clock_skew(api))
-    authority = host.read(f"{profiles.PKI_DIRECTORY}/ca.crt") or b""
+    authority = host.read(f"{PKI_DIR}/ca.crt") or b""
     found = unknown.attempt(lambda: kube_cluster.read_facts(api, authority))
     if not isinstance(found, Unknown) or found.error.is_temporary:
         return found
@@ -282,7 +282,7 @@ def _api(host: HostView, kubeconfig: str, server: str | None = None) -> Client:
                 return client.from_kubeconfig(data, host.dial, read, server)
     drill_machine.refuse_early(host)
     raise errors.ConfigInvalid(
-        f"there is neither {kubeconfig} nor {status.KUBELET_CONF} on this machine",
+        f"there is neither {kubeconfig} nor {KUBELET_CONF} on this machine",
         hint="kubeboot doctor runs on machines of a cluster; on a new machine, use kubeboot preflight",
         reason="KB_KUBECONFIG",
     )

@@ -7,9 +7,9 @@ from collections.abc import Iterable, Iterator
 
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.kube.clients.api import Object
+from kubeboot.kube.objects.object_status import conditions
 from kubeboot.pki import build
 from kubeboot.preflight.model import Finding
-from kubeboot.steps.waits import conditions
 
 REGISTRATION = "apiregistration.k8s.io/v1"
 _TERMINATION_GRACE = datetime.timedelta(minutes=2)

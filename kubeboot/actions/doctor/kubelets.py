@@ -12,10 +12,9 @@ from kubeboot.components.kubelet import serving
 from kubeboot.components.kubelet.config import ADDRESS
 from kubeboot.config import derived
 from kubeboot.kube.clients.api import if_permitted
-from kubeboot.kube.objects import cluster
-from kubeboot.pki import profiles
+from kubeboot.kube.objects import cluster, object_status
+from kubeboot.paths import PKI_DIR
 from kubeboot.preflight.model import Finding
-from kubeboot.steps import waits
 
 PATIENCE = datetime.timedelta(minutes=2)
 _LOG = f"on each control plane: journalctl -u {certificate_approver.UNIT}"
@@ -42,10 +41,10 @@ def requests(context: DoctorContext) -> Iterable[Finding]:
 
 def certificates(context: DoctorContext) -> Iterable[Finding]:
     """Report kubelets whose certificates the API server cannot verify."""
-    authority = context.host.read(f"{profiles.PKI_DIRECTORY}/ca.crt")
+    authority = context.host.read(f"{PKI_DIR}/ca.crt")
     if not context.control_plane or authority is None or not derived.kubelets_are_signed(context.spec):
         return
-    ready = {node["metadata"]["name"] for node in context.nodes if waits.is_ready(node)}
+    ready = {node["metadata"]["name"] for node in context.nodes if object_status.is_ready(node)}
     found = if_permitted(lambda: cluster.read_nodes(context.api)) if ready else ()
     nodes = [node for node in found if node.name in ready] if isinstance(found, tuple) else []
     problems = serving.problems(context.host, nodes, authority)

@@ -11,8 +11,8 @@ from kubeboot.components.kubelet import serving
 from kubeboot.components.network import providers
 from kubeboot.engine import cause_checks
 from kubeboot.kube.clients.api import get_if_allowed
+from kubeboot.kube.objects import object_status
 from kubeboot.preflight.model import Finding
-from kubeboot.steps import waits
 
 
 def network_agent(context: DoctorContext) -> Iterable[Finding]:
@@ -27,7 +27,7 @@ def network_agent(context: DoctorContext) -> Iterable[Finding]:
         if running and can_read
         else None
     )
-    if running is None or (pod and not waits.is_ready(pod)):
+    if running is None or (pod and not object_status.is_ready(pod)):
         if not any(
             each.node == context.name and agent.owns(each.name) for each in context.status.unready_pods
         ):
@@ -55,7 +55,7 @@ def other_nodes(context: DoctorContext) -> Iterable[Finding]:
     known = (
         peers.Peer(name, address, 0, is_ready=name in nodes)
         for name, addresses in agent.routers(context.host).items()
-        if (waits.is_ready(nodes[name]) if name in nodes else not knows_all)
+        if (object_status.is_ready(nodes[name]) if name in nodes else not knows_all)
         for address in addresses
     )
     tested = sorted(known, key=lambda peer: (peer.name < context.name, peer.name))[

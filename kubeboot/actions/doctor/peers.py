@@ -11,10 +11,10 @@ from kubeboot.actions.doctor import network
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.components.network import flannel_backends, flannel_routes
 from kubeboot.kube.clients.api import ApiAccessDenied, Object
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.cluster import pod_ranges
 from kubeboot.kube.objects.names import shortened
 from kubeboot.preflight.model import Finding
-from kubeboot.steps import waits
 
 
 @dataclasses.dataclass(frozen=True)
@@ -44,7 +44,7 @@ def find_peers(context: DoctorContext) -> Iterator[Peer]:
             continue
         if address not in nodes:
             yield Peer(f"the Node with the pod range {address}", address, link.mtu)
-        elif waits.is_ready(nodes[address]):
+        elif object_status.is_ready(nodes[address]):
             yield Peer(nodes[address]["metadata"]["name"], address, link.mtu, is_ready=True)
 
 

@@ -12,6 +12,7 @@ from kubeboot.components.load_balancer import haproxy
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients import client
 from kubeboot.kube.clients.http import Endpoint
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import addresses, profiles
 from kubeboot.steps import connections
 
@@ -43,7 +44,7 @@ def connection_error(host: HostView, address: str, port: int) -> OSError | None:
 
 def readiness_problem(host: HostView, server: str) -> str | None:
     """Return why an API server fails haproxy's health check request. All checks share the result."""
-    authority = host.read(f"{profiles.PKI_DIRECTORY}/ca.crt") or b""
+    authority = host.read(f"{PKI_DIR}/ca.crt") or b""
     endpoint = Endpoint(server, authority, tls_server_name=profiles.SERVER_NAME)
     return read_only.once(
         (endpoint, host.dial, "ready"), lambda: client.readiness_problem(endpoint, host.dial)

@@ -8,10 +8,10 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from kubeboot.actions.doctor import network
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.components.network import flannel
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.cluster import pod_ranges
 from kubeboot.kube.objects.names import shortened
 from kubeboot.preflight.model import Finding
-from kubeboot.steps import waits
 
 _REPEAT = (
     "run `kubeboot up` for the cluster; or repeat `kubeboot init` or `kubeboot join` on {}, for which `sudo "
@@ -23,7 +23,7 @@ def unannounced_nodes(context: DoctorContext) -> Iterator[Finding]:
     """Report Ready Nodes without flannel's annotations, which the other Nodes therefore ignore."""
     for node in context.nodes if network.backend(context) else ():
         name = node["metadata"]["name"]
-        if waits.is_ready(node) and pod_ranges(node) and not flannel.is_announced(node):
+        if object_status.is_ready(node) and pod_ranges(node) and not flannel.is_announced(node):
             yield Finding(
                 f"FlannelNode-{name}",
                 f"the Node {name} lacks flannel's annotations, so other Nodes cannot reach its pods; flannel "

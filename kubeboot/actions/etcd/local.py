@@ -10,7 +10,6 @@ from typing import Any
 
 from kubeboot import errors, retries, unknown, waiting
 from kubeboot.actions.machine import cluster_access
-from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.components.etcd import etcd_machine, external_etcd, local_member
 from kubeboot.components.etcd.local_member import LocalMember, Note
 from kubeboot.components.load_balancer import haproxy
@@ -21,6 +20,7 @@ from kubeboot.kube.etcd import etcd_snapshot, stored_objects
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, PEER_PORT, Member, knows_leader
 from kubeboot.kube.etcd.etcd_client import Client
 from kubeboot.kube.etcd.stored_objects import StoredCluster
+from kubeboot.paths import ADMIN_CONF
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.steps import connections
@@ -177,13 +177,23 @@ def after_election(read_status: Callable[[], Mapping[str, Any]], seconds: float)
     return first if isinstance(later, waiting.Expired) else later
 
 
-def unfinished_repair(host: HostView, verb: str = "", source: str = "") -> Note | None:
+def resumed_repair(host: HostView, verb: str, source: str = "") -> Note | None:
     """Return the record of an unfinished run of this repair. Raise Occupied if another one is unfinished."""
     note = local_member.read_note(host)
-    if note is None or (note.verb, note.source) == (verb, source):
-        return note
+    if note is not None and (note.verb, note.source) != (verb, source):
+        raise _unfinished(host, note)
+    return note
+
+
+def require_no_repair(host: HostView) -> None:
+    """Raise Occupied if a repair is unfinished on this machine."""
+    if (note := local_member.read_note(host)) is not None:
+        raise _unfinished(host, note)
+
+
+def _unfinished(host: HostView, note: Note) -> errors.Occupied:
     command = "recover" if note.verb == "recover" else f"snapshot restore {note.source}"
-    raise errors.Occupied(
+    return errors.Occupied(
         f"`kubeboot etcd {command}` was started on this machine and did not finish",
         hint=f"finish it with `sudo kubeboot etcd {command} --yes`",
         reason="KB_ETCD_REPAIR",

@@ -32,6 +32,7 @@ from kubeboot.kube.etcd import etcd_api, etcd_client
 from kubeboot.kube.etcd.etcd_api import EtcdView
 from kubeboot.kube.objects import machine_identity
 from kubeboot.kube.objects.machine_identity import MachineIdentity
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import build, pem, profiles
 from kubeboot.plans import etcd_plans, init, settings
 from kubeboot.preflight.model import ClusterToJoin, PreflightContext
@@ -131,12 +132,12 @@ def _require_same_etcd(host: HostView, invited: EtcdInvitation | None) -> None:
     if invited is None:
         unfinished_repair.require_none(host)
     else:
-        local.unfinished_repair(host)
+        local.require_no_repair(host)
     existing = membership.find(host)
     membership.require_role(existing, "etcd")
     if existing is None or invited is None:
         return
-    own_authority = host.read(f"{profiles.PKI_DIRECTORY}/{certificates.ETCD_AUTHORITY.file}.crt")
+    own_authority = host.read(f"{PKI_DIR}/{certificates.ETCD_AUTHORITY.file}.crt")
     if own_authority and own_authority.strip() != invited.authority.strip():
         raise errors.Occupied(
             "this machine is a member of another etcd cluster: nothing was changed",
@@ -158,9 +159,7 @@ def member_hosts(invited: EtcdInvitation | None) -> tuple[str, ...]:
 
 def read_authority(host: HostView) -> build.KeyPair:
     """Read the etcd CA from this machine. Raise PreflightFailed if it is not a dedicated etcd machine."""
-    files = (
-        f"{profiles.PKI_DIRECTORY}/{certificates.ETCD_AUTHORITY.file}.{suffix}" for suffix in ("crt", "key")
-    )
+    files = (f"{PKI_DIR}/{certificates.ETCD_AUTHORITY.file}.{suffix}" for suffix in ("crt", "key"))
     certificate, key = (host.read(path) for path in files)
     if etcd_machine.read_description(host) is None or not certificate or not key:
         raise _no_etcd_machine()

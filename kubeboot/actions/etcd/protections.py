@@ -12,8 +12,8 @@ from kubeboot.components.rotation.rotation_steps import ENCRYPTION
 from kubeboot.host.api import HostView
 from kubeboot.kube.etcd.stored_objects import StoredCluster, encryption_key
 from kubeboot.kube.records.rotation_record import Rotation
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import stored_secret
-from kubeboot.pki.profiles import PKI_DIRECTORY
 
 
 def compare(
@@ -41,13 +41,13 @@ def compare(
 
 def former_encryption(host: HostView) -> list[bytes]:
     """Return the files that earlier key rotations have left next to encryption.yaml."""
-    names = (name for name in host.listdir(PKI_DIRECTORY) if name.startswith("encryption-"))
-    return [host.read(f"{PKI_DIRECTORY}/{name}") or b"" for name in sorted(names)]
+    names = (name for name in host.listdir(PKI_DIR) if name.startswith("encryption-"))
+    return [host.read(f"{PKI_DIR}/{name}") or b"" for name in sorted(names)]
 
 
 def read_authorities(host: HostView) -> bytes:
     """Return the cluster CA and the front-proxy CA, which a dedicated etcd machine lacks."""
-    return b"".join(host.read(f"{PKI_DIRECTORY}/{name}.crt") or b"" for name in ("ca", "front-proxy-ca"))
+    return b"".join(host.read(f"{PKI_DIR}/{name}.crt") or b"" for name in ("ca", "front-proxy-ca"))
 
 
 def _has_retired_key(restored: State, current: State | None, in_use: bytes) -> bool:

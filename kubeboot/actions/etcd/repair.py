@@ -30,7 +30,7 @@ def recover(options: EtcdRecoverOptions, emit: Emit) -> EtcdRepairResult:
     member, former_address = _at_current_address(host, local.find_local_member(host))
     api = local.local_api(host, member)
     etcd = local.connect(host, api)
-    unfinished = local.unfinished_repair(host, RECOVER, "")
+    unfinished = local.resumed_repair(host, RECOVER)
     others = local.other_members(host, member, local.known_members(member, etcd))
     if unfinished is None:
         _require_lost_quorum(host, member, etcd, others)

@@ -38,7 +38,8 @@ from kubeboot.kube.etcd.etcd_api import Etcd, Member
 from kubeboot.kube.etcd.stored_objects import StoredCluster
 from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.kube.objects import personal_access
-from kubeboot.pki import pem, profiles, stored_secret
+from kubeboot.paths import PKI_DIR
+from kubeboot.pki import pem, stored_secret
 from kubeboot.plans import etcd_plans, settings
 from kubeboot.plans.etcd_plans import RestoredControlPlane
 
@@ -122,7 +123,7 @@ def _read_situation(host: HostView, path: str) -> tuple[_Situation, ClusterAcces
     member = _find_member(host)
     api = local.local_api(host, member)
     etcd = local.connect(host, api)
-    unfinished = local.unfinished_repair(host, RESTORE, path)
+    unfinished = local.resumed_repair(host, RESTORE, path)
     has_leader = local.has_leader(etcd, member) is True
     current = local.read_cluster(member, etcd if has_leader else None, unfinished, stored.prefix)
     require_same_cluster(host, stored, current)
@@ -311,7 +312,7 @@ def require_same_settings(own: ClusterSpec, stored: ClusterSpec) -> None:
 
 def find_encryption_keys(host: HostView, encrypted: Iterable[bytes]) -> Use | None:
     """Return the keys that encryption.yaml needs to decrypt these values; None if it has them already."""
-    directory = profiles.PKI_DIRECTORY
+    directory = PKI_DIR
     current = host.read(ENCRYPTION_CONFIG) or b""
     unreadable = [value for value in encrypted if not stored_secret.can_decrypt(current, value)]
     if not unreadable:

@@ -12,11 +12,12 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostView
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
 from kubeboot.kube.etcd.etcd_usage import Ask, KindUsage, SpaceUsage, read
-from kubeboot.pki import addresses, profiles
+from kubeboot.paths import PKI_DIR
+from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.preflight import external_etcd
 
-PKI = f"{profiles.PKI_DIRECTORY}/etcd"
+PKI = f"{PKI_DIR}/etcd"
 QUOTA_FLAG = "quota-backend-bytes"
 LARGEST_QUOTA = 8 << 30
 """The largest quota that etcd recommends."""

@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterable, Mapping
 
 from kubeboot import errors, timeouts
 from kubeboot.actions.machine import cluster_access
-from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.components.cluster import drill_machine, identity
 from kubeboot.components.etcd import etcd_machine, external_etcd, local_member
 from kubeboot.components.kubelet import kubeconfig
@@ -27,18 +26,19 @@ from kubeboot.host import batch_reads
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.kube.clients.api import ApiView, if_permitted
 from kubeboot.kube.objects import cluster as kube_cluster
-from kubeboot.pki import addresses, pem, profiles, sealed
+from kubeboot.paths import ADMIN_CONF, PKI_DIR
+from kubeboot.pki import addresses, pem, sealed
 from kubeboot.steps import restarts
 from kubeboot.unknown import Unknown
 
 OTHER_CLUSTER = "KB_OTHER_CLUSTER"
-_AUTHORITY = f"{profiles.PKI_DIRECTORY}/ca.crt"
-_ETCD_AUTHORITY = f"{profiles.PKI_DIRECTORY}/etcd/ca.crt"
+_AUTHORITY = f"{PKI_DIR}/ca.crt"
+_ETCD_AUTHORITY = f"{PKI_DIR}/etcd/ca.crt"
 _ROLE_FILES: Mapping[str, Role] = {
     etcd_machine.DESCRIPTION: "etcd",
     haproxy_machine.KUBECONFIG: "load_balancer",
     restarts.API_SERVER: "control_plane",
-    f"{profiles.PKI_DIRECTORY}/apiserver.key": "control_plane",
+    f"{PKI_DIR}/apiserver.key": "control_plane",
     kubeconfig.PATH: "worker",
 }
 """The first of these files that exists shows a machine's role, whichever installer wrote it."""

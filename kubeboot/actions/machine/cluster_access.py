@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from kubeboot import errors, read_only, retries, timeouts, unknown, user_files, waiting
-from kubeboot.actions.options import ADMIN_CONF, TokenCreateOptions, TokenCreateResult
+from kubeboot.actions.options import TokenCreateOptions, TokenCreateResult
 from kubeboot.components.cluster import drill_machine, foreign_cluster
 from kubeboot.components.credentials import shared_certs
 from kubeboot.components.etcd import external_etcd
@@ -28,6 +28,7 @@ from kubeboot.kube.clients.api import Api, ApiView, LazyApi
 from kubeboot.kube.clients.http import Endpoint
 from kubeboot.kube.etcd import etcd_client, lease
 from kubeboot.kube.objects import cluster
+from kubeboot.paths import ADMIN_CONF, PKI_DIR
 from kubeboot.pki import build, inspect, pem, profiles, sealed, tokens
 from kubeboot.pki import kubeconfig as pki_kubeconfig
 from kubeboot.pki.tokens import BootstrapToken
@@ -127,7 +128,7 @@ def shared_file_paths(external: ExternalEtcd | None) -> dict[str, str]:
     """Map the name of each shared file to its path on a control plane."""
     etcd_paths = external_etcd.certificate_files(external) if external else {}
     names = (*sealed.shared_files(external is not None), sealed.ENCRYPTION_CONFIG)
-    return {name: etcd_paths.get(name, f"{profiles.PKI_DIRECTORY}/{name}") for name in names}
+    return {name: etcd_paths.get(name, f"{PKI_DIR}/{name}") for name in names}
 
 
 def read_shared_files(host: HostView, external: ExternalEtcd | None = None) -> dict[str, bytes]:
@@ -195,7 +196,7 @@ def _certificate_authority(shared_files: Mapping[str, bytes], name: str) -> buil
     if damaged is None:
         return pair
     raise errors.KubebootError(
-        f"{profiles.PKI_DIRECTORY}/{name}.{damaged} is damaged, so no certificate can be signed with it",
+        f"{PKI_DIR}/{name}.{damaged} is damaged, so no certificate can be signed with it",
         hint="restore it from another control plane or a backup, then run the same command again; "
         "`sudo kubeboot reset --force` removes kubeboot from a machine without updating the cluster",
         reason="KB_CA_DAMAGED",
@@ -227,7 +228,7 @@ def connect_with_ca_key(
 def read_etcd_credentials(host: HostView) -> dict[str, bytes]:
     """Read the files for `connect_etcd`: the etcd CA, or a client certificate if its key is offline."""
     for names in (("etcd/ca.crt", "etcd/ca.key"), _ETCD_CLIENT):
-        files = {n: data for n in names if (data := host.read(f"{profiles.PKI_DIRECTORY}/{n}")) is not None}
+        files = {n: data for n in names if (data := host.read(f"{PKI_DIR}/{n}")) is not None}
         if len(files) == len(names):
             return files
     return {}
@@ -312,7 +313,7 @@ def _temporary_super_admin(host: HostView) -> bytes | None:
     """
     if (config := pki_kubeconfig.decode_or_none(host.read(ADMIN_CONF))) is None:
         return None
-    certificate, key = (host.read(f"{profiles.PKI_DIRECTORY}/{name}") or b"" for name in ("ca.crt", "ca.key"))
+    certificate, key = (host.read(f"{PKI_DIR}/{name}") or b"" for name in ("ca.crt", "ca.key"))
     is_issuer = inspect.is_issued_by(config.certificate, certificate)
     if not is_issuer or inspect.authority_problems(certificate, key, at=build.utc_now()):
         return None

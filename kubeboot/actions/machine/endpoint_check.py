@@ -13,7 +13,6 @@ from collections.abc import Callable
 from urllib.parse import urlsplit
 
 from kubeboot import timeouts, unknown, waiting
-from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.cluster import identity
 from kubeboot.config import endpoint
@@ -24,6 +23,7 @@ from kubeboot.kube.bootstrap import bootstrap_tokens, rbac
 from kubeboot.kube.clients import client, http
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects import cluster, configmaps
+from kubeboot.paths import ADMIN_CONF
 from kubeboot.pki import addresses, kubeconfig
 from kubeboot.pki.kubeconfig import Kubeconfig
 from kubeboot.steps import connections

@@ -16,10 +16,11 @@ from kubeboot.config.node import Role
 from kubeboot.engine import journal
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
-from kubeboot.pki import inspect, profiles
+from kubeboot.paths import PKI_DIR
+from kubeboot.pki import inspect
 from kubeboot.steps import restarts
 
-_AUTHORITY = f"{profiles.PKI_DIRECTORY}/ca.crt"
+_AUTHORITY = f"{PKI_DIR}/ca.crt"
 _ROLES: Mapping[Role, str] = {
     "control_plane": "a control plane",
     "worker": "a worker",

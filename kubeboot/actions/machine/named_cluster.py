@@ -18,9 +18,10 @@ from kubeboot.host.local import LocalView
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects import cluster
 from kubeboot.kube.objects.names import shortened
-from kubeboot.pki import addresses, pem, profiles
+from kubeboot.paths import PKI_DIR
+from kubeboot.pki import addresses, pem
 
-_AUTHORITY = f"{profiles.PKI_DIRECTORY}/ca.crt"
+_AUTHORITY = f"{PKI_DIR}/ca.crt"
 
 
 @dataclasses.dataclass(frozen=True)

@@ -33,7 +33,7 @@ def holds_manifests(error: errors.Occupied) -> bool:
 
 def _find_repair(host: HostView) -> errors.Occupied | None:
     try:
-        etcd_local.unfinished_repair(host)
+        etcd_local.require_no_repair(host)
     except errors.Occupied as error:
         return error
     return None

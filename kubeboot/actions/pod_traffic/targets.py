@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from kubeboot.components.network import coredns
 from kubeboot.components.network.agent import Agent
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, node_addresses, pod_ranges
 from kubeboot.steps import waits
 
@@ -103,9 +104,9 @@ def _read_pods(api: ApiView) -> Iterator[Target]:
     """Yield the addresses of the DNS pods. That of a pod which is not Ready is empty."""
     for pod in api.list("v1", "Pod", coredns.NAMESPACE, coredns.LABELS):
         spec = pod.get("spec", {})
-        if waits.has_ended(pod) or "deletionTimestamp" in pod["metadata"] or spec.get("hostNetwork"):
+        if object_status.has_ended(pod) or "deletionTimestamp" in pod["metadata"] or spec.get("hostNetwork"):
             continue
-        entries = pod["status"].get("podIPs", ()) if waits.is_ready(pod) else [{"ip": ""}]
+        entries = pod["status"].get("podIPs", ()) if object_status.is_ready(pod) else [{"ip": ""}]
         yield from (Target(entry["ip"], spec.get("nodeName", "")) for entry in entries)
 
 
@@ -128,7 +129,7 @@ def _summarize(node: Object) -> Node:
         node["metadata"]["name"],
         next(iter(node_addresses(node)), ""),
         tuple(each.partition("/")[0] for each in pod_ranges(node)),
-        waits.is_ready(node),
+        object_status.is_ready(node),
         waits.lacks_network(node),
         CONTROL_PLANE_LABEL in (node["metadata"].get("labels") or {}),
     )

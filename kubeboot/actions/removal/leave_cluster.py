@@ -26,7 +26,8 @@ from kubeboot.kube.clients.api import Api, LazyApi, NoApiServer
 from kubeboot.kube.etcd.etcd_api import Member
 from kubeboot.kube.objects import cluster
 from kubeboot.kube.objects.machine_identity import MachineIdentity
-from kubeboot.pki import addresses, kubeconfig, profiles
+from kubeboot.paths import KUBERNETES_DIR
+from kubeboot.pki import addresses, kubeconfig
 from kubeboot.plans import leave
 from kubeboot.unknown import Unknown
 
@@ -182,7 +183,7 @@ def _api_servers(
 
 
 def _endpoint(host: HostView) -> list[str]:
-    config = kubeconfig.decode_or_none(host.read(f"{profiles.KUBECONFIG_DIRECTORY}/admin.conf"))
+    config = kubeconfig.decode_or_none(host.read(f"{KUBERNETES_DIR}/admin.conf"))
     return [config.server] if config else []
 
 

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 from kubeboot import errors
 from kubeboot.actions.machine import affiliation, cluster_access
-from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.components.etcd import etcd_machine, external_etcd, local_member
 from kubeboot.host.api import HostView
 from kubeboot.host.model import machine_addresses
 from kubeboot.kube.clients import http
 from kubeboot.kube.clients.api import Api, ApiView
 from kubeboot.kube.objects import cluster, own_node
-from kubeboot.pki import profiles
+from kubeboot.paths import ADMIN_CONF, PKI_DIR
 
 NO_CREDENTIALS = "KB_CREDENTIALS"
 
@@ -28,19 +27,19 @@ def is_control_plane(host: HostView) -> bool:
 
 def read_authority(host: HostView) -> bytes:
     """Return the cluster's CA certificate."""
-    authority = host.read(f"{profiles.PKI_DIRECTORY}/ca.crt")
+    authority = host.read(f"{PKI_DIR}/ca.crt")
     if authority is None:
-        raise _no_credentials("the cluster", f"{profiles.PKI_DIRECTORY}/ca.crt")
+        raise _no_credentials("the cluster", f"{PKI_DIR}/ca.crt")
     return authority
 
 
 def connect_api(host: HostView, url: str, dialler: http.Dialler) -> Api:
     """Return an administrator's client for an API server. It uses admin.conf if the CA key is offline."""
-    if (key := host.read(f"{profiles.PKI_DIRECTORY}/ca.key")) is not None:
+    if (key := host.read(f"{PKI_DIR}/ca.key")) is not None:
         authority = {"ca.crt": read_authority(host), "ca.key": key}
         return cluster_access.connect_with_ca_key(authority, url, dialler=dialler)
     if host.stat(ADMIN_CONF) is None:
-        raise _no_credentials("the API", f"both {profiles.PKI_DIRECTORY}/ca.key and {ADMIN_CONF}")
+        raise _no_credentials("the API", f"both {PKI_DIR}/ca.key and {ADMIN_CONF}")
     return cluster_access.lazy_api(host, (ADMIN_CONF,), url, dialler=dialler)
 
 
@@ -48,7 +47,7 @@ def etcd_credentials(host: HostView) -> dict[str, bytes]:
     """Return the files with which this machine connects to etcd."""
     files = cluster_access.read_etcd_credentials(host)
     if not files:
-        lacking = f"both the CA and the certificate healthcheck-client in {profiles.PKI_DIRECTORY}/etcd"
+        lacking = f"both the CA and the certificate healthcheck-client in {PKI_DIR}/etcd"
         raise _no_credentials("etcd's quorum", lacking)
     return files
 

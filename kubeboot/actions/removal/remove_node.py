@@ -9,7 +9,7 @@ from kubeboot import errors, retries
 from kubeboot.actions.etcd import member
 from kubeboot.actions.machine import affiliation, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
-from kubeboot.actions.options import ADMIN_CONF, NO_WAIT, NodeRemoveOptions, NodeRemoveResult
+from kubeboot.actions.options import NO_WAIT, NodeRemoveOptions, NodeRemoveResult
 from kubeboot.actions.removal import load_balancer, own_cluster, quorum
 from kubeboot.actions.setup import existing_settings
 from kubeboot.actions.workloads.guard import WorkloadGuard
@@ -28,14 +28,14 @@ from kubeboot.host.model import machine_addresses
 from kubeboot.kube.clients.api import Api, ApiView, Object
 from kubeboot.kube.clients.client import Client
 from kubeboot.kube.etcd.etcd_api import Etcd, Member, NoEtcd
-from kubeboot.kube.objects import cluster, machine_identity
+from kubeboot.kube.objects import cluster, machine_identity, object_status
 from kubeboot.kube.objects.cluster import cluster_spec
 from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records import kubeboot_version
+from kubeboot.paths import ADMIN_CONF
 from kubeboot.pki import addresses as pki_addresses
 from kubeboot.plans import leave
-from kubeboot.steps import waits
 
 
 def remove(options: NodeRemoveOptions, emit: Emit) -> NodeRemoveResult:
@@ -67,7 +67,7 @@ def remove(options: NodeRemoveOptions, emit: Emit) -> NodeRemoveResult:
     if lost:
         message = f"the volumes of {shortened(lost)} existed only on {removed.name}: their pods stay Pending"
         emit(Notice("warning", f"{message} until you delete these claims or the machine joins again"))
-    if removed.node is not None and waits.is_ready(removed.node):
+    if removed.node is not None and object_status.is_ready(removed.node):
         emit(Notice("info", f"`kubeboot reset` on {removed.name} removes kubeboot from that machine"))
     guard.after()
     if not is_repair:

@@ -27,9 +27,9 @@ from kubeboot.kube.clients import readiness
 from kubeboot.kube.clients.api import Api
 from kubeboot.kube.objects import cluster, own_node
 from kubeboot.kube.objects.cluster import NodeInfo
-from kubeboot.pki import addresses, profiles
+from kubeboot.paths import MANIFEST_DIR, PKI_DIR
+from kubeboot.pki import addresses
 from kubeboot.plans.settings import ExistingNode
-from kubeboot.steps import restarts
 from kubeboot.unknown import Unknown
 
 _BIND = re.compile(rb"^\s*bind\s+\S*?:(\d+)(?:\s|$)", re.MULTILINE)
@@ -66,7 +66,7 @@ def read_local_spec(host: HostView) -> ClusterSpec | None:
 
 def has_authority(host: HostView) -> bool:
     """Return whether the machine has the certificate of a cluster CA."""
-    return host.stat(f"{profiles.PKI_DIRECTORY}/ca.crt") is not None
+    return host.stat(f"{PKI_DIR}/ca.crt") is not None
 
 
 def local_api_server(host: HostView) -> str | None:
@@ -105,7 +105,7 @@ def _spec_from_manifests(host: HostView) -> ClusterSpec | None:
     if not any(flags.values()):
         raise errors.ConfigInvalid(
             f"the cluster's settings are unknown: no API server responds, {cluster_description.PATH} does "
-            f"not exist, and the manifests in {restarts.MANIFEST_DIR} are damaged; nothing was changed",
+            f"not exist, and the manifests in {MANIFEST_DIR} are damaged; nothing was changed",
             hint=f"restore {cluster_description.PATH} from another control plane or a backup",
             reason="KB_CLUSTER_CONFIG",
         )

@@ -21,7 +21,7 @@ from kubeboot.actions.machine import (
     stored_version,
 )
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
-from kubeboot.actions.options import ADMIN_CONF, JoinOptions, JoinResult
+from kubeboot.actions.options import JoinOptions, JoinResult
 from kubeboot.actions.pod_traffic.check import TrafficCheck
 from kubeboot.actions.setup import existing_settings, moved_machine, packages, preflight, rejoining_worker
 from kubeboot.actions.setup.cluster_wait import ClusterWait
@@ -47,6 +47,7 @@ from kubeboot.kube.clients.api import Api
 from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.kube.objects import environment
 from kubeboot.kube.records import kubeboot_version, load_balancers, unfinished_changes
+from kubeboot.paths import ADMIN_CONF
 from kubeboot.pki import addresses, tokens
 from kubeboot.plans import join as join_plan
 from kubeboot.plans import new_machine, settings
@@ -62,7 +63,7 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
     """
     drill_machine.refuse_early(LocalView())
     with contextlib.suppress(CommandFailed):  # Preflight reports that the user is not root.
-        etcd_local.unfinished_repair(LocalView())
+        etcd_local.require_no_repair(LocalView())
     sources.require_paths(options.spec.artifacts)
     if not options.dry_run:
         open_firewalls_if_blocked(options.host, options.port, options.spec, options.role, emit, "join")

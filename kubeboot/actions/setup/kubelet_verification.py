@@ -10,7 +10,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.host.api import HostView
 from kubeboot.kube.objects.cluster import NodeInfo
-from kubeboot.pki import profiles
+from kubeboot.paths import PKI_DIR
 
 _SHOWN = 5
 _NOT_YET = (
@@ -33,7 +33,7 @@ def decide(
     if not known:  # no API server responds
         return spec
     others = [node for node in known if node.name != own_node]
-    problems = serving.problems(host, others, host.read(f"{profiles.PKI_DIRECTORY}/ca.crt") or b"")
+    problems = serving.problems(host, others, host.read(f"{PKI_DIR}/ca.crt") or b"")
     if problems:
         names = ", ".join(sorted(problems)[:_SHOWN]) + (" and others" if len(problems) > _SHOWN else "")
         emit(Notice("info", _NOT_YET.format(names)))

@@ -5,7 +5,6 @@ from __future__ import annotations
 from kubeboot import unknown
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.machine.membership import Member
-from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.etcd import etcd_machine
 from kubeboot.components.kubelet import kubeconfig
@@ -14,6 +13,7 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Facts
+from kubeboot.paths import ADMIN_CONF
 from kubeboot.plans import settings
 
 

@@ -23,6 +23,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.local import LocalView
 from kubeboot.kube.clients.http import Endpoint, Session
 from kubeboot.kube.etcd.etcd_api import PEER_PORT
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import addresses, build, pem, profiles
 from kubeboot.steps import connections
 
@@ -50,8 +51,8 @@ def refuse(options: InitOptions, host: LocalView, address: str) -> None:
 
     A machine that has the ServiceAccount key too is resuming its `init`, or is being prepared for a restore.
     """
-    authority = host.read(f"{profiles.PKI_DIRECTORY}/ca.crt")
-    if not (options.token and authority) or host.stat(f"{profiles.PKI_DIRECTORY}/sa.key"):
+    authority = host.read(f"{PKI_DIR}/ca.crt")
+    if not (options.token and authority) or host.stat(f"{PKI_DIR}/sa.key"):
         return
     found, hint = _find_evidence(options.spec, host, address, authority), _REPLACE
     if not found and _AGE_CHECK.lower() not in {name.lower() for name in options.ignore_preflight}:

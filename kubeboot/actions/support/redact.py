@@ -28,6 +28,7 @@ from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects import configmaps
 from kubeboot.log import Redactor
+from kubeboot.paths import KUBELET_PKI_DIR, KUBERNETES_DIR, PKI_DIR
 
 _ENVIRONMENT = frozenset({"env", "extraEnvs", "environment"})
 _PEM = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----(.*?)-----END", re.DOTALL)
@@ -35,9 +36,9 @@ _ADDRESS = re.compile(r"\d+(\.\d+){3}")
 """An address is no secret, and logs without it would be useless."""
 _LONG = 20
 
-KEY_DIRECTORIES = ("/etc/kubernetes/pki", "/etc/kubernetes/pki/etcd", "/var/lib/kubelet/pki")
+KEY_DIRECTORIES = (PKI_DIR, f"{PKI_DIR}/etcd", KUBELET_PKI_DIR)
 KUBECONFIGS = tuple(
-    f"/etc/kubernetes/{name}.conf"
+    f"{KUBERNETES_DIR}/{name}.conf"
     for name in ("admin", "super-admin", "controller-manager", "scheduler", "kubelet", "bootstrap-kubelet")
 )
 YAML_FILES = (*KUBECONFIGS, derived.ENCRYPTION_CONFIG)

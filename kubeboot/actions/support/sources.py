@@ -18,7 +18,7 @@ import yaml
 
 import kubeboot
 from kubeboot import log, render
-from kubeboot.actions.health import status
+from kubeboot.actions.status import status
 from kubeboot.actions.support import redact
 from kubeboot.components.network import providers
 from kubeboot.config import containerd, cri, versions
@@ -26,6 +26,7 @@ from kubeboot.engine import journal
 from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
 from kubeboot.kube.clients.api import ApiView, NoApiServer, Object, get_if_allowed
+from kubeboot.paths import KUBELET_DIR, KUBELET_PKI_DIR, KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR
 
 
 @dataclasses.dataclass(frozen=True)
@@ -54,23 +55,22 @@ _DIFF = re.compile(
     r".*?, diff=).*(?=, reason=)"
 )
 """In logs from before version 1.4, a diff may contain an addon's secret option or the values of a patch."""
-_MANIFESTS = "/etc/kubernetes/manifests"
 _YAML_FILES = (
     f"{redact.CONFIG_DIRECTORY}/cluster.yaml",
     f"{redact.CONFIG_DIRECTORY}/lock.yaml",
-    "/var/lib/kubelet/config.yaml",
-    "/var/lib/kubelet/instance-config.yaml",
+    f"{KUBELET_DIR}/config.yaml",
+    f"{KUBELET_DIR}/instance-config.yaml",
 )
 _TOML_FILES = (containerd.CONFIG,)
 _TEXT_FILES = (
     journal.PATH,
     "/etc/resolv.conf",
     "/etc/hosts",
-    "/etc/kubernetes/haproxy/haproxy.cfg",
-    "/etc/kubernetes/keepalived/keepalived.conf",
-    "/var/lib/kubelet/kubeadm-flags.env",
+    f"{KUBERNETES_DIR}/haproxy/haproxy.cfg",
+    f"{KUBERNETES_DIR}/keepalived/keepalived.conf",
+    f"{KUBELET_DIR}/kubeadm-flags.env",
 )
-_LISTED = ("/etc/kubernetes", "/etc/kubernetes/pki", "/etc/kubernetes/pki/etcd", "/var/lib/kubelet/pki")
+_LISTED = (KUBERNETES_DIR, PKI_DIR, f"{PKI_DIR}/etcd", KUBELET_PKI_DIR)
 _POD_LOGS = "/var/log/pods"
 _SYSTEM_PODS = tuple(f"{namespace}_" for namespace in SYSTEM_NAMESPACES)
 
@@ -80,7 +80,7 @@ def yaml_files(context: SupportContext) -> Iterator[Part]:
     for path in _paths_in(context.host, redact.CONFIG_DIRECTORY):
         if path not in _YAML_FILES:
             yield f"files{path}", "(left out: kubeboot does not know which parts of it are secret)\n"
-    for path in (*_paths_in(context.host, _MANIFESTS), *_YAML_FILES):
+    for path in (*_paths_in(context.host, MANIFEST_DIR), *_YAML_FILES):
         data = context.host.read(path)
         if data is not None:
             yield f"files{path}", _without_secrets(context.host, path, data)

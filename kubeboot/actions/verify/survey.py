@@ -16,9 +16,8 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.clients.client import Client
-from kubeboot.kube.objects import cluster
+from kubeboot.kube.objects import cluster, object_status
 from kubeboot.kube.objects.endpoint_slices import ready_endpoints
-from kubeboot.steps import waits
 
 GATEWAY_API, GATEWAY, GATEWAY_NAMESPACE = "gateway.networking.k8s.io/v1", "contour", "projectcontour"
 DNS_PORT = 53
@@ -153,14 +152,14 @@ def _node(obj: Object, running: Sequence[str]) -> Node:
     # A Node lists only its 50 largest images, and up to 30 seconds late.
     listed = [name for image in status.get("images") or () for name in image.get("names") or ()]
     is_linux = info.get("operatingSystem") == "linux"
-    why = waits.condition_message(obj, "Ready") or "its kubelet has not reported"
+    why = object_status.condition_message(obj, "Ready") or "its kubelet has not reported"
     return Node(
         obj["metadata"]["name"],
         cluster.node_addresses(obj),
         ", ".join(filter(None, facts)),
         tuple(_perls(running, listed, info.get("architecture", ""))) if is_linux else (),
         any(taint["effect"] != "PreferNoSchedule" for taint in obj.get("spec", {}).get("taints") or ()),
-        "" if waits.is_ready(obj) else f"the Node is not Ready: {why}",
+        "" if object_status.is_ready(obj) else f"the Node is not Ready: {why}",
     )
 
 

@@ -12,9 +12,10 @@ from kubeboot.cli import options, secret_options
 from kubeboot.cli.command import Group
 from kubeboot.cli.output import command_output, results
 from kubeboot.cli.runtime import current_runtime
+from kubeboot.paths import ADMIN_CONF
 
 if TYPE_CHECKING:
-    from kubeboot.actions.health.status import CertificateStatus
+    from kubeboot.actions.status.status import CertificateStatus
 
 
 _ROTATE = "rotate a CA or a cluster key in stages; run the same command again to resume"
@@ -93,9 +94,8 @@ def certificate_key(ctx: click.Context) -> int:
 def status(ctx: click.Context) -> int:
     """Print the certificates and, if the API is reachable, those of addons and the waiting kubelets."""
     from kubeboot import errors, retries, unknown
-    from kubeboot.actions.health import status as status_action
     from kubeboot.actions.machine import cluster_access
-    from kubeboot.actions.options import ADMIN_CONF
+    from kubeboot.actions.status import status as status_action
     from kubeboot.components.cluster import foreign_cluster
     from kubeboot.host.local import LocalView
 

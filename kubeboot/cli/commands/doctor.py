@@ -38,13 +38,13 @@ def doctor(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
     spec = selection.spec
     runtime = command_output.open_log(ctx, dry_run=True)
     if machines := selection.machines():
-        from kubeboot.fleet import examine
+        from kubeboot.fleet import doctor as fleet_doctor
 
         if params["node_name"]:
             raise errors.UsageProblem(
                 "--node-name applies only to the local machine", hint="select machines with --limit"
             )
-        diagnosis = examine.diagnose(*machines, spec, params["limit"])
+        diagnosis = fleet_doctor.diagnose(*machines, spec, params["limit"])
         runtime.say(f"examined over SSH: {', '.join(diagnosis.machines) or 'no machine'}")
     else:
         from kubeboot.actions.doctor import examination

@@ -16,7 +16,7 @@ from kubeboot.cli.output import command_output, results, summaries
 
 if TYPE_CHECKING:
     from kubeboot.actions.etcd.scheduled import SnapshotStatus
-    from kubeboot.actions.health.status import NodeStatus, Status
+    from kubeboot.actions.status.status import NodeStatus, Status
     from kubeboot.cli.cluster_selection import Selection
     from kubeboot.components.etcd.data import MissingData
     from kubeboot.preflight.model import Finding
@@ -71,7 +71,7 @@ def _read(selection: Selection) -> tuple[Status, str]:
         raise
     except ApiUnavailable as error:
         problem = error.message
-    from kubeboot.actions.health.status import Status, read_status
+    from kubeboot.actions.status.status import Status, read_status
 
     if problem is not None:
         return Status(problem=problem), ""

@@ -13,8 +13,8 @@ from kubeboot.cli.console import Terminal
 from kubeboot.cli.output import summaries
 
 if TYPE_CHECKING:
-    from kubeboot.actions.health.status import CertificateStatus
     from kubeboot.actions.options import InitResult, JoinResult, ResetResult
+    from kubeboot.actions.status.status import CertificateStatus
     from kubeboot.kube.objects.serving_requests import ServingRequest
     from kubeboot.preflight.model import Finding
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from kubeboot import render
 from kubeboot.components.control_plane import control_plane_pods, static_pod
-from kubeboot.components.control_plane.static_pod import PKI, EnsureStaticPod, StaticPod, Volume
+from kubeboot.components.control_plane.static_pod import EnsureStaticPod, StaticPod, Volume
 from kubeboot.components.etcd import etcd_machine, external_etcd
 from kubeboot.config.derived import ENCRYPTION_CONFIG
 from kubeboot.config.node import NodeSettings
@@ -16,13 +16,14 @@ from kubeboot.engine.step import Step, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiError, ApiUnavailable
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import addresses
 from kubeboot.steps import files, waits
 
 NAME = "kube-apiserver"
 ADDRESS, PORT = "127.0.0.1", 6443
 SERVER = addresses.url(ADDRESS, PORT)
-EGRESS_CONFIG = f"{PKI}/no-egress.yaml"
+EGRESS_CONFIG = f"{PKI_DIR}/no-egress.yaml"
 
 _STORAGE_FLAGS = frozenset(
     {"etcd-prefix", "storage-media-type", "feature-gates", "runtime-config", "emulated-version",
@@ -42,12 +43,12 @@ _OWN_FLAGS = (
     ("watch-cache", "false"),
     ("anonymous-auth", "false"),
     ("authorization-mode", "RBAC"),
-    ("client-ca-file", f"{PKI}/ca.crt"),
+    ("client-ca-file", f"{PKI_DIR}/ca.crt"),
     ("service-account-issuer", SERVER),
-    ("service-account-key-file", f"{PKI}/sa.pub"),
-    ("service-account-signing-key-file", f"{PKI}/sa.key"),
-    ("tls-cert-file", f"{PKI}/apiserver.crt"),
-    ("tls-private-key-file", f"{PKI}/apiserver.key"),
+    ("service-account-key-file", f"{PKI_DIR}/sa.pub"),
+    ("service-account-signing-key-file", f"{PKI_DIR}/sa.key"),
+    ("tls-cert-file", f"{PKI_DIR}/apiserver.crt"),
+    ("tls-private-key-file", f"{PKI_DIR}/apiserver.key"),
 )
 
 
@@ -86,7 +87,7 @@ def steps(original: ClusterSpec, encryption: bytes, node: NodeSettings, image: s
         (NAME, *(f"--{name}={value}" for name, value in (*flags, *storage_flags(original)))),
         port=0,
         probes=(),
-        volumes=(Volume("k8s-certs", PKI, PKI), *sockets),
+        volumes=(Volume("k8s-certs", PKI_DIR, PKI_DIR), *sockets),
         requests=(("cpu", "250m"),),
         inputs=tuple(step.path for step in written),
         capabilities=("NET_BIND_SERVICE",),

@@ -21,18 +21,19 @@ from kubeboot.config.etcd_access import with_local_etcd
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostView
+from kubeboot.paths import KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR
 from kubeboot.pki import sealed
-from kubeboot.pki.profiles import AUTHORITIES, PKI_DIRECTORY
+from kubeboot.pki.profiles import AUTHORITIES
 from kubeboot.steps import files
-from kubeboot.steps.restarts import INPUTS_ANNOTATION, MANIFEST_DIR
+from kubeboot.steps.restarts import INPUTS_ANNOTATION
 
-FORMER_ENCRYPTION = f"{PKI_DIRECTORY}/encryption-*"
+FORMER_ENCRYPTION = f"{PKI_DIR}/encryption-*"
 PATTERNS = (FORMER_ENCRYPTION, f"{ROTATION_DIRECTORY}/*", signing_certificate.PATH)
 """Shell patterns for the keys that rotations leave behind, or need while they are in progress."""
 MANIFESTS = f"{MANIFEST_DIR}/*"
-RESTORED_MANIFESTS = "/etc/kubernetes/restored-manifests"
+RESTORED_MANIFESTS = f"{KUBERNETES_DIR}/restored-manifests"
 """Where a restore puts user-managed static pods. They do not start, because one may claim an address."""
-_CA_KEYS = frozenset(f"{PKI_DIRECTORY}/{row.file}.key" for row in AUTHORITIES)
+_CA_KEYS = frozenset(f"{PKI_DIR}/{row.file}.key" for row in AUTHORITIES)
 _PER_MACHINE = frozenset(
     {"kubelet.resolvConf", "kubelet.tlsCertFile", "kubelet.tlsPrivateKeyFile", "--resolv-conf",
      "--tls-cert-file", "--tls-private-key-file"}
@@ -49,7 +50,7 @@ def keys(spec: ClusterSpec) -> tuple[str, ...]:
     external = external_etcd.certificate_files(spec.etcd.external) if spec.etcd.external else {}
     encryption = (sealed.ENCRYPTION_CONFIG,) if spec.api_server.encrypt_secrets else ()
     names = (*sealed.shared_files(bool(external)), *encryption)
-    return tuple(external.get(name, f"{PKI_DIRECTORY}/{name}") for name in names)
+    return tuple(external.get(name, f"{PKI_DIR}/{name}") for name in names)
 
 
 def required(spec: ClusterSpec) -> tuple[str, ...]:
@@ -91,7 +92,7 @@ def encryption_config(spec: ClusterSpec) -> str:
     """Return the path of the API server's EncryptionConfiguration, which an adopted cluster has chosen."""
     paths = () if spec.api_server.encrypt_secrets else needed(spec, any_control_plane())
     own = (each.path for each in paths if each.setting == "--encryption-provider-config")
-    return next(own, f"{PKI_DIRECTORY}/{sealed.ENCRYPTION_CONFIG}")
+    return next(own, f"{PKI_DIR}/{sealed.ENCRYPTION_CONFIG}")
 
 
 def static_pods(saved: Mapping[str, SavedFile]) -> dict[str, str]:

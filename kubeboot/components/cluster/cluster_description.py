@@ -9,9 +9,10 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step
 from kubeboot.host.api import HostView
 from kubeboot.kube.objects import cluster, configmaps
+from kubeboot.paths import KUBERNETES_DIR
 from kubeboot.steps import files
 
-PATH = "/etc/kubernetes/kubeboot-config.yaml"
+PATH = f"{KUBERNETES_DIR}/kubeboot-config.yaml"
 STEP_ID = "control-plane/description"
 
 

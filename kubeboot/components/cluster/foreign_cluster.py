@@ -12,7 +12,8 @@ from kubeboot.engine import journal
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.kube.objects.cluster import NOT_KUBEBOOT
-from kubeboot.pki import inspect, profiles
+from kubeboot.paths import KUBERNETES_DIR
+from kubeboot.pki import inspect
 from kubeboot.steps.restarts import API_SERVER
 
 SETUP_RUNS = frozenset({"init", "join", "etcd-init", "etcd-join"})
@@ -46,7 +47,7 @@ class ForeignCluster:
         """Return the error for a command that would change this cluster. `hint` suggests an alternative."""
         hint = hint or (ADOPT if self.by_kubeadm else OTHER_MACHINES)
         if not self.is_running:
-            files = profiles.KUBECONFIG_DIRECTORY
+            files = KUBERNETES_DIR
             hint += f"; if that cluster no longer exists, run `mv {files} {files}.old` and repeat the command"
         return errors.Occupied(
             f"{machine} is {self}, not by kubeboot; nothing was changed", hint=hint, reason=NOT_KUBEBOOT

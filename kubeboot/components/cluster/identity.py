@@ -18,6 +18,7 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.objects import cluster, configmaps
+from kubeboot.paths import PKI_DIR
 from kubeboot.steps import files, objects, restarts
 
 PATH = f"{journal.STATE_DIR}/cluster-id"
@@ -61,7 +62,7 @@ def choose(host: HostView, published: str = "", *, saved: str | None = None) -> 
         return succession.new_id(saved or "")
     if published and host.stat(RESTORED) is None:
         return published
-    certificate = host.read("/etc/kubernetes/pki/apiserver.crt") or b""
+    certificate = host.read(f"{PKI_DIR}/apiserver.crt") or b""
     return str(uuid.uuid5(uuid.NAMESPACE_X500, certificate.hex()))
 
 

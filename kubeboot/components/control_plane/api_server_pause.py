@@ -19,6 +19,7 @@ from kubeboot.engine.step import Check, ConfiguredUnit, Drift, Impact, Ok, Step,
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostTarget, HostView
+from kubeboot.paths import KUBELET_PODS_DIR
 from kubeboot.steps import connections, files, restarts, units
 
 MANIFEST = restarts.API_SERVER
@@ -40,7 +41,6 @@ _STATIC_POD = re.compile(r"pod[0-9a-f]{32}\b")
 """Matches a static pod's cgroup path. Other pods' UIDs have hyphens, or underscores in systemd's names."""
 _COMM_LENGTH = 15
 """Linux truncates process names to this length."""
-_PODS = "/var/lib/kubelet/pods"
 _FORGOTTEN = 1.0
 """Seconds from the removal of a pod's directory until the kubelet has forgotten the pod."""
 
@@ -229,5 +229,5 @@ def _kubelet_runs(host: HostView) -> bool:
 
 def _has_directory(host: HostView) -> bool:
     """Return whether the kubelet still has the pod's files. Only static pod UIDs have no hyphen."""
-    static = (uid for uid in host.listdir(_PODS) if "-" not in uid)
-    return any(host.stat(f"{_PODS}/{uid}/containers/{NAME}") for uid in static)
+    static = (uid for uid in host.listdir(KUBELET_PODS_DIR) if "-" not in uid)
+    return any(host.stat(f"{KUBELET_PODS_DIR}/{uid}/containers/{NAME}") for uid in static)

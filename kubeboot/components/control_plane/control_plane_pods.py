@@ -15,14 +15,7 @@ from kubeboot.components.control_plane import (
     signing_certificate,
     static_pod,
 )
-from kubeboot.components.control_plane.static_pod import (
-    PKI,
-    RUNS,
-    EnsureStaticPod,
-    PodReader,
-    StaticPod,
-    Volume,
-)
+from kubeboot.components.control_plane.static_pod import RUNS, EnsureStaticPod, PodReader, StaticPod, Volume
 from kubeboot.components.etcd import external_etcd, stacked_etcd
 from kubeboot.config import derived, memory, security
 from kubeboot.config.node import NodeSettings
@@ -31,9 +24,10 @@ from kubeboot.engine.step import Impact, Part, Step, StepRef, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import Object, get_if_allowed
+from kubeboot.paths import KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR
 from kubeboot.pki import addresses, profiles
 from kubeboot.steps import files, pod_logs, restarts, waits
-from kubeboot.steps.restarts import INPUTS_ANNOTATION, MANIFEST_DIR
+from kubeboot.steps.restarts import INPUTS_ANNOTATION
 
 READY = "control-plane/ready"
 RBAC_READY = "control-plane/rights"
@@ -153,8 +147,8 @@ def api_server_pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticP
         variables=memory.variables(spec, name),
         inputs=(
             external_etcd.api_server_etcd(spec, node).ca_file,
-            f"{PKI}/sa.key",
-            f"{PKI}/sa.pub",
+            f"{PKI_DIR}/sa.key",
+            f"{PKI_DIR}/sa.pub",
             *(value for _, value in derived.encryption_flags(spec)),
         ),
         probe_host=node.address,
@@ -176,7 +170,11 @@ def controller_manager_pod(spec: ClusterSpec, image: str) -> StaticPod:
         volumes=(*_ca_volumes(), _PKI_VOLUME, _kubeconfig_volume("controller-manager")),
         requests=(("cpu", "200m"),),
         variables=memory.variables(spec, name),
-        inputs=(profiles.component_kubeconfig("controller-manager"), f"{PKI}/ca.crt", f"{PKI}/sa.key"),
+        inputs=(
+            profiles.component_kubeconfig("controller-manager"),
+            f"{PKI_DIR}/ca.crt",
+            f"{PKI_DIR}/sa.key",
+        ),
     )
     return static_pod.with_user_settings(pod, component)
 
@@ -198,8 +196,8 @@ def scheduler_pod(spec: ClusterSpec, image: str) -> StaticPod:
     return static_pod.with_user_settings(static_pod.with_idle_probes(pod, spec), component)
 
 
-_PKI_VOLUME = Volume("k8s-certs", PKI, PKI)
-_SCHEDULER_CERTIFICATE = Volume("client-certificate", f"{PKI}/scheduler", f"{PKI}/scheduler")
+_PKI_VOLUME = Volume("k8s-certs", PKI_DIR, PKI_DIR)
+_SCHEDULER_CERTIFICATE = Volume("client-certificate", f"{PKI_DIR}/scheduler", f"{PKI_DIR}/scheduler")
 """A directory is mounted, because a mount of a single file would not show the renewed file."""
 
 
@@ -214,7 +212,6 @@ def _ca_volumes() -> tuple[Volume, ...]:
 
 # The flags, as kubeadm writes them.
 
-KUBERNETES_DIR = "/etc/kubernetes"
 
 Flags = tuple[tuple[str, str], ...]
 
@@ -227,27 +224,27 @@ def api_server_flags(spec: ClusterSpec, node: NodeSettings) -> Flags:
         *authorization,
         ("advertise-address", node.address),
         ("allow-privileged", "true"),
-        ("client-ca-file", f"{PKI}/ca.crt"),
+        ("client-ca-file", f"{PKI_DIR}/ca.crt"),
         ("enable-admission-plugins", "NodeRestriction"),
         ("enable-bootstrap-token-auth", "true"),
         *external_etcd.flags(external_etcd.api_server_etcd(spec, node)),
-        ("kubelet-client-certificate", f"{PKI}/apiserver-kubelet-client.crt"),
-        ("kubelet-client-key", f"{PKI}/apiserver-kubelet-client.key"),
+        ("kubelet-client-certificate", f"{PKI_DIR}/apiserver-kubelet-client.crt"),
+        ("kubelet-client-key", f"{PKI_DIR}/apiserver-kubelet-client.key"),
         ("kubelet-preferred-address-types", "InternalIP,ExternalIP,Hostname"),
-        ("proxy-client-cert-file", f"{PKI}/front-proxy-client.crt"),
-        ("proxy-client-key-file", f"{PKI}/front-proxy-client.key"),
+        ("proxy-client-cert-file", f"{PKI_DIR}/front-proxy-client.crt"),
+        ("proxy-client-key-file", f"{PKI_DIR}/front-proxy-client.key"),
         ("requestheader-allowed-names", "front-proxy-client"),
-        ("requestheader-client-ca-file", f"{PKI}/front-proxy-ca.crt"),
+        ("requestheader-client-ca-file", f"{PKI_DIR}/front-proxy-ca.crt"),
         ("requestheader-extra-headers-prefix", "X-Remote-Extra-"),
         ("requestheader-group-headers", "X-Remote-Group"),
         ("requestheader-username-headers", "X-Remote-User"),
         ("secure-port", str(spec.api_server.bind_port)),
         ("service-account-issuer", f"https://kubernetes.default.svc.{spec.networking.dns_domain}"),
-        ("service-account-key-file", f"{PKI}/sa.pub"),
-        ("service-account-signing-key-file", f"{PKI}/sa.key"),
+        ("service-account-key-file", f"{PKI_DIR}/sa.pub"),
+        ("service-account-signing-key-file", f"{PKI_DIR}/sa.key"),
         ("service-cluster-ip-range", spec.networking.service_subnet),
-        ("tls-cert-file", f"{PKI}/apiserver.crt"),
-        ("tls-private-key-file", f"{PKI}/apiserver.key"),
+        ("tls-cert-file", f"{PKI_DIR}/apiserver.crt"),
+        ("tls-private-key-file", f"{PKI_DIR}/apiserver.key"),
     )
 
 
@@ -258,15 +255,15 @@ def controller_manager_flags(spec: ClusterSpec) -> Flags:
         *_client_flags("controller-manager"),
         *derived.CONTROLLER_MANAGER_FLAGS,
         *((("allocate-node-cidrs", "true"),) if pods else ()),
-        ("client-ca-file", f"{PKI}/ca.crt"),
+        ("client-ca-file", f"{PKI_DIR}/ca.crt"),
         *((("cluster-cidr", pods),) if pods else ()),
         ("cluster-name", spec.cluster_name),
-        ("cluster-signing-cert-file", f"{PKI}/ca.crt"),
-        ("cluster-signing-key-file", f"{PKI}/ca.key"),
+        ("cluster-signing-cert-file", f"{PKI_DIR}/ca.crt"),
+        ("cluster-signing-key-file", f"{PKI_DIR}/ca.key"),
         ("controllers", "*,bootstrapsigner,tokencleaner"),
-        ("requestheader-client-ca-file", f"{PKI}/front-proxy-ca.crt"),
-        ("root-ca-file", f"{PKI}/ca.crt"),
-        ("service-account-private-key-file", f"{PKI}/sa.key"),
+        ("requestheader-client-ca-file", f"{PKI_DIR}/front-proxy-ca.crt"),
+        ("root-ca-file", f"{PKI_DIR}/ca.crt"),
+        ("service-account-private-key-file", f"{PKI_DIR}/sa.key"),
         ("service-cluster-ip-range", spec.networking.service_subnet),
         ("use-service-account-credentials", "true"),
     )

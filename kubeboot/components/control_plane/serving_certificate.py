@@ -9,11 +9,11 @@ from __future__ import annotations
 import dataclasses
 
 from kubeboot.components.control_plane import static_pod
-from kubeboot.components.control_plane.static_pod import PKI, EnsureStaticPod, StaticPod
+from kubeboot.components.control_plane.static_pod import EnsureStaticPod, StaticPod
 from kubeboot.host.api import HostView
-from kubeboot.steps.restarts import MANIFEST_DIR
+from kubeboot.paths import MANIFEST_DIR, PKI_DIR
 
-_DIRECTORIES = {f"kube-{name}": f"{PKI}/{name}" for name in ("controller-manager", "scheduler")}
+_DIRECTORIES = {f"kube-{name}": f"{PKI_DIR}/{name}" for name in ("controller-manager", "scheduler")}
 _STEPS = {f"pki/{name.removeprefix('kube-')}-server": name for name in _DIRECTORIES}
 _USER_FLAGS = ("--cert-dir=", "--tls-cert-file=", "--tls-private-key-file=")
 
@@ -54,7 +54,9 @@ def _flag(name: str) -> str:
 
 def _with_flag(pod: StaticPod) -> StaticPod:
     """Append the flag, so that a user's patches find the other flags at the same positions."""
-    is_mounted = any(v.path == v.mount_path and v.path in (PKI, _DIRECTORIES[pod.name]) for v in pod.volumes)
+    is_mounted = any(
+        v.path == v.mount_path and v.path in (PKI_DIR, _DIRECTORIES[pod.name]) for v in pod.volumes
+    )
     if not is_mounted or any(word.startswith(_USER_FLAGS) for word in pod.command):
         return pod
     return dataclasses.replace(pod, command=(*pod.command, _flag(pod.name)))

@@ -10,19 +10,20 @@ import dataclasses
 from collections.abc import Sequence
 
 from kubeboot.components.control_plane.serving_certificate import EnsureServingPod
-from kubeboot.components.control_plane.static_pod import PKI, StaticPod
+from kubeboot.components.control_plane.static_pod import StaticPod
 from kubeboot.components.credentials.certificates import CERTIFICATE_MODE
 from kubeboot.engine.step import Check, Drift, Ok, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import authority_chain
 from kubeboot.steps import files
 
-PATH = f"{PKI}/signing-ca.crt"
-_AUTHORITY = f"{PKI}/ca.crt"
+PATH = f"{PKI_DIR}/signing-ca.crt"
+_AUTHORITY = f"{PKI_DIR}/ca.crt"
 _FLAG = "--cluster-signing-cert-file="
-_KEY_FLAG = f"--cluster-signing-key-file={PKI}/ca.key"
+_KEY_FLAG = f"--cluster-signing-key-file={PKI_DIR}/ca.key"
 
 
 def is_needed(host: HostView) -> bool:

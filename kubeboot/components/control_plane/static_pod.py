@@ -18,10 +18,10 @@ from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
+from kubeboot.paths import MANIFEST_DIR
 from kubeboot.steps import files, hidden_values
-from kubeboot.steps.restarts import INPUTS_ANNOTATION, MANIFEST_DIR
+from kubeboot.steps.restarts import INPUTS_ANNOTATION
 
-PKI = "/etc/kubernetes/pki"
 RUNS = ConfiguredUnit("kubelet.service")
 """The kubelet notices changed manifests without a restart."""
 _UNPATCHED = '\n    image: "'

@@ -18,6 +18,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Blocked, Check, Drift, Later, Ok, Step, Target, View
 from kubeboot.engine.undo import RestoreMode, Undo
 from kubeboot.engine.values import Key, Secret, Values
+from kubeboot.paths import KUBERNETES_DIR, PKI_DIR
 from kubeboot.pki import authority_chain, build, inspect, kubeconfig, pem, profiles
 from kubeboot.steps import files
 
@@ -86,7 +87,7 @@ class EnsureKeyPair(Step):
     @property
     def files(self) -> PairFiles:
         """The paths of the key pair. The public key takes the place of the certificate."""
-        return PairFiles(f"{profiles.PKI_DIRECTORY}/sa.pub", f"{profiles.PKI_DIRECTORY}/sa.key")
+        return PairFiles(f"{PKI_DIR}/sa.pub", f"{PKI_DIR}/sa.key")
 
     def check(self, view: View, values: Values) -> Check:
         private, public = view.host.read(self.files.key), view.host.read(self.files.certificate)
@@ -220,7 +221,7 @@ def _certificate(
 
 # Shared by the steps for certificates, keys and kubeconfigs: paths, permissions and undo.
 
-ROTATION_DIRECTORY = "/etc/kubernetes/rotation"
+ROTATION_DIRECTORY = f"{KUBERNETES_DIR}/rotation"
 KEY_MODE = 0o600
 CERTIFICATE_MODE = 0o644
 
@@ -235,7 +236,7 @@ class PairFiles:
     @property
     def name(self) -> str:
         """The certificate's name in the plan, such as "etcd/ca.crt"."""
-        return self.certificate.removeprefix(f"{profiles.PKI_DIRECTORY}/")
+        return self.certificate.removeprefix(f"{PKI_DIR}/")
 
     def check_modes(self, view: View) -> Check:
         """Report drift if users other than root can write the certificate or read the key."""
@@ -262,7 +263,7 @@ class PairFiles:
         return undo_mode(view, self.key, KEY_MODE)
 
 
-def pair_files(file: str, directory: str = profiles.PKI_DIRECTORY) -> PairFiles:
+def pair_files(file: str, directory: str = PKI_DIR) -> PairFiles:
     """Return the paths for a row of pki.profiles."""
     return PairFiles(f"{directory}/{file}.crt", f"{directory}/{file}.key")
 
@@ -421,7 +422,7 @@ class EnsureAuthority(Step):
     def _make(self, view: View, key: pem.PrivateKey) -> bytes:
         """Return a CA certificate for the key. Prefer a kubeconfig's copy, which other machines also have."""
         for name in ("admin", "super-admin", "kubelet") if self.row.name == "ca" else ():
-            data = view.host.read(f"{profiles.KUBECONFIG_DIRECTORY}/{name}.conf")
+            data = view.host.read(f"{KUBERNETES_DIR}/{name}.conf")
             copy = config.authority if (config := kubeconfig.decode_or_none(data)) else b""
             if not inspect.authority_problems(copy, pem.encode_key(key), at=self.clock()):
                 return copy
@@ -436,7 +437,7 @@ class EnsureCaCertificate(files.FileStep):
     """The cluster's CA certificate on a worker, for its kubelet and its haproxy."""
 
     data: bytes = dataclasses.field(repr=False)
-    path: str = f"{profiles.PKI_DIRECTORY}/ca.crt"
+    path: str = f"{PKI_DIR}/ca.crt"
 
     def check(self, view: View, values: Values) -> Check:
         data = view.host.read(self.path)

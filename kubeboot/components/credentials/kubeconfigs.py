@@ -15,11 +15,10 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Later, Ok, Part, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
+from kubeboot.paths import KUBELET_PODS_DIR
 from kubeboot.pki import addresses, build, inspect, kubeconfig, pem, profiles
 from kubeboot.pki.kubeconfig import Kubeconfig
 from kubeboot.steps import files, restarts
-
-_PODS_DIR = "/var/lib/kubelet/pods"
 
 
 def _check(
@@ -120,7 +119,7 @@ class EnsureSuperAdmin(EnsureKubeconfig):
         if (
             host.stat(self.identity.path) is None
             and restarts.has_api_server(host)
-            and host.listdir(_PODS_DIR)
+            and host.listdir(KUBELET_PODS_DIR)
         ):
             return Ok()
         return super().check(view, values)

@@ -15,14 +15,14 @@ from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Secret, Values
 from kubeboot.host.api import HostView
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import build, inspect, kubeconfig, pem, profiles
 from kubeboot.steps import files
 
 Renewer = Literal["timer", "kubelet", "nobody"]
 
-_PKI = profiles.PKI_DIRECTORY
-_NAMES = {f"{_PKI}/{row.file}.crt": row.name for row in (*profiles.AUTHORITIES, *profiles.CERTIFICATES)}
-_DIRECTORIES = (_PKI, *sorted({posixpath.dirname(path) for path in _NAMES} - {_PKI}))
+_NAMES = {f"{PKI_DIR}/{row.file}.crt": row.name for row in (*profiles.AUTHORITIES, *profiles.CERTIFICATES)}
+_DIRECTORIES = (PKI_DIR, *sorted({posixpath.dirname(path) for path in _NAMES} - {PKI_DIR}))
 _KUBELETS = {
     "kubelet": kubelet_certificate.CURRENT_LINK,
     "kubelet-server": kubelet_certificate.SERVER_LINK,
@@ -69,8 +69,8 @@ class MachineCertificate:
 def read_certificates(host: HostView) -> tuple[MachineCertificate, ...]:
     """Return the cluster's certificates on this machine: in the PKI, in kubeconfigs, and the kubelet's."""
     found = tuple(_read_all(host))
-    authorities = {row.name: host.read(f"{_PKI}/{row.file}.crt") or b"" for row in profiles.AUTHORITIES}
-    keys = {row.name for row in profiles.AUTHORITIES if host.stat(f"{_PKI}/{row.file}.key")}
+    authorities = {row.name: host.read(f"{PKI_DIR}/{row.file}.crt") or b"" for row in profiles.AUTHORITIES}
+    keys = {row.name for row in profiles.AUTHORITIES if host.stat(f"{PKI_DIR}/{row.file}.key")}
 
     def with_signer(certificate: MachineCertificate) -> MachineCertificate:
         signers = (name for name, data in authorities.items() if inspect.is_issued_by(certificate.data, data))
@@ -83,7 +83,7 @@ def read_certificates(host: HostView) -> tuple[MachineCertificate, ...]:
 def _read_all(host: HostView) -> Iterator[MachineCertificate]:
     paths = (f"{directory}/{name}" for directory in _DIRECTORIES for name in host.listdir(directory))
     for path in sorted(path for path in paths if path.endswith(".crt")):
-        name = _NAMES.get(path, path.removeprefix(f"{_PKI}/").removesuffix(".crt"))
+        name = _NAMES.get(path, path.removeprefix(f"{PKI_DIR}/").removesuffix(".crt"))
         yield from _read(name, path, host.read(path))
     for identity in profiles.IDENTITIES:
         yield from _read_kubeconfig(identity, host.read(identity.path))

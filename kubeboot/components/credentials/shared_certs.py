@@ -16,6 +16,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Key, Secret, Values
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import build, pem, profiles, sealed
 from kubeboot.steps import files
 from kubeboot.steps.restarts import has_api_server
@@ -81,7 +82,7 @@ def steps(node: str, given: Mapping[str, bytes]) -> tuple[EnsureSharedPair, ...]
         id="pki/sa",
         title="Install the ServiceAccount signing key",
         on=node,
-        files=PairFiles(*(f"{profiles.PKI_DIRECTORY}/{name}" for name in SA)),
+        files=PairFiles(*(f"{PKI_DIR}/{name}" for name in SA)),
         pair=Secret(build.KeyPair(*(given[name] for name in SA))),
         what="ServiceAccount signing key",
     )

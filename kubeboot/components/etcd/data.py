@@ -22,10 +22,11 @@ from kubeboot.engine.step import Check, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.undo import RemovePath, Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
+from kubeboot.paths import KUBERNETES_DIR
 from kubeboot.steps import files, units
 from kubeboot.steps.node_service import NodeService
 
-DIRECTORY = "/etc/kubernetes/etcd-data"
+DIRECTORY = f"{KUBERNETES_DIR}/etcd-data"
 LINK = f"{DIRECTORY}/marker"
 """The symlink to the marker file in the data directory."""
 MARKER = "kubeboot-marker"

@@ -16,11 +16,11 @@ from kubeboot.engine.step import Step, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.etcd.etcd_api import PEER_PORT
+from kubeboot.paths import KUBERNETES_DIR, MANIFEST_DIR
 from kubeboot.pki import addresses, build, profiles
 from kubeboot.steps import files, pod_logs, waits
-from kubeboot.steps.restarts import MANIFEST_DIR
 
-DESCRIPTION = "/etc/kubernetes/etcd-machine.yaml"
+DESCRIPTION = f"{KUBERNETES_DIR}/etcd-machine.yaml"
 """The settings last applied to this machine. Only dedicated etcd machines have this file."""
 READY = "etcd/ready"
 LEAVES = ("etcd-server", "etcd-peer", "etcd-healthcheck-client")

@@ -7,7 +7,7 @@ import posixpath
 from collections.abc import Mapping
 
 from kubeboot.components.control_plane import static_pod
-from kubeboot.components.control_plane.static_pod import PKI, RUNS, Volume
+from kubeboot.components.control_plane.static_pod import RUNS, Volume
 from kubeboot.components.etcd import local_member
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, ExternalEtcd
@@ -15,12 +15,13 @@ from kubeboot.engine.step import Check, ConfiguredUnit, Drift, Impact, Ok, Step,
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import addresses, sealed
 from kubeboot.pki.addresses import loopback
 from kubeboot.steps import files as file_steps
 from kubeboot.steps.restarts import API_SERVER, read_api_server
 
-_MOUNTED = (PKI, "/etc/ssl/certs", "/etc/pki/ca-trust", "/etc/pki/tls/certs")
+_MOUNTED = (PKI_DIR, "/etc/ssl/certs", "/etc/pki/ca-trust", "/etc/pki/tls/certs")
 """The directories that the API server's container mounts anyway."""
 _STACKED = tuple((addresses.url(address, CLIENT_PORT),) for address in ("127.0.0.1", "::1"))
 
@@ -80,7 +81,7 @@ class EnsureClientFile(file_steps.EnsureFile):
 
     def check(self, view: View, values: Values) -> Check:
         stat = view.host.stat(self.path)
-        is_provided = stat and (not _is_below(self.path, (PKI,)) or stat.kind == "link" or stat.uid != 0)
+        is_provided = stat and (not _is_below(self.path, (PKI_DIR,)) or stat.kind == "link" or stat.uid != 0)
         return Ok() if is_provided and view.host.read(self.path) == self.data else super().check(view, values)
 
 

@@ -16,8 +16,9 @@ from kubeboot.kube.clients.http import Endpoint
 from kubeboot.kube.etcd import etcd_log
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, PEER_PORT
 from kubeboot.kube.objects.machine_identity import MachineIdentity
+from kubeboot.paths import MANIFEST_DIR
 from kubeboot.pki import addresses
-from kubeboot.steps.restarts import MANIFEST_DIR, read_api_server
+from kubeboot.steps.restarts import read_api_server
 
 REPAIR_DIR = f"{journal.STATE_DIR}/etcd-repair"
 """Exists while a restore or a recovery is unfinished."""

@@ -29,9 +29,9 @@ from kubeboot.host.cri.commands import ETCD_TOOL
 from kubeboot.host.model import CONTAINER_PREFIX
 from kubeboot.host.shell import lock_files
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
-from kubeboot.pki.profiles import PKI_DIRECTORY
 from kubeboot.steps import files, units
 from kubeboot.steps.node_service import NodeService
 from kubeboot.steps.restarts import INPUTS_ANNOTATION
@@ -132,7 +132,7 @@ def describe_remaining(view: HostView, undos: Iterable[tuple[str, Undo]]) -> str
     places = ", ".join(f"{directory} ({len(names)})" for directory, names in left.items())
     return (
         f"etcd snapshots remain in {places} and contain the cluster's Secrets. They can be restored only "
-        f"with the keys in {PKI_DIRECTORY}, which are lost with the last control plane unless you first run "
+        f"with the keys in {PKI_DIR}, which are lost with the last control plane unless you first run "
         f"`kubeboot backup create FILE`. {' '.join(_advise_removal(view, left))}"
     )
 

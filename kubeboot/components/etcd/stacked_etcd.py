@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from kubeboot import render
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.control_plane import availability, static_pod
-from kubeboot.components.control_plane.static_pod import PKI, EnsureStaticPod, StaticPod, Volume
+from kubeboot.components.control_plane.static_pod import EnsureStaticPod, StaticPod, Volume
 from kubeboot.components.etcd import data, local_member
 from kubeboot.config import derived, etcd_flags, memory
 from kubeboot.config.node import NodeSettings
@@ -18,6 +18,7 @@ from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, PEER_PORT
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.steps import files
@@ -25,7 +26,7 @@ from kubeboot.steps.restarts import INPUTS_ANNOTATION
 
 METRICS_PORT = local_member.METRICS_PORT
 MANIFEST = "etcd/manifest"
-CERTIFICATES = f"{PKI}/etcd"
+CERTIFICATES = f"{PKI_DIR}/etcd"
 ADVERTISED = "kubeadm.kubernetes.io/etcd.advertise-client-urls"
 """kubeadm finds the members by this annotation."""
 

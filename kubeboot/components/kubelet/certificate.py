@@ -22,16 +22,17 @@ from kubeboot.engine.step import Check, Drift, Later, Ok, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import Object
+from kubeboot.kube.objects import object_status
+from kubeboot.paths import KUBELET_PKI_DIR
 from kubeboot.pki import build, inspect, pem, profiles
-from kubeboot.steps import files, waits
+from kubeboot.steps import files
 from kubeboot.steps.restarts import KUBELET_UNIT
 from kubeboot.steps.units import undo_unit
 
-STORE = "/var/lib/kubelet/pki"
-CURRENT_LINK = f"{STORE}/kubelet-client-current.pem"
-SERVER_LINK = f"{STORE}/kubelet-server-current.pem"
+CURRENT_LINK = f"{KUBELET_PKI_DIR}/kubelet-client-current.pem"
+SERVER_LINK = f"{KUBELET_PKI_DIR}/kubelet-server-current.pem"
 """A worker's serving certificate, which its kubelet requests and renews itself."""
-OWN_FILE = f"{STORE}/kubelet-client-kubeboot.pem"
+OWN_FILE = f"{KUBELET_PKI_DIR}/kubelet-client-kubeboot.pem"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -113,7 +114,7 @@ def undo(view: View) -> tuple[Undo, ...]:
 
 
 def _target(text: str) -> str:
-    return posixpath.join(STORE, text)
+    return posixpath.join(KUBELET_PKI_DIR, text)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
@@ -187,7 +188,7 @@ def client_request(
 
 def refusal_reason(csr: Object) -> str | None:
     """Return why the CSR was denied or failed, or None if it was not."""
-    for condition in waits.conditions(csr):
+    for condition in object_status.conditions(csr):
         if condition.get("type") in ("Denied", "Failed"):
             return f"{condition['type'].lower()}: {condition.get('message') or condition.get('reason', '')}"
     return None
@@ -204,7 +205,7 @@ def issued_certificate(csr: Object) -> bytes | None:
 # It takes two steps, with the engine's wait between them. The private key is written before the request is
 # created, and the request's name is derived from the key, so a run can resume after an interruption.
 
-KEY = f"{STORE}/kubelet-client.key.tmp"
+KEY = f"{KUBELET_PKI_DIR}/kubelet-client.key.tmp"
 """The kubelet itself keeps its key at the same path while it waits."""
 DEADLINE = 60.0
 """Seconds to wait for the cluster to sign the certificate."""
@@ -236,7 +237,7 @@ class Issued:
                 hint="run the same command again to create a new certificate signing request",
                 reason="KB_CSR_REFUSED",
             )
-        approved = any(condition.get("type") == "Approved" for condition in waits.conditions(csr))
+        approved = any(condition.get("type") == "Approved" for condition in object_status.conditions(csr))
         return (
             None
             if issued_certificate(csr)

@@ -9,11 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from kubeboot.host.api import HostTarget, HostView
+from kubeboot.paths import KUBELET_DIR
 from kubeboot.steps import restarts
 
-CPU = "/var/lib/kubelet/cpu_manager_state"
-MEMORY = "/var/lib/kubelet/memory_manager_state"
-OUTDATED = "/var/lib/kubelet/kubeboot-outdated-checkpoints"
+CPU = f"{KUBELET_DIR}/cpu_manager_state"
+MEMORY = f"{KUBELET_DIR}/memory_manager_state"
+OUTDATED = f"{KUBELET_DIR}/kubeboot-outdated-checkpoints"
 
 
 def read_outdated(host: HostView) -> list[str]:

@@ -10,6 +10,7 @@ from kubeboot.components.network import coredns, kube_proxy
 from kubeboot.config import component_schema, derived, security, syntax
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
+from kubeboot.paths import MANIFEST_DIR, PKI_DIR
 
 LOCAL_LB = ("kubeboot.io/local-lb", "static")
 """The label of nodes with their own haproxy; a DaemonSet runs it on the others."""
@@ -22,7 +23,7 @@ NodeRestriction keeps kubelets from changing labels with such a name.
 IPV6_ADDRESS = "kubeboot.node-restriction.kubernetes.io/ipv6-address"
 """The label with a worker's IPv6 address, written in full with `-`, because labels cannot have colons."""
 
-SERVING_CERTIFICATE = "/etc/kubernetes/pki/kubelet-server"
+SERVING_CERTIFICATE = f"{PKI_DIR}/kubelet-server"
 """The path, without suffix, of a control plane's kubelet serving certificate, which it issues itself."""
 
 RESYNC = "10s"
@@ -75,7 +76,7 @@ def _defaults(spec: ClusterSpec) -> dict[str, Any]:
         "authentication": {
             "anonymous": {"enabled": False},
             "webhook": {"cacheTTL": _ZERO, "enabled": True},
-            "x509": {"clientCAFile": "/etc/kubernetes/pki/ca.crt"},
+            "x509": {"clientCAFile": f"{PKI_DIR}/ca.crt"},
         },
         "authorization": {
             "mode": "Webhook",
@@ -104,7 +105,7 @@ def _defaults(spec: ClusterSpec) -> dict[str, Any]:
         "rotateCertificates": True,
         "serializeImagePulls": False,
         **({"serverTLSBootstrap": True} if _asks_for_certificate(spec) else {}),
-        "staticPodPath": "/etc/kubernetes/manifests",
+        "staticPodPath": MANIFEST_DIR,
         **security.kubelet_fields(spec),
     }
     return {**_KIND, **dict(sorted(fields.items()))}

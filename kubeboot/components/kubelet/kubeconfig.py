@@ -13,11 +13,12 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Later, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
+from kubeboot.paths import KUBERNETES_DIR
 from kubeboot.pki import kubeconfig, profiles
 from kubeboot.pki.kubeconfig import Kubeconfig
 from kubeboot.steps import files
 
-PATH = f"{profiles.KUBECONFIG_DIRECTORY}/kubelet.conf"
+PATH = f"{KUBERNETES_DIR}/kubelet.conf"
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

@@ -22,11 +22,11 @@ from kubeboot.engine.step import Blocked, Check, ConfiguredUnit, Drift, Ok, Step
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Unit
+from kubeboot.paths import KUBELET_DIR, MANIFEST_DIR
 from kubeboot.steps import artifacts, files, restarts, units
 
-DATA_DIR = "/var/lib/kubelet"
-CONFIG = f"{DATA_DIR}/config.yaml"
-CONFIG_DIR = f"{DATA_DIR}/config.yaml.d"
+CONFIG = f"{KUBELET_DIR}/config.yaml"
+CONFIG_DIR = f"{KUBELET_DIR}/config.yaml.d"
 NODE_CONFIG = f"{CONFIG_DIR}/10-kubeboot.conf"
 ADOPTED_CONFIG = f"{CONFIG_DIR}/20-adopted.conf"
 """An adopted machine's settings beyond the shared configuration. The file is user-managed afterwards."""
@@ -34,8 +34,8 @@ ENVIRONMENT_FILES = ("/etc/default/kubelet", "/etc/sysconfig/kubelet")
 """Files for users' own flags; the last one that sets KUBELET_EXTRA_ARGS counts."""
 EXTRA_FLAGS_VARIABLE = "KUBELET_EXTRA_ARGS"
 FLAGS_VARIABLE = "KUBELET_KUBEADM_ARGS"
-INSTANCE_CONFIG = f"{DATA_DIR}/instance-config.yaml"
-FLAGS = f"{DATA_DIR}/kubeadm-flags.env"
+INSTANCE_CONFIG = f"{KUBELET_DIR}/instance-config.yaml"
+FLAGS = f"{KUBELET_DIR}/kubeadm-flags.env"
 UNIT = restarts.KUBELET_UNIT
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
 KUBEADM_FILE = f"/etc/systemd/system/{UNIT}.d/10-kubeadm.conf"
@@ -101,7 +101,7 @@ class RunKubelet(units.EnsureUnit):
             hint = (
                 "systemd did not read that file: check that `systemctl cat kubelet` still has it as an "
                 "EnvironmentFile; with SELinux, `ausearch -m avc -c systemd` shows a denial, and "
-                f"{DATA_DIR} needs the label of the package container-selinux"
+                f"{KUBELET_DIR} needs the label of the package container-selinux"
             )
         error = Blocked(
             f"the kubelet {problem}", f"{hint}; then run the same command again", "KB_KUBELET_FLAGS"
@@ -237,7 +237,7 @@ def manifest_dir_step(node: NodeSettings) -> Step:
         id="kubelet/manifest-dir",
         title="Create the directory for static pods",
         on=node.name,
-        path=restarts.MANIFEST_DIR,
+        path=MANIFEST_DIR,
         requires=frozenset({"kubelet/unit"}),
     )
 

@@ -18,11 +18,12 @@ from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.objects.names import shortened
+from kubeboot.paths import KUBELET_DIR
 from kubeboot.steps import kubelet_restart
 
-PULLING = "/var/lib/kubelet/image_manager/pulling"
+PULLING = f"{KUBELET_DIR}/image_manager/pulling"
 """One file for each image that the kubelet is pulling, or was pulling when it exited."""
-PULLED = "/var/lib/kubelet/image_manager/pulled"
+PULLED = f"{KUBELET_DIR}/image_manager/pulled"
 """One file for each image that the kubelet has pulled, with the Secrets that allow its use."""
 
 

@@ -12,9 +12,9 @@ from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.step import Step, StepRef
+from kubeboot.paths import MANIFEST_DIR
 from kubeboot.steps import artifacts, units
 from kubeboot.steps import files as file_steps
-from kubeboot.steps.restarts import MANIFEST_DIR
 
 DROP_IN = f"{kubelet_service.UNIT_FILE}.d/10-kubeboot-standalone.conf"
 

@@ -11,7 +11,7 @@ from collections.abc import Container, Iterable, Sequence
 from kubeboot import render, waiting
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.control_plane import static_pod
-from kubeboot.components.control_plane.static_pod import PKI, EnsureStaticPod, Probe, StaticPod, Volume
+from kubeboot.components.control_plane.static_pod import EnsureStaticPod, Probe, StaticPod, Volume
 from kubeboot.components.load_balancer import haproxy_machine
 from kubeboot.config import endpoint, memory
 from kubeboot.config.node import NodeSettings
@@ -24,6 +24,7 @@ from kubeboot.host.api import HostTarget, HostView
 from kubeboot.kube.clients import client
 from kubeboot.kube.clients.http import Endpoint
 from kubeboot.kube.objects.cluster import NodeInfo
+from kubeboot.paths import KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.pki.profiles import SERVER_NAME
@@ -33,13 +34,13 @@ from kubeboot.steps.node_service import Helper, NodeService
 Backend = tuple[str, str, int]
 """An API server: its node's name, address and port."""
 
-CONFIG = "/etc/kubernetes/haproxy/haproxy.cfg"
+CONFIG = f"{KUBERNETES_DIR}/haproxy/haproxy.cfg"
 """haproxy's configuration: the base file and the servers."""
-BASE_CONFIG = "/etc/kubernetes/haproxy/haproxy.base.cfg"
+BASE_CONFIG = f"{KUBERNETES_DIR}/haproxy/haproxy.base.cfg"
 """The configuration without the servers."""
 RUN_DIR = "/run/haproxy"
 MAX_CONNECTIONS = 4000
-CA = f"{PKI}/ca.crt"
+CA = f"{PKI_DIR}/ca.crt"
 _SERVER_LINE = b"    server "
 USER = 99
 """The user in upstream's image; any user other than root works."""
@@ -457,7 +458,7 @@ class ApiServerAnswers:
     def unmet_reason(self, view: View, values: Values) -> str | None:
         url, ca_certificate = addresses.url(self.address, self.port), view.host.read(CA) or b""
         api_server = Endpoint(url, ca_certificate, tls_server_name=SERVER_NAME)
-        is_installed = all(view.host.read(f"{restarts.MANIFEST_DIR}/{name}.yaml") for name in self.pods)
+        is_installed = all(view.host.read(f"{MANIFEST_DIR}/{name}.yaml") for name in self.pods)
         with contextlib.nullcontext() if is_installed else waiting.probing():  # a failure is expected
             return client.readiness_problem(api_server, view.host.dial)
 

@@ -11,7 +11,6 @@ import dataclasses
 from collections.abc import Iterable, Mapping
 
 from kubeboot import render
-from kubeboot.components.control_plane.static_pod import PKI
 from kubeboot.components.kubelet import config
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config import endpoint
@@ -20,6 +19,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import Object
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import addresses
 from kubeboot.steps import objects
 
@@ -82,7 +82,7 @@ def values(spec: ClusterSpec) -> Mapping[str, object]:
         "port": spec.load_balancer.port,
         "health": haproxy.health_port(spec),
         "user": haproxy.USER,
-        "pki": PKI,
+        "pki": PKI_DIR,
     }
 
 

@@ -16,11 +16,12 @@ from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView
+from kubeboot.paths import KUBERNETES_DIR
 from kubeboot.pki import addresses, build, kubeconfig, profiles, tokens
 from kubeboot.steps import files, objects
 
-KUBECONFIG = f"{profiles.KUBECONFIG_DIRECTORY}/load-balancer.conf"
-TOKEN = f"{profiles.KUBECONFIG_DIRECTORY}/load-balancer.token"
+KUBECONFIG = f"{KUBERNETES_DIR}/load-balancer.conf"
+TOKEN = f"{KUBERNETES_DIR}/load-balancer.token"
 MODE = 0o600
 
 

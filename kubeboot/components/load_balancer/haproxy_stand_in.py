@@ -21,6 +21,7 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.model import CONTAINER_PREFIX, StandaloneContainer, container_log
 from kubeboot.kube.clients.api import ApiAccessDenied, NoApiServer
+from kubeboot.paths import MANIFEST_DIR
 from kubeboot.steps import containers, pod_logs, restarts, waits
 
 START = "load-balancer/stand-in"
@@ -30,7 +31,7 @@ CONTAINER_ID = f"{CONTAINER_PREFIX}haproxy"
 LOG = container_log(CONTAINER_ID)
 LIFETIME = 120
 """Seconds after which the stand-in exits, because nothing updates its servers after an interrupted run."""
-_MANIFEST = f"{restarts.MANIFEST_DIR}/haproxy.yaml"
+_MANIFEST = f"{MANIFEST_DIR}/haproxy.yaml"
 _CONFIG = "/haproxy.cfg"
 """Differs from the pod's path, which the updater uses to find the process to reload."""
 _CONNECTIONS = 200

@@ -14,12 +14,12 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Step
 from kubeboot.host.api import HostView
+from kubeboot.paths import KUBERNETES_DIR, MANIFEST_DIR
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.steps import files, waits
-from kubeboot.steps.restarts import MANIFEST_DIR
 
-DIRECTORY = "/etc/kubernetes/keepalived"
+DIRECTORY = f"{KUBERNETES_DIR}/keepalived"
 CONFIG = f"{DIRECTORY}/keepalived.conf"
 MANIFEST = "virtual-ip/manifest"
 INSTANCE = "kubeboot"

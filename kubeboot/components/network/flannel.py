@@ -22,6 +22,7 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.host.model import Process
 from kubeboot.kube.clients.api import ApiUnavailable, ApiView, Object
+from kubeboot.paths import KUBERNETES_DIR
 from kubeboot.pki import addresses
 from kubeboot.steps import files, objects, restarts, waits
 
@@ -337,7 +338,7 @@ def address_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
 # points to the machine's own API server, so that the first one's network starts before there is a load
 # balancer. On a worker it points to the cluster's endpoint.
 
-NODE_KUBECONFIG = "/etc/kubernetes/network.conf"
+NODE_KUBECONFIG = f"{KUBERNETES_DIR}/network.conf"
 
 
 def node_kubeconfig(spec: ClusterSpec) -> str:

@@ -17,9 +17,9 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.host.routes import read_routes
 from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.cluster import node_addresses, pod_ranges
 from kubeboot.kube.objects.names import shortened
-from kubeboot.steps import waits
 
 MANAGED = "flannel.alpha.coreos.com/kube-subnet-manager"
 """Marks a Node that flannel has routes to. flannel ignores all updates of a Node where it is not `true`."""
@@ -87,7 +87,7 @@ def _name_of_silent(node: Object) -> str:
     annotations = node["metadata"].get("annotations") or {}
     announcement = _IPV6_PEER if annotations.get(BACKEND_TYPE) == WIREGUARD.name else _ADDRESS
     is_silent = MANAGED in annotations and announcement not in annotations
-    return str(node["metadata"]["name"]) if is_silent and waits.is_ready(node) else ""
+    return str(node["metadata"]["name"]) if is_silent and object_status.is_ready(node) else ""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -118,7 +118,7 @@ def read_ipv6_ranges(api: ApiView) -> dict[str, tuple[str, ...]]:
 
     def keep(node: Object) -> tuple[str, tuple[str, ...]]:
         meta = node["metadata"]
-        is_routed = _ADDRESS in (meta.get("annotations") or {}) and waits.is_ready(node)
+        is_routed = _ADDRESS in (meta.get("annotations") or {}) and object_status.is_ready(node)
         return meta["name"], tuple(part for part in pod_ranges(node) if is_routed and ":" in part)
 
     return dict(api.list("v1", "Node", keep=keep))

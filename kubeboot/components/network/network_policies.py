@@ -18,9 +18,10 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.cluster import without_images
 from kubeboot.kube.objects.names import list_names
-from kubeboot.steps import objects, waits
+from kubeboot.steps import objects
 
 NAME = "kube-network-policies"
 PHASE = "network-policies"
@@ -151,7 +152,7 @@ class EnforcerEnded:
         alive = {
             node["metadata"]["name"]
             for node in view.api.list("v1", "Node", keep=without_images)
-            if waits.is_ready(node)
+            if object_status.is_ready(node)
         }
         pods = view.api.list("v1", "Pod", KUBE_SYSTEM, LABELS)
         left = sum(pod.get("spec", {}).get("nodeName") in alive for pod in pods)

@@ -22,6 +22,7 @@ from kubeboot.engine.step import Blocked, Check, Drift, Impact, Ok, Step, Target
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.model import CONTAINER_PREFIX, Container, IptablesTable, Mount
+from kubeboot.paths import KUBELET_DIR
 from kubeboot.steps import files
 
 
@@ -229,9 +230,9 @@ def _tables(view: View, names: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
 # Pods: containers and their shims, control groups, mounts.
 
 NETNS = "/run/netns/cni-"
-MOUNT_ROOTS = ("/var/lib/kubelet/", f"{containerd.RUN_DIR}/", f"{containerd.DATA_DIR}/", NETNS)
+MOUNT_ROOTS = (f"{KUBELET_DIR}/", f"{containerd.RUN_DIR}/", f"{containerd.DATA_DIR}/", NETNS)
 _POD_MOUNT_ROOTS = (
-    "/var/lib/kubelet/",
+    f"{KUBELET_DIR}/",
     f"{containerd.RUN_DIR}/io.containerd.runtime.v2.task/{containerd.NAMESPACE}/",
     f"{containerd.RUN_DIR}/io.containerd.grpc.v1.cri/",
     NETNS,

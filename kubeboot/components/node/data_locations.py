@@ -20,6 +20,7 @@ from kubeboot.config import containerd
 from kubeboot.engine.step import Blocked, Check, Ok, Step, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
+from kubeboot.paths import KUBELET_DIR
 from kubeboot.steps import restarts
 from kubeboot.steps.files import EnsureFile
 
@@ -110,7 +111,7 @@ class _Location:
 
 _ORPHANS = "the running containers would be orphaned, and their pods would be started a second time"
 _KUBELET = _Location(
-    _flags({"--root-dir": kubelet_service.DATA_DIR}),
+    _flags({"--root-dir": KUBELET_DIR}),
     lambda host, value: bool(host.listdir(f"{value}/pods")) and _runs_containers(host, value),
     "running pods would lose their volumes",
     "move the flag from that file into KUBELET_EXTRA_ARGS in /etc/default/kubelet, or reset the machine",

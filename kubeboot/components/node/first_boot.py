@@ -6,7 +6,7 @@ import posixpath
 
 from kubeboot.engine.undo import RemoveDir, RemovePath, RemoveTree, RestoreUnit, Undo
 from kubeboot.host.api import HostView
-from kubeboot.pki.profiles import PKI_DIRECTORY
+from kubeboot.paths import PKI_DIR
 
 UNIT = "kubeboot-first-boot.service"
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
@@ -14,10 +14,10 @@ DIRECTORY = "/var/lib/kubeboot-first-boot"
 CA_MARKER = "ca-installed"
 """This file in DIRECTORY shows that the cluster CA came from the user data."""
 _REMOVE_CA: tuple[Undo, ...] = (
-    RemovePath(f"{PKI_DIRECTORY}/ca.key"),
-    RemovePath(f"{PKI_DIRECTORY}/ca.crt"),
-    RemoveDir(PKI_DIRECTORY),
-    RemoveDir(posixpath.dirname(PKI_DIRECTORY)),
+    RemovePath(f"{PKI_DIR}/ca.key"),
+    RemovePath(f"{PKI_DIR}/ca.crt"),
+    RemoveDir(PKI_DIR),
+    RemoveDir(posixpath.dirname(PKI_DIR)),
 )
 
 

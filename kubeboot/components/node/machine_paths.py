@@ -14,13 +14,14 @@ from typing import Any, Literal
 
 from kubeboot import render
 from kubeboot.components.control_plane import control_plane_pods, static_pod
-from kubeboot.components.control_plane.static_pod import PKI, StaticPod
+from kubeboot.components.control_plane.static_pod import StaticPod
 from kubeboot.components.etcd import data, stacked_etcd
 from kubeboot.components.kubelet import config as kubelet_config
 from kubeboot.config import derived
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.patches import user_patches
 from kubeboot.config.spec import ClusterSpec
+from kubeboot.paths import KUBELET_DIR, KUBERNETES_DIR, PKI_DIR
 from kubeboot.pki import profiles
 from kubeboot.steps.files import EnsureFile
 
@@ -86,11 +87,11 @@ def list_paths(spec: ClusterSpec, node: NodeSettings) -> tuple[MachinePath, ...]
 
 def _written_paths(spec: ClusterSpec, node: NodeSettings) -> set[str]:
     """Return kubeboot's files and their directories. The files for an external etcd are checked elsewhere."""
-    paths = {f"{PKI}/ca.crt", node.resolv_conf, f"{control_plane_pods.KUBERNETES_DIR}/kubelet.conf"}
+    paths = {f"{PKI_DIR}/ca.crt", node.resolv_conf, f"{KUBERNETES_DIR}/kubelet.conf"}
     if node.role in ("control_plane", "etcd"):
         rows = (*profiles.AUTHORITIES, *profiles.CERTIFICATES)
-        paths |= {f"{PKI}/{row.file}.{suffix}" for row in rows for suffix in ("crt", "key")}
-        paths |= {f"{PKI}/sa.key", f"{PKI}/sa.pub", spec.etcd.data_dir, data.LINK}
+        paths |= {f"{PKI_DIR}/{row.file}.{suffix}" for row in rows for suffix in ("crt", "key")}
+        paths |= {f"{PKI_DIR}/sa.key", f"{PKI_DIR}/sa.pub", spec.etcd.data_dir, data.LINK}
         paths |= {row.path for row in profiles.IDENTITIES}
         paths |= {profiles.component_kubeconfig(row.name) for row in profiles.IDENTITIES if row.local}
         paths |= {value for _, value in derived.encryption_flags(spec)}
@@ -109,9 +110,7 @@ def _node_paths(spec: ClusterSpec, node: NodeSettings) -> Iterator[MachinePath]:
     settings = user_patches.apply(kubelet_config.kubelet_config(spec), patches) if patches else spec.kubelet
     for field, flag in _KUBELET_FIELDS.items():
         if settings.get(field) and flag not in dict(node.kubelet_arguments):
-            yield MachinePath(
-                "kubelet", f"kubelet.{field}", posixpath.join("/var/lib/kubelet", settings[field])
-            )
+            yield MachinePath("kubelet", f"kubelet.{field}", posixpath.join(KUBELET_DIR, settings[field]))
     yield from flag_paths("kubelet", node.kubelet_arguments)
 
 

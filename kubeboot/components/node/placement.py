@@ -7,10 +7,10 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, kubelet_version
 from kubeboot.kube.objects.selectors import selects_labels, selects_node
 from kubeboot.kube.records.upgrade_record import CORDONED
-from kubeboot.steps import waits
 
 Terms = Sequence[Mapping[str, Any]]
 """The terms of a required node affinity."""
@@ -190,7 +190,7 @@ def can_move_pods(node: NodeState, nodes: Iterable[NodeState]) -> bool:
 
 def reports(node: Object) -> bool:
     """Return whether the Node's kubelet reports its status, even if that is NotReady."""
-    return waits.condition_status(node, "Ready") in ("True", "False")
+    return object_status.condition_status(node, "Ready") in ("True", "False")
 
 
 def is_exempt(obj: Object) -> bool:
@@ -203,11 +203,11 @@ def node_of(node: Object) -> NodeState:
     taints = (node.get("spec") or {}).get("taints") or ()
     spec, labels = node.get("spec") or {}, node["metadata"].get("labels") or {}
     annotations = node["metadata"].get("annotations") or {}
-    problem = waits.condition_message(node, "Ready") or "the kubelet has not reported its status"
+    problem = object_status.condition_message(node, "Ready") or "the kubelet has not reported its status"
     return NodeState(
         node["metadata"]["name"],
         CONTROL_PLANE_LABEL in labels,
-        None if waits.is_ready(node) else problem,
+        None if object_status.is_ready(node) else problem,
         kubelet_version(node),
         not spec.get("unschedulable"),
         frozenset(Taint(t["key"], t.get("value") or "", t["effect"]) for t in taints if t["effect"] != _SOFT),

@@ -21,10 +21,10 @@ from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.etcd.etcd_api import EtcdView, Member
 from kubeboot.kube.etcd.lease import LEASE
 from kubeboot.kube.etcd.stored_api import StoredApi
-from kubeboot.kube.objects import cluster, configmaps
+from kubeboot.kube.objects import cluster, configmaps, object_status
 from kubeboot.kube.objects.names import shortened
 from kubeboot.pki import addresses, build
-from kubeboot.steps import objects, waits
+from kubeboot.steps import objects
 
 IN_USE = "KB_ENDPOINT_IN_USE"
 _UPDATE_SECONDS = 75.0
@@ -109,7 +109,7 @@ class ClientsCanSwitch:
         spec = cluster.cluster_spec(api)
         if endpoint.runs_haproxy(spec, "load_balancer") and not self.checked.load_balancers:
             return "the load balancers look for new API servers once a minute"
-        names = [_name(node) for node in self.unchecked_workers(api) if waits.is_ready(node)]
+        names = [_name(node) for node in self.unchecked_workers(api) if object_status.is_ready(node)]
         if names and endpoint.runs_haproxy(spec, "worker"):
             return f"haproxy on {shortened(names)} looks for new API servers once a minute"
         return None
@@ -186,7 +186,9 @@ class ReleaseApiServer(Step):
             yield f"kubeboot cannot check that {host} leads to a control plane other than {server.node}"
         # A Node becomes NotReady about a minute after its machine has stopped.
         informed = server.alternative_since(api) + 2 * _UPDATE_SECONDS
-        absent = [_name(n) for n in workers if not waits.is_ready(n) and _last_transition(n) < informed]
+        absent = [
+            _name(n) for n in workers if not object_status.is_ready(n) and _last_transition(n) < informed
+        ]
         if absent and endpoint.runs_haproxy(spec, "worker"):
             yield (
                 f"haproxy on {shortened(absent)} could not be checked, and may list no other control plane "
@@ -198,7 +200,7 @@ def _read_clock(api: ApiView, node: Object) -> float:
     """Return the time on the Node's machine, which also dates its pods, from its last heartbeat."""
     leases = api.list(*LEASE, "kube-node-lease", fields=f"metadata.name={_name(node)}")
     renewed = next((each.get("spec", {}).get("renewTime") for each in leases), None)
-    return _seconds(renewed) if renewed and waits.is_ready(node) else build.utc_now().timestamp()
+    return _seconds(renewed) if renewed and object_status.is_ready(node) else build.utc_now().timestamp()
 
 
 def _serves_since(api: ApiView, node: Object) -> float:

@@ -13,8 +13,9 @@ from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.names import shortened
-from kubeboot.steps import connections, waits
+from kubeboot.steps import connections
 
 OUT_OF_SERVICE = {"key": "node.kubernetes.io/out-of-service", "value": "removed", "effect": "NoExecute"}
 """The taint for a machine that is down, so that its volumes can be attached to other machines at once."""
@@ -134,7 +135,7 @@ def _kept_volumes(api: ApiView, node: str, is_drained: bool) -> frozenset[str]:
         api.get("v1", "PersistentVolumeClaim", claim, pod["metadata"]["namespace"])
         for pod in drain.pods_on_node(api, node)
         if replicas.replica_of(pod).stays or (is_drained and "deletionTimestamp" not in pod["metadata"])
-        if not waits.has_ended(pod)
+        if not object_status.has_ended(pod)
         for claim in _claims(pod)
     )
     return frozenset(filter(None, (claim["spec"].get("volumeName") for claim in claims if claim)))

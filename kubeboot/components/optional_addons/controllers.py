@@ -14,11 +14,10 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import Api, ApiView, Object
-from kubeboot.kube.objects import resources
+from kubeboot.kube.objects import object_status, resources
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
 from kubeboot.kube.objects.names import full_name, shortened
 from kubeboot.kube.records.addon_records import LABEL, ObjectKey
-from kubeboot.steps import waits
 from kubeboot.steps.objects import ApiStep, repeat_on_conflict
 
 Taint = tuple[str, str]
@@ -65,7 +64,7 @@ def has_room(api: ApiView, controller: Object) -> bool:
 
 def _requests_on(api: ApiView, node: Object) -> Iterator[resources.Amounts]:
     pods = api.list("v1", "Pod", fields=f"spec.nodeName={node['metadata']['name']}")
-    return (resources.requests(pod["spec"]) for pod in pods if not waits.has_ended(pod))
+    return (resources.requests(pod["spec"]) for pod in pods if not object_status.has_ended(pod))
 
 
 def tolerated(controller: Object) -> set[Taint]:

@@ -36,6 +36,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import CLUSTER, Blocked, Check, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiError, ApiView, Object
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.records import addon_records
 from kubeboot.kube.records.addon_records import ObjectKey, Record, record_of
 from kubeboot.steps import waits
@@ -453,7 +454,7 @@ class RequireImages(ApiStep):
             name, reported = node["metadata"]["name"], (node.get("status") or {}).get("images") or ()
             is_given = self.receivers is None or name in self.receivers
             needed = [image for image in self.images if not (is_given and image in self.given)]
-            if waits.is_ready(node) and 0 < len(reported) < _MAX_REPORTED_IMAGES:
+            if object_status.is_ready(node) and 0 < len(reported) < _MAX_REPORTED_IMAGES:
                 present = {alias for image in reported for alias in image.get("names") or ()}
                 yield name, tuple(image for image in needed if image not in present)
 

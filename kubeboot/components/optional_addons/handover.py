@@ -18,11 +18,11 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Ok, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.objects.selectors import selects
 from kubeboot.kube.records import addon_records
 from kubeboot.kube.records.addon_records import LABEL, ObjectKey
-from kubeboot.steps import waits
 from kubeboot.steps.objects import ApiStep
 
 RIGHTS = ("ServiceAccount", "Role", "RoleBinding", "ClusterRole", "ClusterRoleBinding")
@@ -89,7 +89,7 @@ class Handover:
             node,
             _account(pod),
             ObjectKey.of(workload),
-            waits.has_ended(pod),
+            object_status.has_ended(pod),
             "deletionTimestamp" in meta,
         )
 
@@ -186,11 +186,11 @@ def _is_available(deployment: Object) -> bool:
 
 
 def _name_if_ready(node: Object) -> str:
-    return str(node["metadata"]["name"]) if waits.is_ready(node) else ""
+    return str(node["metadata"]["name"]) if object_status.is_ready(node) else ""
 
 
 def _is_unschedulable_controller(pod: Object) -> bool:
-    is_refused = any(each.get("reason") == "Unschedulable" for each in waits.conditions(pod))
+    is_refused = any(each.get("reason") == "Unschedulable" for each in object_status.conditions(pod))
     return is_refused and controllers.selects_control_planes(pod)
 
 

@@ -13,6 +13,7 @@ from kubeboot.config.addons import Addon, Question
 from kubeboot.engine.step import View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiError, ApiUnavailable, ApiView, Object
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.records.addon_records import LABEL, ObjectKey
 from kubeboot.steps import waits
 
@@ -68,7 +69,7 @@ def _rollout_problem(api: ApiView, key: ObjectKey) -> str | None:
     if live is None:
         return f"{key} does not exist"
     status, spec = live.get("status") or {}, live.get("spec") or {}
-    if not waits.is_observed(live):
+    if not object_status.is_observed(live):
         return f"{key}: its controller has not observed the latest change yet"
     if key.kind == "DaemonSet":
         wanted, old = status.get("desiredNumberScheduled", 0), 0

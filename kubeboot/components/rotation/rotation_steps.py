@@ -25,6 +25,7 @@ from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap import uploaded_certs
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.records.rotation_record import Rotation
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import authority_chain, build, inspect, pem, profiles, tokens
 from kubeboot.steps import files
 
@@ -39,7 +40,6 @@ SUBJECTS: Mapping[str, str] = {
 
 DIRECTORY = certificates.ROTATION_DIRECTORY
 """Holds both key pairs on every control plane until the rotation has finished."""
-_PKI = profiles.PKI_DIRECTORY
 
 _END = b"-----END CERTIFICATE-----\n"
 
@@ -121,7 +121,7 @@ def require_bridge(pairs: Pairs) -> None:
         problem = f"the CA cannot be cross-signed: {error}"
     if problem:
         raise errors.ConfigInvalid(
-            f"pods that trust only the current {_PKI}/ca.crt could not verify API servers during the CA "
+            f"pods that trust only the current {PKI_DIR}/ca.crt could not verify API servers during the CA "
             f"rotation: {problem}",
             hint="follow https://kubernetes.io/docs/tasks/tls/manual-rotation-of-ca-certificates/, which "
             "restarts all pods in between",
@@ -181,7 +181,7 @@ def shared_content(subject: str, use: Use) -> dict[str, bytes]:
     """Return the files that every control plane has, by path, in the order in which they are written."""
     if subject == ENCRYPTION:
         return {shared_certs.ENCRYPTION_CONFIG: _merge_encryption(use) if use.accepted else use.signer.key}
-    stem = f"{_PKI}/{SA if subject == SA else authority_row(subject).file}"
+    stem = f"{PKI_DIR}/{SA if subject == SA else authority_row(subject).file}"
     public = f"{stem}.pub" if subject == SA else f"{stem}.crt"
     bundle = b"".join(pair.certificate.rstrip() + b"\n" for pair in (use.signer, *use.accepted))
     first = authority_chain.first_certificate(use.signer.certificate)
@@ -219,7 +219,7 @@ class InstallShared(Step):
 
     def _changes(self, host: HostView) -> bool:
         """Return whether the set of accepted CAs changes."""
-        path = f"{_PKI}/{authority_row(self.subject).file}.crt"
+        path = f"{PKI_DIR}/{authority_row(self.subject).file}.crt"
         current = host.read(path)
         if not current:
             return False

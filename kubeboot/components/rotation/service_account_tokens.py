@@ -11,12 +11,14 @@ from kubeboot.components.node import drain
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.names import full_name
+from kubeboot.paths import KUBELET_PODS_DIR
 from kubeboot.pki import tokens
-from kubeboot.steps import restarts, waits
+from kubeboot.steps import restarts
 
 SECRET_TYPE = "kubernetes.io/service-account-token"  # noqa: S105 - no password
-_VOLUMES = "/var/lib/kubelet/pods/{uid}/volumes/kubernetes.io~projected/{volume}/{path}"
+_VOLUMES = f"{KUBELET_PODS_DIR}/{{uid}}/volumes/kubernetes.io~projected/{{volume}}/{{path}}"
 DEFAULT_SECONDS = 3607
 """The lifetime of a pod's default token. The kubelet renews the token after 80 % of it."""
 
@@ -39,7 +41,7 @@ def _token_sources(pod: Object) -> Iterator[tuple[str, Object]]:
 
 def _running_pods(api: ApiView, node: str) -> Iterator[Object]:
     for pod in drain.pods_on_node(api, node):
-        ended = waits.has_ended(pod)
+        ended = object_status.has_ended(pod)
         if not ended and "deletionTimestamp" not in pod["metadata"]:
             yield pod
 

@@ -23,6 +23,7 @@ from kubeboot.engine.step import Blocked, Check, Drift, Ok, Semaphore, Step, Tar
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
+from kubeboot.paths import KUBELET_DIR
 from kubeboot.render import toml_string
 from kubeboot.steps import artifacts, units
 from kubeboot.steps import files as file_steps
@@ -197,7 +198,7 @@ def _files(node: NodeSettings, catalog: Catalog, reader: units.UnitReader) -> tu
 # kubelet config.json within five minutes.
 
 CERTS = f"{CONFIG_DIR}/certs.d"
-KUBELET_CREDENTIALS = "/var/lib/kubelet/config.json"
+KUBELET_CREDENTIALS = f"{KUBELET_DIR}/config.json"
 MODE = 0o600
 _CREDENTIALS_STEP = "runtime/registry-credentials"
 _AUTHORIZATION = "header = { Authorization = "

@@ -14,6 +14,7 @@ from kubeboot import waiting
 from kubeboot.engine.step import Check, Drift, Ok, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.objects.selectors import label_selector
 from kubeboot.steps import waits
@@ -70,7 +71,7 @@ class ReplaceHeldPods(ApiStep):
         """After an API outage, the controller's cache lags, and it would recreate the outdated pod."""
         what = f"the controller to observe the change of {namespace}/{name}"
         hint = "run `kubectl -n kube-system logs -l component=kube-controller-manager` to see why"
-        self._await(api, (name, namespace), waits.is_observed, what, hint)
+        self._await(api, (name, namespace), object_status.is_observed, what, hint)
 
     def _await_successor(self, api: ApiView, namespace: str, name: str, node: str) -> None:
         def has_successor(daemon_set: Object) -> bool:
@@ -91,7 +92,7 @@ class ReplaceHeldPods(ApiStep):
 
 
 def _name_and_readiness(node: Object) -> tuple[str, bool]:
-    return node["metadata"]["name"], waits.is_ready(node)
+    return node["metadata"]["name"], object_status.is_ready(node)
 
 
 def _is_held_up(daemon_set: Object, silent: int) -> bool:
@@ -115,7 +116,7 @@ def _pods(api: ApiView, daemon_set: Object) -> list[_Pod]:
             return None
         is_current = waits.has_template_of(pod, daemon_set)
         node = pod.get("spec", {}).get("nodeName", "")
-        return _Pod(meta["name"], meta.get("uid", ""), node, is_current, waits.is_ready(pod))
+        return _Pod(meta["name"], meta.get("uid", ""), node, is_current, object_status.is_ready(pod))
 
     found = api.list("v1", "Pod", daemon_set["metadata"]["namespace"], label_selector(daemon_set), keep=keep)
     return [pod for pod in found if pod is not None]

@@ -21,6 +21,7 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM, SYSTEM_NAMESPACES
 from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.cluster import kubelet_version
 from kubeboot.kube.objects.names import full_name, shortened
 from kubeboot.kube.records.upgrade_record import CORDONED, held_until
@@ -261,7 +262,7 @@ class NodeUpgraded(waits.NodeReady):
     def _waiting_pod(self, view: View) -> str | None:
         own = addons.daemon_sets() | self.agents
         pods = (pod for pod, owner in daemon_pods(view.api, self.name) if owner in own)
-        waiting = next((pod for pod in pods if not waits.is_ready(pod)), None)
+        waiting = next((pod for pod in pods if not object_status.is_ready(pod)), None)
         return f"{full_name(waiting)} is not Ready" if waiting else None
 
 
@@ -301,7 +302,7 @@ def _unfinished_rollouts(api: ApiView, names: frozenset[tuple[str, str]], *, own
             continue
         wanted = status.get("desiredNumberScheduled", 0) - silent
         done = min(status.get("updatedNumberScheduled", 0), status.get("numberAvailable", 0))
-        if not waits.is_observed(each):
+        if not object_status.is_observed(each):
             yield f"{full_name(each)}: the DaemonSet controller has not observed the change yet"
         elif done < wanted:
             by_hand = each.get("spec", {}).get("updateStrategy", {}).get("type") == "OnDelete"
@@ -320,4 +321,4 @@ def describe_other_daemon_sets(api: ApiView) -> str:
 def describe_other_pods(api: ApiView, node: str) -> str:
     """List the pods of user-managed DaemonSets on a Node that are not Ready, or return ""."""
     others = (pod for pod, owner in daemon_pods(api, node) if owner not in addons.daemon_sets())
-    return shortened([full_name(pod) for pod in others if not waits.is_ready(pod)])
+    return shortened([full_name(pod) for pod in others if not object_status.is_ready(pod)])

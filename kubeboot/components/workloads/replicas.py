@@ -13,7 +13,7 @@ from kubeboot.components.node.placement import Constraints
 from kubeboot.components.workloads import pauses
 from kubeboot.kube.clients import built_in_kinds
 from kubeboot.kube.clients.api import ApiView, Object
-from kubeboot.steps import waits
+from kubeboot.kube.objects import object_status
 
 MIRROR = "kubernetes.io/config.mirror"
 TERMINATING, UNSCHEDULABLE = "Terminating", "Unschedulable"
@@ -170,7 +170,7 @@ def replica_of(pod: Object) -> Replica:
         workload = _shared(meta["namespace"], controller.name.removesuffix(suffix), "Deployment", "apps/v1")
     changes = (c.get("lastTransitionTime") for c in status.get("conditions") or () if c["type"] == "Ready")
     is_deleted, is_static = "deletionTimestamp" in meta, MIRROR in (meta.get("annotations") or {})
-    reason, details = ("", "") if waits.is_ready(pod) and not is_deleted else next(_problems(pod))
+    reason, details = ("", "") if object_status.is_ready(pod) and not is_deleted else next(_problems(pod))
     periods = (meta.get("deletionGracePeriodSeconds"), spec.get("terminationGracePeriodSeconds"), GRACE)
     grace = next(int(each) for each in periods if each is not None)
     owners = (each["kind"] for each in meta.get("ownerReferences") or ())
@@ -185,7 +185,7 @@ def replica_of(pod: Object) -> Replica:
         workload=workload,
         constraints=Constraints.of(pod),
         is_lasting=spec.get("restartPolicy", "Always") == "Always" and not is_static,
-        stays=is_static or controller.is_daemon_set or waits.has_ended(pod),
+        stays=is_static or controller.is_daemon_set or object_status.has_ended(pod),
         is_pinned=bool(placement.is_pinned(pod)),
         is_exempt=placement.is_exempt(pod),
         is_unmanaged=controller.kind == "Pod" and "Node" not in owners,
@@ -198,7 +198,7 @@ def replica_of(pod: Object) -> Replica:
         is_probed=any("readinessProbe" in each for each in spec.get("containers") or ()),
         restarts=max((each.get("restartCount", 0) for each in containers), default=0),
         crash=max(crashes, key=lambda each: each.restarted or float("inf"), default=None),
-        has_ended=waits.has_ended(pod),
+        has_ended=object_status.has_ended(pod),
         grace=grace,
         finalizers=meta.get("finalizers") or (),
         has_local_data=any("emptyDir" in volume for volume in spec.get("volumes") or ()),
@@ -224,7 +224,7 @@ def controller_of(workload: Workload, obj: Object | None) -> Controller | None:
         unplaced=max(desired - status.get("currentNumberScheduled", 0), 0) if desired else 0,
         min_ready=seconds if isinstance(seconds := spec.get("minReadySeconds"), int) else 0,
         is_exempt=placement.is_exempt(obj),
-        refusal=waits.condition_message(obj, "ReplicaFailure") or "" if default else "",
+        refusal=object_status.condition_message(obj, "ReplicaFailure") or "" if default else "",
     )
 
 
@@ -238,10 +238,10 @@ def _problems(pod: Object) -> Iterator[tuple[str, str]]:
     status = pod.get("status") or {}
     if "deletionTimestamp" in pod["metadata"]:
         yield TERMINATING, ""
-    if waits.has_ended(pod):
+    if object_status.has_ended(pod):
         yield _reason({"reason": status["phase"], **status})
-    if waits.condition_status(pod, "PodScheduled") == "False":
-        yield UNSCHEDULABLE, f": {waits.condition_message(pod, 'PodScheduled')}"
+    if object_status.condition_status(pod, "PodScheduled") == "False":
+        yield UNSCHEDULABLE, f": {object_status.condition_message(pod, 'PodScheduled')}"
     if not pod["spec"].get("nodeName"):
         yield "Pending", f": {pod['spec'].get('schedulerName', 'the scheduler')} has not placed it"
     for container in (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())):
@@ -251,7 +251,7 @@ def _problems(pod: Object) -> Iterator[tuple[str, str]]:
             last = f" (container {container['name']} exited with code {ended['exitCode']})" if ended else ""
             yield _reason(state.get("waiting") or ended or {}, last)
     phase = "NotReady" if status.get("phase") == "Running" else "Pending"
-    yield phase, f": {waits.condition_message(pod, 'Ready') or 'it is not ready'}"
+    yield phase, f": {object_status.condition_message(pod, 'Ready') or 'it is not ready'}"
 
 
 def _reason(state: Mapping[str, Any], note: str = "") -> tuple[str, str]:

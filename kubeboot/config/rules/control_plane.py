@@ -11,14 +11,15 @@ from kubeboot.config.component_schema import Schema
 from kubeboot.config.problems import FieldPath, Problem, Suggestion, did_you_mean
 from kubeboot.config.rules import feature_gates
 from kubeboot.config.spec import Argument, ClusterSpec, HostPathMount
+from kubeboot.paths import KUBELET_DIR, KUBERNETES_DIR
 
 PATH_TYPES = (
     "", "DirectoryOrCreate", "Directory", "FileOrCreate", "File", "Socket", "CharDevice", "BlockDevice",
 )  # fmt: skip
 OWN_VOLUMES = ("k8s-certs", "ca-certs", "kubeconfig", "etcd-data", "etcd-certs")
 _FORBIDDEN_DATA = (
-    "/", "/boot", "/dev", "/etc", "/etc/kubernetes", "/home", "/proc", "/root", "/run", "/sys",
-    "/tmp", "/usr", "/var", "/var/lib", "/var/lib/kubelet",  # noqa: S108 - refused, not used
+    "/", "/boot", "/dev", "/etc", KUBERNETES_DIR, "/home", "/proc", "/root", "/run", "/sys",
+    "/tmp", "/usr", "/var", "/var/lib", KUBELET_DIR,  # noqa: S108 - refused, not used
 )  # fmt: skip
 
 
@@ -94,7 +95,7 @@ def _etcd_data(spec: ClusterSpec) -> Iterator[Problem]:
         yield Problem(path, f"`{directory}` {wrong}")
     elif (directory.rstrip("/") or "/") in _FORBIDDEN_DATA:
         yield Problem(path, f"`{directory}` is used by other programs", _OWN_DIRECTORY)
-    elif directory.startswith(("/etc/kubernetes/", "/proc/", "/sys/", "/dev/", "/run/")):
+    elif directory.startswith((f"{KUBERNETES_DIR}/", "/proc/", "/sys/", "/dev/", "/run/")):
         yield Problem(path, f"`{directory}` is not a directory for persistent data", _OWN_DIRECTORY)
 
 

@@ -8,10 +8,11 @@ from urllib.parse import urlsplit
 from kubeboot.config import syntax
 from kubeboot.config.problems import FieldPath, Problem
 from kubeboot.config.spec import ClusterSpec, Etcd
+from kubeboot.paths import PKI_DIR
 
 _AT: FieldPath = ("etcd", "external")
 _FILES = (("caFile", "ca_file"), ("certFile", "cert_file"), ("keyFile", "key_file"))
-_PKI = "/etc/kubernetes/pki/"
+_PKI = f"{PKI_DIR}/"
 _CLUSTER_FILES = tuple(
     f"{_PKI}{name}"
     for name in ("ca.crt", "ca.key", "front-proxy-ca.crt", "front-proxy-ca.key", "sa.pub", "sa.key")

@@ -12,10 +12,10 @@ from kubeboot.config.problems import FieldPath, Problem
 from kubeboot.config.rules import audit_policy, field_types
 from kubeboot.config.rules.kubelet_and_proxy import find_unusable_values
 from kubeboot.config.spec import AuditLog, ClusterSpec, tuples_to_lists
+from kubeboot.paths import PKI_DIR
 
 _POLICY = ("audit.k8s.io/v1", "Policy", "rules")
 _ADMISSION = ("apiserver.config.k8s.io/v1", "AdmissionConfiguration", "plugins")
-_PKI = "/etc/kubernetes/pki"
 _AUDIT_FLAGS = (
     "audit-policy-file", "audit-log-path", "audit-log-format", "audit-log-maxage", "audit-log-maxbackup",
     "audit-log-maxsize",
@@ -67,7 +67,7 @@ def _one_source(section: str, inline: str, data: object, field: str, path: str |
 def _plugin_files(spec: ClusterSpec) -> Iterator[Problem]:
     """Files of plugins must be in a directory that is mounted into the API server."""
     plugins = spec.admission.config.get("plugins")
-    mounted = (_PKI, *(volume.mount_path.rstrip("/") for volume in spec.api_server.extra_volumes))
+    mounted = (PKI_DIR, *(volume.mount_path.rstrip("/") for volume in spec.api_server.extra_volumes))
     for n, plugin in enumerate(plugins if isinstance(plugins, list) else ()):
         path = plugin.get("path") if isinstance(plugin, dict) and not plugin.get("configuration") else None
         if not isinstance(path, str) or not path:

@@ -11,6 +11,7 @@ from kubeboot.config.problems import FieldPath, Problem
 from kubeboot.config.rules import feature_gates, field_types, kube_proxy, kubelet
 from kubeboot.config.rules.settings import ComponentSettings
 from kubeboot.config.spec import ClusterSpec
+from kubeboot.paths import MANIFEST_DIR, PKI_DIR
 
 _KUBELET_HEAD = {"apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration"}
 _PROXY_HEAD = {"apiVersion": "kubeproxy.config.k8s.io/v1alpha1", "kind": "KubeProxyConfiguration"}
@@ -33,7 +34,7 @@ def managed_kubelet_fields(spec: ClusterSpec) -> Owned:
     """Return the fields of KubeletConfiguration that users cannot change."""
     cluster_dns = ("it is derived from networking.serviceSubnet", ([dns_address(spec)],))
     return {
-        "staticPodPath": ("kubeboot uses /etc/kubernetes/manifests", ("/etc/kubernetes/manifests",)),
+        "staticPodPath": ("kubeboot uses /etc/kubernetes/manifests", (MANIFEST_DIR,)),
         "staticPodURL": ("kubeboot uses /etc/kubernetes/manifests", ("",)),
         "staticPodURLHeader": ("kubeboot uses /etc/kubernetes/manifests", ({},)),
         **({"clusterDNS": cluster_dns} if spec.dns.managed else {}),
@@ -56,7 +57,7 @@ def managed_kubelet_fields(spec: ClusterSpec) -> Owned:
         "healthzPort": ("kubeboot checks the kubelet's health on this port", (10248,)),
         "port": ("it is 10250 on every machine", (10250, 0)),
         "authentication.x509.clientCAFile": (
-            "the kubelet authenticates the API server with this CA", ("/etc/kubernetes/pki/ca.crt",),
+            "the kubelet authenticates the API server with this CA", (f"{PKI_DIR}/ca.crt",),
         ),
     }  # fmt: skip
 

@@ -9,6 +9,7 @@ from urllib.parse import urlsplit
 from kubeboot.config import cron, syntax
 from kubeboot.config.problems import FieldPath, Problem
 from kubeboot.config.spec import ClusterSpec, ObjectStore, Snapshots
+from kubeboot.paths import KUBELET_DIR, KUBERNETES_DIR
 
 _SECTION: FieldPath = ("etcd", "snapshots")
 _S3: FieldPath = (*_SECTION, "s3")
@@ -16,7 +17,7 @@ _PLAIN_PATH = re.compile(r"/[\w./@+-]+", re.ASCII)
 _BUCKET = re.compile(r"[a-z0-9][a-z0-9.-]{1,61}[a-z0-9]")
 _REGION = re.compile(r"[a-z0-9-]{1,64}")
 _FOLDER = re.compile(r"(?:[\w-][\w.-]*(?:/[\w-][\w.-]*)*)?", re.ASCII)
-_EMPTIED = ("/var/lib/kubeboot", "/etc/kubernetes", "/var/lib/kubelet", "/run", "/tmp", "/var/tmp")  # noqa: S108
+_EMPTIED = ("/var/lib/kubeboot", KUBERNETES_DIR, KUBELET_DIR, "/run", "/tmp", "/var/tmp")  # noqa: S108
 
 
 def _schedule(spec: ClusterSpec) -> Iterator[Problem]:

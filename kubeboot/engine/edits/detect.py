@@ -14,6 +14,7 @@ from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import describe_object
 from kubeboot.kube.objects import edited_fields
 from kubeboot.kube.records import addon_records
+from kubeboot.paths import MANIFEST_DIR
 
 _VERSION_LINE = re.compile(
     rb'\s*(#|$|image: |sandbox = |kubeboot\.io/|Environment="?KUBEBOOT_INPUTS='
@@ -61,7 +62,7 @@ def in_unrecorded_file(host: HostView, path: str, new: bytes) -> Edit | None:
     if all(_VERSION_LINE.match(line) for line in lost):
         return None
     # A manifest contains its own digest, from which preflight detects an edit with certainty.
-    is_manifest = path.startswith(f"{places.MANIFESTS}/")
+    is_manifest = path.startswith(f"{MANIFEST_DIR}/")
     description = f"{path} has lines from a manual edit or from an earlier configuration"
     return Edit(description, places.advice(path), needs_warning=not is_manifest)
 

@@ -14,10 +14,11 @@ from cryptography import x509
 from kubeboot.engine import journal
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import FIELD_MANAGER, Object
+from kubeboot.paths import KUBELET_PKI_DIR, KUBERNETES_DIR, PKI_DIR
 
 _UNTRACKED = (
-    "/run/*", "/var/log/*", f"{journal.STATE_DIR}/*", "/var/lib/kubelet/pki/*", "/etc/cni/net.d/*",
-    "/etc/kubernetes/load-balancer.token", "/etc/kubernetes/etcd-data/*", "*/kubeboot-marker*",
+    "/run/*", "/var/log/*", f"{journal.STATE_DIR}/*", f"{KUBELET_PKI_DIR}/*", "/etc/cni/net.d/*",
+    f"{KUBERNETES_DIR}/load-balancer.token", f"{KUBERNETES_DIR}/etcd-data/*", "*/kubeboot-marker*",
 )  # fmt: skip
 """State files, and files that the kubelet, flannel or one of kubeboot's scripts replaces or removes."""
 
@@ -40,11 +41,11 @@ def _without(pattern: bytes) -> Callable[[bytes], bytes]:
 
 
 _STABLE_PARTS: tuple[tuple[str, Callable[[bytes], bytes] | None], ...] = (
-    ("/etc/kubernetes/pki/*ca.crt", None),
-    ("/etc/kubernetes/pki/*.crt", _certificate_names),
-    ("/etc/kubernetes/*.conf", _without(rb"^ *client-certificate-data: .*\n")),
+    (f"{PKI_DIR}/*ca.crt", None),
+    (f"{PKI_DIR}/*.crt", _certificate_names),
+    (f"{KUBERNETES_DIR}/*.conf", _without(rb"^ *client-certificate-data: .*\n")),
     (
-        "/etc/kubernetes/haproxy/haproxy.cfg",
+        f"{KUBERNETES_DIR}/haproxy/haproxy.cfg",
         _without(rb"^ +(server \S+ \S+( backup)?|default-server fall 10( inter 5s)?)\n"),
     ),
 )

@@ -10,12 +10,13 @@ from collections.abc import Callable, Container, Iterable, Iterator
 from typing import cast
 
 from kubeboot import render
-from kubeboot.engine.edits import detect, fingerprints, places
+from kubeboot.engine.edits import detect, fingerprints
 from kubeboot.engine.journal import DIR_MODE, STATE_DIR, Journal, Version
 from kubeboot.engine.step import Drift, Target
 from kubeboot.host.api import HostTarget, HostView
 from kubeboot.kube.clients.api import Api, Object, describe_object
 from kubeboot.kube.objects import edited_fields
+from kubeboot.paths import MANIFEST_DIR
 
 COPIES_DIR = f"{STATE_DIR}/edits"
 MAX_COPIES = 5
@@ -133,7 +134,7 @@ def _hash_edit(live: Object, wanted: Object) -> str:
 
 
 def _is_manifest(path: str) -> bool:
-    return path.startswith(f"{places.MANIFESTS}/")
+    return path.startswith(f"{MANIFEST_DIR}/")
 
 
 def _copy_name(subject: str, sha256: str) -> str:

@@ -6,8 +6,8 @@ import fnmatch
 import posixpath
 
 from kubeboot.config import containerd
+from kubeboot.paths import KUBELET_DIR, KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR
 
-MANIFESTS = "/etc/kubernetes/manifests"
 _UNITS = "/etc/systemd/system"
 
 
@@ -19,20 +19,20 @@ def _fields(*names: str) -> str:
 _SETTINGS_FILES = (
     (containerd.CONFIG, f"put your settings into {containerd.DROP_IN_DIR}/50-local.toml"),
     (f"{containerd.CONFIG_DIR}/certs.d/*", _fields("registries")),
-    ("/var/lib/kubelet/config.yaml*",
+    (f"{KUBELET_DIR}/config.yaml*",
      f"{_fields('kubelet')}, or use /var/lib/kubelet/config.yaml.d/50-local.conf on this machine"),
-    ("/var/lib/kubelet/kubeadm-flags.env", _fields("node.kubeletExtraArgs")),
-    (f"{MANIFESTS}/kube-apiserver.yaml", _fields("apiServer", "patches")),
-    (f"{MANIFESTS}/kube-controller-manager.yaml", _fields("controllerManager", "patches")),
-    (f"{MANIFESTS}/kube-scheduler.yaml", _fields("scheduler", "patches")),
-    (f"{MANIFESTS}/etcd.yaml", _fields("etcd", "patches")),
-    ("/etc/kubernetes/haproxy/*", _fields("loadBalancer")),
-    ("/etc/kubernetes/keepalived/*", _fields("loadBalancer")),
-    ("/etc/kubernetes/audit/*", _fields("audit.policy")),
-    ("/etc/kubernetes/admission/*", _fields("admission")),
-    ("/etc/kubernetes/authentication/*",
+    (f"{KUBELET_DIR}/kubeadm-flags.env", _fields("node.kubeletExtraArgs")),
+    (f"{MANIFEST_DIR}/kube-apiserver.yaml", _fields("apiServer", "patches")),
+    (f"{MANIFEST_DIR}/kube-controller-manager.yaml", _fields("controllerManager", "patches")),
+    (f"{MANIFEST_DIR}/kube-scheduler.yaml", _fields("scheduler", "patches")),
+    (f"{MANIFEST_DIR}/etcd.yaml", _fields("etcd", "patches")),
+    (f"{KUBERNETES_DIR}/haproxy/*", _fields("loadBalancer")),
+    (f"{KUBERNETES_DIR}/keepalived/*", _fields("loadBalancer")),
+    (f"{KUBERNETES_DIR}/audit/*", _fields("audit.policy")),
+    (f"{KUBERNETES_DIR}/admission/*", _fields("admission")),
+    (f"{KUBERNETES_DIR}/authentication/*",
      f"{_fields('oidc')}, or specify your own file in `apiServer.extraArgs` and `extraVolumes`"),
-    ("/etc/kubernetes/resolv.conf", _fields("kubelet.resolvConf")),
+    (f"{KUBERNETES_DIR}/resolv.conf", _fields("kubelet.resolvConf")),
     ("/etc/sysctl.d/*", "put your settings into another file in {directory}"),
     ("/etc/modules-load.d/*", "put your modules into another file in {directory}"),
     (f"{_UNITS}/kubeboot-etcd-defrag.timer", _fields("etcd.defragmentation.schedule")),
@@ -42,13 +42,13 @@ _SETTINGS_FILES = (
 )  # fmt: skip
 
 _OTHERS = (
-    (f"{MANIFESTS}/*", _fields("loadBalancer")),
-    ("/var/lib/kubelet/config.json", _fields("registryCredentialsFile")),
-    ("/etc/kubernetes/pki/apiserver.*", _fields("apiServer.certSANs")),
-    ("/etc/kubernetes/pki/etcd/server.*", _fields("etcd.serverCertSANs")),
-    ("/etc/kubernetes/pki/etcd/peer.*", _fields("etcd.peerCertSANs")),
-    ("/etc/kubernetes/*admin.conf", f"use a copy of the file, or {_fields('controlPlaneEndpoint')}"),
-    ("/etc/kubernetes/kubeboot-config.yaml", "pass your settings to `init` or `up` with --config"),
+    (f"{MANIFEST_DIR}/*", _fields("loadBalancer")),
+    (f"{KUBELET_DIR}/config.json", _fields("registryCredentialsFile")),
+    (f"{PKI_DIR}/apiserver.*", _fields("apiServer.certSANs")),
+    (f"{PKI_DIR}/etcd/server.*", _fields("etcd.serverCertSANs")),
+    (f"{PKI_DIR}/etcd/peer.*", _fields("etcd.peerCertSANs")),
+    (f"{KUBERNETES_DIR}/*admin.conf", f"use a copy of the file, or {_fields('controlPlaneEndpoint')}"),
+    (f"{KUBERNETES_DIR}/kubeboot-config.yaml", "pass your settings to `init` or `up` with --config"),
     ("/usr/local/lib/kubeboot/etcd-defrag", _fields("etcd.defragmentation")),
     ("/usr/local/lib/kubeboot/etcd-snapshot", _fields("etcd.snapshots")),
     ("/*/bin/*", "install your version under another name, or pin it in artifacts.lockFile"),

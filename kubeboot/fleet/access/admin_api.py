@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator, Sequence
 
 from kubeboot import errors
 from kubeboot.actions.machine import affiliation
-from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.cluster import drill_machine, identity
 from kubeboot.fleet.access import connect
@@ -15,6 +14,7 @@ from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.inventory.model import Inventory
 from kubeboot.kube.clients import client, kubeconfig, readiness
 from kubeboot.kube.clients.client import Client
+from kubeboot.paths import ADMIN_CONF
 from kubeboot.unknown import Unknown
 
 

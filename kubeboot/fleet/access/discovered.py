@@ -26,11 +26,11 @@ from kubeboot.inventory.model import Machine
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects import own_node
+from kubeboot.paths import KUBERNETES_DIR, PKI_DIR
 from kubeboot.pki import inspect, pem, possession
-from kubeboot.pki.profiles import KUBECONFIG_DIRECTORY, PKI_DIRECTORY
 
 _PROXY_CLIENT = "CN=front-proxy-client"
-_WITHOUT_ROOT = f"cat {PKI_DIRECTORY}/ca.crt || test -d {KUBECONFIG_DIRECTORY} || test -d {STATE_DIR}"
+_WITHOUT_ROOT = f"cat {PKI_DIR}/ca.crt || test -d {KUBERNETES_DIR} || test -d {STATE_DIR}"
 _NOUNS: Mapping[Role, str] = {
     "control_plane": "a control plane",
     "worker": "a worker",
@@ -88,7 +88,7 @@ def read_published_trust(api: ApiView) -> Trust:
 
 
 def _read_pki(host: HostView, *names: str) -> list[bytes]:
-    reads = [functools.partial(host.read, f"{PKI_DIRECTORY}/{name}") for name in names]
+    reads = [functools.partial(host.read, f"{PKI_DIR}/{name}") for name in names]
     return [
         data or b"" for data in batch_reads.fetch_and_read(host, lambda: batch_reads.read_together(reads))
     ]

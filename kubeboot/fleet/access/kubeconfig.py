@@ -13,13 +13,13 @@ from typing import Any
 from kubeboot import errors, printable, render, retries, unknown, user_files
 from kubeboot.actions.machine import cluster_access, endpoint_check
 from kubeboot.actions.machine.user_kubeconfig import Link, read_link, with_link
-from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.components.cluster import drill_machine, identity, succession
 from kubeboot.fleet.access import admin_api, api_address, connect, login
 from kubeboot.fleet.access.api_address import AdminAccess
 from kubeboot.fleet.options import MergeOptions
 from kubeboot.host.local import LocalView
 from kubeboot.inventory.model import Inventory
+from kubeboot.paths import ADMIN_CONF
 from kubeboot.pki import kubeconfig, pem, profiles
 
 _TABLES = ("clusters", "users", "contexts")

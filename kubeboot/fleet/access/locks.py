@@ -29,7 +29,7 @@ class _SharedLock:
 
 
 class Locks(contextlib.AbstractContextManager["Locks"]):
-    """The locks of one run. The primary control plane is locked first, and its lock covers the whole fleet.
+    """The locks of one run. The lead is locked first, and its lock covers the whole fleet.
 
     Safe to use from several threads. A machine that responds slowly does not delay the locking of others.
     """
@@ -93,7 +93,7 @@ class Locks(contextlib.AbstractContextManager["Locks"]):
 
 @contextlib.contextmanager
 def locked(lead: ConnectedMachine, command: str) -> Iterator[Locks]:
-    """Lock one machine, or the fleet whose primary control plane it is, immediately."""
+    """Lock one machine, or the fleet whose lead it is, immediately."""
     with Locks(lead, command) as locks:
         locks.lock_fleet()
         yield locks

@@ -25,6 +25,7 @@ from kubeboot.fleet.runs.staged_run import node_of
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host import batch_reads
 from kubeboot.kube.records.adoption_record import Adoption
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import inspect, pem, profiles
 from kubeboot.preflight.model import Finding, read_each
 
@@ -47,7 +48,7 @@ class FoundCluster:
     foreign: frozenset[str] = frozenset()
     """The machines whose kubelet is still kubeadm's."""
     pods: Mapping[str, Mapping[str, PodSettings]] = dataclasses.field(default_factory=dict)
-    """The custom settings of static pods by control plane (the primary first) and by component."""
+    """The custom settings of static pods by control plane (the lead first) and by component."""
     kubelets: Mapping[str, KubeletChange] = dataclasses.field(default_factory=dict)
     """How each kubelet that is still kubeadm's will change."""
     addons: kept_settings.KeptAddons = dataclasses.field(default_factory=kept_settings.KeptAddons)
@@ -134,7 +135,7 @@ def _read_owners(machine: ConnectedMachine) -> tuple[bool, bool]:
 
 
 def _use_control_planes(run: FleetRun, tasks: Mapping[str, Task]) -> dict[str, Mapping[str, PodSettings]]:
-    """Add the primary control plane's static pod settings, and all servers' SANs, to the configuration."""
+    """Add the lead's static pod settings, and all servers' SANs, to the configuration."""
     lead, spec = staged_run.require_cluster(run).lead.name, run.factory.spec
     planes = {name: task for name, task in tasks.items() if task.is_control_plane}
     rules = requested.rules(run.given_spec)
@@ -166,9 +167,7 @@ def _read_pods(task: Task, rules: Sequence[Rule]) -> Mapping[str, PodSettings]:
 def _read_names(task: Task, spec: ClusterSpec) -> Mapping[str, frozenset[str]]:
     """Return the SANs in the machine's certificates that kubeboot would not add by default."""
     view, site = task.machine.view(), certificates.site(spec, node_of(task))
-    rows = {
-        f"{profiles.PKI_DIRECTORY}/{row.file}.crt": row for row in profiles.CERTIFICATES if row.name in _NAMED
-    }
+    rows = {f"{PKI_DIR}/{row.file}.crt": row for row in profiles.CERTIFICATES if row.name in _NAMED}
     files = batch_reads.fetch_and_read(view, lambda: read_each(view.read, rows))
     return {row.name: _names_in(files[path]) - set(row.names(site)) for path, row in rows.items()}
 

@@ -31,12 +31,12 @@ from kubeboot.fleet.runs.staged_run import node_of
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.etcd.etcd_api import EtcdRefused, EtcdView, Member
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, kubelet_version, node_addresses, without_images
 from kubeboot.kube.objects.names import shortened
 from kubeboot.plans import up
 from kubeboot.preflight.checks import with_level
 from kubeboot.preflight.model import Finding, PreflightContext
-from kubeboot.steps import waits
 
 _KEYS = "encryption-provider-config"
 _NEVER_IGNORED = frozenset(
@@ -192,7 +192,7 @@ def _find_in_nodes(
             "finish the upgrade: run `kubeadm upgrade node` on these Nodes, then install the same version of "
             "the kubelet",
         )
-    if unready := [name for name, node in named.items() if not waits.is_ready(node)]:
+    if unready := [name for name, node in named.items() if not object_status.is_ready(node)]:
         yield Finding(
             "NodeReady",
             f"these Nodes are not Ready: {shortened(unready)}",

@@ -19,9 +19,9 @@ from kubeboot.fleet.adopt import settings
 from kubeboot.fleet.adopt.installers import recognition
 from kubeboot.fleet.adopt.steps.adopted_machine import KeptKubelet
 from kubeboot.kube.clients.api import Object
+from kubeboot.paths import MANIFEST_DIR
 from kubeboot.preflight import checks, static_pods
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
-from kubeboot.steps.restarts import MANIFEST_DIR
 
 _OWN_PODS = ("haproxy", "keepalived")
 """kubeboot's static pods that kubeadm does not create, but that a user may have added."""

@@ -39,6 +39,7 @@ from kubeboot.kube.clients.api import describe_object
 from kubeboot.kube.objects import configmaps
 from kubeboot.kube.objects.environment import ENVIRONMENT_SECRET
 from kubeboot.kube.records.adoption_record import Adoption
+from kubeboot.paths import KUBELET_DIR, KUBERNETES_DIR
 from kubeboot.plans import upgrade
 from kubeboot.plans.pause import Pause, with_order
 from kubeboot.steps import restarts, undo, waits
@@ -50,10 +51,10 @@ PHASE = "adopt"
 DIRECTORIES = frozenset(
     {
         "/etc/cni/net.d",
-        "/etc/kubernetes",
+        KUBERNETES_DIR,
         "/run/flannel",
         "/var/lib/cni",
-        "/var/lib/kubelet",
+        KUBELET_DIR,
         "/var/log/containers",
         "/var/log/pods",
     }
@@ -171,7 +172,7 @@ class AdoptedMachine:
 
 
 def plan_record(host: str, plan: Plan, record: Adoption) -> Plan:
-    """Save the cluster's objects and record the adoption. `plan` is that of the primary control plane.
+    """Save the cluster's objects and record the adoption. `plan` is that of the lead.
 
     The record has the configuration with which later runs resume, and a Secret has its variables' values.
     """

@@ -25,9 +25,10 @@ from kubeboot.fleet.discovery import discover
 from kubeboot.fleet.runs import staged_run, stored_inventory
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import Stage, node_of
-from kubeboot.fleet.runs.tasks import SUPER_ADMIN, Task
+from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host import batch_reads
 from kubeboot.kube.records.adoption_record import Adoption
+from kubeboot.paths import SUPER_ADMIN_CONF
 from kubeboot.pki.build import KeyPair
 from kubeboot.plans.upgrade import plan_snapshot
 
@@ -48,7 +49,7 @@ class ClusterAdoption(KubeletRestarts):
         self._machines = {name: self._adopted_machine(task) for name, task in tasks.items()}
 
     def _adopted_machine(self, task: Task) -> AdoptedMachine:
-        founded = task.is_control_plane and task.machine.host.stat(SUPER_ADMIN) is not None
+        founded = task.is_control_plane and task.machine.host.stat(SUPER_ADMIN_CONF) is not None
         first = self._first_steps(task) if task.name in self._found.kubelets else ()
         return AdoptedMachine(task.plan, node_of(task), self._spec, founded, first)
 

@@ -18,8 +18,8 @@ from kubeboot.components.backup import archive
 from kubeboot.components.credentials import shared_certs
 from kubeboot.fleet.backup import contents
 from kubeboot.fleet.backup.contents import Backup
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import age
-from kubeboot.pki.profiles import PKI_DIRECTORY
 
 _LOG = logging.getLogger(__name__)
 _ON_DISK = "/var/tmp"  # noqa: S108 - /tmp is in memory on many systems
@@ -72,7 +72,7 @@ def open_backup(path: str, credentials: Credentials) -> Iterator[Backup]:
 
 def with_ca_keys(backup: Backup, directory: str | None) -> Backup:
     """Add the CA keys that were offline from the user's directory. Raise if one is missing or wrong."""
-    names = {path: path.removeprefix(f"{PKI_DIRECTORY}/") for path in backup.missing_keys}
+    names = {path: path.removeprefix(f"{PKI_DIR}/") for path in backup.missing_keys}
 
     def missing(message: str) -> errors.KubebootError:
         return errors.PreflightFailed(

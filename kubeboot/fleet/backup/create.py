@@ -24,7 +24,8 @@ from kubeboot.fleet.discovery import left_out, machine_state, members
 from kubeboot.inventory.model import Inventory
 from kubeboot.kube.etcd import etcd_client
 from kubeboot.kube.etcd.etcd_api import EtcdUnavailable, knows_leader
-from kubeboot.pki import addresses, age, profiles, sealed
+from kubeboot.paths import PKI_DIR
+from kubeboot.pki import addresses, age, sealed
 from kubeboot.preflight import external_etcd
 
 
@@ -172,7 +173,7 @@ def _kubelet_flags(machine: ConnectedMachine) -> tuple[tuple[str, str], ...]:
 def _connect(machine: ConnectedMachine, spec: ClusterSpec, shared: Mapping[str, bytes]) -> etcd_client.Client:
     if spec.etcd.external is None and "etcd/ca.key" not in shared:
         names = ("ca.crt", "healthcheck-client.crt", "healthcheck-client.key")
-        own = (machine.host.read(f"{profiles.PKI_DIRECTORY}/etcd/{name}") or b"" for name in names)
+        own = (machine.host.read(f"{PKI_DIR}/etcd/{name}") or b"" for name in names)
         return etcd_client.Client(etcd_client.ClientCredentials(*own), (), dialler=machine.host.dial)
     if spec.etcd.external is None:
         return cluster_access.connect_etcd(shared, (), dialler=machine.host.dial)

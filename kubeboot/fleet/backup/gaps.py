@@ -9,7 +9,7 @@ from kubeboot.components.backup import archive, saved_files
 from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.discovery import record
 from kubeboot.kube.objects.names import shortened
-from kubeboot.steps.restarts import MANIFEST_DIR
+from kubeboot.paths import MANIFEST_DIR
 
 _CAUSES = {
     "dir": "directories are not saved",

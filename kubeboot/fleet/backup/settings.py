@@ -39,7 +39,7 @@ def locate(machine: ConnectedMachine, backup: Backup, requested: ClusterSpec) ->
 
 
 def resolve(request: Request, backup: Backup, control_planes: tuple[str, ...]) -> ClusterSpec:
-    """Return the settings, or raise ConfigInvalid. `control_planes` are the new addresses, primary first.
+    """Return the settings, or raise ConfigInvalid. `control_planes` are the new addresses, the lead's first.
 
     An endpoint that is the address of a lost control plane or load balancer moves to its successor.
     """

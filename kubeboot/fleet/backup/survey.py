@@ -69,7 +69,7 @@ def read_machine(machine: ConnectedMachine, backup: Backup) -> MachineState:
     view, identifier = machine.view(), backup.sha256
     drill_machine.require_none(view, machine.name)
     if machine.role in connect.DISCOVERY_ROLES:
-        etcd_local.unfinished_repair(view)
+        etcd_local.require_no_repair(view)
     records = batch_reads.fetch_and_read(view, lambda: _read_records(view))
     started, finished, pending, described, _, wireguard_unit, ports_unit = records
     member = membership.find(view)

@@ -48,7 +48,8 @@ from kubeboot.kube.clients import readiness
 from kubeboot.kube.clients.client import Client
 from kubeboot.kube.objects import cluster, own_node
 from kubeboot.kube.objects.cluster import ClusterFacts
-from kubeboot.pki import addresses, build, profiles, sealed
+from kubeboot.paths import PKI_DIR
+from kubeboot.pki import addresses, build, sealed
 from kubeboot.preflight.model import ClusterToJoin
 from kubeboot.steps.restarts import API_SERVER
 from kubeboot.unknown import Unknown
@@ -64,7 +65,7 @@ class Cluster:
     """A cluster with an API server that responds."""
 
     lead: ConnectedMachine
-    """The primary control plane, through which the cluster is reached. Its lock covers the whole fleet."""
+    """The control plane through which the cluster is reached. Its lock covers the whole fleet."""
     api: Client
     shared_files: Mapping[str, bytes] = dataclasses.field(repr=False)
     """Certificates and keys that control planes share, by name. A new control plane gets them from this
@@ -84,7 +85,7 @@ class Cluster:
 
     @functools.cached_property
     def known(self) -> affiliation.KnownCluster:
-        """The facts by which this cluster recognizes its machines, as its primary control plane has them."""
+        """The facts by which this cluster recognizes its machines, as its lead has them."""
         servers = frozenset(address for address, _ in self.facts.control_planes).union(self.moved)
         reached = affiliation.ReachedCluster(self.facts.identity, servers)
         return affiliation.read_known(self.lead.view(), reached, affiliation.describe(self.facts.spec))
@@ -94,7 +95,7 @@ class Cluster:
         return Heartbeats(self.api)
 
     def access(self, holder: str) -> ClusterAccess:
-        """Return access to the primary's API server and etcd. `holder` holds the etcd membership lease."""
+        """Return access to the lead's API server and etcd. `holder` holds the etcd membership lease."""
         if self.facts.spec.etcd.external is not None:
             return ClusterAccess(self.api)
         hosts = [address for address, _ in self.facts.control_planes if address not in self.dropped]
@@ -147,7 +148,7 @@ class Cluster:
 
 @dataclasses.dataclass(frozen=True)
 class Discovery:
-    """The discovered cluster. `lead` is its primary control plane, which may have to create or revive it."""
+    """The discovered cluster. Its `lead` may still have to create or revive it."""
 
     cluster: Cluster | None
     lead: ConnectedMachine
@@ -242,7 +243,7 @@ def require_signing_keys(states: Iterable[ControlPlaneState]) -> None:
         missing = [name for name in sealed.shared_files(is_external) if name not in state.shared_files]
         if missing:
             raise errors.ConfigInvalid(
-                f"{state.machine.name} lacks {', '.join(missing)} in {profiles.PKI_DIRECTORY}, which "
+                f"{state.machine.name} lacks {', '.join(missing)} in {PKI_DIR}, which "
                 "kubeboot needs to sign certificates; nothing was changed",
                 hint=f"{_find_certificates(view, missing)}, then run the same command again",
                 reason="KB_CA_KEY_MISSING",
@@ -251,7 +252,7 @@ def require_signing_keys(states: Iterable[ControlPlaneState]) -> None:
 
 def _find_certificates(view: HostView, missing: Sequence[str]) -> str:
     """Return a hint for the missing files. kubeadm may have been given another certificatesDir."""
-    flags, usual = local_member.manifest_flags(_read_api_server(view)), profiles.PKI_DIRECTORY
+    flags, usual = local_member.manifest_flags(_read_api_server(view)), PKI_DIR
     directory = posixpath.dirname(flags.get("service-account-key-file", ""))
     if "sa.pub" not in missing or directory in ("", usual):
         return "copy the files back from where you keep them"
@@ -373,7 +374,7 @@ def first_ready_api(
         return _read_cluster(lead, api, shared, dialler, moved_addresses(states), read)
 
     def prefer_earlier(found: Cluster) -> Cluster:
-        """The primary holds the fleet's lock, so one failed check must not pass its role to another."""
+        """The lead holds the fleet's lock, so one failed check must not pass its role to another."""
         listed = {address for address, _ in found.facts.control_planes}
         skipped = itertools.takewhile(lambda api: api is not found.api, apis)
         with retries.briefly():
@@ -558,9 +559,9 @@ def _finished(reading: Mapping[str, Future[ControlPlaneState]]) -> list[ControlP
 
 
 def _may_lead(missing: Iterable[Machine], planes: tuple[Machine, ...], existing: Cluster) -> bool:
-    """Return whether another workstation could use and lock a missing control plane as its primary.
+    """Return whether another workstation could use and lock a missing control plane as its lead.
 
-    The primary is the first one with an API server. Those that the cluster reports as unavailable have none.
+    The lead is the first one with an API server. Those that the cluster reports as unavailable have none.
     """
     silent, lead = existing.facts.unavailable, planes.index(existing.lead.entry)
     return any(machine.address not in silent for machine in missing if planes.index(machine) < lead)

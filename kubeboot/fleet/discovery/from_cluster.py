@@ -10,7 +10,6 @@ from typing import Any
 
 from kubeboot import errors
 from kubeboot.actions.machine import affiliation, cluster_access
-from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import existing_settings
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.cluster import drill_machine, identity
@@ -26,6 +25,7 @@ from kubeboot.inventory import ansible, host_keys
 from kubeboot.inventory.model import Access, Inventory, Machine
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects import cluster, configmaps
+from kubeboot.paths import ADMIN_CONF
 
 _ADDRESS = re.compile(r"^(?:(?P<user>[^@]+)@)?(?P<host>\[[^]]+\]|[^:@]+)(?::(?P<port>\d+))?$")
 

@@ -10,7 +10,7 @@ import threading
 from kubeboot import read_only, waiting
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.etcd.lease import LEASE
-from kubeboot.steps import waits
+from kubeboot.kube.objects import object_status
 
 _NODE_LEASES = "kube-node-lease"
 _TWO_RENEWALS = 22.0
@@ -33,7 +33,7 @@ class Heartbeats:
         After an API server outage or a restore, the Nodes of lost machines stay Ready for about a minute.
         """
         current = self._api.get("v1", "Node", node)
-        if current is None or not waits.is_ready(current):
+        if current is None or not object_status.is_ready(current):
             return False
         with self._lock:
             if self._start is None:

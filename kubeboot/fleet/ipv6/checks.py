@@ -70,7 +70,7 @@ def _find_in_cluster(run: FleetRun, tasks: Mapping[str, Task]) -> Iterator[Findi
 
 
 def _find_on_machine(run: FleetRun, task: Task) -> tuple[Finding, ...]:
-    """Check that the machine has a second address, from which it reaches the primary control plane."""
+    """Check that the machine has a second address, from which it reaches the lead."""
     found = network_change.run_checks(run, task, CHECKS)
     if running := version_change.other_minor(task.plan, task.machine.host):
         version = run.factory.spec.kubernetes_version
@@ -84,7 +84,7 @@ def _find_on_machine(run: FleetRun, task: Task) -> tuple[Finding, ...]:
 
 
 def find_unreachable(run: FleetRun, tasks: Mapping[str, Task]) -> dict[str, str]:
-    """Return the machines that cannot reach the primary's API server over IPv6, with the reasons."""
+    """Return the machines that cannot reach the lead's API server over IPv6, with the reasons."""
     lead = staged_run.require_cluster(run).lead.name
     address = node_of(tasks[lead]).ipv6_address if lead in tasks else ""
     if not address:

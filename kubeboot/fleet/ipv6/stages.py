@@ -78,7 +78,7 @@ class ClusterIpv6(StagedRun):
             self._run_on_lead(plan, "adding ranges")
 
     def range_plans(self, host: str) -> tuple[Plan, ...]:
-        """Return a plan for each Node's pod CIDR. `host` is the primary control plane's name in them."""
+        """Return a plan for each Node's pod CIDR. `host` is the lead's name in them."""
         ranges, taken = node_ranges.PodRanges.of(self._cluster.facts.spec), node_ranges.TakenRanges()
         return tuple(plans.plan_range(host, node_of(task).name, ranges, taken) for task in self._nodes())
 

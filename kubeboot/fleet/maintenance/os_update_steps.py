@@ -19,6 +19,7 @@ from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.distributions import PackageManager
 from kubeboot.host.os_updates import REBOOT_REQUEST
 from kubeboot.kube.clients.api import Object
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.names import full_name, shortened
 from kubeboot.kube.records.maintenance_record import CORDONED, REBOOT_REQUIRED
 from kubeboot.steps import packages, pod_logs, waits
@@ -129,7 +130,7 @@ class NodeWorks(waits.NodeReady):
     def _waiting_pod(self, view: View) -> str | None:
         own = addons.daemon_sets() | self.agents
         pods = [pod for pod, owner in upgrade_steps.daemon_pods(view.api, self.name) if owner in own]
-        waiting = [pod for pod in pods if not waits.is_ready(pod)]
+        waiting = [pod for pod in pods if not object_status.is_ready(pod)]
         if not waiting:
             cgroups = " ".join(process.cgroup for process in view.host.processes())
             waiting = [pod for pod in pods if any(each not in cgroups for each in _container_ids(pod))]

@@ -9,11 +9,11 @@ from kubeboot.components.network import flannel_backends
 from kubeboot.fleet.runs import network_change, staged_run
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.cluster import without_images
 from kubeboot.kube.objects.names import shortened
 from kubeboot.preflight import kernel, network
 from kubeboot.preflight.model import Finding, PreflightContext, on_member
-from kubeboot.steps import waits
 
 
 @on_member("only")
@@ -48,7 +48,7 @@ def _find_problems(run: FleetRun, tasks: Mapping[str, Task], *, is_new: bool) ->
     nodes = staged_run.require_cluster(run).api.list("v1", "Node", keep=without_images)
     change = f"switch to {flannel_backends.of(run.factory.spec).title}"
     yield from network_change.find_missing_nodes(run, tasks, nodes, change)
-    ready = {node["metadata"]["name"] for node in nodes if waits.is_ready(node)}
+    ready = {node["metadata"]["name"] for node in nodes if object_status.is_ready(node)}
     broken = [
         name
         for name, task in tasks.items()

@@ -19,9 +19,9 @@ from kubeboot.kube.clients.api import ApiTimeout, ApiUnavailable, ApiView, Objec
 from kubeboot.kube.clients.client import Client
 from kubeboot.kube.clients.http import Endpoint, Session
 from kubeboot.kube.etcd import etcd_api, etcd_client
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.endpoint_slices import ready_endpoints
 from kubeboot.pki import addresses, build, pem, profiles
-from kubeboot.steps import waits
 
 _REFUSED = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
 TRUST_MAP = "extension-apiserver-authentication"
@@ -163,7 +163,7 @@ def aggregated_services(api: ApiView) -> tuple[Object, ...]:
     return tuple(
         each
         for each in found
-        if each["spec"].get("service") and waits.condition_status(each, "Available") == "True"
+        if each["spec"].get("service") and object_status.condition_status(each, "Available") == "True"
     )
 
 

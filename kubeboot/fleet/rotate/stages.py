@@ -21,6 +21,7 @@ from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.objects.names import full_name
 from kubeboot.kube.records.rotation_record import STAGES, Rotation, StageName
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import build
 from kubeboot.pki.build import utc_now
 
@@ -110,7 +111,7 @@ class ClusterRotation(StagedRun):
         kept = ""
         if self._record.subject == rotation_steps.ENCRYPTION and not self._record.undone:
             date = self._record.started_at[:10]
-            kept = f"/etc/kubernetes/pki/encryption-until-{date}-{self._record.old[:8]}.yaml"
+            kept = f"{PKI_DIR}/encryption-until-{date}-{self._record.old[:8]}.yaml"
         self._run_all(self._control_planes(), "finishing", lambda task: plans.plan_end(node_of(task), kept))
         self._write(self._record.ended())
         if kept:

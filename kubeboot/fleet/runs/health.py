@@ -29,6 +29,7 @@ from kubeboot.host import batch_reads
 from kubeboot.kube.clients.api import ApiError, NoApi
 from kubeboot.kube.etcd import etcd_client
 from kubeboot.kube.etcd.etcd_api import Etcd, EtcdRefused, Member
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
 from kubeboot.plans import pause
 from kubeboot.steps import waits
@@ -111,9 +112,9 @@ def _problems(run: FleetRun, cluster: Cluster, unreachable: Container[str] = ())
                 yield from _etcd_problems(etcd, unreachable)
         manages_network = run.factory.spec.networking.traits.is_managed
         for node in cluster.api.list("v1", "Node", labels=CONTROL_PLANE_LABEL):
-            if not (waits.is_ready(node) or (waits.lacks_network(node) and not manages_network)):
+            if not (object_status.is_ready(node) or (waits.lacks_network(node) and not manages_network)):
                 name = node["metadata"]["name"]
-                reason = waits.condition_message(node, "Ready") or "it has not reported yet"
+                reason = object_status.condition_message(node, "Ready") or "it has not reported yet"
                 yield _Problem(f"Node {name} is not Ready: {reason}", "node", name)
     except (errors.Unreachable, ApiError, EtcdRefused) as error:
         yield _Problem(error.message)

@@ -82,7 +82,8 @@ def _preview(task: Task, answers: ClusterReadCache) -> execute.Preview:
 
 def _check_identity(run: FleetRun, task: Task, cluster: Cluster | None) -> None:
     if cluster is not None and task.former_addresses:
-        known = moves.require_possible(task, cluster, run.options.inventory, run.connector)
+        moves.require_original(task, cluster)
+        known = moves.after_move(task, cluster, run.options.inventory, run.connector)
         machine_preflight.check_machine(run, task, known)
     elif cluster is not None and not task.is_member:
         findings = find_duplicates(task, ClusterToJoin(cluster.surroundings.peers), run.factory.ignored)

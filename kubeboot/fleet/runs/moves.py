@@ -34,13 +34,14 @@ def current_addresses(existing: ClusterSpec, found: Discovery) -> Mapping[str, s
     return dict.fromkeys(former, machine_state.address_of(lead))
 
 
-def require_possible(task: Task, cluster: Cluster, inventory: Inventory, connector: Connector) -> Cluster:
-    """Raise Occupied if the machine is a clone of one that is still running.
-
-    Return the cluster for preflight. A Node that claims the address counts only if its machine has it.
-    """
+def require_original(task: Task, cluster: Cluster) -> None:
+    """Raise Occupied if the machine is a clone of one that is still running."""
     authority = cluster.shared_files["ca.crt"]
     moved_machine.require_original(task.machine.host, task.on, task.former_addresses, authority)
+
+
+def after_move(task: Task, cluster: Cluster, inventory: Inventory, connector: Connector) -> Cluster:
+    """Return the cluster for preflight. A Node that claims the address counts only if its machine has it."""
     address, peers = task.node.address if task.node else "", cluster.surroundings.peers
     owners = {peer.name for peer in peers if address in peer.addresses} - {task.on}
     reached = connector.connect_all(m for m in inventory.machines if members.node_name(m) in owners).machines

@@ -49,7 +49,7 @@ class Revival:
     """Why a run repairs machines from their own files."""
 
     spec: ClusterSpec
-    """The settings in the primary control plane's files."""
+    """The settings in the lead's files."""
     serving: Cluster | None = None
     """The cluster, if an API server is ready nevertheless."""
     refusal: errors.KubebootError | None = None
@@ -70,7 +70,7 @@ class FleetRun:
     cluster: Cluster | None
     """The cluster as it was discovered, or None if it has yet to be created."""
     lead: ConnectedMachine
-    """The primary control plane, through which the cluster is reached or on which it is created."""
+    """The control plane through which the cluster is reached or on which it is created."""
     etcd: EtcdMachines | None = None
     """Dedicated etcd machines."""
     removal_results: tuple[HostFinished, ...] = ()
@@ -177,7 +177,7 @@ class FleetRun:
         return (*self.results.in_order(machine.name for machine in self.machines), *self.removal_results)
 
     def check_endpoint(self) -> None:
-        """Test the control plane endpoint from the primary control plane, for the result of `finish`."""
+        """Test the control plane endpoint from the lead, for the result of `finish`."""
         if self.cluster is None or self.runner.stop.is_set() or not self.results.is_good(self.lead.name):
             return
         waits = any(each.changed for each in self.results.in_order(each.name for each in self.machines))

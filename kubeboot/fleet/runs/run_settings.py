@@ -84,7 +84,7 @@ def read_stored(options: FleetOptions, found: Discovery) -> ClusterSpec:
 
 
 def _primary_address(found: Discovery) -> str:
-    """Return the primary control plane's address in the inventory, or else the address of its Node."""
+    """Return the lead's address in the inventory, or else the address of its Node."""
     lead = found.lead
     node = found.cluster.node_of(lead.facts) if found.cluster else None
     return lead.entry.address or next(iter(node.addresses if node else ()), machine_state.address_of(lead))

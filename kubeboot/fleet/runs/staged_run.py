@@ -278,7 +278,7 @@ class StagedRun:
             self._run_all(batch, "preparing", make)
 
     def _run_on_lead(self, plan: Plan, stage: str) -> None:
-        """Run cluster-wide steps on the primary control plane. Raise RunStopped if they fail."""
+        """Run cluster-wide steps on the lead. Raise RunStopped if they fail."""
         lead = self._cluster.lead
         task = Task(lead, lead.name, plan, self._cluster.api, self._access())
         result = self._run.runner.run(task, stage)
@@ -309,13 +309,13 @@ class StagedRun:
         return self._cluster.lead.name
 
     def _access(self) -> ClusterAccess:
-        """Return access to the primary control plane's API server, and to etcd wherever it runs."""
+        """Return access to the lead's API server, and to etcd wherever it runs."""
         if self._run.etcd is not None:
             return ClusterAccess(self._cluster.api, self._run.etcd.access.etcd)
         return self._cluster.access(self._lead)
 
     def _control_planes(self) -> tuple[Task, ...]:
-        """Return the tasks of the control planes with the primary first, as in `up`."""
+        """Return the tasks of the control planes with the lead first, as in `up`."""
         planes = [task for task in self._tasks.values() if task.is_control_plane]
         return tuple(sorted(planes, key=lambda task: task.name != self._lead))
 

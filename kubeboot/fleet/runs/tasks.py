@@ -9,7 +9,6 @@ from types import MappingProxyType
 from kubeboot.actions.etcd import member as etcd_member
 from kubeboot.actions.machine import affiliation, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess
-from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import endpoint_network, existing_settings, preflight
 from kubeboot.components.cluster import identity
 from kubeboot.components.etcd import etcd_machine, local_member
@@ -26,13 +25,13 @@ from kubeboot.fleet.runs.hooks import Hooks
 from kubeboot.kube.clients.api import Api, NoApi
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
 from kubeboot.kube.objects import cluster as kube_cluster
+from kubeboot.paths import ADMIN_CONF, SUPER_ADMIN_CONF
 from kubeboot.pki import addresses
 from kubeboot.plans import init as init_plan
 from kubeboot.plans import settings, up
 from kubeboot.preflight.model import ClusterToJoin, Finding, PreflightContext
 from kubeboot.steps import artifacts, restarts
 
-SUPER_ADMIN = "/etc/kubernetes/super-admin.conf"
 NO_FILES: Mapping[str, bytes] = MappingProxyType({})
 BEFORE, AFTER = ("before_host",), ("after_host",)
 """Hooks of every machine."""
@@ -296,7 +295,7 @@ class TaskFactory:
     def _own_api(self, machine: ConnectedMachine, node: NodeSettings) -> Api:
         server = addresses.url(node.address, self.spec.api_server.bind_port)
         return cluster_access.lazy_api(
-            machine.host, (SUPER_ADMIN, ADMIN_CONF), server, dialler=machine.host.dial
+            machine.host, (SUPER_ADMIN_CONF, ADMIN_CONF), server, dialler=machine.host.dial
         )
 
 

@@ -45,7 +45,7 @@ class WorkerResults:
 def preparation_task(run: FleetRun, machine: ConnectedMachine) -> Task:
     """Return a machine's preparation while no API server responds. Raise if it is in another cluster.
 
-    A worker of the primary's cluster learns the API server's new address once that server responds.
+    A worker of the lead's cluster learns the API server's new address once that server responds.
     """
     if machine.facts.joined:
         foreign_cluster.require_none(machine.view(), machine.name)

@@ -196,7 +196,7 @@ def identify_member(etcd: EtcdView, machine: Machine, reached: ConnectedMachine 
 
 
 def successor_address(cluster: Cluster) -> str:
-    """Return the address that takes over a control plane's endpoint. The primary never leaves."""
+    """Return the address that takes over a control plane's endpoint. The lead never leaves."""
     own = machine_addresses(cluster.lead.facts)
     return next((at for at, _ in cluster.facts.control_planes if at in own), address_of(cluster.lead))
 

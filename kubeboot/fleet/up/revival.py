@@ -202,7 +202,7 @@ def _mend(run: FleetRun, tasks: Mapping[str, Task]) -> tuple[HostFinished, ...] 
 
 
 def _run(run: FleetRun, tasks: dict[str, Task]) -> dict[str, HostFinished]:
-    """Run all tasks at once, because etcd needs a quorum. Only the primary may try the requested settings."""
+    """Run all tasks at once, because etcd needs a quorum. Only the lead may try the requested settings."""
     lead = run.lead
     results, failed = connect.map_parallel(tasks, lambda task: run.runner.run(task, _STAGE))
     results |= {name: failure(name, error) for name, error in failed.items()}
@@ -221,7 +221,7 @@ def _run(run: FleetRun, tasks: dict[str, Task]) -> dict[str, HostFinished]:
 
 
 def _responds(run: FleetRun, results: dict[str, HostFinished]) -> bool:
-    """Return whether an API server responds. The update repairs the primary if only another one does."""
+    """Return whether an API server responds. The update repairs the lead if only another one does."""
     if results[run.lead.name].state in GOOD:
         return True
     others = (m for m in run.discovered.machines if m.role == "control_plane" and m.name != run.lead.name)
@@ -229,7 +229,7 @@ def _responds(run: FleetRun, results: dict[str, HostFinished]) -> bool:
 
 
 def _restore_settings(run: FleetRun, revival: Revival) -> tuple[HostFinished, ...]:
-    """Recreate deleted ConfigMaps from the primary's files. A cluster with one Node may be unfinished."""
+    """Recreate deleted ConfigMaps from the lead's files. A cluster with one Node may be unfinished."""
     task, _ = _whole(dataclasses.replace(run.factory, spec=revival.spec), run.lead)
     missing = {
         step for name, step in _STORED.items() if not task.api.get("v1", "ConfigMap", name, KUBE_SYSTEM)

@@ -257,20 +257,20 @@ class ClusterUpdate:
         return None
 
     def _import_images(self) -> str | None:
-        """Import new images on the other machines if the primary control plane gets any.
+        """Import new images on the other machines if the lead gets any.
 
         That control plane applies the DaemonSets, which then replace their pods on all Nodes, and a Node may
         have no registry to pull from. etcd members import one at a time, because a busy disk slows them down.
         Returns the reason to skip the rollout if an import fails.
         """
-        run, primary = self._run, self._cluster.lead.name
+        run, lead = self._run, self._cluster.lead.name
         changes = run.results.without_failed(self._changes)
-        if primary not in changes or not changes[primary].lacks_images:
+        if lead not in changes or not changes[lead].lacks_images:
             return None
         tasks = [
             dataclasses.replace(task, plan=plans.plan_images(task.plan))
             for name, task in changes.items()
-            if task.lacks_images and name != primary
+            if task.lacks_images and name != lead
         ]
         vital = [task for task in tasks if _is_vital(task)]
         for batch in (*([task] for task in vital), [task for task in tasks if not _is_vital(task)]):

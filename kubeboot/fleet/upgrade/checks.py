@@ -8,8 +8,8 @@ import itertools
 from collections.abc import Callable, Iterable, Iterator
 
 from kubeboot import read_only, render
-from kubeboot.actions.health import status
 from kubeboot.actions.setup import preflight
+from kubeboot.actions.status import status
 from kubeboot.components.cluster.addons import WORKLOADS
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod, StaticPod
 from kubeboot.components.kubelet import kubelet_service

@@ -13,13 +13,13 @@ from kubeboot.fleet.discovery import record as fleet_record
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.staged_run import require_cluster
 from kubeboot.host.api import HostView
-from kubeboot.steps.restarts import MANIFEST_DIR
+from kubeboot.paths import MANIFEST_DIR
 
 
 def find(run: FleetRun, source: str) -> dict[str, Catalog]:
     """Return the catalogs of the version before the upgrade, by architecture.
 
-    Stored catalogs are preferred. Otherwise the primary control plane is read, for its own architecture.
+    Stored catalogs are preferred. Otherwise the lead is read, for its own architecture.
     """
     cluster = require_cluster(run)
     stored = (fleet_record.read_record(cluster.api).catalogs, upgrade_steps.read_catalogs(cluster.api))

@@ -17,10 +17,10 @@ from kubeboot.fleet.upgrade import begin, checks, kubelet_stops, later_minors
 from kubeboot.fleet.upgrade.stages import ClusterUpgrade
 from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
 from kubeboot.kube.clients.api import ApiView, Object
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, kubelet_version
 from kubeboot.kube.records.upgrade_record import Upgrade
 from kubeboot.preflight.model import Finding
-from kubeboot.steps import waits
 
 _NOTES = "https://github.com/kubernetes/kubernetes/blob/master/CHANGELOG/CHANGELOG-{}.md#urgent-upgrade-notes"
 
@@ -168,7 +168,7 @@ def _versions(api: ApiView, catalog: Catalog) -> Iterable[VersionChange]:
 
 def _read_images(pod: Object) -> tuple[tuple[str, str], ...]:
     """Return the name and tag of each image, or nothing for a terminated pod."""
-    if waits.has_ended(pod):
+    if object_status.has_ended(pod):
         return ()
     containers = (*pod["spec"].get("initContainers", ()), *pod["spec"]["containers"])
     parts = (str(each["image"]).partition("@")[0].rpartition(":") for each in containers)

@@ -66,7 +66,7 @@ class SnapshotPlace:
 def find_place(
     tasks: Iterable[Task], lead: str, members: EtcdView | None, version: str
 ) -> SnapshotPlace | None:
-    """Return the place on the first dedicated etcd machine, or else on the primary control plane.
+    """Return the place on the first dedicated etcd machine, or else on the lead.
 
     Return None if kubeboot does not manage etcd, or if a member already has this etcd version.
     """

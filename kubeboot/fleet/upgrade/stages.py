@@ -35,12 +35,12 @@ from kubeboot.fleet.upgrade.next_commands import OthersFirst, other_api_servers
 from kubeboot.fleet.upgrade.snapshot_place import SnapshotPlace
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.clients.cached import ClusterReadCache
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.cluster import kubelet_version
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records.upgrade_record import held_until
 from kubeboot.plans import upgrade as plans
 from kubeboot.preflight.upgrade_context import UpgradeContext
-from kubeboot.steps import waits
 
 WATCH_RECOVERY = 120.0
 """Seconds until all clients watch again after an API outage.
@@ -464,7 +464,7 @@ class ClusterUpgrade(StagedRun):
             return
         wanted = {self._image(name) for name in self._network_addons}
         lacking = [node for node in self._other_nodes() if not wanted <= _images(node)]
-        if ready := [str(node["metadata"]["name"]) for node in lacking if waits.is_ready(node)]:
+        if ready := [str(node["metadata"]["name"]) for node in lacking if object_status.is_ready(node)]:
             self._stop_for(ready, f"the new {self._network_addons[0]} image is missing on {', '.join(ready)}")
         if off := [str(node["metadata"]["name"]) for node in lacking]:
             plan = plans.plan_hold(self._lead, off, self._record.destination)

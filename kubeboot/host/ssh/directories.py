@@ -17,23 +17,24 @@ from kubeboot.host.command import Result
 from kubeboot.host.commands import ABSENT_STATUS, sh
 from kubeboot.host.shell import read
 from kubeboot.host.ssh import many
+from kubeboot.paths import KUBELET_DIR, KUBELET_PKI_DIR, KUBERNETES_DIR, PKI_DIR
 
 IDENTITY = (
-    "/etc/kubernetes",
-    *(f"/etc/kubernetes/{name}" for name in ("etcd-data", "haproxy", "manifests", "pki")),
-    *(f"/etc/kubernetes/pki/{name}" for name in ("controller-manager", "etcd", "scheduler")),
+    KUBERNETES_DIR,
+    *(f"{KUBERNETES_DIR}/{name}" for name in ("etcd-data", "haproxy", "manifests", "pki")),
+    *(f"{PKI_DIR}/{name}" for name in ("controller-manager", "etcd", "scheduler")),
     "/var/lib/kubeboot",
-    "/var/lib/kubelet/pki",
+    KUBELET_PKI_DIR,
 )
 SETTINGS = (
-    *(f"/etc/kubernetes/{name}" for name in ("admission", "audit", "authentication")),
+    *(f"{KUBERNETES_DIR}/{name}" for name in ("admission", "audit", "authentication")),
     "/etc/cni/net.d",
     containerd.CONFIG_DIR,
     "/etc/systemd/system",
     *(f"/etc/systemd/system/{name}.service.d" for name in ("containerd", "kubelet")),
     "/usr/local/lib/kubeboot",
-    "/var/lib/kubelet",
-    "/var/lib/kubelet/config.yaml.d",
+    KUBELET_DIR,
+    f"{KUBELET_DIR}/config.yaml.d",
 )
 """Only for the commands that examine whole machines. The same holds for the contents of key files."""
 _WITHOUT_KEYS = ("!", "-name", "*.key", "!", "-name", "encryption*")

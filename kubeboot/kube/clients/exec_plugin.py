@@ -18,7 +18,7 @@ from typing import Any
 from kubeboot import errors, render
 from kubeboot.kube.clients import http, plugin_policy
 from kubeboot.kube.clients.http import Credentials, Endpoint
-from kubeboot.pki import profiles
+from kubeboot.paths import KUBERNETES_DIR
 from kubeboot.pki.kubeconfig import ExecConfig
 
 _KIND = "ExecCredential"
@@ -94,8 +94,8 @@ class Plugin:
         Raise ConfigInvalid if anyone else except root controls the file, and thereby the command.
         """
         path = self._path
-        if path.resolve().is_relative_to(Path(profiles.KUBECONFIG_DIRECTORY).resolve()):
-            raise self._refusal(f"the files in {profiles.KUBECONFIG_DIRECTORY} belong to the cluster")
+        if path.resolve().is_relative_to(Path(KUBERNETES_DIR).resolve()):
+            raise self._refusal(f"the files in {KUBERNETES_DIR} belong to the cluster")
         try:
             file = path.stat()
             others = {file.st_uid, path.lstat().st_uid, path.parent.stat().st_uid} - {0, os.geteuid()}

@@ -15,7 +15,7 @@ from kubeboot import clocks, errors, read_only, render
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
-from kubeboot.kube.objects import configmaps, environment
+from kubeboot.kube.objects import configmaps, environment, object_status
 from kubeboot.kube.records import addon_records, unfinished_changes
 from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.kube.records.change_record import ChangeRecord
@@ -341,7 +341,7 @@ def _node_info(node: Object) -> NodeInfo:
         pod_ranges=pod_ranges(node),
         control_plane=CONTROL_PLANE_LABEL in (node["metadata"].get("labels") or {}),
         labels=node["metadata"].get("labels") or {},
-        is_ready=any(c["type"] == "Ready" and c["status"] == "True" for c in status.get("conditions") or ()),
+        is_ready=object_status.is_ready(node),
         taints=tuple(
             (taint["key"], taint.get("value") or "", taint["effect"])
             for taint in node.get("spec", {}).get("taints") or ()

@@ -12,6 +12,7 @@ from kubeboot.config.spec import API_VERSION, Artifacts, ClusterSpec, Component
 from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
 from kubeboot.kube.clients.api import FIELD_MANAGER, Object
 from kubeboot.kube.objects.environment import without_values
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import kubeconfig
 
 KUBEADM = "kubeadm-config"
@@ -72,7 +73,7 @@ def cluster_configuration(spec: ClusterSpec, control_plane: str) -> dict[str, An
         "apiVersion": "kubeadm.k8s.io/v1beta4",
         "caCertificateValidityPeriod": f"{certificates.ca_validity_days * 24}h0m0s",
         "certificateValidityPeriod": f"{certificates.validity_days * 24}h0m0s",
-        "certificatesDir": "/etc/kubernetes/pki",
+        "certificatesDir": PKI_DIR,
         "clusterName": spec.cluster_name,
         "controlPlaneEndpoint": control_plane,
         "controllerManager": _without_empty(_component(controller_manager, derived.CONTROLLER_MANAGER_FLAGS)),

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from kubeboot import render
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import build, kubeconfig, pem, profiles
 from tests.cli.test_dry_run import UP, prepared
 from tests.fakes.datacentre import trust
@@ -17,7 +18,7 @@ from tests.fakes.datacentre.controllers import ControllerManager
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
-PKI, RBAC = profiles.PKI_DIRECTORY, "rbac.authorization.k8s.io/v1"
+PKI, RBAC = PKI_DIR, "rbac.authorization.k8s.io/v1"
 ALICE = "access issue alice --role view"
 RETURNS = "the restore brings revoked access back"
 

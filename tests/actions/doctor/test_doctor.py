@@ -15,8 +15,8 @@ from kubeboot.actions.doctor import cluster_checks, control_plane, examination, 
 from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext
 from kubeboot.actions.doctor.examination import Diagnosis
 from kubeboot.actions.etcd.space import RoomAdvice
-from kubeboot.actions.health.status import CertificateStatus, NodeStatus, PodStatus
 from kubeboot.actions.machine import affiliation
+from kubeboot.actions.status.status import CertificateStatus, NodeStatus, PodStatus
 from kubeboot.components.credentials import certificate_timer
 from kubeboot.components.etcd.data import MissingData
 from kubeboot.components.kubelet import kubelet_service

@@ -17,17 +17,17 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.actions.doctor import drift, examination
-from kubeboot.actions.health import status
 from kubeboot.actions.machine import cluster_access
-from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.setup import joined_control_plane
+from kubeboot.actions.status import status
 from kubeboot.components.cluster import addons
 from kubeboot.components.etcd.own_snapshots import SCHEDULED
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.engine.edits import fingerprints
 from kubeboot.kube.clients.api import describe_object
-from kubeboot.pki import profiles, sealed
+from kubeboot.paths import ADMIN_CONF, PKI_DIR
+from kubeboot.pki import sealed
 from kubeboot.plans import node_settings
 from kubeboot.preflight.model import Finding
 from kubeboot.steps.objects import object_key
@@ -40,7 +40,7 @@ pytestmark = pytest.mark.sim
 
 NOW = datetime.datetime(2026, 11, 20, tzinfo=datetime.UTC)
 ROUNDS = 3
-IRREPLACEABLE = {f"{profiles.PKI_DIRECTORY}/{name}" for name in sealed.shared_files(False)}
+IRREPLACEABLE = {f"{PKI_DIR}/{name}" for name in sealed.shared_files(False)}
 MARKERS = {"/var/lib/etcd/kubeboot-marker", "/var/lib/etcd/member/kubeboot-marker"}
 NOT_BY_INIT = {*IRREPLACEABLE, *MARKERS, "/etc/kubernetes/super-admin.conf", SCHEDULED}
 """Keys and etcd's data come from a backup, super-admin.conf is optional, and the timer keeps its record."""

@@ -12,12 +12,12 @@ import pytest
 
 from kubeboot.actions.doctor import control_plane
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config.spec import ApiServer, Argument, ClusterSpec
 from kubeboot.kube.clients import client
 from kubeboot.kube.clients.api import ApiError, ApiUnavailable
 from kubeboot.kube.clients.http import Response
+from kubeboot.paths import ADMIN_CONF
 from kubeboot.pki import kubeconfig
 from kubeboot.preflight.model import Finding
 from tests.actions.doctor.support import ScriptedMember

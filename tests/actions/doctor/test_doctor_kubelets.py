@@ -11,7 +11,7 @@ from kubeboot.actions.doctor import kubelets
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.config.spec import ApiServer, ClusterSpec
 from kubeboot.kube.objects.serving_requests import ServingRequest
-from kubeboot.pki import profiles
+from kubeboot.paths import PKI_DIR
 from tests.fakes import tls
 from tests.fakes.healthy_cluster import found, host_of, well
 
@@ -53,5 +53,5 @@ def test_findings_for_unverifiable_kubelets_depend_on_verify_kubelets(
     verifies: bool | None, expected: list[str]
 ) -> None:
     context = dataclasses.replace(well(), spec=ClusterSpec(api_server=ApiServer(verify_kubelets=verifies)))
-    host_of(context).write(f"{profiles.PKI_DIRECTORY}/ca.crt", tls.authority().certificate)
+    host_of(context).write(f"{PKI_DIR}/ca.crt", tls.authority().certificate)
     assert found(context, (kubelets.certificates,)) == expected

@@ -10,7 +10,7 @@ import pytest
 
 from kubeboot.actions.doctor import crashes, network, packets, resolver, stale_inputs
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.actions.health.status import PodStatus, Status
+from kubeboot.actions.status.status import PodStatus, Status
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.network import pod_addresses
 from kubeboot.components.node.machine_paths import CA_STORES

@@ -223,12 +223,12 @@ def test_the_error_explains_why_no_local_member_was_found() -> None:
 
 def test_an_unfinished_repair_is_finished_before_another() -> None:
     host = machine()
-    assert local.unfinished_repair(host, "recover", "") is None
+    assert local.resumed_repair(host, "recover") is None
     host.write(local_member.NOTE_FILE, Note("restore", "/b/e.db", "/k", True).encode())
-    assert local.unfinished_repair(host, "restore", "/b/e.db") == Note("restore", "/b/e.db", "/k", True)
+    assert local.resumed_repair(host, "restore", "/b/e.db") == Note("restore", "/b/e.db", "/k", True)
     for verb, source in (("recover", ""), ("restore", "/b/other.db")):
         with pytest.raises(errors.Occupied, match=r"snapshot restore /b/e\.db"):
-            local.unfinished_repair(host, verb, source)
+            local.resumed_repair(host, verb, source)
 
 
 @pytest.mark.parametrize(("count", "warns"), [(1, False), (2, True), (3, False), (4, True)])

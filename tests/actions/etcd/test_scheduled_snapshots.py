@@ -12,7 +12,7 @@ import pytest
 from kubeboot import errors
 from kubeboot.actions.doctor import control_plane
 from kubeboot.actions.etcd import local, scheduled
-from kubeboot.actions.health import status
+from kubeboot.actions.status import status
 from kubeboot.components.etcd import snapshots
 from kubeboot.config.spec import ClusterSpec, Etcd, Snapshots
 from tests.fakes import commands

@@ -6,8 +6,8 @@ import datetime
 
 import pytest
 
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import build
-from kubeboot.pki.profiles import PKI_DIRECTORY
 from tests.actions.protections.scene import WAYS, Scene
 from tests.fakes.datacentre.centre import PASSPHRASE
 from tests.variants import long
@@ -135,7 +135,7 @@ KEY_FILES = {
 @pytest.mark.long
 @pytest.mark.parametrize("subject", KEY_FILES)
 def test_a_retired_key_of_a_backup_is_retired_again(subject: str) -> None:
-    scene, path = Scene("cp-1 w-1"), f"{PKI_DIRECTORY}/{KEY_FILES[subject]}"
+    scene, path = Scene("cp-1 w-1"), f"{PKI_DIR}/{KEY_FILES[subject]}"
     retired = scene.centre["cp-1"].content(path)
     scene.save("no survivors" if subject == "ca" else "backup")
     scene.fleet(f"certs rotate-ca {subject}")
@@ -155,7 +155,7 @@ def test_the_secrets_of_a_snapshot_leave_the_retired_key_again() -> None:
     assert list(scene.warnings) == ["keys"]
     scene.follow("keys")
     assert all(each.key != retired for each in scene.store.tables["secrets"].values())
-    assert retired[2].encode() not in scene.centre["cp-1"].content(f"{PKI_DIRECTORY}/encryption.yaml")
+    assert retired[2].encode() not in scene.centre["cp-1"].content(f"{PKI_DIR}/encryption.yaml")
 
 
 @pytest.mark.long

@@ -8,8 +8,7 @@ import pytest
 
 from kubeboot.components.cluster import identity
 from kubeboot.components.node import server_clients
-from kubeboot.pki import profiles
-from kubeboot.steps.restarts import MANIFEST_DIR
+from kubeboot.paths import MANIFEST_DIR, PKI_DIR
 from tests.fakes.datacentre import clock
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
 from tests.fleet.up.test_departures import created, up, with_uninformed_worker
@@ -25,7 +24,7 @@ shared = functools.cache(created)
 def without(machines: str, on: str, *files: str) -> DataCentre:
     centre = shared(machines).fork()
     for file in files:
-        centre[on].remove(f"{profiles.PKI_DIRECTORY}/{file}")
+        centre[on].remove(f"{PKI_DIR}/{file}")
     return centre
 
 

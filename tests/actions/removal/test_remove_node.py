@@ -14,7 +14,8 @@ from kubeboot.actions.removal import remove_node
 from kubeboot.components.etcd import local_member
 from kubeboot.kube.clients.api import ApiUnavailable
 from kubeboot.kube.objects.machine_identity import MachineIdentity
-from kubeboot.pki import profiles, sealed
+from kubeboot.paths import PKI_DIR
+from kubeboot.pki import sealed
 from tests.fakes.api import FakeApi
 from tests.fakes.etcd import member
 from tests.fakes.host import FakeHost
@@ -79,7 +80,7 @@ def test_members_with_the_same_name_are_distinguished_by_id() -> None:
 def a_control_plane() -> FakeHost:
     host = FakeHost("cp-1")
     for file in sealed.shared_files(False):
-        host.write(f"{profiles.PKI_DIRECTORY}/{file}", b"x")
+        host.write(f"{PKI_DIR}/{file}", b"x")
     host.write(local_member.manifest_path("etcd"), ETCD)
     return host
 

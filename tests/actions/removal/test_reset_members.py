@@ -17,7 +17,8 @@ from kubeboot.engine.values import Values
 from kubeboot.host.model import Facts, Nic
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.etcd.etcd_api import Etcd, NoEtcd
-from kubeboot.pki import profiles, sealed
+from kubeboot.paths import PKI_DIR
+from kubeboot.pki import sealed
 from tests.fakes.api import FakeApi
 from tests.fakes.etcd import FakeEtcd, manifest, member
 from tests.fakes.host import FakeHost
@@ -31,7 +32,7 @@ def machine(*known: str) -> FakeHost:
     nic = Nic("eth0", addresses=(f"{MINE}/24",))
     host = FakeHost("cp-1", Facts(hostname="cp-1", nics=(nic,)))
     for file in sealed.shared_files(False):
-        host.write(f"{profiles.PKI_DIRECTORY}/{file}", b"x")
+        host.write(f"{PKI_DIR}/{file}", b"x")
     lines = "".join(f"    server {address}:6443 {address}:6443\n" for address in known)
     host.write(haproxy.CONFIG, lines.encode())
     host.write("/etc/kubernetes/manifests/etcd.yaml", manifest("registry.k8s.io/etcd:1"))

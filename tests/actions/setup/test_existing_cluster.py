@@ -13,15 +13,14 @@ import pytest
 from kubeboot import errors, render
 from kubeboot.actions.doctor import examination
 from kubeboot.actions.machine import artifact_source
-from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.components.kubelet import certificate
 from kubeboot.components.node.node_registration import NO_EXTERNAL_BALANCER
 from kubeboot.engine import journal
 from kubeboot.host.model import Nic
+from kubeboot.paths import ADMIN_CONF, MANIFEST_DIR
 from kubeboot.pki import inspect
 from kubeboot.preflight import static_pods
 from kubeboot.preflight.model import PreflightContext
-from kubeboot.steps.restarts import MANIFEST_DIR
 from tests.fakes import tls
 from tests.fakes.commands import a_worker
 from tests.fakes.etcd import FakeEtcd, member

@@ -14,6 +14,7 @@ from kubeboot.engine.step import Blocked, Ok, Target
 from kubeboot.engine.values import Secret, Values
 from kubeboot.kube.bootstrap import uploaded_certs
 from kubeboot.kube.clients.api import ApiAccessDenied, NoApi
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import build, pem, profiles, sealed
 from tests.fakes.api import FakeApi
 from tests.fakes.entries import File
@@ -80,7 +81,7 @@ def test_each_pair_is_installed_and_undone(step: shared_certs.EnsureSharedPair) 
 @pytest.mark.parametrize("step", shared_certs.steps("cp-2", GIVEN), ids=lambda step: step.id)
 def test_another_clusters_keys_are_never_replaced(step: shared_certs.EnsureSharedPair) -> None:
     host, other = FakeHost("cp-2"), shared()
-    name = step.files.certificate.removeprefix(f"{profiles.PKI_DIRECTORY}/")
+    name = step.files.certificate.removeprefix(f"{PKI_DIR}/")
     host.files[step.files.certificate] = File(other[name])
     found = step.check(Target(host, NoApi()).view, Values())
     assert isinstance(found, Blocked) and found.reason == "KB_OTHER_CLUSTER"
@@ -129,5 +130,5 @@ def test_without_a_certificate_key_the_shared_files_must_already_be_on_the_machi
     with pytest.raises(errors.UsageProblem) as raised:
         cluster_access.obtain_shared_files(api, host, None, GIVEN["ca.crt"], None)
     assert raised.value.reason == "KB_CERTIFICATE_KEY"
-    host.files |= {f"{profiles.PKI_DIRECTORY}/{name}": File(data) for name, data in GIVEN.items()}
+    host.files |= {f"{PKI_DIR}/{name}": File(data) for name, data in GIVEN.items()}
     assert cluster_access.obtain_shared_files(api, host, None, GIVEN["ca.crt"], None) == GIVEN

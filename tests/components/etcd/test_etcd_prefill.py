@@ -9,7 +9,6 @@ import pytest
 
 from kubeboot import render
 from kubeboot.artifacts.api import Catalog, Image
-from kubeboot.components.control_plane.static_pod import PKI
 from kubeboot.components.etcd import data, joining_member, learner, prefill
 from kubeboot.components.etcd.stacked_etcd import METRICS_PORT
 from kubeboot.components.node import cleanup
@@ -19,6 +18,7 @@ from kubeboot.engine.step import Drift, Ok, Target
 from kubeboot.engine.values import Values
 from kubeboot.host.model import Container, Unit
 from kubeboot.kube.clients.api import NoApi
+from kubeboot.paths import PKI_DIR
 from tests.fakes.etcd import member
 from tests.fakes.host import FakeHost
 from tests.fakes.world import said_ready
@@ -40,7 +40,7 @@ def on(host: FakeHost) -> Target:
 def a_machine() -> FakeHost:
     """Return a machine on which the etcd manifest is written and nothing is running."""
     host, vals = FakeHost("cp-2"), Values()
-    for path in ("/var/lib/etcd", f"{PKI}/etcd"):
+    for path in ("/var/lib/etcd", f"{PKI_DIR}/etcd"):
         host.mkdir(path)
     STEPS["etcd/data-marker"].apply(on(host), vals)
     vals.put(learner.MEMBERS, (member(1), member(2, learner=True, started=False)))
@@ -95,7 +95,7 @@ def test_the_copy_container_mounts_the_volumes_of_the_pod() -> None:
     made = prefill.copy_container(a_machine(), MANIFEST)
     assert made is not None and made.image == "registry.k8s.io/etcd:1"
     assert made.mounts == (
-        (f"{PKI}/etcd",) * 2 + ("rw",),
+        (f"{PKI_DIR}/etcd",) * 2 + ("rw",),
         ("/var/lib/etcd",) * 2 + ("rw",),
         (data.LINK,) * 2 + ("ro",),
     )

@@ -23,7 +23,8 @@ from kubeboot.fleet.up import moved_member_plans as plans
 from kubeboot.host.model import Process
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.etcd.etcd_api import Member
-from kubeboot.pki import inspect, pem, profiles
+from kubeboot.paths import PKI_DIR
+from kubeboot.pki import inspect, pem
 from kubeboot.steps.restarts import KUBELET_UNIT
 from tests.fakes import pki_steps
 from tests.fakes.deaths import Killed, Killer, Recorder
@@ -99,7 +100,7 @@ def certificates() -> dict[str, File]:
     """Return certificates shared by all test machines, because the manifest contains their CA's digest."""
     host = FakeHost("cp-1")
     pki_steps.run(host, pki_steps.steps(node=NODE))
-    return {path: file for path, file in host.files.items() if path.startswith(profiles.PKI_DIRECTORY)}
+    return {path: file for path, file in host.files.items() if path.startswith(PKI_DIR)}
 
 
 class Machine(FakeHost):
@@ -143,7 +144,7 @@ def test_a_member_starts_at_the_current_address_with_certificates_for_both() -> 
     assert own and (own.address, own.client_url) == (NEW, f"https://{NEW}:2379")
     assert host.unit(KUBELET_UNIT).active == "active" and 7 not in host.process_table
     for name in ("server", "peer"):
-        certificate = pem.certificates(host.read(f"{profiles.PKI_DIRECTORY}/etcd/{name}.crt") or b"")[0]
+        certificate = pem.certificates(host.read(f"{PKI_DIR}/etcd/{name}.crt") or b"")[0]
         assert {OLD, NEW, "localhost", "cp-1"} <= inspect.alternative_names(certificate)
     rules = (host.read(moved_members.RULES) or b"").decode()
     assert f"ip daddr {FORMER['2']} tcp dport 2380 dnat to {ELSEWHERE['2']}:2380" in rules
@@ -154,7 +155,7 @@ def test_the_manifest_is_the_one_that_a_later_run_writes() -> None:
     """Otherwise etcd would restart a second time."""
     host = Machine()
     start(host, plan_start(host))
-    authority = host.sha256(f"{profiles.PKI_DIRECTORY}/etcd/ca.crt")
+    authority = host.sha256(f"{PKI_DIR}/etcd/ca.crt")
     manifest = (host.read(local_member.manifest_path("etcd")) or b"").decode()
     assert OLD not in manifest and static_pod.is_as_written(manifest, [authority])
 

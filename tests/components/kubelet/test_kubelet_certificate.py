@@ -8,13 +8,14 @@ import pytest
 
 from kubeboot.components.credentials import kubeconfigs
 from kubeboot.components.kubelet import kubeconfig
-from kubeboot.components.kubelet.certificate import CURRENT_LINK, OWN_FILE, STORE
+from kubeboot.components.kubelet.certificate import CURRENT_LINK, OWN_FILE
 from kubeboot.config import spec
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.step import Check, Drift, Later, Ok, Step, Target
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed
 from kubeboot.kube.clients.api import NoApi
+from kubeboot.paths import KUBELET_PKI_DIR
 from kubeboot.pki import build, pem, profiles
 from tests.fakes.host import FakeHost
 from tests.fakes.pki import AT, authority, leaf
@@ -27,7 +28,7 @@ SPEC = spec.ClusterSpec()
 CA = authority()
 NODE = NodeSettings("cp-1", "10.0.0.11", "control_plane")
 DAY = datetime.timedelta(days=1)
-ROTATED = f"{STORE}/kubelet-client-2026-09-01-10-11-12.pem"
+ROTATED = f"{KUBELET_PKI_DIR}/kubelet-client-2026-09-01-10-11-12.pem"
 PROFILE = profiles.kubelet_profile("cp-1")
 
 
@@ -63,7 +64,7 @@ def test_the_files_have_the_layout_of_the_kubelets_certificate_store(done: FakeH
     assert done.symlinks == {CURRENT_LINK: OWN_FILE}
     data = done.files[OWN_FILE].data
     assert data.index(b"BEGIN CERTIFICATE") < data.index(b"BEGIN EC PRIVATE KEY")
-    assert OWN_FILE.startswith(f"{STORE}/kubelet-client-")
+    assert OWN_FILE.startswith(f"{KUBELET_PKI_DIR}/kubelet-client-")
     assert done.files[OWN_FILE].mode == 0o600
     assert pem.certificates(data)[0].subject.rfc4514_string() == "CN=system:node:cp-1,O=system:nodes"
 
@@ -72,7 +73,7 @@ def test_a_second_run_changes_nothing(done: FakeHost) -> None:
     assert check(done, signed(AT + 360 * DAY)) == Ok()
 
 
-@pytest.mark.parametrize("target", [ROTATED, ROTATED.removeprefix(f"{STORE}/")])
+@pytest.mark.parametrize("target", [ROTATED, ROTATED.removeprefix(f"{KUBELET_PKI_DIR}/")])
 def test_a_certificate_that_the_kubelet_rotated_is_accepted(done: FakeHost, target: str) -> None:
     """The kubelet chooses the file name and the lifetime, and its symlink may be relative."""
     done.write(ROTATED, together(leaf(PROFILE, CA, AT + 250 * DAY)), 0o600)
@@ -130,7 +131,7 @@ def test_the_kubelet_is_stopped_for_an_edited_kubeconfig_but_not_for_a_changed_m
 
 
 def test_a_dangling_symlink_is_repaired(done: FakeHost) -> None:
-    done.symlink(CURRENT_LINK, f"{STORE}/gone.pem")
+    done.symlink(CURRENT_LINK, f"{KUBELET_PKI_DIR}/gone.pem")
     before = done.read(OWN_FILE)
     assert (
         converges(signed(), done, vals(CA)).summary

@@ -21,7 +21,8 @@ from kubeboot.engine.step import Drift, Ok, Target
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.objects.cluster import NodeInfo
-from kubeboot.pki import build, profiles
+from kubeboot.paths import PKI_DIR
+from kubeboot.pki import build
 from kubeboot.steps.restarts import KUBELET_UNIT
 from tests.fakes import tls
 from tests.fakes.host import FakeHost
@@ -36,7 +37,7 @@ W1, W2 = NodeInfo("worker-1", addresses=("10.0.0.21",)), NodeInfo("worker-2", ad
 def host() -> FakeHost:
     """Return a control plane that cannot reach any kubelet."""
     made = FakeHost("cp-1")
-    made.write(f"{profiles.PKI_DIRECTORY}/ca.crt", CA.certificate)
+    made.write(f"{PKI_DIR}/ca.crt", CA.certificate)
     return made
 
 

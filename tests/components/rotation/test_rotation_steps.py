@@ -28,7 +28,8 @@ from kubeboot.kube.bootstrap import uploaded_certs
 from kubeboot.kube.clients.api import NoApi
 from kubeboot.kube.records import addon_records
 from kubeboot.kube.records.rotation_record import Rotation
-from kubeboot.pki import inspect, pem, profiles
+from kubeboot.paths import PKI_DIR
+from kubeboot.pki import inspect, pem
 from tests.fakes.api import FakeApi
 from tests.fakes.host import FakeHost
 from tests.fakes.step_contract import converges
@@ -78,7 +79,7 @@ def test_each_stage_writes_its_files_and_a_rollback_restores_the_originals(subje
 def test_the_new_key_signs_and_both_public_keys_are_accepted() -> None:
     both = pairs("sa")
     content = rotation_steps.shared_content("sa", both.use(new=True, both=True))
-    public, private = content[f"{profiles.PKI_DIRECTORY}/sa.pub"], content[f"{profiles.PKI_DIRECTORY}/sa.key"]
+    public, private = content[f"{PKI_DIR}/sa.pub"], content[f"{PKI_DIR}/sa.key"]
     assert private == both.new.key and len(pem.public_keys(public)) == 2
     assert rotation_steps.key_id(public) == rotation_steps.key_id(both.new.certificate)
 
@@ -114,7 +115,7 @@ def test_resources_that_were_added_by_hand_are_encrypted_by_the_new_key_too() ->
 
 def test_a_certificate_of_the_old_ca_gets_a_new_key_and_a_new_signature() -> None:
     both, host = pairs("front-proxy-ca"), FakeHost()
-    target, path = Target(host, NoApi()), f"{profiles.PKI_DIRECTORY}/front-proxy-client"
+    target, path = Target(host, NoApi()), f"{PKI_DIR}/front-proxy-client"
     found = []
     for new, accepts in ((False, False), (False, True), (True, True), (True, False)):
         plan = plans.plan_use(
@@ -143,7 +144,7 @@ def test_both_pairs_are_kept_until_the_rotation_finishes() -> None:
     rotation_steps.KeepPairs(**ON, pairs=Secret(both)).apply(Target(host, NoApi()), Values())
     assert rotation_steps.read_pairs(host, record) == both
     assert rotation_steps.read_pairs(host, Rotation("encryption", "x", "y")) is None
-    kept = f"{profiles.PKI_DIRECTORY}/encryption-until.yaml"
+    kept = f"{PKI_DIR}/encryption-until.yaml"
     end = rotation_steps.ForgetPairs(**ON, kept_key=kept)
     end.apply(Target(host, NoApi()), Values())
     assert end.check(Target(host, NoApi()).view, Values()) == Ok()
@@ -255,10 +256,10 @@ def trusts(authority: bytes, certificate: str, key: str) -> bool:
 def test_a_client_with_either_ca_trusts_the_api_server_even_after_the_rotation(tmp_path: Path) -> None:
     both, host = pairs("ca"), FakeHost()
     target, whole_plan = Target(host, NoApi()), whole("control_plane")
-    certificate, key = (f"{profiles.PKI_DIRECTORY}/apiserver.{end}" for end in ("crt", "key"))
+    certificate, key = (f"{PKI_DIR}/apiserver.{end}" for end in ("crt", "key"))
     found, restarts = [], []
     host.write(api_server_pause.MANIFEST, MANIFEST)
-    host.write(f"{profiles.PKI_DIRECTORY}/ca.crt", both.old.certificate)
+    host.write(f"{PKI_DIR}/ca.crt", both.old.certificate)
     for new, accepts in (
         (False, True),
         (True, True),

@@ -13,7 +13,7 @@ from lablib import build, lock
 from kubeboot.components.etcd import defragmentation
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.pki import profiles
+from kubeboot.paths import PKI_DIR
 from tests.e2e.support import bare
 from tests.e2e.support.harness import eventually
 
@@ -32,7 +32,7 @@ def test_a_database_that_exceeded_its_quota_is_defragmented(tmp_path: Path, mino
     node = NodeSettings("cp-1", "192.0.2.11", "control_plane")
     script = defragmentation.script(ClusterSpec.model_validate({"etcd": settings}), node)
     script = script.replace("https://127.0.0.1:2379", f"http://127.0.0.1:{port}")
-    script = script.replace(f"{profiles.PKI_DIRECTORY}/etcd", str(tmp_path))
+    script = script.replace(f"{PKI_DIR}/etcd", str(tmp_path))
     etcdctl = (tmp_path / "etcdctl", f"--endpoints=127.0.0.1:{port}")
     run = functools.partial(subprocess.run, capture_output=True, text=True)
     etcd = [f"{tmp_path}/etcd", *bare.etcd_flags(tmp_path / "data", port), f"--quota-backend-bytes={8 << 20}"]

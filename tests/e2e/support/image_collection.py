@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from kubeboot.config.security import SYSTEM_NAMESPACES
-from kubeboot.steps import waits
+from kubeboot.kube.objects import object_status
 from tests.e2e.support import image_archive
 from tests.e2e.support.harness import Lab, await_health, eventually
 from tests.e2e.support.kube import items, kubectl
@@ -40,5 +40,5 @@ def check_pods_start_again(lab: Lab) -> None:
     for pod in pods:
         if "kubernetes.io/config.mirror" not in pod.get("annotations", ()):
             kubectl(cp, "-n", pod["namespace"], "delete", "pod", pod["name"], "--wait=false")
-    eventually("ready pods", 300, lambda: all(map(waits.is_ready, items(cp, "pods", "-A"))), every=3)
+    eventually("ready pods", 300, lambda: all(map(object_status.is_ready, items(cp, "pods", "-A"))), every=3)
     await_health(cp)

@@ -15,8 +15,8 @@ from kubeboot import render
 from kubeboot.artifacts import releases
 from kubeboot.config import etcd_flags
 from kubeboot.kube.objects import configmaps
+from kubeboot.paths import MANIFEST_DIR
 from kubeboot.steps.objects import comparable
-from kubeboot.steps.restarts import MANIFEST_DIR
 from tests.fakes import kubeadm_site, managed_fields
 from tests.fakes.datacentre.centre import DataCentre
 from tests.fakes.datacentre.etcd import DATABASE, LOG

@@ -33,7 +33,8 @@ from kubeboot.host.model import (
 )
 from kubeboot.host.pod_packets import PodProbe, PodReplies
 from kubeboot.kube.clients.http import Endpoint
-from kubeboot.steps.restarts import KUBELET_UNIT, MANIFEST_DIR
+from kubeboot.paths import MANIFEST_DIR
+from kubeboot.steps.restarts import KUBELET_UNIT
 from tests.fakes import blackholes
 from tests.fakes.datacentre import cilium, pod_network, pod_probe
 from tests.fakes.datacentre.api_server import ApiServer

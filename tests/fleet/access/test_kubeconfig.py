@@ -10,11 +10,11 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.actions.machine import endpoint_check
-from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.components.cluster import identity
 from kubeboot.fleet.access import kubeconfig
 from kubeboot.fleet.options import MergeOptions
 from kubeboot.inventory.model import Inventory, Machine
+from kubeboot.paths import ADMIN_CONF
 from kubeboot.pki import build
 from kubeboot.pki.kubeconfig import Kubeconfig, decode, encode
 from tests.fakes.host import FakeHost

@@ -20,7 +20,7 @@ from kubeboot.fleet.adopt.installers import certificate_directory
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.inventory.model import Machine
 from kubeboot.kube.clients.api import NoApi
-from kubeboot.pki.profiles import PKI_DIRECTORY
+from kubeboot.paths import PKI_DIR
 from tests.e2e.support.kubespray_cluster import ETCD_SSL, KUBELET, KUBELET_ENV, KUBELET_UNIT, MANIFESTS, SSL
 from tests.fakes import kubeadm_site
 from tests.fakes.host import FakeHost
@@ -34,7 +34,7 @@ def made_by_kubespray() -> KubeadmSite:
     site = KubeadmSite()
     for name, host in site.hosts.items():
         for path in (f"{MANIFESTS}/{file}" for file in host.listdir(MANIFESTS)):
-            site.write(name, path, site.text(name, path).replace(PKI_DIRECTORY, SSL))
+            site.write(name, path, site.text(name, path).replace(PKI_DIR, SSL))
         host.remove(kubeadm_site.DROP_IN)
         site.write(name, kubelet_service.UNIT_FILE, KUBELET_UNIT.replace("\\\n", ""))
         variables = KUBELET_ENV.format(name=name, address=ADDRESSES[name])
@@ -48,7 +48,7 @@ def made_by_kubespray() -> KubeadmSite:
     with site.editing("ConfigMap", "kubeadm-config") as obj:
         obj["data"]["ClusterConfiguration"] += f"certificatesDir: {SSL}\ndns: {{disabled: true}}\n"
     with site.editing("ConfigMap", "kubelet-config") as obj:
-        obj["data"]["kubelet"] = obj["data"]["kubelet"].replace(PKI_DIRECTORY, SSL)
+        obj["data"]["kubelet"] = obj["data"]["kubelet"].replace(PKI_DIR, SSL)
     with site.editing("ConfigMap", "kube-proxy") as obj:
         obj["data"]["config.conf"] = render.dump({**render.load(obj["data"]["config.conf"]), "mode": "ipvs"})
     site.restart_kubelets()
@@ -110,14 +110,14 @@ def test_a_different_etcd_client_key_is_reported_without_advice_to_move_it() -> 
 def test_only_paths_below_the_directory_are_renamed() -> None:
     others = f"{SSL}-old/a /host{SSL}/a {SSL}.conf"
     renamed = certificate_directory.with_usual_paths(f"--a={SSL}/a,{SSL} {others}".encode(), SSL)
-    assert renamed.decode() == f"--a={PKI_DIRECTORY}/a,{PKI_DIRECTORY} {others}"
+    assert renamed.decode() == f"--a={PKI_DIR}/a,{PKI_DIR} {others}"
 
 
 @pytest.mark.parametrize("target", [SSL, "ssl/"])
 def test_the_certificate_directory_is_the_target_of_the_symlink(target: str) -> None:
     host = FakeHost()
     assert certificate_directory.find(host) is None
-    host.symlink(PKI_DIRECTORY, target)
+    host.symlink(PKI_DIR, target)
     assert certificate_directory.find(host) == SSL
 
 

@@ -7,7 +7,7 @@ import re
 
 import pytest
 
-from kubeboot.steps.restarts import MANIFEST_DIR
+from kubeboot.paths import MANIFEST_DIR
 from tests.fakes.datacentre import kubeadm
 from tests.fakes.datacentre.centre import KILLED, DataCentre, roles
 

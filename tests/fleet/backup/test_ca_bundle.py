@@ -6,8 +6,8 @@ import functools
 
 import pytest
 
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import pem
-from kubeboot.pki.profiles import PKI_DIRECTORY
 from tests.fakes import tls
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre
 from tests.fakes.datacentre.controllers import ControllerManager
@@ -15,7 +15,7 @@ from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
-CA, KEY, SIGNING = (f"{PKI_DIRECTORY}/{name}" for name in ("ca.crt", "ca.key", "signing-ca.crt"))
+CA, KEY, SIGNING = (f"{PKI_DIR}/{name}" for name in ("ca.crt", "ca.key", "signing-ca.crt"))
 OLD, NEW = "cp-1 w-1", "cp-2 cp-3 w-1"
 BACKUP, RESTORE = f"backup create prod.backup {PASSPHRASE}", f"restore prod.backup {PASSPHRASE}"
 ROTATE = "certs rotate-ca ca"

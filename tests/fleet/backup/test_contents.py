@@ -18,7 +18,7 @@ from kubeboot.components.runtime.containerd import KUBELET_CREDENTIALS
 from kubeboot.fleet.backup import backup_file, contents, gaps
 from kubeboot.fleet.discovery import record
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
-from kubeboot.pki.profiles import PKI_DIRECTORY
+from kubeboot.paths import PKI_DIR
 from tests.fakes import backups
 from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
 from tests.fakes.datacentre.store import Store, plural
@@ -49,9 +49,9 @@ def test_offline_ca_keys_are_needed_only_for_the_restore(names: tuple[str, ...])
     for directory in ("keys", "wrong"):
         Path(centre.directory, directory, "etcd").mkdir(parents=True)
     for name in names:
-        centre.write(f"keys/{name}", text(centre, "cp-1", f"{PKI_DIRECTORY}/{name}"))
-        centre.write(f"wrong/{name}", text(centre, "cp-1", f"{PKI_DIRECTORY}/sa.key"))
-        centre["cp-1"].remove(f"{PKI_DIRECTORY}/{name}")
+        centre.write(f"keys/{name}", text(centre, "cp-1", f"{PKI_DIR}/{name}"))
+        centre.write(f"wrong/{name}", text(centre, "cp-1", f"{PKI_DIR}/sa.key"))
+        centre["cp-1"].remove(f"{PKI_DIR}/{name}")
     for command in (CREATE, f"backup verify b {PASSPHRASE}"):
         said = centre.run(command, on="cp-1").require_success().text
         assert "--ca-keys" in said and "complete backup" not in said

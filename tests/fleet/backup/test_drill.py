@@ -24,8 +24,9 @@ from kubeboot.fleet.options import FleetOptions
 from kubeboot.fleet.up import apply, plan
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.clients.api import ApiError
+from kubeboot.paths import MANIFEST_DIR
 from kubeboot.pki import kubeconfig
-from kubeboot.steps.restarts import API_SERVER, MANIFEST_DIR
+from kubeboot.steps.restarts import API_SERVER
 from tests.fakes import backups
 from tests.fakes.api import FakeApi
 from tests.fakes.deaths import Killed, Killer, Place, Recorder

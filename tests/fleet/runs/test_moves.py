@@ -157,10 +157,9 @@ def test_a_control_plane_without_an_api_server_has_no_advertise_address() -> Non
 
 @pytest.mark.parametrize(("owner_at", "claims"), [("10.0.0.21", ()), (NEW, (NEW,))])
 def test_a_node_claims_an_address_only_while_its_machine_has_it(
-    owner_at: str, claims: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
+    owner_at: str, claims: tuple[str, ...]
 ) -> None:
     """w-2 is also in the inventory, and has either swapped addresses with cp-1 or kept its address."""
-    monkeypatch.setattr(moved_machine, "require_original", lambda *_: None)
     owner = machine("w-2", owner_at)
     peers = (NodeInfo("cp-1", "id-cp-1", addresses=(OLD,)), NodeInfo("w-2", "id-w-2", addresses=(NEW,)))
     cluster = Cluster(
@@ -175,7 +174,7 @@ def test_a_node_claims_an_address_only_while_its_machine_has_it(
         connect_all=lambda machines: ConnectResult(tuple(owner for m in machines if m.name == "w-2"), {})
     )
     inventory = Inventory("hosts.ini", (machine().entry, owner.entry))
-    found = moves.require_possible(task("cp-1", OLD), cluster, inventory, connector)
+    found = moves.after_move(task("cp-1", OLD), cluster, inventory, connector)
     assert [peer.addresses for peer in found.surroundings.peers] == [(OLD,), claims]
 
 

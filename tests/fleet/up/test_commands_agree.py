@@ -15,9 +15,10 @@ from kubeboot.components.control_plane import static_pod
 from kubeboot.components.etcd import stacked_etcd
 from kubeboot.engine.events import Notice
 from kubeboot.host.model import Listener
+from kubeboot.paths import MANIFEST_DIR
 from kubeboot.pki import inspect, pem
 from kubeboot.preflight import network, other_clusters
-from kubeboot.steps.restarts import API_SERVER, MANIFEST_DIR
+from kubeboot.steps.restarts import API_SERVER
 from tests.fakes import tls
 from tests.fakes.pictures import differing, essence
 from tests.fakes.settings import VALUES, document, draw

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kubeboot.steps.restarts import MANIFEST_DIR
+from kubeboot.paths import MANIFEST_DIR
 from tests.fakes.datacentre.centre import DataCentre
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]

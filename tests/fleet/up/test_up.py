@@ -259,7 +259,7 @@ def test_a_clone_of_a_machine_is_refused_by_plan_and_by_up(
 
     world.members |= {"cp-1", "w-1"}
     monkeypatch.setattr(TaskFactory, "join", join)
-    monkeypatch.setattr(moves, "require_possible", refuse)
+    monkeypatch.setattr(moves, "require_original", refuse)
     (failed,) = getattr(world, verb)("cp-1", "w-1").failed
     assert (failed.host, failed.message, failed.reason) == ("w-1", "w-1 is a copy", "KB_NODE_NAME_TAKEN")
 

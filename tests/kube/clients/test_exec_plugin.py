@@ -17,10 +17,10 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.actions.machine import cluster_access, user_kubeconfig
+from kubeboot.kube.clients import exec_plugin
 from kubeboot.kube.clients.api import ApiAccessDenied
 from kubeboot.kube.clients.client import Client
 from kubeboot.kube.records import addon_records
-from kubeboot.pki import profiles
 from tests.cli.support import run
 from tests.fakes import tls
 from tests.fakes.entries import File
@@ -184,7 +184,7 @@ def test_a_machines_kubeconfig_never_runs_a_plugin(home: Home, monkeypatch: pyte
         cluster_access.lazy_api(machine, ("/etc/admin.conf",)).list("v1", "Node")
     with pytest.raises(errors.ConfigInvalid, match="only from your own kubeconfig"):
         cluster_access.read_kubeconfig(str(home.config), None)
-    monkeypatch.setattr(profiles, "KUBECONFIG_DIRECTORY", str(home.path))
+    monkeypatch.setattr(exec_plugin, "KUBERNETES_DIR", str(home.path))
     with pytest.raises(errors.ConfigInvalid, match="belong to the cluster"):
         home.connect()
     assert home.runs == []

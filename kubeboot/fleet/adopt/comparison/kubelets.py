@@ -19,14 +19,15 @@ from kubeboot.fleet.adopt.steps.adopted_machine import KeptKubelet
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
+from kubeboot.paths import KUBELET_CONF, KUBELET_DIR
 from kubeboot.preflight.model import Finding
 from kubeboot.steps import former_wording
 from kubeboot.steps.files import EnsureFile
 
 _DATA_PATHS = {
-    "--kubeconfig": "/etc/kubernetes/kubelet.conf",
-    "--root-dir": kubelet_service.DATA_DIR,
-    "--cert-dir": f"{kubelet_service.DATA_DIR}/pki",
+    "--kubeconfig": KUBELET_CONF,
+    "--root-dir": KUBELET_DIR,
+    "--cert-dir": f"{KUBELET_DIR}/pki",
 }
 _CONFIG_PATHS = {"--config": kubelet_service.CONFIG, "--config-dir": kubelet_service.CONFIG_DIR}
 """Settings in other places are copied, but the future kubelet must read these."""

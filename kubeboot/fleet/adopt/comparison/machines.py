@@ -23,10 +23,10 @@ from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects.cluster import node_addresses
+from kubeboot.paths import MANIFEST_DIR
 from kubeboot.preflight.model import Finding
 from kubeboot.steps.files import EnsureFile, permission_changes
 from kubeboot.steps.kernel import EnsureSysctl
-from kubeboot.steps.restarts import MANIFEST_DIR
 
 _COMPARED_ELSEWHERE = frozenset(
     {kubelet_service.UNIT_FILE, kubelet_service.KUBEADM_FILE, kubelet_service.CONFIG, kubelet_service.FLAGS}

@@ -50,7 +50,7 @@ class ObjectChange:
 
 
 def read(cluster: Cluster, plan: Plan, group: str = "") -> Iterator[ObjectChange]:
-    """Yield the objects of the primary control plane's plan, or of one group of its steps."""
+    """Yield the objects of the lead's plan, or of one group of its steps."""
     for step in plan.steps:
         own_group = step.id.partition("/")[0]
         if isinstance(step, EnsureObject) and group in ("", own_group) and (obj := _desired(step, cluster)):

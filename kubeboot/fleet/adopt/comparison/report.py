@@ -16,6 +16,7 @@ from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects.cluster import without_images
+from kubeboot.paths import PKI_DIR
 from kubeboot.preflight.model import Finding
 
 _VERIFICATION = "kubelet-certificate-authority"
@@ -90,13 +91,11 @@ def _later_verification(spec: ClusterSpec) -> Iterator[Difference]:
     is_set = any(each.name == _VERIFICATION for each in spec.api_server.extra_args)
     if spec.api_server.verify_kubelets is None and derived.kubelets_are_signed(spec) and not is_set:
         path = ("containers", "kube-apiserver", "command", f"--{_VERIFICATION}")
-        yield Difference(
-            Subject("static pod kube-apiserver", "", ""), path, None, "/etc/kubernetes/pki/ca.crt"
-        )
+        yield Difference(Subject("static pod kube-apiserver", "", ""), path, None, f"{PKI_DIR}/ca.crt")
 
 
 def _unequal(found: FoundCluster, task: Task) -> Iterator[Rule]:
-    """Yield rules for settings that differ from the primary's, since `ControlPlanesDiffer` reports them."""
+    """Yield rules for settings that differ from the lead's, since `ControlPlanesDiffer` reports them."""
     for component, own in found.pods.get(task.name, {}).items():
         lead = next(iter(found.pods.values()))[component]
         for settings in (own, lead) if own != lead else ():

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 
 from kubeboot import render
 from kubeboot.host.api import HostView
-from kubeboot.pki.profiles import PKI_DIRECTORY
+from kubeboot.paths import PKI_DIR
 from kubeboot.preflight.model import Finding
 
 _VOLUME = "former-certificates-dir"
@@ -19,17 +19,17 @@ _VOLUME = "former-certificates-dir"
 
 def find(host: HostView) -> str | None:
     """Return the custom directory, or None if the standard directory is not a symbolic link."""
-    stat = host.stat(PKI_DIRECTORY)
+    stat = host.stat(PKI_DIR)
     if stat is None or not stat.target:
         return None
-    return posixpath.normpath(posixpath.join(posixpath.dirname(PKI_DIRECTORY), stat.target))
+    return posixpath.normpath(posixpath.join(posixpath.dirname(PKI_DIR), stat.target))
 
 
 def with_usual_paths(data: bytes, directory: str | None) -> bytes:
     """Rewrite the paths under that directory in a document so that they go through the link."""
     if directory is None:
         return data
-    return re.sub(rb"(?<![\w./-])%b(?![\w.-])" % re.escape(directory.encode()), PKI_DIRECTORY.encode(), data)
+    return re.sub(rb"(?<![\w./-])%b(?![\w.-])" % re.escape(directory.encode()), PKI_DIR.encode(), data)
 
 
 def as_usual_manifest(manifest: bytes, directory: str | None) -> bytes:
@@ -42,10 +42,10 @@ def as_usual_manifest(manifest: bytes, directory: str | None) -> bytes:
         containers = pod["spec"]["containers"]
         for container in containers:
             mounts = container.get("volumeMounts") or []
-            shared = [each for each in mounts if each["mountPath"] == PKI_DIRECTORY]
+            shared = [each for each in mounts if each["mountPath"] == PKI_DIR]
             mounts += [{**each, "name": _VOLUME, "mountPath": directory} for each in shared]
         if any(mount["name"] == _VOLUME for each in containers for mount in each.get("volumeMounts") or ()):
-            source = {"path": PKI_DIRECTORY, "type": "DirectoryOrCreate"}
+            source = {"path": PKI_DIR, "type": "DirectoryOrCreate"}
             pod["spec"]["volumes"].append({"name": _VOLUME, "hostPath": source})
     except (ValueError, LookupError, TypeError, AttributeError):
         return manifest  # Its reader reports that it is damaged.
@@ -57,7 +57,7 @@ def describe(host: HostView) -> Iterator[Finding]:
     if directory := find(host):
         yield Finding(
             "CertificatesDir",
-            f"the certificates stay in {directory}; kubeboot will use them through the link {PKI_DIRECTORY}",
+            f"the certificates stay in {directory}; kubeboot will use them through the link {PKI_DIR}",
             "no action is needed, but do not remove that link",
             "warning",
         )

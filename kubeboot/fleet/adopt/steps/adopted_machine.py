@@ -13,7 +13,7 @@ from typing import Any
 from kubeboot import render
 from kubeboot.components.credentials import certificates
 from kubeboot.components.kubelet import kubelet_service
-from kubeboot.components.kubelet.certificate import SERVER_LINK, STORE
+from kubeboot.components.kubelet.certificate import SERVER_LINK
 from kubeboot.components.kubelet.config import LOCAL_LB
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
 from kubeboot.config import derived
@@ -23,11 +23,12 @@ from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiView
+from kubeboot.paths import KUBELET_PKI_DIR
 from kubeboot.pki import build, pem, profiles
 from kubeboot.steps import files
 
 KUBEADM_GUARD = "/usr/local/sbin/kubeadm"
-_FIRST_CERTIFICATE = f"{STORE}/kubelet-server-kubeboot.pem"
+_FIRST_CERTIFICATE = f"{KUBELET_PKI_DIR}/kubelet-server-kubeboot.pem"
 _KIND = {"apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration"}
 _HEADER = (
     "# What this machine's kubelet had beyond the cluster's settings when it was adopted. Yours to change.\n"

@@ -10,13 +10,14 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.actions.health import status
+from kubeboot.actions.status import status
 from kubeboot.actions.support import archive
 from kubeboot.cli.commands import status as status_command
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.clients.api import Object, whole
 from kubeboot.kube.objects import cluster
 from kubeboot.kube.records.upgrade_record import Upgrade
+from kubeboot.paths import KUBELET_CONF
 from tests.fakes import cluster as clusters
 from tests.fakes.api import FakeApi
 from tests.fakes.host import FakeHost
@@ -41,8 +42,8 @@ def pod(phase: str, meta: dict[str, Any] | None = None, **more: Any) -> dict[str
 
 def test_a_missing_explicit_kubeconfig_does_not_fall_back_to_the_local_one() -> None:
     host = FakeHost("cp-1")
-    host.write(status.KUBELET_CONF, b"this cluster's")
-    assert status.kubeconfig_paths(host, "/etc/kubernetes/admin.conf")[-1] == status.KUBELET_CONF
+    host.write(KUBELET_CONF, b"this cluster's")
+    assert status.kubeconfig_paths(host, "/etc/kubernetes/admin.conf")[-1] == KUBELET_CONF
     with pytest.raises(errors.ConfigInvalid, match="there is no /root/other"):
         status.kubeconfig_paths(host, "/root/other.conf")
     host.write("/root/other.conf", b"another's")

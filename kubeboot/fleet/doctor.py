@@ -15,9 +15,7 @@ from kubeboot.actions.doctor import examination
 from kubeboot.actions.doctor.causes import NeverCause
 from kubeboot.actions.doctor.context import RERUN_COMMANDS, MachineAccess
 from kubeboot.actions.doctor.examination import Diagnosis
-from kubeboot.actions.health.status import KUBELET_CONF
 from kubeboot.actions.machine import affiliation, cluster_access
-from kubeboot.actions.options import ADMIN_CONF
 from kubeboot.actions.state import findings as state_findings
 from kubeboot.actions.support import archive
 from kubeboot.artifacts.api import Catalog, Source
@@ -30,6 +28,7 @@ from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.inventory.model import Inventory, Machine
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects import cluster
+from kubeboot.paths import ADMIN_CONF, KUBELET_CONF
 from kubeboot.preflight.model import Finding
 from kubeboot.unknown import Unknown
 

@@ -11,8 +11,7 @@ from typing import Any
 from kubeboot import errors, read_only, waiting
 from kubeboot.actions.etcd import scheduled
 from kubeboot.actions.etcd.scheduled import SnapshotStatus
-from kubeboot.actions.health import addon_certificates, missing_parts
-from kubeboot.actions.options import ADMIN_CONF
+from kubeboot.actions.status import addon_certificates, missing_parts
 from kubeboot.components.cluster import drill_machine
 from kubeboot.components.credentials import renewal
 from kubeboot.components.etcd import data
@@ -23,17 +22,15 @@ from kubeboot.host import batch_reads
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM, SYSTEM_NAMESPACES
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object, get_if_allowed
-from kubeboot.kube.objects import configmaps, serving_requests
+from kubeboot.kube.objects import configmaps, object_status, serving_requests
 from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, ApiWithClock, clock_skew, node_addresses
 from kubeboot.kube.objects.serving_requests import ServingRequest
 from kubeboot.kube.records import maintenance_record, unfinished_changes
 from kubeboot.kube.records.upgrade_record import Upgrade
+from kubeboot.paths import ADMIN_CONF, KUBELET_CLIENT_CERTIFICATE, KUBELET_CONF
 from kubeboot.pki import inspect
 from kubeboot.preflight.model import Level
-from kubeboot.steps import waits
 
-KUBELET_CONF = "/etc/kubernetes/kubelet.conf"
-_KUBELET = "/var/lib/kubelet/pki/kubelet-client-current.pem"
 _STARTS_WITHIN = datetime.timedelta(minutes=1)
 _ENDS_WITHIN = datetime.timedelta(minutes=1)
 """How long a deleted pod may outlast its grace period."""
@@ -243,7 +240,9 @@ def _read_cluster(host: HostView | None, api: ApiView, at: datetime.datetime) ->
     except ApiAccessDenied as error:
         if host is None or error.is_personal:
             raise
-        own_node = api.get("v1", "Node", inspect.node_name(host.read(_KUBELET) or b"") or host.name)
+        own_node = api.get(
+            "v1", "Node", inspect.node_name(host.read(KUBELET_CLIENT_CERTIFICATE) or b"") or host.name
+        )
         own = (_node(own_node),) if own_node else ()
         return Status(_compare_versions(own, settings), (), certificates)
     change = _read_change(settings)
@@ -312,7 +311,7 @@ def _node(node: Object) -> NodeStatus:
     return NodeStatus(
         name=node["metadata"]["name"],
         role="control-plane" if CONTROL_PLANE_LABEL in node["metadata"].get("labels", {}) else "worker",
-        ready=waits.is_ready(node),
+        ready=object_status.is_ready(node),
         version=info.get("kubeletVersion", ""),
         address=next(iter(node_addresses(node)), ""),
         runtime=info.get("containerRuntimeVersion", ""),
@@ -365,7 +364,7 @@ def _pod(pod: Object, at: datetime.datetime) -> PodStatus | None:
     # A mirror pod has no status for its first seconds, although its static pod runs.
     began = status.get("startTime") or pod["metadata"].get("creationTimestamp")
     is_new = began is not None and at - datetime.datetime.fromisoformat(began) < _STARTS_WITHIN
-    ready, detail = waits.is_ready(pod), _detail(pod, status)
+    ready, detail = object_status.is_ready(pod), _detail(pod, status)
     return PodStatus(
         namespace=pod["metadata"]["namespace"],
         name=pod["metadata"]["name"],

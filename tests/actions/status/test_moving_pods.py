@@ -6,7 +6,7 @@ import datetime
 
 import pytest
 
-from kubeboot.actions.health import status
+from kubeboot.actions.status import status
 from tests.fakes.healthy_cluster import api_of, well
 
 NOW = datetime.datetime(2027, 1, 1, 12, tzinfo=datetime.UTC)

@@ -16,7 +16,7 @@ from kubeboot.components.optional_addons.handover import has_substitute
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
-from kubeboot.kube.objects import cluster, configmaps
+from kubeboot.kube.objects import cluster, configmaps, object_status
 from kubeboot.kube.records import addon_records
 from kubeboot.steps import waits
 from kubeboot.steps.objects import object_key
@@ -139,7 +139,7 @@ def _network_agents(api: ApiView, spec: ClusterSpec, at: datetime.datetime) -> I
     )
     for node in api.list("v1", "Node", keep=cluster.without_images):
         name = node["metadata"]["name"]
-        is_up = waits.is_ready(node) or waits.lacks_network(node)
+        is_up = object_status.is_ready(node) or waits.lacks_network(node)
         if is_up and name not in placed and min(_age(node, at), _age(agents, at)) > _SCHEDULING_DELAY:
             problem = f"{name} has no pod of {agent.title}, so no pod can start there"
             yield MissingPart("Pod", f"{agent.daemon_set}-on-{name}", problem, hint, name)
