@@ -34,7 +34,8 @@ class Explanation:
     def lines(self) -> list[str]:
         return [
             printable.lines(
-                f"likely cause: [{each.name}] {each.host}: " + each.message, f"    fix: {each.hint}"
+                f"likely cause: [{each.name}] {each.host}: " + each.message.removeprefix(f"{each.host}: "),
+                f"    fix: {each.hint}",
             )
             for each in self.causes
         ]

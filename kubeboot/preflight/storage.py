@@ -55,7 +55,9 @@ def space(context: PreflightContext) -> Iterable[Finding]:
     findings: dict[object, Finding] = {}
     for path, disk in read_each(context.host.space, required).items():
         if finding := _lack_of_space(context, path, disk, required[path]):
-            file_system = (find_mount(mounts, path), disk.size)  # A link may lead to another one.
+            mount = find_mount(mounts, path)
+            device = mount.source if mount and mount.source.startswith("/dev/") else mount  # for bind mounts
+            file_system = (device, disk.size)  # A link may lead to another one.
             findings.setdefault(file_system if context.is_managed else path, finding)
     return findings.values()
 
@@ -77,7 +79,7 @@ def _lack_of_space(
 ) -> Finding | None:
     if disk.free < required * MIB:
         problem = f"has {disk.free // MIB} MiB of free space, but needs {required} MiB"
-        hint = f"free disk space: du -xh {path} | sort -h | tail"
+        hint = _free_space_hint(context, path, disk)
     elif context.is_managed and disk.inodes and not disk.free_inodes:
         problem, hint = "has no free inodes, so no file can be created there", _FIND_FILES.format(path=path)
     else:
@@ -85,6 +87,13 @@ def _lack_of_space(
     for_etcd = f"enlarge the disk or free space on it, but keep all of {path}/member, which is etcd's data"
     member_hint = for_etcd if path == context.spec.etcd.data_dir else ""
     return Finding(f"DiskSpace-{path_to_name(path)}", f"{path} {problem}", hint, member_hint=member_hint)
+
+
+def _free_space_hint(context: PreflightContext, path: str, disk: FileSystemSpace) -> str:
+    """Search the whole file system. Its mount point is unknown if a link leads there."""
+    mount = find_mount(context.host.mounts(), path)
+    top = mount.point if mount and context.host.space(mount.point).size == disk.size else f"{path}/"
+    return f"free disk space: du -xh {top} | sort -h | tail"
 
 
 @on_member("same")
@@ -97,7 +106,7 @@ def pressure(context: PreflightContext) -> Iterable[Finding]:
             yield Finding(
                 f"DiskPressure-{path_to_name(path)}",
                 f"{path} is {disk.free / disk.size:.0%} free; the kubelet evicts pods below {threshold:.0%}",
-                f"free disk space: du -xh {path} | sort -h | tail",
+                _free_space_hint(context, path, disk),
             )
 
 

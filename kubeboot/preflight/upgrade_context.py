@@ -120,13 +120,13 @@ class UpgradeContext:
     def backends(self) -> Counter[str]:
         """The number of ready endpoints of each Service that has a slice."""
         count: Counter[str] = Counter()
-        for name, ready in self.api.list("discovery.k8s.io/v1", "EndpointSlice", keep=_read_slice):
+        for name, ready in self.api.list("discovery.k8s.io/v1", "EndpointSlice", keep=read_slice):
             count[name] += ready
         del count[""]
         return count
 
 
-def _read_slice(endpoint_slice: Object) -> tuple[str, int]:
+def read_slice(endpoint_slice: Object) -> tuple[str, int]:
     """Return the slice's Service (empty if it has none) and the number of its ready endpoints."""
     meta = endpoint_slice["metadata"]
     service = (meta.get("labels") or {}).get("kubernetes.io/service-name")

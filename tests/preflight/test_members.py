@@ -9,7 +9,7 @@ import pytest
 
 from kubeboot.config.node import Role
 from kubeboot.config.spec import Audit
-from kubeboot.host.model import FileSystemSpace
+from kubeboot.host.model import FileSystemSpace, Mount
 from kubeboot.preflight import checks, other_clusters
 from kubeboot.preflight.model import Check, Finding, OnMember
 from tests.every import every
@@ -136,6 +136,15 @@ def test_a_full_file_system_is_one_error_that_blocks_no_repair(point: str, space
     full = (disk(point, space), seeds.spec(audit=Audit(policy={"rules": [{"level": "Metadata"}]})))
     assert names(member(*full)) == [f"error:{name}"]
     assert names(member(*full, is_diagnosis=False)) == [f"warning:{name}"]
+
+
+def test_bind_mounts_of_a_full_disk_are_one_error_that_searches_all_of_it() -> None:
+    def seed(stage: Stage) -> None:
+        mounts = tuple(Mount("/dev/sda1", point, "ext4") for point in ("/", "/var/log", "/etc"))
+        vars(stage.host).update(mounts=lambda: mounts, space=lambda _: FileSystemSpace(9000 * MIB, 0))
+
+    hints = [each.hint for each in member(seed).findings() if each.name.startswith("DiskSpace")]
+    assert hints == ["free disk space: du -xh / | sort -h | tail"]
 
 
 @pytest.mark.parametrize(("role", "free", "is_reported"), [

@@ -31,8 +31,7 @@ from kubeboot.host.api import HostView
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.host.no_machine import NO_MACHINE
 from kubeboot.kube.clients.api import Api, ApiView
-from kubeboot.kube.objects import cluster
-from kubeboot.kube.objects.service_addresses import outside_addresses
+from kubeboot.kube.objects import cluster, service_addresses
 from kubeboot.kube.records import addon_records, kubeboot_version
 from kubeboot.kube.records.addon_records import Record
 from kubeboot.paths import ADMIN_CONF
@@ -104,8 +103,17 @@ def enable(options: AddonOptions, emit: Emit) -> AddonResult:
     result = _run(plan, options, host, api, emit)
     if options.dry_run:
         return result
+    if "metallb" not in spec.addons:
+        _warn_of_pending_services(api, addon, emit)
     addresses = _addresses(api, addon, spec.addons[addon.name])
     return dataclasses.replace(result, addresses=addresses, is_managed=is_managed)
+
+
+def _warn_of_pending_services(api: ApiView, addon: Addon, emit: Emit) -> None:
+    services = api.list("v1", "Service", None, f"{addon_records.LABEL}={addon.name}")
+    for meta in (each["metadata"] for each in services if service_addresses.awaits_balancer(each)):
+        subject = f"the Service {meta['namespace']}/{meta['name']} of type LoadBalancer"
+        emit(Notice("warning", f"{subject} has no address yet; {service_addresses.PROVIDE_ADDRESSES}"))
 
 
 def _with_rendering(spec: ClusterSpec, api: ApiView, emit: Emit, *, dry_run: bool) -> ClusterSpec:
@@ -147,7 +155,7 @@ def _with_full_name(options: AddonOptions, existing: ClusterSpec) -> AddonOption
 def _addresses(api: ApiView, addon: Addon, given: Mapping[str, Any]) -> tuple[str, ...]:
     """Return the addresses at which clients outside the cluster reach the addon."""
     namespace, _, name = addon.service(given).partition("/")
-    return outside_addresses(api, namespace, name) if name else ()
+    return service_addresses.outside_addresses(api, namespace, name) if name else ()
 
 
 def _merge(existing: ClusterSpec, options: AddonOptions) -> ClusterSpec:

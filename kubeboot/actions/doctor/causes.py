@@ -183,6 +183,7 @@ RULES = (
     Rule("Missing-*-kube-proxy PodRefused-kube-proxy", f"Drift-proxy/ready {_DNS}", "cluster"),
     Rule("Missing-*flannel* PodRefused-kube-flannel-ds", "Drift-network/ready", "cluster"),
     Rule("Missing-*coredns Missing-Service-kube-dns PodRefused-coredns-*", _DNS, "cluster"),
+    Rule("Webhook-*", "WebhookDown", "cluster"),
     Rule("Pod-kube-proxy-*", f"Drift-proxy/ready {_DNS}"),
     Rule(_FLANNEL, f"Drift-network/ready NetworkUnavailable-* {_NODE} {_TUNNEL}"),
     Rule("Missing-DaemonSet-cilium PodRefused-cilium", f"{_AGENT} NetworkAgent Addon-cilium", "cluster"),

@@ -50,6 +50,7 @@ from kubeboot.steps import waits
 
 UNITS = (containerd.UNIT, "kubelet.service")
 PRESSURES = ("MemoryPressure", "DiskPressure", "PIDPressure", "NetworkUnavailable")
+_PRESSURE_LASTS = "by default, the kubelet clears the condition five minutes after the shortage has ended"
 RESTARTS = 10
 _NEEDED_FOR_DNS = ("coredns", "kube-dns", "kube-proxy", "kube-flannel-ds", "cilium")
 _ROTATE = "kubeboot certs rotate-ca {}, with --config FILE if there are more machines"
@@ -207,6 +208,8 @@ def nodes(context: DoctorContext) -> Iterable[Finding]:
             if conditions.get(kind, {}).get("status") == "True":
                 message = conditions[kind].get("message", "")
                 hint = f"kubectl describe node {name}"
+                if kind != "NetworkUnavailable":
+                    hint += f"; {_PRESSURE_LASTS}"
                 yield Finding(f"{kind}-{name}", f"{name}: {kind}: {message}", hint, about=name)
 
 

@@ -20,6 +20,7 @@ from kubeboot.actions.doctor import (
     etcd_machine,
     explanation,
     load_balancer_machine,
+    waiting_objects,
     workloads,
 )
 from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext, MachineAccess
@@ -167,6 +168,9 @@ def _examine(spec: ClusterSpec, kubeconfig: str, access: MachineAccess) -> Diagn
     read_only.ahead(lambda: control_plane.request_members(host))
     machine = _read_machine(spec, host, kubeconfig, access)
     postponed: list[_Postponed] = []
+    sees_workloads = machine.cluster is not None and (machine.node.role == "control_plane" or access.api)
+    if sees_workloads:
+        read_only.ahead(lambda: waiting_objects.request_webhooks(machine.api))
     groups = (_preflight, _check_cluster, functools.partial(_drift, postpone=postponed.append))
     with ThreadPoolExecutor(len(groups), thread_name_prefix="doctor") as pool:
         results = [
@@ -177,7 +181,7 @@ def _examine(spec: ClusterSpec, kubeconfig: str, access: MachineAccess) -> Diagn
         for each in (*machine.unread, *results)
         if machine.has_configuration or each.name not in _NEED_CONFIGURATION
     )
-    if machine.cluster is not None and (machine.node.role == "control_plane" or access.api):
+    if sees_workloads:
         postponed.append(functools.partial(_check_workloads, machine))
     count = len(checks.CHECKS) + len(cluster_checks.CHECKS) + 3
     peers = machine.surroundings.peers if machine.surroundings else ()
@@ -349,7 +353,8 @@ def _check_workloads(machine: _Machine) -> Iterable[Finding]:
     uses_ranges = machine.spec.networking.traits.uses_node_ranges
     peers = machine.surroundings.peers if machine.surroundings and uses_ranges else ()
     ranges = {peer.name: peer.pod_ranges for peer in peers}
-    found = unknown.attempt(lambda: tuple(workloads.workloads(machine.api, ranges)))
+    has_metallb = "metallb" in machine.spec.addons
+    found = unknown.attempt(lambda: tuple(workloads.workloads(machine.api, ranges, has_metallb=has_metallb)))
     return (_unchecked("workloads", found.error),) if isinstance(found, Unknown) else found
 
 

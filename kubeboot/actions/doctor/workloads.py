@@ -1,17 +1,18 @@
-"""The checks of all pods: those that could not start again after an eviction, and their addresses."""
+"""The checks of all workloads: what they wait for, whether their pods could start again, their addresses."""
 
 from __future__ import annotations
 
 import dataclasses
 import itertools
 from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot import read_only, unknown
-from kubeboot.actions.doctor import registrations
+from kubeboot.actions.doctor import registrations, waiting_objects, webhooks
 from kubeboot.components.node import placement
 from kubeboot.components.workloads import ledger, replicas
 from kubeboot.components.workloads.places import Places
-from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
+from kubeboot.kube.clients.api import ApiAccessDenied, Object, WatchableApi
 from kubeboot.preflight import replacements
 from kubeboot.preflight.model import Finding
 
@@ -19,20 +20,42 @@ _MOST_TRIED = 500
 """The number of workloads whose pods are created in a dry run, which is work for every webhook."""
 
 
-def workloads(api: ApiView, ranges: Mapping[str, Sequence[str]]) -> Iterator[Finding]:
+def workloads(
+    api: WatchableApi, ranges: Mapping[str, Sequence[str]], *, has_metallb: bool
+) -> Iterator[Finding]:
     """`ranges` has flannel's pod ranges by Node. Yield nothing if the credentials may not list all pods."""
     read_only.ahead(lambda: placement.read_nodes(api))
-    pods = unknown.attempt(lambda: api.list("v1", "Pod", keep=_summarize), ApiAccessDenied)
+    with ThreadPoolExecutor(8, thread_name_prefix="survey") as pool:
+        complete_survey = waiting_objects.begin_survey(api, pool)
+        pods = unknown.attempt(lambda: api.list("v1", "Pod", keep=_summarize), ApiAccessDenied)
     if isinstance(pods, unknown.Unknown):
         return
     placed = ((pod.node, f"{pod.workload.namespace}/{pod.name}", address) for pod, address in pods if address)
     yield from registrations.foreign_addresses(ranges, placed)
     groups = replicas.by_workload(pod for pod, _ in pods if pod.workload not in ledger.own_workloads())
-    places = Places(api, placement.read_nodes(api), lambda pod: groups[pod.workload])
+    nodes = placement.read_nodes(api)
+    waiting = unknown.attempt(
+        lambda: tuple(_waiting(complete_survey([pod for pod, _ in pods]), nodes, has_metallb=has_metallb)),
+        ApiAccessDenied,
+    )
+    yield from () if isinstance(waiting, unknown.Unknown) else waiting
+    places = Places(api, nodes, lambda pod: groups[pod.workload])
     tried = itertools.chain.from_iterable(itertools.islice(groups.values(), _MOST_TRIED))
     scheduled = (pod for each, listed in groups.items() if not each.is_daemon_set for pod in listed)
     for finding in (*replacements.find_obstacles(api, tried), *replacements.find_homeless(places, scheduled)):
         yield dataclasses.replace(finding, level="warning")
+
+
+def _waiting(
+    survey: waiting_objects.Survey, nodes: Sequence[placement.NodeState], *, has_metallb: bool
+) -> Iterator[Finding]:
+    refusals = tuple(waiting_objects.read_refusals(survey))
+    yield from webhooks.unreachable(survey, refusals)
+    yield from waiting_objects.refused_workloads(refusals)
+    yield from waiting_objects.pods_without_worker(survey, nodes)
+    yield from waiting_objects.claims_without_class(survey)
+    if not has_metallb:
+        yield from waiting_objects.services_without_address(survey)
 
 
 def _summarize(pod: Object) -> tuple[replicas.Replica, str]:

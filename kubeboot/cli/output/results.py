@@ -258,7 +258,8 @@ def format_findings(findings: Sequence[Finding], checks: int) -> str:
     lines: list[str] = []
     for finding, reports in machines.items():
         hosts = [report.host for report in reports]
-        place = f"{text.format_hosts(filter(None, hosts))}: " if any(hosts) else ""
+        is_named = finding.message.partition(": ")[0] in hosts
+        place = f"{text.format_hosts(filter(None, hosts))}: " if any(hosts) and not is_named else ""
         lines += [
             f"[{finding.level.upper()} {finding.name}] {place}" + finding.message,
             f"    fix: {finding.hint}",

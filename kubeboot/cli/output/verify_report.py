@@ -94,7 +94,8 @@ class Presentation:
             yield f"[FAILED {failures[0].check}] {line}"
         found = self._causes(failures)
         for cause in found:
-            yield f"    cause: [{cause.name}] {cause.host}: {cause.message}"
+            message = cause.message.removeprefix(f"{cause.host}: ")
+            yield f"    cause: [{cause.name}] {cause.host}: {message}"
             yield f"    fix: {cause.hint}"
         if not found:
             yield f"    hint: {self._advice(failures)}"

@@ -11,6 +11,11 @@ from kubeboot.kube.objects.endpoint_slices import ready_endpoints
 
 _SCHEMES = ("http", "https")
 
+PROVIDE_ADDRESSES = (
+    "without a cloud, the addon metallb provides addresses: kubeboot addon enable metallb"
+    " --set addresses=FIRST-LAST, with free addresses of the Nodes' network"
+)
+
 
 def outside_addresses(api: ApiView, namespace: str, name: str) -> tuple[str, ...]:
     """Return the Service's load balancer addresses, or else the node ports on the Nodes with its pods."""
@@ -49,3 +54,15 @@ def _address(host: str, port: Mapping[str, Any], field: str) -> str:
         if (name, number) in (("http", 80), ("https", 443))
         else f"{name}://{host}:{number}"
     )
+
+
+def is_balanced(service: Object) -> bool:
+    """Return whether a load balancer has given the Service an address."""
+    return bool(((service.get("status") or {}).get("loadBalancer") or {}).get("ingress"))
+
+
+def awaits_balancer(service: Object) -> bool:
+    """Return whether a Service has no external address, and expects one from the default provider."""
+    spec = service["spec"]
+    has_other = spec.get("externalIPs") or spec.get("loadBalancerClass")
+    return spec.get("type") == "LoadBalancer" and not has_other and not is_balanced(service)

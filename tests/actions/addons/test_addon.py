@@ -135,3 +135,16 @@ def test_the_gateway_does_not_take_the_host_port_of_a_pod(api: FakeApi) -> None:
     with pytest.raises(errors.PreflightFailed, match="443, which is a hostPort of kube-system/nginx"):
         run(api, addon.enable, "gateway", values={"nodeAddresses": True})
     assert run(api, addon.enable, "gateway", values={"nodeAddresses": True, "nodes": {"edge": True}}) == []
+
+
+def test_an_addons_service_that_waits_for_a_load_balancer_is_named(api: FakeApi) -> None:
+    def install(*_: object) -> addon.AddonResult:
+        meta = {"name": "web", "namespace": "shop", "labels": {"kubeboot.io/addon": "headlamp"}}
+        api.put({"apiVersion": "v1", "kind": "Service", "metadata": meta, "spec": {"type": "LoadBalancer"}})
+        return addon.AddonResult("headlamp", 1, 0, 0.0)
+
+    said: list[Event] = []
+    with mock.patch.object(addon, "_run", install):
+        addon.enable(AddonOptions(name="headlamp", spec=ClusterSpec(), api=api), said.append)
+    (warning,) = (each.message for each in said if isinstance(each, Notice) and each.level == "warning")
+    assert "Service shop/web" in warning and "addon enable metallb" in warning

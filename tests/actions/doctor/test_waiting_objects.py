@@ -1,0 +1,160 @@
+"""`doctor` names what waits for the cluster. The texts of refusals are those of Kubernetes' source."""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import Any
+
+import pytest
+
+from kubeboot.actions.doctor import cluster_checks, workloads
+from kubeboot.cli.output.results import format_findings
+from kubeboot.kube.clients.api import ApiError, Object
+from kubeboot.preflight.model import Finding
+from tests.fakes.api import FakeApi
+from tests.fakes.healthy_cluster import a_node, api_of, well
+
+NOW, OLD, YOUNG = 1_767_226_200.0, "2026-01-01T00:00:00Z", "2026-01-01T00:09:50Z"
+ROLE = "node-role.kubernetes.io/control-plane"
+QUOTA = 'pods "web-1" is forbidden: exceeded quota: q, requested: pods=1, used: pods=2, limited: pods=2'
+POLICY = 'pods "web-1" is forbidden: violates PodSecurity "restricted:latest": runAsNonRoot != true'
+CALL = (
+    'Internal error occurred: failed calling webhook "inject.example.com": failed to call webhook: Post "x": '
+)
+TEMPLATE = {"metadata": {"labels": {"app": "web"}}, "spec": {"containers": [{"name": "a", "image": "a"}]}}
+
+
+def obj(version: str, kind: str, name: str, born: str = OLD, **fields: Any) -> dict[str, Any]:
+    is_global = kind in ("Namespace", "StorageClass", "MutatingWebhookConfiguration")
+    meta = {"name": name, "creationTimestamp": born} | ({} if is_global else {"namespace": "shop"})
+    return {"apiVersion": version, "kind": kind, **fields, "metadata": meta | fields.get("metadata", {})}
+
+
+def hook(born: str = OLD, resource: str = "pods", **fields: object) -> Object:
+    webhook = {
+        "name": "inject.example.com",
+        "failurePolicy": "Fail",
+        "clientConfig": {"service": {"namespace": "shop", "name": "injector"}},
+        "rules": [{"apiGroups": [""], "operations": ["CREATE"], "resources": [resource]}],
+    }
+    kind = ("admissionregistration.k8s.io/v1", "MutatingWebhookConfiguration")
+    return obj(*kind, "left", born, webhooks=[webhook | fields])
+
+
+def deployment(message: str, born: str = OLD) -> Object:
+    condition = {"type": "ReplicaFailure", "status": "True", "reason": "FailedCreate", "message": message}
+    return obj(
+        "apps/v1", "Deployment", "web", born, spec={"template": TEMPLATE}, status={"conditions": [condition]}
+    )
+
+
+def database(pods: int) -> tuple[Object, Object]:
+    about = {"apiVersion": "apps/v1", "kind": "StatefulSet", "namespace": "shop", "name": "db"}
+    return (
+        obj(
+            "apps/v1",
+            "StatefulSet",
+            "db",
+            spec={"replicas": 1, "template": TEMPLATE},
+            status={"replicas": pods},
+        ),
+        obj("v1", "Event", "db.1", involvedObject=about, reason="FailedCreate", message=QUOTA),
+    )
+
+
+def pod(born: str = OLD, **spec: object) -> Object:
+    message = "0/1 nodes are available: 1 node(s) had untolerated taint(s)."
+    status = {
+        "phase": "Pending",
+        "conditions": [{"type": "PodScheduled", "status": "False", "message": message}],
+    }
+    return obj("v1", "Pod", "web", born, metadata={"labels": {"app": "web"}}, spec=spec, status=status)
+
+
+def claim(born: str = OLD, **spec: str) -> Object:
+    return obj("v1", "PersistentVolumeClaim", "data", born, spec=spec, status={"phase": "Pending"})
+
+
+def balanced(born: str = OLD, **spec: object) -> Object:
+    return obj(
+        "v1", "Service", "web", born, spec={"type": "LoadBalancer", **spec}, status={"loadBalancer": {}}
+    )
+
+
+INJECTOR = obj("v1", "Service", "injector", spec={"selector": {"app": "web"}})
+SERVED = obj(
+    "discovery.k8s.io/v1", "EndpointSlice", "injector-1",
+    metadata={"labels": {"kubernetes.io/service-name": "injector"}},
+    endpoints=[{"addresses": ["10.244.0.9"], "conditions": {"ready": True}}],
+)  # fmt: skip
+FAST = obj("storage.k8s.io/v1", "StorageClass", "fast")
+WORKER = a_node("w-1", 1)
+DELETE = "kubectl delete mutatingwebhookconfiguration left"
+
+
+def cluster(*objects: Object) -> FakeApi:
+    control_plane = a_node("cp-1", 0) | {"spec": {"taints": [{"key": ROLE, "effect": "NoSchedule"}]}}
+    api = FakeApi(control_plane, obj("v1", "Namespace", "shop"), *objects)
+    api.time = NOW
+    return api
+
+
+def examine(api: FakeApi) -> list[Finding]:
+    return list(workloads.workloads(api, {}, has_metallb=False))
+
+
+@pytest.mark.parametrize(("objects", "expected", "fix"), [
+    ((hook(),), "error:Webhook-left", DELETE),
+    ((hook(), INJECTOR), "error:Webhook-left", DELETE),
+    ((hook(objectSelector={"matchLabels": {"app": "web"}}), deployment(CALL)), "error:Webhook-left", DELETE),
+    ((hook(resource="configmaps"),), "warning:Webhook-left", DELETE),
+    ((hook(namespaceSelector={"matchLabels": {"a": "b"}}),), "warning:Webhook-left", DELETE),
+    ((deployment(QUOTA),), "warning:WorkloadRefused-shop/web", "-n shop describe resourcequota"),
+    ((deployment(POLICY),), "warning:WorkloadRefused-shop/web", "namespace shop pod-security"),
+    (database(0), "warning:WorkloadRefused-shop/db", "resourcequota"),
+    ((pod(),), "warning:NoWorker", "kubeboot init --single"),
+    ((claim(),), "warning:StorageClass-default", "addon enable local-path"),
+    ((claim(), FAST), "warning:StorageClass-default", "storageclass fast"),
+    ((claim(storageClassName="gp2"), FAST), "warning:StorageClass-gp2", "storageClassName fast"),
+    ((balanced(),), "warning:ServicePending-shop/web", "addon enable metallb"),
+])  # fmt: skip
+def test_a_waiting_object_is_named_with_its_fix(objects: tuple[Object, ...], expected: str, fix: str) -> None:
+    (finding,) = examine(cluster(*objects))
+    assert f"{finding.level}:{finding.name}" == expected
+    assert fix in finding.hint
+
+
+@pytest.mark.parametrize("objects", [
+    (hook(YOUNG), deployment(QUOTA, YOUNG), pod(YOUNG), claim(YOUNG), balanced(YOUNG)),
+    (hook(failurePolicy="Ignore"),),
+    (hook(), INJECTOR, SERVED),
+    (hook(), INJECTOR, pod(YOUNG)),
+    (deployment(CALL),),  # The webhook has been deleted since the last attempt.
+    (hook(), INJECTOR, SERVED, deployment(CALL)),
+    database(1),
+    (pod(), WORKER),
+    (pod(tolerations=[{"operator": "Exists"}]),),
+    (claim(storageClassName=""),),
+    (claim(storageClassName="fast"), FAST),
+    (balanced(loadBalancerClass="example.com/own"),),
+])  # fmt: skip
+def test_young_resolved_and_own_faults_are_left_alone(objects: tuple[Object, ...]) -> None:
+    assert examine(cluster(*objects)) == []
+
+
+def test_a_webhook_that_has_pods_but_still_fails_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(_: Object) -> Object:
+        raise ApiError(f"{CALL}x509: certificate signed by unknown authority", status=500)
+
+    api = cluster(hook(), INJECTOR, SERVED, deployment(CALL))
+    monkeypatch.setattr(api, "dry_run", refuse)
+    (finding,) = examine(api)
+    assert finding.level == "error" and "Deployment shop/web" in finding.message and "x509" in finding.message
+
+
+def test_a_nodes_pressure_names_it_once_and_says_that_it_outlasts_its_cause() -> None:
+    context = well()
+    api_of(context).put(a_node("cp-1", 0, DiskPressure="True"))
+    (finding,) = cluster_checks.nodes(context)
+    printed = format_findings([dataclasses.replace(finding, host="cp-1")], 1)
+    assert "] cp-1: DiskPressure: " in printed and "five minutes" in printed
