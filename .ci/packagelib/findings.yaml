@@ -245,6 +245,12 @@
       Addon-…: This addon is unhealthy. It is a warning if kubeboot lacks the files to check it.
       AddonCertificate-…: A certificate in this Secret of a user-defined addon or of Cilium has expired, or expires within 30 days.
       Unprotected-…: flannel, this addon or the machine's lock lacks [a protection](security.md#missing-protections) against workers, pods or local users.
+    Your workloads:
+      Webhook-…: A required admission webhook of this configuration cannot be called. It is an error if that prevents pods.
+      WorkloadRefused-…: This workload lacks pods, because a quota, Pod Security or another rule refuses them.
+      NoWorker: Pods are pending, because every Node is a tainted control plane.
+      StorageClass-…: Claims are pending, because this StorageClass, or a default one, does not exist.
+      ServicePending-…: This Service of type LoadBalancer has no external address.
     Pod network and DNS:
       DNS: The cluster's DNS does not resolve the Service `kubernetes`.
       DNSLoop: CoreDNS forwards queries to itself.

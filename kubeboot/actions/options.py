@@ -80,6 +80,8 @@ class InitResult(RunResult):
     unchecked: str = ""
     """Why pod traffic and DNS could not be confirmed."""
     is_full: bool = False
+    lacks_worker: bool = False
+    """Whether this Node is the only one, and its taint keeps workloads away."""
 
 
 @dataclasses.dataclass(frozen=True)

@@ -388,6 +388,15 @@ def images(spec: ClusterSpec) -> Mapping[str, str]:
     return {component: name for each in needed for component, name in each.items()}
 
 
+def replaced_services(spec: ClusterSpec) -> frozenset[str]:
+    """Return the addons' Services that need no external address, because an option provides another one."""
+    return frozenset(
+        addon.description.service
+        for addon in enabled(spec)
+        if addon.service(spec.addons.get(addon.name, {})) != addon.description.service
+    )
+
+
 def has_cloud_controller(spec: ClusterSpec) -> bool:
     """Return whether an enabled addon is a cloud controller, which tolerates uninitialized Nodes."""
     return any(UNINITIALIZED in addon.template for addon in enabled(spec))

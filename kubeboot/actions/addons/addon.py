@@ -104,15 +104,15 @@ def enable(options: AddonOptions, emit: Emit) -> AddonResult:
     if options.dry_run:
         return result
     if "metallb" not in spec.addons:
-        _warn_of_pending_services(api, addon, emit)
+        _warn_of_pending_services(api, addon, spec, emit)
     addresses = _addresses(api, addon, spec.addons[addon.name])
     return dataclasses.replace(result, addresses=addresses, is_managed=is_managed)
 
 
-def _warn_of_pending_services(api: ApiView, addon: Addon, emit: Emit) -> None:
+def _warn_of_pending_services(api: ApiView, addon: Addon, spec: ClusterSpec, emit: Emit) -> None:
     services = api.list("v1", "Service", None, f"{addon_records.LABEL}={addon.name}")
-    for meta in (each["metadata"] for each in services if service_addresses.awaits_balancer(each)):
-        subject = f"the Service {meta['namespace']}/{meta['name']} of type LoadBalancer"
+    for namespace, name in service_addresses.pending(services, spec):
+        subject = f"the Service {namespace}/{name} of type LoadBalancer"
         emit(Notice("warning", f"{subject} has no address yet; {service_addresses.PROVIDE_ADDRESSES}"))
 
 

@@ -353,8 +353,7 @@ def _check_workloads(machine: _Machine) -> Iterable[Finding]:
     uses_ranges = machine.spec.networking.traits.uses_node_ranges
     peers = machine.surroundings.peers if machine.surroundings and uses_ranges else ()
     ranges = {peer.name: peer.pod_ranges for peer in peers}
-    has_metallb = "metallb" in machine.spec.addons
-    found = unknown.attempt(lambda: tuple(workloads.workloads(machine.api, ranges, has_metallb=has_metallb)))
+    found = unknown.attempt(lambda: tuple(workloads.workloads(machine.api, ranges, machine.spec)))
     return (_unchecked("workloads", found.error),) if isinstance(found, Unknown) else found
 
 

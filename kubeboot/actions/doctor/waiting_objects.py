@@ -13,10 +13,11 @@ from kubeboot import unknown
 from kubeboot.components.node.placement import NodeState
 from kubeboot.components.workloads import replicas
 from kubeboot.components.workloads.replicas import Replica, Workload
+from kubeboot.config import addons
+from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object, WatchableApi
 from kubeboot.kube.objects import service_addresses
-from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
 from kubeboot.preflight import admission
 from kubeboot.preflight.model import Finding
 from kubeboot.steps import waits
@@ -147,7 +148,7 @@ def refused_workloads(refusals: Iterable[Refusal]) -> Iterator[Finding]:
 
 def pods_without_worker(survey: Survey, nodes: Sequence[NodeState]) -> Iterator[Finding]:
     """Report unschedulable pods if every Node is a control plane whose taint they do not tolerate."""
-    taints = [next((t for t in node.taints if t.key == CONTROL_PLANE_LABEL), None) for node in nodes]
+    taints = [node.control_plane_taint for node in nodes]
     if not nodes or None in taints:
         return
     workloads = {
@@ -197,16 +198,21 @@ def _class_hint(wanted: str | None, classes: Iterable[str]) -> str:
     return f"install what provides {wanted}, or create the claims again with the storageClassName {others}"
 
 
-def services_without_address(survey: Survey) -> Iterator[Finding]:
+def services_without_address(survey: Survey, spec: ClusterSpec) -> Iterator[Finding]:
     """Report Services of type LoadBalancer that are pending."""
     services = survey.services.values()
     has_provider = any(map(service_addresses.is_balanced, services))
-    for service in filter(service_addresses.awaits_balancer, survey.settled(services)):
-        namespace, name = service["metadata"]["namespace"], service["metadata"]["name"]
-        describe = f"its provider may have no free address: kubectl -n {namespace} describe service {name}"
-        yield Finding(
-            f"ServicePending-{namespace}/{name}",
-            f"the Service {namespace}/{name} of type LoadBalancer has no external address",
-            describe if has_provider else service_addresses.PROVIDE_ADDRESSES,
-            "warning",
-        )
+    for namespace, name in service_addresses.pending(survey.settled(services), spec):
+        describe = f"kubectl -n {namespace} describe service {name}"
+        if addons.is_enabled(spec, "metallb"):
+            hint = (
+                f"`{describe}` gives MetalLB's reason; if it lacks this address or a free one, list its"
+                " present and further ranges: kubeboot addon enable metallb"
+                " --set addresses=FIRST-LAST,FIRST-LAST"
+            )
+        elif has_provider:
+            hint = f"its provider may have no free address: {describe}"
+        else:
+            hint = service_addresses.PROVIDE_ADDRESSES
+        message = f"the Service {namespace}/{name} of type LoadBalancer has no external address"
+        yield Finding(f"ServicePending-{namespace}/{name}", message, hint, "warning")

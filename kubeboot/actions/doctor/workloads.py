@@ -12,6 +12,7 @@ from kubeboot.actions.doctor import registrations, waiting_objects, webhooks
 from kubeboot.components.node import placement
 from kubeboot.components.workloads import ledger, replicas
 from kubeboot.components.workloads.places import Places
+from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.clients.api import ApiAccessDenied, Object, WatchableApi
 from kubeboot.preflight import replacements
 from kubeboot.preflight.model import Finding
@@ -20,9 +21,7 @@ _MOST_TRIED = 500
 """The number of workloads whose pods are created in a dry run, which is work for every webhook."""
 
 
-def workloads(
-    api: WatchableApi, ranges: Mapping[str, Sequence[str]], *, has_metallb: bool
-) -> Iterator[Finding]:
+def workloads(api: WatchableApi, ranges: Mapping[str, Sequence[str]], spec: ClusterSpec) -> Iterator[Finding]:
     """`ranges` has flannel's pod ranges by Node. Yield nothing if the credentials may not list all pods."""
     read_only.ahead(lambda: placement.read_nodes(api))
     with ThreadPoolExecutor(8, thread_name_prefix="survey") as pool:
@@ -35,7 +34,7 @@ def workloads(
     groups = replicas.by_workload(pod for pod, _ in pods if pod.workload not in ledger.own_workloads())
     nodes = placement.read_nodes(api)
     waiting = unknown.attempt(
-        lambda: tuple(_waiting(complete_survey([pod for pod, _ in pods]), nodes, has_metallb=has_metallb)),
+        lambda: tuple(_waiting(complete_survey([pod for pod, _ in pods]), nodes, spec)),
         ApiAccessDenied,
     )
     yield from () if isinstance(waiting, unknown.Unknown) else waiting
@@ -47,15 +46,14 @@ def workloads(
 
 
 def _waiting(
-    survey: waiting_objects.Survey, nodes: Sequence[placement.NodeState], *, has_metallb: bool
+    survey: waiting_objects.Survey, nodes: Sequence[placement.NodeState], spec: ClusterSpec
 ) -> Iterator[Finding]:
     refusals = tuple(waiting_objects.read_refusals(survey))
     yield from webhooks.unreachable(survey, refusals)
     yield from waiting_objects.refused_workloads(refusals)
     yield from waiting_objects.pods_without_worker(survey, nodes)
     yield from waiting_objects.claims_without_class(survey)
-    if not has_metallb:
-        yield from waiting_objects.services_without_address(survey)
+    yield from waiting_objects.services_without_address(survey, spec)
 
 
 def _summarize(pod: Object) -> tuple[replicas.Replica, str]:

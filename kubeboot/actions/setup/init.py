@@ -33,6 +33,7 @@ from kubeboot.artifacts import sources
 from kubeboot.components.credentials import bootstrap_token
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.network import other_pod_network
+from kubeboot.components.node import placement
 from kubeboot.config import endpoint, node_cidrs
 from kubeboot.engine.events import Emit
 from kubeboot.engine.plan import Plan
@@ -176,4 +177,10 @@ def _result(run: Prepared, outcome: Outcome) -> InitResult:
         control_plane_join_command=None if key is None or result.is_full else command(key.reveal()),
         load_balancer_join_command=command(balancer_by=own_server) if has_load_balancers else None,
         token_expires=token.expires,
+        lacks_worker=not spec.single and _is_alone_and_tainted(api),
     )
+
+
+def _is_alone_and_tainted(api: Api) -> bool:
+    nodes = placement.read_nodes(api)
+    return len(nodes) == 1 and nodes[0].control_plane_taint is not None

@@ -21,6 +21,9 @@ if TYPE_CHECKING:
 DEAD_ENDPOINT = "the control plane endpoint does not work yet; see the warning above"
 _UNCONFIRMED = "pod traffic and DNS are not confirmed"
 _INSTALL_NETWORK = "install your pod network now: the Node will then become Ready"
+_ADD_WORKER = (
+    "workloads need a worker; to run them on this machine instead, use `sudo kubeboot init --single`"
+)
 _PRINT_JOIN_COMMAND = "sudo kubeboot token create --print-join-command"
 
 
@@ -36,6 +39,7 @@ def format_init_result(result: InitResult, terminal: Terminal, now: datetime.dat
         terminal.paint("bold", headline),
         "",
         *((f"{_INSTALL_NETWORK}, and CoreDNS will start", "") if result.lacks_pod_network else ()),
+        *((_ADD_WORKER, "") if result.lacks_worker else ()),
         "to use it from this machine:",
         f"  {f'export KUBECONFIG={result.kubeconfig}':<64}# as root",
         f"  {'mkdir -p ~/.kube && sudo kubeboot kubeconfig > ~/.kube/config':<64}# as yourself",

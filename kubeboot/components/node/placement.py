@@ -55,6 +55,10 @@ class NodeState:
     """Whether any of kubeboot's commands has cordoned it."""
     is_exempt: bool = False
 
+    @property
+    def control_plane_taint(self) -> Taint | None:
+        return next((taint for taint in self.taints if taint.key == CONTROL_PLANE_LABEL), None)
+
     def back_in_service(self) -> NodeState:
         """Return the state of the Node once it is Ready and uncordoned."""
         taints = frozenset(taint for taint in self.taints if taint.key not in _WHILE_AWAY)

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
+from kubeboot.config import addons
+from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects.cluster import node_addresses
 from kubeboot.kube.objects.endpoint_slices import ready_endpoints
@@ -57,12 +59,18 @@ def _address(host: str, port: Mapping[str, Any], field: str) -> str:
 
 
 def is_balanced(service: Object) -> bool:
-    """Return whether a load balancer has given the Service an address."""
-    return bool(((service.get("status") or {}).get("loadBalancer") or {}).get("ingress"))
+    """Return whether the default provider of load balancers has given the Service an address."""
+    given = ((service.get("status") or {}).get("loadBalancer") or {}).get("ingress")
+    return bool(given) and not service["spec"].get("loadBalancerClass")
 
 
-def awaits_balancer(service: Object) -> bool:
-    """Return whether a Service has no external address, and expects one from the default provider."""
-    spec = service["spec"]
-    has_other = spec.get("externalIPs") or spec.get("loadBalancerClass")
-    return spec.get("type") == "LoadBalancer" and not has_other and not is_balanced(service)
+def pending(services: Iterable[Object], cluster: ClusterSpec) -> Iterator[tuple[str, str]]:
+    """Yield the namespace and name of each Service that still needs an address from the default provider."""
+    replaced = addons.replaced_services(cluster)
+    for service in services:
+        spec, namespace, name = service["spec"], service["metadata"]["namespace"], service["metadata"]["name"]
+        has_other = (
+            spec.get("externalIPs") or spec.get("loadBalancerClass") or f"{namespace}/{name}" in replaced
+        )
+        if spec.get("type") == "LoadBalancer" and not has_other and not is_balanced(service):
+            yield namespace, name

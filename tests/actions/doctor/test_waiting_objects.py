@@ -9,9 +9,11 @@ import pytest
 
 from kubeboot.actions.doctor import cluster_checks, workloads
 from kubeboot.cli.output.results import format_findings
+from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.clients.api import ApiError, Object
 from kubeboot.preflight.model import Finding
 from tests.fakes.api import FakeApi
+from tests.fakes.datacentre.centre import DataCentre
 from tests.fakes.healthy_cluster import a_node, api_of, well
 
 NOW, OLD, YOUNG = 1_767_226_200.0, "2026-01-01T00:00:00Z", "2026-01-01T00:09:50Z"
@@ -99,8 +101,8 @@ def cluster(*objects: Object) -> FakeApi:
     return api
 
 
-def examine(api: FakeApi) -> list[Finding]:
-    return list(workloads.workloads(api, {}, has_metallb=False))
+def examine(api: FakeApi, **addons: dict[str, Any]) -> list[Finding]:
+    return list(workloads.workloads(api, {}, ClusterSpec(addons=addons)))
 
 
 @pytest.mark.parametrize(("objects", "expected", "fix"), [
@@ -158,3 +160,29 @@ def test_a_nodes_pressure_names_it_once_and_says_that_it_outlasts_its_cause() ->
     (finding,) = cluster_checks.nodes(context)
     printed = format_findings([dataclasses.replace(finding, host="cp-1")], 1)
     assert "] cp-1: DiskPressure: " in printed and "five minutes" in printed
+
+
+def test_a_service_for_which_metallb_has_no_address_is_named() -> None:
+    (finding,) = examine(cluster(balanced()), metallb={"addresses": ["10.0.0.200/32"]})
+    assert "describe service web" in finding.hint and "--set addresses=" in finding.hint
+
+
+@pytest.mark.parametrize(
+    ("on_nodes", "expected"), [(False, ["ServicePending-projectcontour/envoy"]), (True, [])]
+)
+def test_a_gateway_on_the_nodes_addresses_needs_no_load_balancer(on_nodes: bool, expected: list[str]) -> None:
+    envoy = obj(
+        "v1", "Service", "envoy", metadata={"namespace": "projectcontour"}, spec={"type": "LoadBalancer"}
+    )
+    found = examine(
+        cluster(obj("v1", "Namespace", "projectcontour"), envoy), gateway={"nodeAddresses": on_nodes}
+    )
+    assert [finding.name for finding in found] == expected
+
+
+@pytest.mark.sim
+@pytest.mark.slow
+def test_init_says_that_workloads_need_a_worker_until_its_advice_is_followed() -> None:
+    centre = DataCentre()
+    assert "workloads need a worker" in centre.run("init", on="cp-1").require_success().text
+    assert "workloads need a worker" not in centre.run("init --single", on="cp-1").require_success().text
