@@ -17,10 +17,9 @@ from kubeboot.config import addons
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object, WatchableApi
-from kubeboot.kube.objects import service_addresses
+from kubeboot.kube.objects import object_status, service_addresses
 from kubeboot.preflight import admission
 from kubeboot.preflight.model import Finding
-from kubeboot.steps import waits
 
 YOUNG = 60.0
 """For this many seconds after its creation, an object may wait: what it needs may still be on its way."""
@@ -88,7 +87,9 @@ def begin_survey(api: WatchableApi, pool: Executor) -> Callable[[Sequence[Replic
     services = start("v1", "Service")
     hooks = [start(_ADMISSION, kind) for kind in admission.KINDS]
     claims = start("v1", "PersistentVolumeClaim", lambda o: o.get("status", {}).get("phase") == "Pending")
-    deployments = start("apps/v1", "Deployment", lambda o: waits.condition_message(o, "ReplicaFailure"))
+    deployments = start(
+        "apps/v1", "Deployment", lambda o: object_status.condition_message(o, "ReplicaFailure")
+    )
     events = start("v1", "Event", fields="reason=FailedCreate")
     return lambda pods: Survey(
         api=api,
@@ -106,7 +107,9 @@ def read_refusals(survey: Survey) -> Iterator[Refusal]:
     """Only a Deployment has a condition for a refusal. Other controllers have events, which outlast it."""
     for obj in survey.settled(survey.failing_deployments):
         workload = Workload(obj["metadata"]["namespace"], obj["metadata"]["name"], "Deployment", "apps/v1")
-        yield Refusal(workload, waits.condition_message(obj, "ReplicaFailure") or "", obj["spec"]["template"])
+        yield Refusal(
+            workload, object_status.condition_message(obj, "ReplicaFailure") or "", obj["spec"]["template"]
+        )
     messages = {
         Workload(about["namespace"], about["name"], about["kind"], about["apiVersion"]): event["message"]
         for event in sorted(survey.failed_creations, key=lambda each: each.get("lastTimestamp") or "")
@@ -123,7 +126,9 @@ def read_refusals(survey: Survey) -> Iterator[Refusal]:
 def _lacks_pods(obj: Object) -> bool:
     status = obj.get("status") or {}
     if obj["kind"] == "Job":  # Its conditions say that it is suspended or has ended.
-        return not status.get("active") and all(each["status"] != "True" for each in waits.conditions(obj))
+        return not status.get("active") and all(
+            each["status"] != "True" for each in object_status.conditions(obj)
+        )
     if obj["kind"] == "DaemonSet":
         return bool(status.get("currentNumberScheduled", 0) < status.get("desiredNumberScheduled", 1))
     return bool(status.get("replicas", 0) < obj["spec"].get("replicas", 1))

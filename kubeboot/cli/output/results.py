@@ -21,9 +21,7 @@ if TYPE_CHECKING:
 DEAD_ENDPOINT = "the control plane endpoint does not work yet; see the warning above"
 _UNCONFIRMED = "pod traffic and DNS are not confirmed"
 _INSTALL_NETWORK = "install your pod network now: the Node will then become Ready"
-_ADD_WORKER = (
-    "workloads need a worker; to run them on this machine instead, use `sudo kubeboot init --single`"
-)
+_ADD_WORKER = "workloads need a worker; to run them on this machine, use `sudo kubeboot init --single`"
 _PRINT_JOIN_COMMAND = "sudo kubeboot token create --print-join-command"
 
 
