@@ -15,6 +15,7 @@ from kubeboot.engine.values import Values
 from kubeboot.host import batch_reads
 from kubeboot.kube.clients import dns
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
+from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.cluster import without_images
 from kubeboot.pki import addresses as pki_addresses
 from kubeboot.steps import waits as step_waits
@@ -81,7 +82,7 @@ class DnsAnswersOnceItRuns(DnsAnswers):
         except ApiAccessDenied:
             return False
         found = [{taint["key"] for taint in node.get("spec", {}).get("taints") or ()} for node in nodes]
-        away = {node["metadata"]["name"] for node in nodes if not step_waits.is_ready(node)} - {self.node}
+        away = {node["metadata"]["name"] for node in nodes if not object_status.is_ready(node)} - {self.node}
         is_away = bool(pods) and all(self._is_out_of_reach(pod, away) for pod in pods)
         return is_away or (bool(found) and all(keys & self.taints for keys in found))
 
@@ -91,7 +92,7 @@ class DnsAnswersOnceItRuns(DnsAnswers):
             each.get("restartCount") for each in pod.get("status", {}).get("containerStatuses", ())
         )
         return node in away or (
-            self.others_follow and node != self.node and has_crashed and not step_waits.is_ready(pod)
+            self.others_follow and node != self.node and has_crashed and not object_status.is_ready(pod)
         )
 
 
@@ -248,11 +249,11 @@ def spread_again_steps() -> tuple[Step, Step]:
 
 
 def _is_available(node: Object) -> bool:
-    return step_waits.is_ready(node) and not node["spec"].get("unschedulable")
+    return object_status.is_ready(node) and not node["spec"].get("unschedulable")
 
 
 def _live_pods(api: ApiView) -> Sequence[Object]:
-    return [pod for pod in api.list("v1", "Pod", NAMESPACE, LABELS) if not step_waits.has_ended(pod)]
+    return [pod for pod in api.list("v1", "Pod", NAMESPACE, LABELS) if not object_status.has_ended(pod)]
 
 
 def _pods_on_one_node(api: ApiView) -> Sequence[Object]:
