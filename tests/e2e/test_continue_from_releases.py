@@ -1,7 +1,7 @@
 """An operator updates kubeboot from each earlier release, beside the files that its `up` has saved.
 
 The files and the fields of the JSON output keep working, and nothing restarts. The control plane is then
-lost, and returns from the release's backup. Each class at the end is one release, with a lab of its own.
+lost, and returns from the release's backup, which has a passphrase. Each class at the end has its own lab.
 """
 
 from __future__ import annotations
@@ -23,10 +23,12 @@ from lablib import machine_state
 
 from tests.e2e.support import (
     addons,
+    applications,
     bare,
     earlier,
     gateway,
     json_fields,
+    ready_pods,
     restoring,
     worker_rights,
     workstation,
@@ -43,11 +45,13 @@ from tests.e2e.support.harness import (
     repeatedly,
     snapshot,
 )
-from tests.e2e.support.kube import apply
+from tests.e2e.support.kube import apply, cordoned
+from tests.e2e.support.power import count_reboots, start_after_reboots
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
 
 SAVED = "--config cluster.yaml"
+CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
 REPORTS = {
     "version": (),
     "status --kubeconfig kubeconfig": ("context",),
@@ -96,7 +100,7 @@ class Version:
     tree: Path
     home: Path
 
-    def run(self, line: str, codes: tuple[int, ...] = (0,)) -> Done:
+    def start(self, line: str) -> subprocess.Popen[str]:
         argv = ("unshare", "--map-user=nobody", sys.executable, "-m", "kubeboot", *shlex.split(line))
         env = {
             "PATH": os.defpath,
@@ -105,9 +109,25 @@ class Version:
             "KUBEBOOT_TIMEOUT_SCALE": os.environ.get("KUBEBOOT_TIMEOUT_SCALE", "1"),
             **restoring.PASSPHRASE,
         }
-        ran = subprocess.run(argv, cwd=self.home, env=env, input="", capture_output=True, text=True)
-        assert ran.returncode in codes, f"{line}: {ran.returncode}\n{ran.stdout[-5000:]}\n{ran.stderr}"
-        return Done(ran.returncode, ran.stdout, ran.stderr)
+        pipe = subprocess.PIPE
+        return subprocess.Popen(argv, cwd=self.home, env=env, stdin=pipe, stdout=pipe, stderr=pipe, text=True)
+
+    def run(self, line: str, codes: tuple[int, ...] = (0,)) -> Done:
+        with self.start(line) as process:
+            try:
+                out, err = process.communicate("")
+            finally:
+                process.kill()
+        assert process.returncode in codes, f"{line}: {process.returncode}\n{out[-5000:]}\n{err}"
+        return Done(process.returncode, out, err)
+
+    def kill_after(self, line: str, step: str) -> None:
+        """Run a command, and kill it once it has finished this step."""
+        with self.start(f"{line} -v") as process:
+            try:
+                workstation.await_step(process, step)
+            finally:
+                process.kill()
 
     def report(self, line: str) -> str:
         """Return the JSON output. The errors that doctor finds include a full disk of the test host."""
@@ -297,11 +317,51 @@ class TestFrom12(Stages):
         new.run("plan --config committed.yaml")
 
 
+class TestFrom13(Stages):
+    release = Release("1.3.0", "1d7d243a", saves_id=True, rewritten=SINCE_13)
+
+    def test_the_passphrase_opens_the_earlier_backup_with_a_warning(self, new: Version) -> None:
+        assert "its passphrase does not prove who wrote it" in new.run("backup verify earlier.backup").err
+
+
+class TestFrom13Reboot:
+    """The operator updates kubeboot while an `os reboot` of 1.3 is unfinished."""
+
+    release = TestFrom13.release
+    web = applications.Application("web", pod={"tolerations": [{"key": CONTROL_PLANE, "operator": "Exists"}]})
+    reboot = f"os reboot {SAVED} --yes"
+
+    def test_the_release_is_killed_while_the_worker_reboots(
+        self, lab: Lab, cp: Machine, old: Version
+    ) -> None:
+        start_after_reboots(lab)
+        old.run(first_command(lab))
+        earlier.await_dns_on(cp, "worker-1")
+        applications.deploy(cp, [self.web], "cp-1", "worker-1")
+        old.await_healthy_status()
+        old.kill_after(self.reboot, "Reboot worker-1")
+        eventually("the worker's reboot", 180, lambda: count_reboots(lab, "cp-1", "worker-1") == [0, 1])
+        assert cordoned(cp) == ["node/worker-1"]
+
+    def test_the_same_command_reboots_only_the_other_machine(
+        self, lab: Lab, cp: Machine, new: Version
+    ) -> None:
+        assert "has already rebooted worker-1" in new.run(self.reboot).err
+        assert count_reboots(lab, "cp-1", "worker-1") == [1, 1]
+        assert cordoned(cp) == []
+        assert ready_pods.count(applications.pods(cp, self.web)) == {"web": 2}
+
+    def test_the_saved_files_manage_the_cluster(self, lab: Lab, new: Version) -> None:
+        new.run("up")
+        new.run("plan")
+        await_health(*lab.machines)
+
+
 @pytest.mark.machines(workers=1, addons=True)
-class TestFrom13:
+class TestFrom13Protections:
     """In a cluster of 1.3, a worker's tokens have power over the cluster. One `up` takes it away."""
 
-    release = Release("1.3.0", "1d7d243a", saves_id=True, rewritten=("*",))
+    release = TestFrom13.release
     host = "ingress.example.com"
     other_addons = ("cert-manager", "local-path", "metrics-server", "victoria-metrics", "victoria-logs")
 

@@ -21,7 +21,7 @@ from tests.e2e.support import applications, cloudnative_pg, postgres_writer, rea
 from tests.e2e.support.applications import FULL, HIDDEN, VISIBLE
 from tests.e2e.support.harness import Done, Lab, Machine, eventually
 from tests.e2e.support.kube import apply, get, items, kubectl, nodes, ready, versions
-from tests.e2e.support.power import container, power
+from tests.e2e.support.power import container, count_reboots, power
 from tests.e2e.support.restoring import write_inventory
 from tests.e2e.support.upgrading import NEW, make_old_cluster
 from tests.e2e.support.workstation import kubeboot
@@ -49,11 +49,6 @@ def hosts(lab: Lab, place: Path) -> Path:
 @pytest.fixture(scope="module")
 def later_hosts(lab: Lab, place: Path) -> Path:
     return write_inventory(lab, place / "later.json", *LATER)
-
-
-def reboots(lab: Lab, *names: str) -> list[int]:
-    command = ("docker", "inspect", "--format={{.RestartCount}}", *(container(lab, lab[n]) for n in names))
-    return [int(each) for each in subprocess.check_output(command).split()]
 
 
 def places(cp: Machine, *of: applications.Application) -> dict[str, str]:
@@ -154,7 +149,7 @@ def test_the_applications_survive_a_reboot_of_all_machines(
         for gate in gates:
             roll_out_at_turn(cp, gate, run)
         print(run.result().err)
-    assert reboots(lab, *FIRST) == [1] * 4
+    assert count_reboots(lab, *FIRST) == [1] * 4
     assert collections.Counter(log.read_text().split()) == dict.fromkeys(FIRST, 2)
     kubectl(cp, "delete", "daemonset/agent", "deployment/rolling")
 
@@ -189,13 +184,13 @@ def test_obstacles_that_the_api_shows_refuse_the_reboot(lab: Lab, cp: Machine, l
         applications.run(cp, each.application.namespace, each.after)
     counted = "--for=jsonpath={.status.used.pods}=2"
     kubectl(cp, "wait", "resourcequotas", "--all", "--all-namespaces", counted, "--timeout=60s")
-    before, rebooted = places(cp, *running), reboots(lab, *LATER)
+    before, rebooted = places(cp, *running), count_reboots(lab, *LATER)
     refusal = kubeboot(lab, "os", "reboot", inventory=later_hosts, code=3)
     for output in (refusal.out + refusal.err, cp.run("kubeboot", "doctor", check=False).out):
         print(output)
         assert [each.application.name for each in VISIBLE if not names_cause(output, each)] == []
         assert FULL.application.name not in output
-    assert places(cp, *running) == before and reboots(lab, *LATER) == rebooted
+    assert places(cp, *running) == before and count_reboots(lab, *LATER) == rebooted
     assert [name for name in LATER if "unschedulable" in taints(cp, name)] == []
     kubectl(cp, "delete", "namespace", *(each.namespace for each in running))
 
@@ -210,7 +205,7 @@ def test_a_replica_keeps_serving_until_hidden_obstacles_are_repaired(
     applications.set_hidden_obstacles(cp, workers, present=False)
     applications.deploy(cp, running, "worker-2", second)
     applications.set_hidden_obstacles(cp, workers, present=True)
-    old, rebooted = places(cp, *running).keys(), reboots(lab, *selected)
+    old, rebooted = places(cp, *running).keys(), count_reboots(lab, *selected)
     with ready_pods.watching(cp) as watch:
         for _ in range(2):
             failure = kubeboot(lab, *reboot, inventory=later_hosts, code=1).err
@@ -224,7 +219,7 @@ def test_a_replica_keeps_serving_until_hidden_obstacles_are_repaired(
         kubeboot(lab, *reboot, inventory=later_hosts)
         assert ready_pods.count(applications.pods(cp, *running)) == {each.name: 2 for each in running}
     assert watch.fewest == {each.name: 1 for each in running}
-    assert reboots(lab, *selected) == [count + 1 for count in rebooted]
+    assert count_reboots(lab, *selected) == [count + 1 for count in rebooted]
     kubectl(cp, "delete", "deployments", "--all", "--cascade=foreground")
 
 
@@ -235,10 +230,10 @@ def test_a_reboot_waits_until_the_volumes_are_detached(lab: Lab, cp: Machine, la
         eventually("the cordon", 120, lambda: "unschedulable" in taints(cp, "worker-4"), every=1)
         with pytest.raises(TimeoutError):
             run.result(timeout=30)
-        assert reboots(lab, "worker-4") == [0]
+        assert count_reboots(lab, "worker-4") == [0]
         kubectl(cp, "delete", "volumeattachment/disk")
         run.result()
-    assert reboots(lab, "worker-4") == [1]
+    assert count_reboots(lab, "worker-4") == [1]
 
 
 def test_volumes_are_forced_off_a_machine_only_once_it_is_off(lab: Lab, cp: Machine) -> None:

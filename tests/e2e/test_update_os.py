@@ -15,7 +15,7 @@ import pytest
 
 from tests.e2e.support.debian_packages import REPOSITORY
 from tests.e2e.support.harness import Lab, Machine, eventually
-from tests.e2e.support.kube import ADMIN, apply, get, kubectl, nodes
+from tests.e2e.support.kube import ADMIN, apply, cordoned, get, kubectl, nodes
 from tests.e2e.support.power import container, power
 from tests.e2e.support.traffic import WEB, using
 from tests.e2e.support.upgrading import without_lost_writes
@@ -50,10 +50,6 @@ KILLED_AFTER = ("Install the updates", "Reboot worker-1", "Wait for the API serv
 IN_FLIGHT = re.compile("closed connection|Connection reset|EOF|raft proposal dropped")
 TIMEOUT = "5"
 """Seconds for a request. On a busy test host, a slow answer must not count as a failure."""
-
-
-def cordoned(cp: Machine) -> list[str]:
-    return kubectl(cp, "get", "nodes", "--field-selector=spec.unschedulable=true", "-o", "name").split()
 
 
 def test_ssh_still_works_after_a_failed_update_has_replaced_sshd(lab: Lab, cp: Machine) -> None:

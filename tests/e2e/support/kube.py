@@ -65,3 +65,7 @@ def await_spread_dns(cp: Machine) -> None:
 
 def configmaps(machine: Machine) -> set[str]:
     return set(kubectl(machine, "get", "configmaps", "-o", "name").split())
+
+
+def cordoned(cp: Machine) -> list[str]:
+    return kubectl(cp, "get", "nodes", "--field-selector=spec.unschedulable=true", "-o", "name").split()

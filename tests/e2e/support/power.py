@@ -24,6 +24,17 @@ def power(lab: Lab, machine: Machine, verb: str) -> None:
         subprocess.run(inside, check=False, stdout=subprocess.DEVNULL)
 
 
+def start_after_reboots(lab: Lab) -> None:
+    """Let Docker start each machine again when it reboots, in place of firmware."""
+    containers = (container(lab, machine) for machine in lab.machines)
+    subprocess.run(("docker", "update", "--restart=always", *containers), check=True)
+
+
+def count_reboots(lab: Lab, *names: str) -> list[int]:
+    command = ("docker", "inspect", "--format={{.RestartCount}}", *(container(lab, lab[n]) for n in names))
+    return [int(each) for each in subprocess.check_output(command).split()]
+
+
 def _cable(name: str) -> str:
     """Return the host's end of a running container's link to the lab's network, or else an empty string."""
     peer = ("docker", "exec", name, "cat", "/sys/class/net/eth1/iflink")

@@ -80,6 +80,17 @@ def _has_finished(step: str, lines: list[str]) -> bool:
     return any(step in line or _CAUSES.get(step, step) in line for line in changes)
 
 
+def await_step(run: subprocess.Popen[str], step: str) -> None:
+    """Read the verbose output of a command until it has finished `step`."""
+    assert run.stderr is not None
+    seen = []
+    for line in run.stderr:
+        seen.append(line)
+        if _has_finished(step, seen):
+            return
+    pytest.fail(f"it ended before `{step}`:\n{''.join(seen[-30:])}")
+
+
 @contextmanager
 def running_until(
     lab: Lab, argv: tuple[str, ...], step: str, home: Path, inventory: Path = INVENTORY
@@ -89,14 +100,8 @@ def running_until(
     own = {"HOME": str(home), "PYTHONPATH": str(TOP), "KUBEBOOT_LAB": lab.name}
     shared = {"KUBEBOOT_LAB_STATE": str(machine_state.root()), "XDG_CACHE_HOME": str(cache.root().parent)}
     command = (sys.executable, "-m", "kubeboot", *argv, "-v", "-i", str(inventory))
-    seen = []
     with subprocess.Popen(
         command, env={**os.environ, **own, **shared}, stderr=subprocess.PIPE, text=True
     ) as run:
-        assert run.stderr is not None
-        for line in run.stderr:
-            seen.append(line)
-            if _has_finished(step, seen):
-                yield run
-                return
-        pytest.fail(f"it ended before `{step}`:\n{''.join(seen[-30:])}")
+        await_step(run, step)
+        yield run
