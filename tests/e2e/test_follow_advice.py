@@ -15,8 +15,9 @@ import pytest
 from kubeboot.components.etcd import data
 from tests.e2e.support import credentials, debian_packages
 from tests.e2e.support.harness import Lab, Machine, await_health, eventually, ill
-from tests.e2e.support.kube import await_spread_dns, kubectl
+from tests.e2e.support.kube import apply, await_spread_dns, kubectl
 from tests.e2e.support.on_machine import join_command
+from tests.e2e.support.power import boot, power
 from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
@@ -27,6 +28,43 @@ mount -t tmpfs -o size=64m,mode=755 logs /run/logs
 tar -C /var/log --exclude=journal -c . | tar -C /run/logs -x
 mount --bind /run/logs /var/log
 ! cat /dev/zero >/var/log/fill
+"""
+ZERO_ROOT_PAGE = """
+import struct, sys
+with open(sys.argv[1], "r+b") as database:
+    metas = [struct.unpack_from("<32xQ24xQ", database.read(4096)) for _ in range(2)]
+    root, _ = max(metas, key=lambda meta: meta[1])
+    database.seek(root * 4096)
+    database.write(bytes(4096))
+"""
+"""Loses the last write to a bbolt database. Its first two pages each name a root page and a transaction."""
+WAITING = """
+apiVersion: v1
+kind: Namespace
+metadata: {name: shop}
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingWebhookConfiguration
+metadata: {name: left}
+webhooks:
+- name: inject.example.com
+  admissionReviewVersions: [v1]
+  sideEffects: None
+  failurePolicy: Fail
+  clientConfig: {service: {namespace: shop, name: injector}}
+  namespaceSelector:
+    matchExpressions: [{key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system]}]
+  rules: [{apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods]}]
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata: {name: data, namespace: shop}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: web, namespace: shop}
+spec: {type: LoadBalancer, selector: {app: web}, ports: [{port: 80}]}
 """
 
 
@@ -42,6 +80,12 @@ def only_error(machine: Machine, name: str) -> Any:
     errors = [each for each in causes if each["level"] == "error" and not each["name"].startswith("Disk")]
     assert [each["name"] for each in errors] == [name], json.dumps(errors, indent=1)
     return errors[0]
+
+
+def advice(machine: Machine) -> dict[str, str]:
+    """Return the fix of each of doctor's findings, after its message."""
+    findings = json.loads(machine.run("kubeboot", "doctor", "-o", "json", check=False).out)["findings"]
+    return {each["name"]: f"{each['message']}; {each['hint']}" for each in findings}
 
 
 def test_a_new_cluster_is_healthy(cp: Machine, worker: Machine) -> None:
@@ -206,6 +250,54 @@ def test_expired_certificates_are_the_only_errors(cp: Machine, worker: Machine) 
     assert found and all("[ERROR Certificate-" in line for line in found), found
     cp.run("kubeboot", "certs", "renew")
     await_health(cp, worker, seconds=240)
+
+
+def test_what_waits_for_the_cluster_is_named_once_it_is_no_longer_young(cp: Machine) -> None:
+    expected = {"Webhook-left", "StorageClass-default", "ServicePending-shop/web"}
+    apply(cp, WAITING)
+    kubectl(cp, "-n", "shop", "create", "deployment", "web", "--image=httpd:2.4-alpine")
+    assert not expected & advice(cp).keys()
+    eventually("the findings", 120, lambda: expected <= advice(cp).keys(), every=10)
+    eventually("the workload", 60, lambda: "shop/web" in advice(cp)["Webhook-left"], every=5)
+    kubectl(cp, *only_error(cp, "Webhook-left")["hint"].rpartition(": kubectl ")[2].split())
+    kubectl(cp, "-n", "shop", "rollout", "status", "deployment/web", "--timeout=240s")
+    kubectl(cp, "delete", "namespace", "shop")
+    await_health(cp)
+
+
+def test_a_damaged_etcd_database_is_named_and_its_snapshot_restored(
+    lab: Lab, cp: Machine, worker: Machine
+) -> None:
+    kubectl(cp, "create", "configmap", "saved")
+    cp.run("kubeboot", "etcd", "snapshot", "save")
+    cp.run("sh", "-c", "kill -STOP $(pidof etcd)")
+    cp.run("python3", "-c", ZERO_ROOT_PAGE, "/var/lib/etcd/member/snap/db")
+    power(lab, cp, "kill")
+    boot(lab, cp.name)
+    eventually("the cause", 180, lambda: "data is damaged" in advice(cp).get("Etcd", ""), every=3)
+    (fix,) = re.findall(r"`sudo (kubeboot etcd snapshot restore \S+)`", advice(cp)["Etcd"])
+    cp.run(*fix.split(), "--yes")
+    kubectl(cp, "get", "configmap", "saved")
+    await_health(cp, worker, seconds=300)
+
+
+def test_a_damaged_database_of_containerd_is_named_and_replaced(
+    lab: Lab, cp: Machine, worker: Machine
+) -> None:
+    worker.run("systemctl", "kill", "--kill-whom=main", "--signal=STOP", "containerd")
+    worker.run("python3", "-c", ZERO_ROOT_PAGE, "/var/lib/containerd/io.containerd.metadata.v1.bolt/meta.db")
+    power(lab, worker, "kill")
+    boot(lab, worker.name)
+    cause = "containerd's database is damaged"
+    eventually("the cause", 120, lambda: cause in advice(worker).get("Unit-containerd", ""), every=3)
+    worker.run("systemctl", "stop", "kubelet", "containerd")
+    worker.run(
+        "sh", "-c", "cd /var/lib/containerd && mkdir .damaged && mv * .damaged"
+    )  # It is a mount point.
+    power(lab, worker, "kill")
+    boot(lab, worker.name)
+    worker.run(*join_command(cp))
+    await_health(cp, worker, seconds=300)
 
 
 def test_an_unresolvable_endpoint_is_not_blamed_on_the_api_server(cp: Machine) -> None:
