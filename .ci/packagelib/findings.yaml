@@ -275,6 +275,7 @@
     Packet filters:
       Dropped-…: A rule or policy at this netfilter hook drops packets of pods or of their tunnel.
       PacketRules: The nftables rules of the cluster's network programs are missing, usually after a firewall restart.
+      HostPortRules-…: This pod's host ports have lost their packet rules, usually in a firewall restart. Only a new pod gets them again.
       NetworkPolicies: kube-network-policies does not respond, or has no rules on this machine.
       PolicyLabels: The table for [connection labels](security.md#connection-labels) is missing or empty, so ingress policies can cut outgoing connections.
       PolicyPacketSocket: A [packet socket](security.md#policies-beside-an-ipv6-virtual-ip) keeps pods with a policy from connecting to other machines.

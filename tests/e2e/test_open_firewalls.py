@@ -10,7 +10,7 @@ import pytest
 from tests.e2e.support import firewalls, open_ports
 from tests.e2e.support.balancers import addresses, has_haproxy, server_of
 from tests.e2e.support.harness import Lab, Machine, await_health, difference, eventually
-from tests.e2e.support.kube import ready
+from tests.e2e.support.kube import apply, kubectl, ready
 from tests.e2e.support.on_machine import init, servers
 from tests.e2e.support.pod_network import findings, follow
 from tests.e2e.support.power import power
@@ -25,6 +25,27 @@ FIREWALLS = {"cp-1": "nftables", "cp-2": "ufw", "worker-1": "firewalld", "lb-1":
 AS_BALANCER = ("kubectl", "--kubeconfig", "/etc/kubernetes/load-balancer.conf")
 READ_ENDPOINTS = (*AS_BALANCER, "get", "endpointslices", "kubernetes", "-n", "default")
 Joins = dict[str, list[str]]
+HOST_PORTS = """
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: owned, labels: {test: host-ports}}
+spec:
+  selector: {matchLabels: {app: owned}}
+  template:
+    metadata: {labels: {app: owned, test: host-ports}}
+    spec:
+      nodeSelector: {kubernetes.io/hostname: worker-1}
+      containers:
+      - {name: httpd, image: "httpd:2.4-alpine", ports: [{containerPort: 80, hostPort: 8088}]}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: alone, labels: {test: host-ports}}
+spec:
+  nodeName: worker-1
+  containers:
+  - {name: httpd, image: "httpd:2.4-alpine", ports: [{containerPort: 80, hostPort: 8089}]}
+"""
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -125,6 +146,35 @@ def test_init_and_join_reopen_rules_that_were_loaded_by_hand(lab: Lab, joins: Jo
         assert "after a firewall reload" in preview.out + preview.err
         lab[name].run(*command)
         assert firewalls.findings(lab[name]) == set()
+
+
+def test_host_ports_answer_again_after_a_flush_and_the_printed_fix(lab: Lab, cp: Machine) -> None:
+    worker = lab["worker-1"]  # The other machines have Docker's rules, which their reset must keep.
+
+    def open_host_ports() -> list[int]:
+        ask = ("curl", "-sf", "-m", "3")
+        urls = {port: f"http://{worker.address}:{port}/" for port in (8088, 8089)}
+        return [port for port, url in urls.items() if lab["lb-1"].run(*ask, url, check=False).code == 0]
+
+    def lost() -> list[dict[str, str]]:
+        return [each for name, each in sorted(findings(worker).items()) if name.startswith("HostPortRules-")]
+
+    apply(cp, HOST_PORTS)
+    eventually("the host ports", 180, lambda: open_host_ports() == [8088, 8089])
+    kubectl(cp, "wait", "--for=condition=Ready", "pods", "-l", "test=host-ports", "--timeout=60s")
+    assert lost() == []
+    worker.run("nft", "flush", "ruleset")
+    worker.run("systemctl", "restart", "firewalld")
+    firewalls.await_open(worker)
+    assert open_host_ports() == []
+    alone, owned = lost()
+    assert "default/alone" in alone["message"] and "8089/tcp" in alone["message"]
+    assert "default/owned-" in owned["message"] and "8088/tcp" in owned["message"]
+    for finding in (alone, owned):
+        follow(cp, {"hint": f"cd $(mktemp -d); {finding['hint']}"})
+    eventually("the host ports of the new pods", 180, lambda: open_host_ports() == [8088, 8089])
+    assert lost() == []
+    kubectl(cp, "delete", "deployments,pods", "-l", "test=host-ports", "--cascade=foreground")
 
 
 def test_the_load_balancer_recovers_after_a_power_loss(lab: Lab) -> None:

@@ -91,10 +91,13 @@ class DoctorContext:
         labels: str | None = None,
         keep: Callable[[Object], Object] = whole,
         api_version: str = "v1",
+        fields: str | None = None,
     ) -> Sequence[Object]:
         """List objects. The list is empty if the API is down or this machine may not list them."""
+        if not self.api_ready:
+            return ()
         try:
-            return self.api.list(api_version, kind, namespace, labels, keep=keep) if self.api_ready else ()
+            return self.api.list(api_version, kind, namespace, labels, fields, keep=keep)
         except ApiAccessDenied as error:
             if error.is_personal:
                 raise

@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot.actions.doctor import probes
+from kubeboot.actions.doctor import host_ports, probes
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.components.effective import kubelet as effective_kubelet
 from kubeboot.components.load_balancer.haproxy import CONFIG, health_port
@@ -161,7 +161,7 @@ def _count_free(pod_range: str, reserved: Iterable[str]) -> int:
 
 
 def removed_packet_rules(context: DoctorContext) -> Iterable[Finding]:
-    """Check that the rules of kube-proxy, flannel and kube-network-policies are in nftables."""
+    """Check that the rules of kube-proxy, flannel, kube-network-policies and host ports exist."""
     programs = packet_rules.lost(context.host, context.spec)
     if _are_flushed(programs):
         yield Finding(
@@ -170,6 +170,7 @@ def removed_packet_rules(context: DoctorContext) -> Iterable[Finding]:
             "ruleset` has removed them, so Services, DNS and NetworkPolicies do not work on this machine",
             f"{context.rerun_command}; if {packet_rules.UNIT} is running, it restores them within seconds",
         )
+    yield from host_ports.lost_rules(context)
 
 
 def _are_flushed(programs: Iterable[str]) -> bool:
