@@ -36,14 +36,23 @@ class WorkloadGuard:
         self._api, self._command, self._options, self._emit = api, command, options, emit
         self._view = ClusterView(api)
         self._ledger = Ledger(self._view, options.seconds, _LARGEST_BATCH)
+        """What is expected of each workload that has been disrupted. Only `finish` clears it."""
         self._attendance = self._ledger.attendance
-        self._has_begun = self._is_recorded = False
+        """The Nodes that must be Ready after each batch."""
+        self._has_begun = False
+        """Whether the record of an earlier run has been read, which happens only once."""
+        self._is_recorded = False
+        """Whether the cluster may hold a record, of this run or an earlier one, which `finish` deletes."""
         self._drained: Collection[str] = ()
+        """The announced Nodes whose pods are evicted, instead of being restarted in place."""
         self._disrupted: set[str] = set()
-        """The Nodes whose workloads have not been seen to recover."""
+        """The Nodes whose workloads have not been seen to recover. A resumed run inherits them."""
         self._awaited: dict[Workload, None] = {}
+        """Those workloads, as an ordered set. Each leaves it as soon as `after` has seen it recover."""
         self._unfinished: set[str] = set()
+        """The announced Nodes that were still disrupted at `begin`. Each leaves it when its batch begins."""
         self._batch: Batch | None = None
+        """The batch between `before` and `after`. A repair has none, nor has a run without waits."""
 
     @property
     def view(self) -> ClusterView:
