@@ -1,6 +1,24 @@
 """Repeats requests to the API, etcd, SSH and registries while they fail temporarily.
 
-A command remembers each outage (`outages`), so only the first request waits for it.
+A command remembers each outage (`outages`), so only the first request waits for it. `period` decides
+how long an outage is waited for, and `repeats_until` how much of that one request gets.
+
+Many layers lie between a command and its requests, so a caller sets these variables for a block:
+
+| set by                   | applies to  | effect                                                       |
+|--------------------------|-------------|--------------------------------------------------------------|
+| `command`                | all threads | No server has responded or failed yet.                       |
+| `as_brief_command`       | all threads | All servers share one SHORT period, as in a brief `command`. |
+| `briefly`                | this thread | Each request is optional, and gets only the SHORT period.    |
+| `only_once`              | this thread | No request is repeated.                                      |
+| `first`                  | this thread | Each failed check tells `first` when its period ends.        |
+| `waiting.probing`        | this thread | Health checks and unknown servers get only one attempt.      |
+| `waiting.printed_by`     | all threads | It prints the progress line of an outage.                    |
+| `waiting.interrupted_by` | all threads | Its event ends the pause before a repetition.                |
+| `timeouts.scaled_by`     | all threads | A factor above 1 extends each period.                        |
+
+`waiting.poll` enters `probing` for each probe. A request within a wait, within `first` or within another
+request is therefore a probe. It prints no progress line, and its error does not say how long it has tried.
 """
 
 from __future__ import annotations
@@ -49,6 +67,22 @@ def period(*, has_responded: bool, may_last: bool, is_hurried: bool) -> float:
     A connection that is accepted and then closed counts as "not ready": load balancers report it so.
     """
     return LONG if has_responded and may_last and not is_hurried else SHORT
+
+
+def repeats_until(now: float, period_end: float, *, is_news: bool, retry_after: float) -> float | None:
+    """Return the time until which a request that has just failed is repeated, or None to give up.
+
+    | the period                 | the failure         | repeated until    |
+    |----------------------------|---------------------|-------------------|
+    | lasts for a second or more | any                 | the period's end  |
+    | ends sooner, or has ended  | may be a single one | a second from now |
+    | ends sooner                | continues an outage | the period's end  |
+    | has ended                  | continues an outage | None              |
+
+    It is also None if the server has asked for a pause, `retry_after`, that would end after that time.
+    """
+    end = max(period_end, now + _LAST_CHANCE if is_news else now)
+    return None if end <= now or now + retry_after > end else end
 
 
 @dataclasses.dataclass(frozen=True)
@@ -188,7 +222,9 @@ class _Request(Generic[T]):
     def __init__(self, send: Callable[[], T], server: Hashable, is_check: bool, is_optional: bool) -> None:
         self._send, self._server, self._is_check, self._is_optional = send, server, is_check, is_optional
         self._command, self._is_probe = _commands[-1], waiting.is_probing()
-        self._begun = self._since = CLOCK.now()
+        self._begun = CLOCK.now()
+        self._since = self._begun
+        """The start of the period. The first failure moves it back by what the command has already waited."""
         self._deadline = waiting.Deadline(0.0, clock=CLOCK)
         self._errors: list[errors.KubebootError] = []
 
@@ -217,6 +253,7 @@ class _Request(Generic[T]):
             return waiting.NotYet(error.message, pause if now < failure.end else error.retry_after)
 
     def _record(self, error: errors.KubebootError, now: float) -> _Failure:
+        """Add a failed attempt to the command's memory, and return it with the period that applies to it."""
         outages, server, is_first = self._command.outages, self._server, not self._errors
         has_responded, is_hurried = outages.has_responded(server), self._command.is_brief or self._is_optional
         seconds = timeouts.extended(
@@ -242,13 +279,15 @@ class _Request(Generic[T]):
         return failure
 
     def _set_deadline(self, error: errors.KubebootError, failure: _Failure, now: float) -> None:
-        end = max(failure.end, now + _LAST_CHANCE if failure.is_news else now)
-        if self._command.is_brief and end <= now:
+        if self._command.is_brief and failure.end <= now and not failure.is_news:
             self._command.given_up[self._server] = error, failure.since
+        end = repeats_until(now, failure.end, is_news=failure.is_news, retry_after=error.retry_after)
+        self._deadline.seconds = 0.0 if end is None or self._has_one_attempt() else end - self._begun
+
+    def _has_one_attempt(self) -> bool:
+        """A probe's caller asks again, so it repeats only ordinary requests to a known server."""
         has_responded = self._command.outages.has_responded(self._server)
-        is_single = _is_hopeless.get() or (self._is_probe and (self._is_check or not has_responded))
-        is_over = is_single or end <= now or now + error.retry_after > end
-        self._deadline.seconds = 0.0 if is_over else end - self._begun
+        return _is_hopeless.get() or (self._is_probe and (self._is_check or not has_responded))
 
 
 def first(

@@ -1,6 +1,7 @@
 """The one loop that waits. It owns the clock, --timeout-scale, Ctrl-C, the progress line and the message.
 
-`retries` builds on it for requests that fail temporarily.
+`retries` builds on it for requests that fail temporarily. Its docstring lists the variables that a caller
+sets for a block, of which three are kept here: `probing`, `printed_by` and `interrupted_by`.
 """
 
 from __future__ import annotations
@@ -125,6 +126,7 @@ def probing() -> contextlib.AbstractContextManager[None]:
 
 
 def is_probing() -> bool:
+    """Return whether this thread is within `probing`, as every probe of `poll` is."""
     return _is_probing.get()
 
 

@@ -109,6 +109,27 @@ def test_only_a_known_server_that_hangs_gets_the_long_period(
     assert retries.period(has_responded=has_responded, may_last=may_last, is_hurried=is_hurried) == seconds
 
 
+@pytest.mark.parametrize(
+    ("period_end", "is_news", "retry_after", "until"),
+    [
+        (115, False, 0, 115),
+        (115, True, 0, 115),
+        (100.5, True, 0, 101),
+        (90, True, 0, 101),
+        (100.5, False, 0, 100.5),
+        (100, False, 0, None),
+        (90, False, 0, None),
+        (115, False, 15, 115),
+        (115, False, 16, None),
+        (90, True, 2, None),
+    ],
+)
+def test_only_a_new_failure_is_repeated_after_the_end_of_its_period(
+    period_end: float, is_news: bool, retry_after: float, until: float | None
+) -> None:
+    assert retries.repeats_until(100, period_end, is_news=is_news, retry_after=retry_after) == until
+
+
 def test_a_cluster_is_waited_for_once_on_all_routes_and_with_one_line(clock: _Clock) -> None:
     lines: list[str] = []
     with waiting.printed_by(lines.append):
