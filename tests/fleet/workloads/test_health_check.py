@@ -59,6 +59,17 @@ def test_a_failing_check_stops_the_run_before_its_machine(operation: Operation, 
     operation.run(cluster, CHECK).require_success()
 
 
+@for_operations("reboot restart")
+def test_the_skipped_machines_name_the_one_at_which_the_run_stopped(operation: Operation) -> None:
+    cluster = operation.cluster()
+    cluster.centre.shell = lambda _, machine: (1, "HEALTH_ERR") if machine == "w-1" else (0, "")
+    report = operation.run(cluster, f"{CHECK} {LIMIT}")
+    require_stop(report, operation, "KB_HEALTH_CHECK")
+    assert [report.states[name] for name in ("w-1", "w-2", "w-3")] == ["failed", "skipped", "skipped"]
+    skipped = (each for each in report.last["hosts"] if each["state"] == "skipped")
+    assert {each["message"] for each in skipped} == {"the run stopped at w-1"}
+
+
 def test_a_run_with_nothing_to_do_runs_no_check() -> None:
     cluster = REBOOT.cluster(web())
     cluster.centre.shell = lambda *_: (1, "HEALTH_ERR")
