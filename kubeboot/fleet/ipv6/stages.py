@@ -14,8 +14,9 @@ from kubeboot.config.node import NODE_ROLES
 from kubeboot.engine.events import Notice
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.ipv6 import checks, node_ranges, plans
+from kubeboot.fleet.runs.results import RunStopped
 from kubeboot.fleet.runs.run import FleetRun
-from kubeboot.fleet.runs.staged_run import RunStopped, Stage, StagedRun, node_of
+from kubeboot.fleet.runs.staged_run import Stage, StagedRun, node_of
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.objects.cluster import node_addresses, without_images
 from kubeboot.kube.objects.names import shortened

@@ -14,8 +14,9 @@ from kubeboot.fleet.access import connect
 from kubeboot.fleet.maintenance import plans, reboots, survey, unmanaged_etcd
 from kubeboot.fleet.maintenance.options import MaintenanceOptions
 from kubeboot.fleet.maintenance.survey import Needs
+from kubeboot.fleet.runs.results import RunStopped
 from kubeboot.fleet.runs.run import FleetRun
-from kubeboot.fleet.runs.staged_run import RunStopped, Stage, StagedRun, node_of
+from kubeboot.fleet.runs.staged_run import Stage, StagedRun, node_of
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.records.maintenance_record import Maintenance
 

@@ -18,8 +18,9 @@ from kubeboot.config.node import NodeSettings
 from kubeboot.engine.events import HostStage
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.network_switch import plans
+from kubeboot.fleet.runs.results import RunStopped
 from kubeboot.fleet.runs.run import FleetRun
-from kubeboot.fleet.runs.staged_run import RunStopped, Stage, StagedRun, node_of, stop_for
+from kubeboot.fleet.runs.staged_run import Stage, StagedRun, node_of
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.objects.cluster import read_nodes
 from kubeboot.kube.objects.names import shortened
@@ -61,7 +62,7 @@ class ClusterSwitch(StagedRun):
         """Make every Node ready to carry traffic through both backends."""
         nodes = tuple(self._tasks.values())
         self._run.disruptions.begin(nodes)
-        stop_for(self._run.disruptions.before(nodes, stops_pods=False))
+        self._run.disruptions.before(nodes, stops_pods=False)
         self._run_on_nodes("preparing", functools.partial(plans.plan_rules, self._spec))
         self._prepare_all(lambda task: plans.plan_machine(task.plan, self._backend))
         self._update_firewalls(both_backends=True)
@@ -81,7 +82,7 @@ class ClusterSwitch(StagedRun):
     def move_traffic(self) -> None:
         """Delete the former backend's routes. Until all Nodes have done so, replies may use either one."""
         self._run_on_nodes("moving traffic", plans.plan_traffic)
-        stop_for(self._run.disruptions.after(tuple(self._tasks.values())))
+        self._run.disruptions.after(tuple(self._tasks.values()))
 
     def clean_up(self) -> None:
         """Delete the former backend's devices, which closes its port."""

@@ -14,7 +14,8 @@ from kubeboot.fleet.rotate import begin, checks
 from kubeboot.fleet.rotate.plans import rotation_ca as plans
 from kubeboot.fleet.rotate.stages import ClusterRotation
 from kubeboot.fleet.runs.batches import worker_batches
-from kubeboot.fleet.runs.staged_run import RunStopped, node_of, plan_tasks
+from kubeboot.fleet.runs.results import RunStopped
+from kubeboot.fleet.runs.staged_run import node_of, plan_tasks
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.pki import build

@@ -15,8 +15,9 @@ from kubeboot.engine.events import Notice
 from kubeboot.fleet.rotate import checks
 from kubeboot.fleet.rotate.checks import Problem
 from kubeboot.fleet.rotate.plans import rotation as plans
+from kubeboot.fleet.runs.results import RunStopped
 from kubeboot.fleet.runs.run import FleetRun
-from kubeboot.fleet.runs.staged_run import RunStopped, Stage, StagedRun, node_of
+from kubeboot.fleet.runs.staged_run import Stage, StagedRun, node_of
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.objects.names import full_name

@@ -4,19 +4,18 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import functools
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
-from kubeboot import unknown
+from kubeboot import errors
 from kubeboot.actions.workloads.guard import WorkloadGuard
 from kubeboot.components.workloads.turns import Turn
-from kubeboot.fleet.runs.results import MachineResults
+from kubeboot.fleet.runs.results import MachineResults, RunStopped
 from kubeboot.fleet.runs.tasks import Task
 
 
 @dataclasses.dataclass(frozen=True)
 class Disruptions:
-    """`before`, `after` and `finish` return why the run must stop, or None if it may go on."""
+    """`before`, `after` and `finish` raise RunStopped if the run must not go on."""
 
     guard: WorkloadGuard
     results: MachineResults
@@ -38,10 +37,11 @@ class Disruptions:
         while left:
             yield [left.pop(node) for node in self.guard.choose_batch([*left], size)]
 
-    def before(self, batch: Sequence[Task], *, stops_pods: bool = True) -> str | None:
+    def before(self, batch: Sequence[Task], *, stops_pods: bool = True) -> None:
         """Wait until these machines may be disrupted."""
-        wait = functools.partial(self.guard.before, _nodes(batch), stops_pods=stops_pods)
-        return self._attempt(wait, batch[0].name) if batch else None
+        if batch:
+            with self._stopping_at(batch[0].name):
+                self.guard.before(_nodes(batch), stops_pods=stops_pods)
 
     def run_together(self, batch: Sequence[Task], work: Callable[[Task, Turn | None], None]) -> None:
         """Work on the machines of a batch at once. Each gets what it needs to take turns with the others."""
@@ -54,19 +54,27 @@ class Disruptions:
         with self.guard.following() if keeps_api else contextlib.nullcontext():
             self.results.on_each({task.name: task for task in batch}, run)
 
-    def after(self, batch: Sequence[Task]) -> str | None:
+    def after(self, batch: Sequence[Task]) -> None:
         """Wait until their workloads have recovered."""
-        return self._attempt(self.guard.after, batch[0].name) if batch else None
+        if batch:
+            with self._stopping_at(batch[0].name):
+                self.guard.after()
 
-    def finish(self) -> str | None:
+    def finish(self) -> None:
         """Wait until all disrupted workloads are ready, including those of an earlier run."""
-        return self._attempt(self.guard.finish, self.lead)
+        with self._stopping_at(self.lead):
+            self.guard.finish()
 
-    def _attempt(self, wait: Callable[[], None], machine: str) -> str | None:
-        if not isinstance(result := unknown.attempt(wait), unknown.Unknown):
-            return None
-        self.results.revoke({machine: result.error})
-        return f"the run stopped at {machine}"
+    @contextlib.contextmanager
+    def _stopping_at(self, machine: str) -> Iterator[None]:
+        """Report the block's error as the failure of this machine, and stop the run."""
+        try:
+            yield
+        except errors.Interrupted:
+            raise
+        except errors.KubebootError as error:
+            self.results.revoke({machine: error})
+            raise RunStopped(f"the run stopped at {machine}") from error
 
 
 def _nodes(tasks: Iterable[Task]) -> Mapping[str, str]:

@@ -20,6 +20,14 @@ GOOD: tuple[HostState, ...] = ("ok", "changed")
 TRY_AGAIN = "fix what failed, then run the same command again"
 
 
+class RunStopped(Exception):
+    """A machine failed, or the cluster is unhealthy, so no more machines are changed."""
+
+    def __init__(self, message: str, hint: str = TRY_AGAIN) -> None:
+        super().__init__(message)
+        self.hint = hint
+
+
 def run_started(command: str, options: FleetOptions, machines: Iterable[Machine]) -> RunStarted:
     """Return the first event of a run. The number of steps is not known yet."""
     names = tuple(machine.name for machine in machines)

@@ -36,7 +36,7 @@ from kubeboot.fleet.runs.execute import TaskRunner
 from kubeboot.fleet.runs.locking import locking
 from kubeboot.fleet.runs.purpose import Purpose
 from kubeboot.fleet.runs.request import Request, check_request
-from kubeboot.fleet.runs.results import TRY_AGAIN, run_started
+from kubeboot.fleet.runs.results import TRY_AGAIN, RunStopped, run_started
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.start import discover_cluster
 from kubeboot.fleet.runs.tasks import Task
@@ -171,14 +171,6 @@ class Stage:
     """The notice that the run prints when the stage begins."""
 
 
-class RunStopped(Exception):
-    """A machine failed, or the cluster is unhealthy, so no more machines are changed."""
-
-    def __init__(self, message: str, hint: str = TRY_AGAIN) -> None:
-        super().__init__(message)
-        self.hint = hint
-
-
 class StagedRun:
     """The base class that runs stages, with the operations that they share.
 
@@ -236,14 +228,14 @@ class StagedRun:
     @contextlib.contextmanager
     def _disrupting(self, batch: Sequence[Task]) -> Iterator[None]:
         """Let the block disrupt these machines. Raise RunStopped if it fails, or workloads do not recover."""
-        stop_for(self._run.disruptions.before(batch))
+        self._run.disruptions.before(batch)
         yield
         self._stop_at_failure()
-        stop_for(self._run.disruptions.after(batch))
+        self._run.disruptions.after(batch)
 
     def _require_recovered(self) -> None:
         """Wait for the workloads that an earlier run has left. Raise RunStopped if they do not recover."""
-        stop_for(self._run.disruptions.finish())
+        self._run.disruptions.finish()
 
     def _run_together(self, batch: Sequence[Task], work: Callable[[Task, Turn | None], None]) -> None:
         """Work on the machines of a batch at once. Each stays locked from its drain to the end."""
@@ -356,12 +348,6 @@ class StagedRun:
             raise RunStopped(f"the run stopped because {shortened(failed)} failed")
         if self._run.runner.stop.is_set():
             raise RunStopped("the run was interrupted")
-
-
-def stop_for(problem: str | None) -> None:
-    """Raise RunStopped if there is a problem."""
-    if problem is not None:
-        raise RunStopped(problem)
 
 
 def node_of(task: Task) -> NodeSettings:

@@ -21,7 +21,7 @@ from kubeboot.fleet.discovery import departed, discover, members
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.runs import health, machine_changes, machine_preflight, stored_inventory, workers
 from kubeboot.fleet.runs.batches import worker_batches
-from kubeboot.fleet.runs.results import GOOD, TRY_AGAIN
+from kubeboot.fleet.runs.results import GOOD, TRY_AGAIN, RunStopped
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up import departures, drained_changes, leaving, server_lists
@@ -216,14 +216,16 @@ class ClusterUpdate:
         guarded |= {t.name: t for t in wave if t.needs_drain and not (t.is_down or _is_broken(t))}
         at_once = {t.name: drained_changes.without_drain(t) for t in wave if t.name not in guarded}
         run.run_tasks(at_once, _stage, last=at_once.keys() - postponed)
-        for batch in run.disruptions.split([*guarded.values()]):
-            problem = _failure_of(run, wave) or run.disruptions.before(batch)
-            if problem is None:
+        try:
+            for batch in run.disruptions.split([*guarded.values()]):
+                _stop_at_failure(run, wave)
+                run.disruptions.before(batch)
                 self._change_together(batch, postponed)
-                problem = _failure_of(run, batch) or run.disruptions.after(batch)
-            if problem is not None:
-                run.results.skip(guarded, problem)
-                return problem
+                _stop_at_failure(run, batch)
+                run.disruptions.after(batch)
+        except RunStopped as stopped:
+            run.results.skip(guarded, str(stopped))
+            return str(stopped)
         return _failure_of(run, wave)
 
     def _change_together(self, batch: Sequence[Task], postponed: Set[str]) -> None:
@@ -298,7 +300,8 @@ class ClusterUpdate:
     def wait_for_workloads(self) -> None:
         """Wait for the workloads that an earlier run has left, unless this one has failed."""
         if all(result.state in GOOD for result in self._run.final_results()):
-            self._run.disruptions.finish()
+            with contextlib.suppress(RunStopped):  # The failure is reported, and the later phases still run.
+                self._run.disruptions.finish()
 
     def update_server_lists(self) -> None:
         """Update every haproxy if control planes have joined or left, instead of waiting for its timer."""
@@ -457,6 +460,11 @@ def _waves(
 def _failure_of(run: FleetRun, tasks: Iterable[Task | Machine]) -> str | None:
     failed = [task.name for task in tasks if not run.results.is_good(task.name)]
     return f"the run stopped because {', '.join(failed)} failed" if failed else None
+
+
+def _stop_at_failure(run: FleetRun, tasks: Iterable[Task]) -> None:
+    if problem := _failure_of(run, tasks):
+        raise RunStopped(problem)
 
 
 def _is_broken(task: Task) -> bool:

@@ -26,8 +26,9 @@ from kubeboot.engine.step import Step
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.fleet.options import UpgradeOptions
 from kubeboot.fleet.runs import execute, stored_inventory
+from kubeboot.fleet.runs.results import RunStopped
 from kubeboot.fleet.runs.run import FleetRun
-from kubeboot.fleet.runs.staged_run import RunStopped, Stage, StagedRun, node_of
+from kubeboot.fleet.runs.staged_run import Stage, StagedRun, node_of
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.upgrade import begin, checks, kept_containerd, old_catalogs
 from kubeboot.fleet.upgrade.begin import NextUpgrade
