@@ -32,10 +32,19 @@ class Evidence:
     """Whether an API server is ready, or an etcd member has a leader."""
 
     @property
+    def has_served(self) -> bool:
+        """Whether a control plane that was read has served a cluster."""
+        return any(each.role == "control_plane" and each.past is Past.SERVED for each in self.read)
+
+    @property
     def unfinished(self) -> errors.Occupied | None:
-        """The refusal for an interrupted repair or restore. Machines can join a running cluster."""
+        """The refusal for an interrupted repair or restore. Machines can join a running cluster.
+
+        A quorum of etcd is not enough: the first control plane would create new keys for the restored data.
+        """
+        can_join = self.has_quorum and (self.has_served or bool(self.unread))
         found = filter(None, (each.unfinished for each in self.read))
-        return next((e for e in found if not self.has_quorum or unfinished_repair.holds_manifests(e)), None)
+        return next((e for e in found if not can_join or unfinished_repair.holds_manifests(e)), None)
 
 
 class State(enum.Enum):
@@ -151,8 +160,7 @@ def decide(evidence: Evidence) -> Verdict:
 
 def _find_state(verdict: Verdict, *, is_users: bool) -> State:
     evidence, current = verdict.evidence, [each.name for each in verdict.lineage.current]
-    has_served = any(each.role == "control_plane" and each.past is Past.SERVED for each in evidence.read)
-    if not has_served and (not current or verdict.is_majority(current)):
+    if not evidence.has_served and (not current or verdict.is_majority(current)):
         return State.UNREAD if evidence.unread else State.NEW
     if is_users:
         return State.RUNNING

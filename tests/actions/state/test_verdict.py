@@ -130,3 +130,17 @@ def test_the_way_forward_without_a_quorum(states: str, state: State, doubts: tup
     unread = (Unread(name=name, error=errors.Unreachable("off")) for name in named if named[name] == "unread")
     found = verdict.decide(Evidence(tuple(read), tuple(unread)))
     assert (found.state, found.doubts) == (state, doubts)
+
+
+@pytest.mark.parametrize(("other", "state"), [(Past.EMPTY, State.UNFINISHED), (Past.SERVED, State.RUNNING)])
+def test_restored_etcd_machines_are_no_cluster_until_a_control_plane_has_served(
+    other: Past, state: State
+) -> None:
+    data = StoredMembers("1", "1", Membership(1, (member("e-1", "1"),)))
+    restore = errors.Occupied("a restore did not finish", reason="KB_RESTORE_UNFINISHED")
+    read = (
+        holding("e-1", data, role="etcd"),
+        Holding(name="cp-1", past=other),
+        Holding(name="cp-2", unfinished=restore),
+    )
+    assert verdict.decide(Evidence(read, has_quorum=True)).state is state
