@@ -95,8 +95,9 @@ class Operator:
             self.has_restored_files = True
             yield f"copied files to {name}"
         if "decide which side" in hint:
-            for name in self.case.dropped:
-                self.cluster[name].rename("/var/lib/etcd/member", "/var/lib/etcd/set-aside")
+            alone = re.findall(r"^ *(\S+): etcd cluster .* members \1$", problem["message"], re.MULTILINE)
+            for name in self.case.dropped or alone:
+                self._set_data_aside(name)
                 yield f"set the data of {name} aside"
         shell = [*_shell_commands(hint, problem.get("host", ""))]
         for name, words in shell:
@@ -120,6 +121,13 @@ class Operator:
             if report.code:
                 self.follow(report)
             yield "resumed the change"
+
+    def _set_data_aside(self, name: str) -> None:
+        machine = self.cluster[name]
+        machine.stop("kubelet.service")
+        for program in filter(None, map(machine.programs.get, ("etcd", "kube-apiserver"))):
+            machine.end(program)
+        machine.rename("/var/lib/etcd/member", "/var/lib/etcd/set-aside")
 
     def _run_on(self, name: str, line: str) -> str:
         self.commands += 1

@@ -113,3 +113,8 @@ def test_a_sample_of_damage(seed: int) -> None:
 @pytest.mark.parametrize("seed", range(FIRST, FIRST + 300))
 def test_generated_damage(seed: int) -> None:
     check(damage.generate(seed))
+
+
+@pytest.mark.long
+def test_a_first_member_that_has_started_without_its_log_is_set_aside() -> None:
+    check(Case(damage.STACKED, damage.History(), dict.fromkeys(("cp-1", "cp-2"), f"{damage.DATA}/wal")))
