@@ -15,6 +15,7 @@ from kubeboot.components.etcd import (
     defragmentation,
     etcd_machine,
     joining_member,
+    member_wait,
     repair,
     snapshots,
     stacked_etcd,
@@ -67,9 +68,9 @@ def plan(
         etcd_machine.description_step(spec, node),
         *member_steps,
         *standalone.steps(node, catalog, source, requires=before_kubelet),
-        etcd_machine.ready_step(node),
-        *snapshots.steps(spec, node, after={etcd_machine.READY}),
-        *defragmentation.steps(spec, node, after={etcd_machine.READY}),
+        member_wait.ready_step(node),
+        *snapshots.steps(spec, node, after={member_wait.READY}),
+        *defragmentation.steps(spec, node, after={member_wait.READY}),
     )
     command = "etcd-init" if invited is None else "etcd-join"
     title = f"etcd machine {node.name} ({node.address}), for Kubernetes {spec.kubernetes_version}"

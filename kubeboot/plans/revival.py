@@ -20,7 +20,7 @@ from kubeboot.components.control_plane.control_plane_pods import (
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.credentials import shared_certs
 from kubeboot.components.credentials.certificates import EnsureCertificate
-from kubeboot.components.etcd import data, etcd_machine, joining_member, stacked_etcd
+from kubeboot.components.etcd import data, joining_member, member_wait, stacked_etcd
 from kubeboot.components.kubelet import checkpoints, kubeconfig
 from kubeboot.components.rotation.rotation_steps import RestoreWithChain
 from kubeboot.config import etcd_flags
@@ -45,7 +45,7 @@ _OTHER_FILES = (
     "control-plane/kube-scheduler",
 )  # fmt: skip
 """Without these pods, the health check of an update or of a resumed change would never pass."""
-_WAITS = (READY, etcd_machine.READY)
+_WAITS = (READY, member_wait.READY)
 _ALWAYS = ("pki/", "runtime/service", KUBELET, "kubelet/client-certificate", "etcd/data-dir", *_WAITS)
 _FOR_A_START = (
     "artifacts/", "images/pause", "images/etcd", "images/kube-apiserver", "kernel/module-", "kernel/sysctl-",

@@ -17,9 +17,9 @@ from kubeboot.config import cri
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects.names import shortened
+from kubeboot.paths import MANIFEST_DIR
 from kubeboot.preflight.model import Finding
 from kubeboot.preflight.other_clusters import CNI_DIR
-from kubeboot.steps.restarts import MANIFEST_DIR
 
 _NFT_TABLE = "cni_hostport"
 _NFT_RULE = re.compile(r"(\w+) dport (\d+) dnat to \[?([0-9a-f.:]+)\]?:\d+")

@@ -15,7 +15,7 @@ from kubeboot.actions.setup import endpoint_network, local_revival, packages, pr
 from kubeboot.actions.setup.open_firewalls import open_firewalls_if_blocked
 from kubeboot.artifacts import sources
 from kubeboot.components.credentials import certificates
-from kubeboot.components.etcd import etcd_machine, local_member
+from kubeboot.components.etcd import etcd_machine, local_member, member_wait
 from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.config import etcd_access, existing_cluster
 from kubeboot.config.etcd_access import EtcdAccess, EtcdInvitation
@@ -63,7 +63,7 @@ def set_up_member(options: EtcdMachineOptions, emit: Emit) -> EtcdMachineResult:
     plan = etcd_plans.plan(spec, node, source, invited).without(options.skip, strict=True)
     cluster = ClusterAccess(etcd=_invited_members(invited))
     if existing is not None and invited is None:
-        plan = init.with_member(plan, node, etcd_machine.READY)
+        plan = init.with_member(plan, node, member_wait.READY)
         cluster = ClusterAccess(etcd=connect(host, read_authority(host)))
     plan = packages.with_installation(plan, installation)
     if options.dry_run:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from kubeboot import errors, unknown, waiting
 from kubeboot.actions.etcd import local
-from kubeboot.components.etcd import snapshots
+from kubeboot.components.etcd import saved_snapshots, snapshots
 from kubeboot.config import cron
 from kubeboot.config.spec import Snapshots
 from kubeboot.host import batch_reads
@@ -62,11 +62,11 @@ def list_snapshots() -> SnapshotList:
     host = LocalView()
     local.find_local_member(host)
     directory = _settings(host).directory
-    saved = snapshots.list_snapshots(host, directory)
+    saved = saved_snapshots.list_snapshots(host, directory)
     return SnapshotList(directory, tuple(_read(host, directory, snapshot) for snapshot in saved))
 
 
-def _read(host: HostView, directory: str, saved: snapshots.SavedSnapshot) -> ScheduledSnapshot:
+def _read(host: HostView, directory: str, saved: saved_snapshots.SavedSnapshot) -> ScheduledSnapshot:
     path = f"{directory}/{saved.name}"
     stat = host.stat(path)
     try:
@@ -77,7 +77,7 @@ def _read(host: HostView, directory: str, saved: snapshots.SavedSnapshot) -> Sch
 
 
 def _settings(host: HostView) -> Snapshots:
-    spec = snapshots.find_spec(host)
+    spec = saved_snapshots.find_spec(host)
     return spec.etcd.snapshots if spec is not None else Snapshots()
 
 
@@ -94,7 +94,7 @@ def find_path(host: HostView, text: str) -> str:
     elif host.facts().uid != 0:
         return path
     directory = _settings(host).directory
-    saved = snapshots.list_snapshots(host, directory)
+    saved = saved_snapshots.list_snapshots(host, directory)
     if text == LATEST and not saved:
         raise errors.KubebootError(
             f"there is no snapshot in {directory}",
@@ -110,7 +110,7 @@ def save_now(host: HostTarget | None = None) -> str:
     host = host or LocalHost(LocalView().name)
     _require_timer(host)
     directory = _settings(host).directory
-    before = snapshots.list_snapshots(host, directory)
+    before = saved_snapshots.list_snapshots(host, directory)
     # The unit's state gives more detail than these errors.
     unknown.attempt(lambda: host.start(snapshots.SERVICE), errors.TimedOut, CommandFailed)
     waiting.until(
@@ -122,7 +122,7 @@ def save_now(host: HostTarget | None = None) -> str:
         hint=f"see `journalctl -u {snapshots.SERVICE}`",
         interval=1.0,
     )
-    new = (each for each in snapshots.list_snapshots(host, directory) if each not in before)
+    new = (each for each in saved_snapshots.list_snapshots(host, directory) if each not in before)
     path, problem = next((f"{directory}/{each.name}" for each in new), None), _failure(host)
     if path and not problem:
         return path
@@ -173,7 +173,7 @@ def read_status(host: HostView, at: datetime.datetime, cluster: str = "") -> Sna
     `cluster` is the UID of the running cluster. Snapshots of an earlier cluster are ignored.
     """
     try:
-        spec = snapshots.find_spec(host)
+        spec = saved_snapshots.find_spec(host)
         if spec is None or not spec.etcd.snapshots.enabled:
             return None
         settings = spec.etcd.snapshots
@@ -185,7 +185,7 @@ def read_status(host: HostView, at: datetime.datetime, cluster: str = "") -> Sna
         )
         if not host.unit(snapshots.TIMER).loaded:
             return None
-        saved = snapshots.list_snapshots(host, settings.directory)
+        saved = saved_snapshots.list_snapshots(host, settings.directory)
         newest = next((one for one in saved if not cluster or cluster.startswith(one.cluster)), None)
         failure = _failure(host)
     except CommandFailed:
@@ -196,9 +196,11 @@ def read_status(host: HostView, at: datetime.datetime, cluster: str = "") -> Sna
     return SnapshotStatus(settings.directory, newest.name, newest.time, problem, failure is not None)
 
 
-def _age_problem(settings: Snapshots, newest: snapshots.SavedSnapshot, at: datetime.datetime) -> str | None:
+def _age_problem(
+    settings: Snapshots, newest: saved_snapshots.SavedSnapshot, at: datetime.datetime
+) -> str | None:
     pause = cron.longest_pause(cron.parse(settings.schedule))
     age = at - newest.time
     if age <= pause + _TOLERANCE:
         return None
-    return f"it is {snapshots.format_age(age)} old, but a snapshot is due every {snapshots.format_age(pause)}"
+    return f"it is {saved_snapshots.format_age(age)} old, but a snapshot is due every {saved_snapshots.format_age(pause)}"

@@ -7,7 +7,7 @@ import json
 
 from kubeboot.actions.machine import membership
 from kubeboot.components.effective import static_pods as effective_pods
-from kubeboot.components.etcd import local_member, snapshots
+from kubeboot.components.etcd import local_member, saved_snapshots
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.host.api import HostView
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
@@ -83,7 +83,9 @@ def advise(host: HostView, address: str, members: int) -> RoomAdvice:
     own = membership.find(host)
     commands = {"control_plane": "kubeboot init", "etcd": "kubeboot etcd init"}
     command = commands.get(own.role, "") if own and own.founded and members == 1 else ""
-    return RoomAdvice(etcdctl(address), snapshots.find_spec(host) or ClusterSpec(), command, read_quota(host))
+    return RoomAdvice(
+        etcdctl(address), saved_snapshots.find_spec(host) or ClusterSpec(), command, read_quota(host)
+    )
 
 
 def read_quota(host: HostView) -> int:

@@ -13,7 +13,7 @@ from kubeboot.actions.removal import own_cluster
 from kubeboot.actions.removal.leave_cluster import LeavePlan, node_name, plan_leaving
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.cluster import cluster_description, drill_machine, foreign_cluster
-from kubeboot.components.etcd import etcd_machine, snapshots
+from kubeboot.components.etcd import etcd_machine, saved_snapshots
 from kubeboot.components.kubelet import kubeconfig as kubelet_kubeconfig
 from kubeboot.components.load_balancer import haproxy, haproxy_machine
 from kubeboot.components.network import other_pod_network
@@ -53,7 +53,7 @@ def _reset(options: ResetOptions, emit: Emit) -> ResetResult:
         )
     if leaving.remark:
         emit(Notice("warning", leaving.remark))
-    if remaining := snapshots.describe_remaining(host, undo_list):
+    if remaining := saved_snapshots.describe_remaining(host, undo_list):
         emit(Notice("info", remaining))
     for kept in scope.kept:
         emit(Notice("info", kept))

@@ -353,7 +353,7 @@ def _list_data(found: SnapshotList) -> dict[str, Any]:
 
 def _list_text(found: SnapshotList) -> str:
     """Format the scheduled snapshots as a table."""
-    from kubeboot.components.etcd import snapshots
+    from kubeboot.components.etcd import saved_snapshots
 
     if not found.snapshots:
         return f"there is no snapshot in {found.directory} yet"
@@ -361,7 +361,7 @@ def _list_text(found: SnapshotList) -> str:
     rows = [
         (
             saved.name,
-            snapshots.format_age(now - saved.time),
+            saved_snapshots.format_age(now - saved.time),
             _mebibytes(saved.size),
             "damaged" if saved.revision is None else str(saved.revision),
         )

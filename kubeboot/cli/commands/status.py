@@ -220,11 +220,11 @@ _BY_KUBEADM = "this cluster was created by kubeadm; kubeboot shows its status, b
 
 
 def _snapshot_row(snapshot: SnapshotStatus) -> tuple[str, str, str]:
-    from kubeboot.components.etcd import snapshots
+    from kubeboot.components.etcd import saved_snapshots
 
     if snapshot.name is None or snapshot.time is None:
         return ("none yet", "", snapshot.problem or "")
-    age = snapshots.format_age(datetime.datetime.now(datetime.UTC) - snapshot.time)
+    age = saved_snapshots.format_age(datetime.datetime.now(datetime.UTC) - snapshot.time)
     return (f"{snapshot.directory}/{snapshot.name}", age, snapshot.problem or "")
 
 

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from kubeboot import render
 from kubeboot.components.control_plane import control_plane_pods, static_pod
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod, StaticPod, Volume
-from kubeboot.components.etcd import etcd_machine, external_etcd
+from kubeboot.components.etcd import external_etcd, member_wait
 from kubeboot.config.derived import ENCRYPTION_CONFIG
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -96,7 +96,7 @@ def steps(original: ClusterSpec, encryption: bytes, node: NodeSettings, image: s
         id=control_plane_pods.API_SERVER,
         title=f"Write the {NAME} static pod manifest",
         on=node.name,
-        requires=frozenset({"pki/", etcd_machine.READY, *(step.id for step in written)}),
+        requires=frozenset({"pki/", member_wait.READY, *(step.id for step in written)}),
         pod=pod,
     )
     serves = waits.Await(

@@ -16,7 +16,7 @@ from kubeboot.components.control_plane import (
     static_pod,
 )
 from kubeboot.components.control_plane.static_pod import RUNS, EnsureStaticPod, PodReader, StaticPod, Volume
-from kubeboot.components.etcd import external_etcd, stacked_etcd
+from kubeboot.components.etcd import damaged_data, external_etcd, stacked_etcd
 from kubeboot.config import derived, memory, security
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -364,8 +364,6 @@ class ApiServerReady:
         return pod_logs.last_log_lines(view.host, self.node, ("kube-apiserver", "etcd"))
 
     def fix_damaged_etcd(self, view: View) -> str:
-        from kubeboot.components.etcd import damaged_data  # it depends on this module
-
         return damaged_data.fix(view.host)
 
     def _mirror_pod(self, view: View) -> Object | None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import datetime
 
-from kubeboot.components.etcd import etcd_machine, local_member, snapshots
+from kubeboot.components.etcd import etcd_machine, local_member, saved_snapshots
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config.spec import Snapshots
 from kubeboot.engine import known_causes
@@ -24,9 +24,9 @@ def fix(host: HostView) -> str:
 
 
 def _restore(host: HostView) -> str:
-    spec = snapshots.find_spec(host)
+    spec = saved_snapshots.find_spec(host)
     directory = (spec.etcd.snapshots if spec else Snapshots()).directory
-    saved = snapshots.list_snapshots(host, directory)
+    saved = saved_snapshots.list_snapshots(host, directory)
     if not saved:
         return (
             f"copy a snapshot here ({directory} has none), and run `sudo kubeboot etcd snapshot restore FILE`"
@@ -34,5 +34,5 @@ def _restore(host: HostView) -> str:
     age = datetime.datetime.fromtimestamp(host.facts().clock, datetime.UTC) - saved[0].time
     return (
         f"run `sudo kubeboot etcd snapshot restore {directory}/{saved[0].name}` (the newest snapshot, "
-        f"which is {snapshots.format_age(age)} old; later changes are lost)"
+        f"which is {saved_snapshots.format_age(age)} old; later changes are lost)"
     )

@@ -1,28 +1,23 @@
-"""Dedicated etcd machines: their certificates, their shared settings, and the wait for etcd."""
+"""Dedicated etcd machines: their certificates and their shared settings."""
 
 from __future__ import annotations
-
-import dataclasses
 
 from kubeboot import render
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.credentials import certificates, shared_certs
-from kubeboot.components.etcd import local_member
 from kubeboot.config import etcd_access
 from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.step import Step, View
-from kubeboot.engine.values import Values
+from kubeboot.engine.step import Step
 from kubeboot.host.api import HostView
 from kubeboot.kube.etcd.etcd_api import PEER_PORT
 from kubeboot.paths import KUBERNETES_DIR, MANIFEST_DIR
 from kubeboot.pki import addresses, build, profiles
-from kubeboot.steps import files, pod_logs, waits
+from kubeboot.steps import files
 
 DESCRIPTION = f"{KUBERNETES_DIR}/etcd-machine.yaml"
 """The settings last applied to this machine. Only dedicated etcd machines have this file."""
-READY = "etcd/ready"
 LEAVES = ("etcd-server", "etcd-peer", "etcd-healthcheck-client")
 
 
@@ -67,38 +62,3 @@ def initial_peers(view: HostView) -> tuple[str, ...]:
     )
     urls = (pair.partition("=")[2] for pair in initial_cluster.split(",") if pair)
     return tuple(addresses.split(url.split("://")[-1], PEER_PORT)[0] for url in urls)
-
-
-@dataclasses.dataclass(frozen=True)
-class MemberReady:
-    """This machine's member is ready: it can read with a quorum."""
-
-    node: str
-    address: str
-    deadline: float = 240.0
-    sentence: str = "etcd to respond"
-
-    def unmet_reason(self, view: View, values: Values) -> str | None:
-        if view.host.stat(local_member.manifest_path(local_member.ETCD)) is None:
-            return "its manifest does not exist yet"
-        return local_member.readiness_problem(view.host, self.address)
-
-    def explain(self, view: View) -> str:
-        return pod_logs.last_log_lines(view.host, self.node, ("etcd",))
-
-    def fix_damaged_etcd(self, view: View) -> str:
-        from kubeboot.components.etcd import damaged_data  # it depends on this module
-
-        return damaged_data.fix(view.host)
-
-
-def ready_step(node: NodeSettings) -> Step:
-    """Return the step that waits for etcd once the kubelet is running."""
-    return waits.Await(
-        id=READY,
-        title="Wait for etcd to respond",
-        on=node.name,
-        requires=frozenset({"etcd/manifest", "kubelet/service"}),
-        condition=MemberReady(node.name, node.address),
-        cost=2.0,
-    )

@@ -7,7 +7,7 @@ import dataclasses
 from collections.abc import Callable
 
 from kubeboot import errors
-from kubeboot.components.etcd import local_member, snapshots
+from kubeboot.components.etcd import local_member, saved_snapshots
 from kubeboot.components.network import providers
 from kubeboot.components.node import volumes
 from kubeboot.components.node.server_clients import CheckedClients
@@ -228,7 +228,7 @@ def reset_task(machine: ConnectedMachine, hooks: Hooks, scope: ResetScope) -> Ta
 def read_scope(machine: ConnectedMachine, emit: Emit) -> ResetScope:
     """Read what a reset may undo on the machine, and report what stays."""
     scope = reset_scope.read(machine.host)
-    remaining = snapshots.describe_remaining(machine.host, scope.undo_list)
+    remaining = saved_snapshots.describe_remaining(machine.host, scope.undo_list)
     for message in filter(None, (remaining, *scope.kept)):
         emit(Notice("info", message, machine.host.name))
     return scope

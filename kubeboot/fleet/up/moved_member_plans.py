@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.credentials import certificates
-from kubeboot.components.etcd import etcd_machine, external_etcd, moved_members
+from kubeboot.components.etcd import external_etcd, member_wait, moved_members
 from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.components.etcd.moved_members import Translation
 from kubeboot.engine.plan import Plan
@@ -67,7 +67,7 @@ def plan_start(
             title="Wait for the etcd members to reach each other",
             on=host,
             requires=frozenset({manifest.id, kubelet.id}),
-            condition=etcd_machine.MemberReady(member.name, address),
+            condition=member_wait.MemberReady(member.name, address),
             cost=10.0,
         ),
     )

@@ -9,7 +9,7 @@ from kubeboot.components.etcd import (
     etcd_version,
     local_member,
     own_snapshots,
-    snapshots,
+    saved_snapshots,
     stacked_etcd,
     upgrade_snapshot,
 )
@@ -77,7 +77,7 @@ def find_place(
     view = task.machine.view()
 
     def read() -> SnapshotPlace | None:
-        member, spec = local_member.find_member(view), snapshots.find_spec(view)
+        member, spec = local_member.find_member(view), saved_snapshots.find_spec(view)
         directory = (spec.etcd.snapshots if spec else Snapshots()).directory
         return SnapshotPlace(task, member, directory, own_snapshots.read(view, directory)) if member else None
 

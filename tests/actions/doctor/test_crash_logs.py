@@ -14,7 +14,7 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.actions.doctor import crashes
-from kubeboot.components.etcd import etcd_machine
+from kubeboot.components.etcd import member_wait
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config.spec import Snapshots
 from kubeboot.engine import execute
@@ -81,7 +81,7 @@ def test_errors_that_a_program_survived_and_earlier_runs_are_not_its_last_words(
 
 
 def wait(
-    host: FakeHost, condition: etcd_machine.MemberReady | restarts.StaticPodReady
+    host: FakeHost, condition: member_wait.MemberReady | restarts.StaticPodReady
 ) -> errors.KubebootError:
     step = waits.Await(id="wait", title="Wait", on="cp-1", condition=condition)
     run = mock.Mock(values=Values(), stop=None, **{"failed.is_set.return_value": False})
@@ -98,7 +98,7 @@ def wait(
 @pytest.mark.parametrize("damage", ["root-page", "leaf-keys", "wal"])
 def test_a_timeout_names_the_snapshot(damage: str) -> None:
     host = crashed(GOLDEN / f"crashes/etcd-3.7-{damage}.txt")
-    assert SNAPSHOT in str(wait(host, etcd_machine.MemberReady("cp-1", "192.0.2.11", 0.01)).hint)
+    assert SNAPSHOT in str(wait(host, member_wait.MemberReady("cp-1", "192.0.2.11", 0.01)).hint)
 
 
 def with_runs(*runs: tuple[str, int, float | None]) -> FakeHost:

@@ -13,7 +13,7 @@ from kubeboot import errors
 from kubeboot.actions.doctor import control_plane
 from kubeboot.actions.etcd import local, scheduled
 from kubeboot.actions.status import status
-from kubeboot.components.etcd import snapshots
+from kubeboot.components.etcd import saved_snapshots, snapshots
 from kubeboot.config.spec import ClusterSpec, Etcd, Snapshots
 from tests.fakes import commands
 from tests.fakes.healthy_cluster import well
@@ -195,4 +195,4 @@ def test_the_list_shows_the_revision_and_size_of_each_snapshot(
     ("minutes", "text"), [(-9, "0m"), (5, "5m"), (119, "119m"), (720, "12h"), (2880, "2d")]
 )
 def test_an_age_is_formatted_as_in_kubectl(minutes: int, text: str) -> None:
-    assert snapshots.format_age(datetime.timedelta(minutes=minutes)) == text
+    assert saved_snapshots.format_age(datetime.timedelta(minutes=minutes)) == text

@@ -7,7 +7,7 @@ import dataclasses
 import pytest
 
 from kubeboot.components.backup import restore_steps
-from kubeboot.components.etcd import own_snapshots, snapshots
+from kubeboot.components.etcd import own_snapshots, saved_snapshots, snapshots
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, Etcd, ExternalEtcd, ObjectStore, Snapshots
 from kubeboot.engine import journal
@@ -81,7 +81,7 @@ def test_disabling_snapshots_stops_the_timer_and_keeps_existing_ones() -> None:
     assert isinstance(found, Drift) and found.summary == "stop kubeboot-etcd-snapshot.timer"
     step.apply(world.target("cp-1"), Values())
     assert step.check(see(world.host), Values()) == Ok()
-    assert len(snapshots.list_snapshots(world.host, DIRECTORY)) == 1
+    assert len(saved_snapshots.list_snapshots(world.host, DIRECTORY)) == 1
 
 
 def test_an_existing_directory_keeps_its_mode() -> None:
@@ -123,15 +123,15 @@ def test_a_reset_keeps_the_snapshots_and_reports_them() -> None:
     world = commands.a_machine()
     assert commands.go(commands.INIT.steps, world).failures == ()
     undo_list = journal.read_undos(world.host)
-    assert snapshots.describe_remaining(world.host, undo_list) is None
+    assert saved_snapshots.describe_remaining(world.host, undo_list) is None
     name = f"{DIRECTORY}/etcd-000001-20261220T120000Z-cp-1-5f0c1e9a.db"
     world.host.write(name, b"all")
-    world.host.write(f"{DIRECTORY}/.cp-1{snapshots.UNFINISHED}.part", b"a")
+    world.host.write(f"{DIRECTORY}/.cp-1{saved_snapshots.UNFINISHED}.part", b"a")
     upgrade = f"{DIRECTORY}/before-v1.37.3.db"
     world.host.write(upgrade, b"all")
     own = name.rpartition("/")[2]
     world.host.write(own_snapshots.SCHEDULED, f"{own}\n".encode())
-    said = snapshots.describe_remaining(world.host, undo_list) or ""
+    said = saved_snapshots.describe_remaining(world.host, undo_list) or ""
     assert f"remain in {DIRECTORY} (2)" in said and said.endswith(f": cd {DIRECTORY} && rm {own}")
     assert (
         "no record of saving before-v1.37.3.db" in said
@@ -143,9 +143,9 @@ def test_a_reset_keeps_the_snapshots_and_reports_them() -> None:
     ):
         other = f"{DIRECTORY}/{foreign}"
         world.host.write(other, b"all")
-        said = snapshots.describe_remaining(world.host, undo_list) or ""
+        said = saved_snapshots.describe_remaining(world.host, undo_list) or ""
         assert said.endswith(f": cd {DIRECTORY} && rm {own}"), "others use the directory too"
-        assert snapshots.list_snapshots(world.host, DIRECTORY)[0].name == own
+        assert saved_snapshots.list_snapshots(world.host, DIRECTORY)[0].name == own
         world.host.remove(other)
     assert commands.go(commands.reset_plan(world), world).failures == ()
     assert [path for path in world.host.files if "snapshot" in path] == [name, upgrade]

@@ -13,7 +13,7 @@ from kubeboot.components.backup import drill_api_server
 from kubeboot.components.backup.drill_api_server import ADDRESS
 from kubeboot.components.cluster import drill_machine
 from kubeboot.components.credentials import certificates, kubeconfigs
-from kubeboot.components.etcd import data, etcd_machine, stacked_etcd
+from kubeboot.components.etcd import data, member_wait, stacked_etcd
 from kubeboot.components.kubelet import standalone
 from kubeboot.components.runtime import containerd
 from kubeboot.config import existing_cluster
@@ -92,7 +92,7 @@ def plan(
         *(dataclasses.replace(step, after=step.after.difference(data_watch)) for step in member),
         *standalone.steps(node, catalog, source, requires=stacked_etcd.manifest_refs(spec)),
         artifacts.binary_step("kubelet/kubectl", node, catalog, source, "kubectl"),
-        etcd_machine.ready_step(node),
+        member_wait.ready_step(node),
         *drill_api_server.steps(original, encryption, node, image.name),
     )
     title = f"{spec.cluster_name}: restore drill on {node.name}"

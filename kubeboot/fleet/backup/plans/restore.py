@@ -10,7 +10,7 @@ from kubeboot.components.backup import restore_steps
 from kubeboot.components.backup.archive import SavedFile
 from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.credentials import shared_certs
-from kubeboot.components.etcd import data, etcd_machine, stacked_etcd
+from kubeboot.components.etcd import data, member_wait, stacked_etcd
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
 from kubeboot.components.network import coredns, providers
 from kubeboot.components.node import drain, leave
@@ -128,10 +128,10 @@ def with_data(plan: Plan, node: NodeSettings, snapshot: Snapshot) -> Plan:
         id=LEASES,
         title="Expire the leases of the former control planes",
         on=node.name,
-        requires=frozenset({etcd_machine.READY}),
+        requires=frozenset({member_wait.READY}),
         leases={key: value for key, value in snapshot.leases.items() if not key.endswith(f"/{node.address}")},
     )
-    return with_steps(plan, (etcd_machine.ready_step(node), expire), _LEADERS)
+    return with_steps(plan, (member_wait.ready_step(node), expire), _LEADERS)
 
 
 def with_inventory(plan: Plan, fields: Mapping[str, str]) -> Plan:
