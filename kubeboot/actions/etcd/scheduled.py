@@ -203,4 +203,5 @@ def _age_problem(
     age = at - newest.time
     if age <= pause + _TOLERANCE:
         return None
-    return f"it is {saved_snapshots.format_age(age)} old, but a snapshot is due every {saved_snapshots.format_age(pause)}"
+    elapsed, interval = map(saved_snapshots.format_age, (age, pause))
+    return f"it is {elapsed} old, but a snapshot is due every {interval}"

@@ -35,9 +35,9 @@ def format_init_result(result: InitResult, terminal: Terminal, now: datetime.dat
     lines = [
         "",
         terminal.paint("bold", headline),
+        *((_ADD_WORKER,) if result.lacks_worker else ()),
         "",
         *((f"{_INSTALL_NETWORK}, and CoreDNS will start", "") if result.lacks_pod_network else ()),
-        *((_ADD_WORKER, "") if result.lacks_worker else ()),
         "to use it from this machine:",
         f"  {f'export KUBECONFIG={result.kubeconfig}':<64}# as root",
         f"  {'mkdir -p ~/.kube && sudo kubeboot kubeconfig > ~/.kube/config':<64}# as yourself",
