@@ -28,8 +28,11 @@ def test_a_page_shows_the_transcript(path: Path) -> None:
     page = path.read_text()
     assert len(recording_pages.BLOCK.findall(page)) == page.count("<!-- vagrant/record") > 0
     assert page == recording_pages.filled(page, recording_transcript.load()), "run vagrant/record"
-    assert recording_run.INSTALL in page
     assert not pages.parse(page), "UPDATE_GOLDEN would mix simulated output into this page"
+
+
+def test_the_full_transcript_shows_how_kubeboot_was_installed() -> None:
+    assert recording_run.INSTALL in (pages.TOP / "docs/on-machines.md").read_text()
 
 
 @pytest.mark.parametrize(
