@@ -116,3 +116,14 @@ def test_the_endpoint_works_once_a_dedicated_load_balancer_has_joined() -> None:
     assert "has joined as a load balancer" in result.err and "the cluster is ready" not in result.err
     joined = centre.run(result.out.splitlines()[-1].removeprefix("kubeboot "), on="lb-1").require_success()
     assert "now balances" in joined.err
+
+
+def test_init_on_a_moved_control_plane_names_the_workers_that_must_join_again() -> None:
+    centre = DataCentre()
+    join = centre.run("init", on="cp-1").require_success().out.removeprefix("kubeboot ")
+    centre.run(join, on="w-1").require_success()
+    centre.move("cp-1")
+    assert "former address: w-1;" in centre.run("init", on="cp-1").require_success().text
+    join = centre.run("token create --print-join-command", on="cp-1").require_success().out
+    centre.run(join.removeprefix("kubeboot "), on="w-1").require_success()
+    assert "former address" not in centre.run("init", on="cp-1").require_success().text

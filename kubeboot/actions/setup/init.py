@@ -35,7 +35,7 @@ from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.network import other_pod_network
 from kubeboot.components.node import placement
 from kubeboot.config import endpoint, node_cidrs
-from kubeboot.engine.events import Emit
+from kubeboot.engine.events import Emit, Notice
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.scheduler import Outcome
 from kubeboot.engine.values import Secret
@@ -44,6 +44,7 @@ from kubeboot.host.model import Facts
 from kubeboot.kube.bootstrap import bootstrap_tokens
 from kubeboot.kube.clients import http, readiness
 from kubeboot.kube.clients.api import Api, LazyApi
+from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records import kubeboot_version
 from kubeboot.pki import addresses
 
@@ -139,8 +140,22 @@ def _apply(
     waits = outcome.changed > 0 and not endpoint.runs_haproxy(spec, "load_balancer")
     problem = endpoint_check.check(api, host, spec, emit, waits=waits)
     unchecked = TrafficCheck(spec, api, emit, options.skip).require(node.name, target)
+    _warn_of_stranded_workers(run.settings, emit)
     result = _result(run, outcome)
     return dataclasses.replace(result, endpoint_problem=problem, unchecked=unchecked)
+
+
+def _warn_of_stranded_workers(settings: Settings, emit: Emit) -> None:
+    """A worker's haproxy learns new addresses from an API server, so it cannot follow the only one."""
+    others = [node for node in settings.existing.peers if node.name != settings.node.name]
+    is_only = not any(node.control_plane for node in others)
+    if settings.has_moved and others and is_only and endpoint.runs_haproxy(settings.spec, "worker"):
+        names = shortened([node.name for node in others])
+        text = (
+            f"these workers may still use this machine's former address: {names};"
+            " run on each the command that `sudo kubeboot token create --print-join-command` prints"
+        )
+        emit(Notice("warning", text))
 
 
 def _previewed(wanted: Settings) -> InitResult:

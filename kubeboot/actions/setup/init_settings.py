@@ -42,6 +42,8 @@ class Settings:
     spec: ClusterSpec
     node: NodeSettings
     existing: ClusterToJoin
+    has_moved: bool = False
+    """Whether the cluster knew this machine at another address."""
 
     @property
     def own_server(self) -> str:
@@ -68,12 +70,14 @@ def resolve(
         empty_etcd.require_none(host, api)
     existing = published or existing_settings.read_local_spec(host)
     nodes: tuple[NodeInfo, ...] = ()
+    has_moved = False
     if existing:
         if api:
             unfinished_changes.require_allowed("init", unfinished_changes.read(api))
             stored_version.require_current(host, existing)
             nodes = cluster.read_nodes(api)
         former = existing_settings.former_addresses(host, facts, nodes) | moved
+        has_moved = bool(moved) or addresses.host_of(existing.control_plane_endpoint or "") in former
         if member is not None and member.node:
             moved_machine.require_original(host, member.node, former, member.authority)
         spec = settings.resolve_cluster(
@@ -88,7 +92,7 @@ def resolve(
     address = endpoint_network.find_address(spec, host, facts)
     machine = settings.Machine(facts, "control_plane", node, address, is_running=bool(nodes))
     resolved = settings.resolve_machine(spec, machine, stored=existing)
-    return Settings(*resolved, ClusterToJoin(nodes, addons=existing.addons if existing else {}))
+    return Settings(*resolved, ClusterToJoin(nodes, addons=existing.addons if existing else {}), has_moved)
 
 
 def resolve_without_root(options: InitOptions, host: LocalView, facts: Facts) -> Settings:

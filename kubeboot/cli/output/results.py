@@ -35,7 +35,7 @@ def format_init_result(result: InitResult, terminal: Terminal, now: datetime.dat
     lines = [
         "",
         terminal.paint("bold", headline),
-        *((_ADD_WORKER,) if result.lacks_worker else ()),
+        *((_ADD_WORKER,) if result.lacks_worker and not result.endpoint_problem else ()),
         "",
         *((f"{_INSTALL_NETWORK}, and CoreDNS will start", "") if result.lacks_pod_network else ()),
         "to use it from this machine:",
