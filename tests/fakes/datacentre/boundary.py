@@ -51,7 +51,7 @@ class _ThisMachine:
     machine: Any = None
 
     def __init__(self, name: str | None = None) -> None:
-        self.name = name or self.machine.name
+        self.name = name or self.machine.hostname
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.machine, name)
@@ -194,7 +194,7 @@ def connected(centre: DataCentre, here: Machine) -> contextlib.AbstractContextMa
         (subprocess.Popen, "_execute_child", _forbidden),
         (socket, "getaddrinfo", _forbidden),
         (_ThisMachine, "machine", here),
-        (platform, "node", lambda: here.name),
+        (platform, "node", lambda: here.hostname),
         (
             login,
             "open_host",

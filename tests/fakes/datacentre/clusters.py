@@ -4,7 +4,8 @@
     report = cluster.run("upgrade apply 1.37", listen=at("replacing the kubelet", kill))
     cluster.run("up").require_refusal("KB_UPGRADE", "is still in progress")
 
-Each cluster is built once in a process, and each test gets its own copy.
+Each cluster is built once in a process, and each test gets its own copy. The Node `cp-1` runs on a machine
+whose host name is `host-1`, so that a command fails if it takes one name for the other.
 """
 
 from __future__ import annotations
@@ -194,6 +195,13 @@ def kill() -> None:
     raise Killed
 
 
+def with_hostnames(centre: DataCentre, machines: str) -> DataCentre:
+    """Install the machines with host names that do not contain their names."""
+    for number, name in enumerate(machines.split(), 1):
+        centre[name].set_hostname(f"host-{number}")
+    return centre
+
+
 def created(machines: str, version: str = OLD, **settings: object) -> Cluster:
     """Return a cluster that `up` has created."""
     return _created(machines, version, json.dumps(settings)).fork()
@@ -201,7 +209,7 @@ def created(machines: str, version: str = OLD, **settings: object) -> Cluster:
 
 @functools.cache
 def _created(machines: str, version: str, settings: str) -> Cluster:
-    cluster = Cluster(DataCentre(has_ipv6=True), machines)
+    cluster = Cluster(with_hostnames(DataCentre(has_ipv6=True), machines), machines)
     cluster.run("up", {"kubernetesVersion": version, **json.loads(settings)}).require_success()
     cluster.centre.run_timers()
     return cluster
@@ -214,6 +222,6 @@ def by_kubeadm(machines: str, version: str = OLD) -> Cluster:
 
 @functools.cache
 def _by_kubeadm(machines: str, version: str) -> Cluster:
-    centre = DataCentre()
+    centre = with_hostnames(DataCentre(), machines)
     kubeadm.create(centre, roles(machines), version, "nginx" if "cp-2" in machines else "")
     return Cluster(centre, machines)

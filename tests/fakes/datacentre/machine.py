@@ -84,11 +84,11 @@ _POD_PIDS = 10**6
 class Machine(FakeHost):
     def __init__(self, centre: DataCentre, name: str, address: str) -> None:
         machine_id = hashlib.sha256(f"{name} {centre.next_number()}".encode()).hexdigest()[:32]
-        facts = dataclasses.replace(seeds.FIT, hostname=name, machine_id=machine_id)
+        facts = dataclasses.replace(seeds.FIT, machine_id=machine_id)
         vars(self).update(vars(seeds.fit(FakeHost(name, facts))))
         self.systemd.files = lambda: self.files
         self.files["/etc/machine-id"] = File(f"{machine_id}\n".encode())
-        self.files["/etc/hosts"] = File(f"127.0.0.1 localhost\n127.0.1.1 {name}\n".encode())
+        self.set_hostname(name)
         modules = "".join(
             f"kernel/net/netfilter/xt_{each}.ko:\n" for each in ("comment", "conntrack", "mark", "statistic")
         )
@@ -174,6 +174,15 @@ class Machine(FakeHost):
 
     def import_images(self, chunks: Iterable[bytes], names: tuple[str, ...], pinned: bool = False) -> None:
         super().import_images(self.uplink.content(chunks), names, pinned)
+
+    @property
+    def hostname(self) -> str:
+        return self.known_facts.hostname
+
+    def set_hostname(self, hostname: str) -> None:
+        self.known_facts = dataclasses.replace(self.known_facts, hostname=hostname)
+        self.files["/etc/hostname"] = File(f"{hostname}\n".encode())
+        self.files["/etc/hosts"] = File(f"127.0.0.1 localhost\n127.0.1.1 {hostname}\n".encode())
 
     def set_address(self, address: str) -> None:
         self.address = address
