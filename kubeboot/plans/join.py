@@ -229,7 +229,7 @@ def plan_load_balancer(spec: ClusterSpec, node: NodeSettings, source: Source, cl
             title="Wait for an API server to respond through haproxy",
             on=node.name,
             requires=frozenset({"kubelet/service"}),
-            condition=haproxy.ApiServerAnswers("127.0.0.1", spec.load_balancer.port),
+            condition=haproxy.ApiServerAnswers(node.name, "127.0.0.1", spec.load_balancer.port),
             cost=3.0,
         ),
     )

@@ -1,7 +1,7 @@
 """Commands work when a machine's host name, inventory name and Node name differ.
 
 The machine `cp-1` is `listed-cp-1` in the inventory, and its Node is `node-cp-1`. A dedicated etcd member has
-its inventory name.
+its inventory name. The prepared clusters of the data centre differ only in their host names.
 """
 
 from __future__ import annotations
@@ -14,10 +14,15 @@ from pathlib import Path
 
 import pytest
 
+from kubeboot.components.load_balancer.haproxy import ApiServerAnswers
+from kubeboot.engine.step import View
+from kubeboot.fleet.maintenance.os_update_steps import AddressReleased
+from kubeboot.kube.clients.api import NoApi
 from tests.fakes.datacentre import clusters
-from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
+from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre, roles
 from tests.fakes.datacentre.clusters import OLD, SMALL, Cluster
 from tests.fakes.datacentre.store import name_of
+from tests.fakes.host import FakeHost
 from tests.faults.scenes import SCENES
 
 pytestmark = pytest.mark.sim
@@ -127,3 +132,65 @@ def test_local_commands_work_if_the_member_has_yet_another_name() -> None:
     snapshot = ("etcd snapshot save ./a.db", "etcd snapshot restore ./a.db --yes")
     for line in ("doctor", "status", "etcd status", *snapshot, "init", "certs renew", "reset --yes"):
         cluster.centre.run(line, on="cp-1").require_success()
+
+
+def _members(cluster: Cluster) -> set[str]:
+    return {each["name"] for each in cluster.store.members.values()}
+
+
+@pytest.mark.parametrize("member", ["cp-1", pytest.param("member", marks=pytest.mark.long)])
+@pytest.mark.slow
+def test_adopt_preserves_the_names_of_nodes_and_members(member: str) -> None:
+    cluster = clusters.by_kubeadm(SMALL)
+    centre, manifest = cluster.centre, "/etc/kubernetes/manifests/etcd.yaml"
+    cluster["cp-1"].write(
+        manifest, cluster["cp-1"].content(manifest).replace(b"=cp-1", f"={member}".encode())
+    )
+    centre.wait()
+    hosts = [
+        {"name": f"listed-{name}", "role": role, "address": cluster[name].address}
+        for name, role in roles(SMALL).items()
+    ]
+    config = centre.config({}, hosts=hosts)
+    for line in ("adopt --yes", "plan"):
+        centre.run(f"{line} --config {config}").require_success()
+    for line in ("etcd snapshot save ./a.db", "etcd snapshot restore ./a.db --yes", "doctor"):
+        centre.run(line, on="cp-1").require_success()
+    assert {name_of(node) for node in centre.cluster_of("cp-1").list("nodes")} == {"cp-1", "w-1"}
+    assert cluster["cp-1"].programs["etcd"].flags["name"] == member
+
+
+@pytest.mark.slow
+def test_etcd_machines_keep_the_names_that_they_were_given() -> None:
+    cluster = Cluster(DataCentre(), "e-1 e-2")
+    init, join = "etcd init", "etcd join members.tar"
+    cluster.run_on("e-1", f"{init} --node-name first").require_success()
+    cluster.centre.run("etcd export --for members members.tar", on="e-1").require_success()
+    cluster.run_on("e-2", f"{join} --node-name second").require_success()
+    for machine, line in (("e-1", init), ("e-2", join), ("e-2", "doctor"), ("e-2", "etcd status")):
+        assert not cluster.run_on(machine, line).require_success().disruptions
+    assert _members(cluster) == {"first", "second"}
+    cluster.run_on("e-2", "reset --yes").require_success()
+    assert _members(cluster) == {"first"}
+    for line in ("etcd snapshot save ./a.db", "etcd snapshot restore ./a.db --yes", "certs renew"):
+        cluster.centre.run(line, on="e-1").require_success()
+    assert cluster["e-1"].programs["etcd"].flags["name"] == "first"
+
+
+@pytest.mark.slow
+def test_a_load_balancer_keeps_the_name_that_it_was_given() -> None:
+    cluster = clusters.created(clusters.DEDICATED)
+    token = cluster.centre.run("token create --print-join-command", on="cp-1").out.partition("--token")[2]
+    joined = cluster.run_on("lb-1", f"join {cluster['cp-1'].address}:6443 --role lb --token {token}")
+    assert not joined.require_success().disruptions
+    cluster["cp-1"].power_off()
+    assert "kubeboot node remove lb-1`" in cluster.centre.run("reset --yes", on="lb-1").text
+
+
+def test_a_wait_finds_the_log_of_a_static_pod_by_the_name_of_its_node() -> None:
+    host = FakeHost("listed")
+    waits = {"haproxy": ApiServerAnswers("node", "", 0), "keepalived": AddressReleased("node", "")}
+    for pod, wait in waits.items():
+        log = f"/var/log/pods/kube-system_{pod}-node_1/{pod}/0.log"
+        host.write(log, b"2026-01-01T00:00:00Z stderr F cannot bind socket\n")
+        assert wait.explain(View(host, NoApi())) == f"{pod}:\ncannot bind socket"

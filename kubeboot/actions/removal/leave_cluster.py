@@ -14,6 +14,7 @@ from kubeboot.actions.setup import existing_settings
 from kubeboot.components.cluster import cluster_description, drill_machine
 from kubeboot.components.etcd import etcd_machine, external_etcd, local_member
 from kubeboot.components.etcd.stored_members import read_stored_members
+from kubeboot.components.kubelet import standalone
 from kubeboot.components.load_balancer import haproxy, haproxy_machine, registration
 from kubeboot.components.network import providers
 from kubeboot.components.node.server_clients import CheckedClients
@@ -69,7 +70,7 @@ def _leave_load_balancer(host: HostView, dialler: http.Dialler) -> LeavePlan:
     remark = "kubeboot cannot check that another load balancer serves the endpoint"
     found = load_balancer.find_own(host, dialler)
     if found is None:
-        advice = f"run `kubeboot node remove {host.name}` on a control plane"
+        advice = f"run `kubeboot node remove {standalone.read_name(host) or host.name}` on a control plane"
         return LeavePlan(remark=f"{remark}; if the cluster still lists this one, {advice}")
     entry, api = found
     return LeavePlan((registration.deregister_step("leave", entry),), ClusterAccess(api), remark)

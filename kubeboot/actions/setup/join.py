@@ -29,7 +29,7 @@ from kubeboot.actions.setup.open_firewalls import open_firewalls_if_blocked
 from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Source
 from kubeboot.components.cluster import drill_machine, identity
-from kubeboot.components.kubelet import kubeconfig
+from kubeboot.components.kubelet import kubeconfig, standalone
 from kubeboot.components.load_balancer import registration
 from kubeboot.components.network import other_pod_network
 from kubeboot.config import endpoint, own_address
@@ -200,6 +200,9 @@ def _read_machine(
             reason="KB_ROLE",
         )
     membership.require_same_name(member, options.spec.node.name)
+    if member is not None and member.role == "load_balancer" and not spec.node.name:
+        named = spec.node.model_copy(update={"name": standalone.read_name(host)})
+        spec = spec.model_copy(update={"node": named})
     facts = preflight.require_ip(spec, options.role, facts, host, options, emit)
     if options.role == "worker":  # on a control plane, a kubelet flag must not move etcd and the API server
         spec = moved_machine.with_kubelet_address(spec, host, facts)

@@ -5,6 +5,7 @@ It has no credentials, registers no Node and opens no port to other machines.
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 from kubeboot import render
@@ -12,6 +13,7 @@ from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.step import Step, StepRef
+from kubeboot.host.api import HostView
 from kubeboot.paths import MANIFEST_DIR
 from kubeboot.steps import artifacts, units
 from kubeboot.steps import files as file_steps
@@ -46,6 +48,12 @@ def drop_in(node: NodeSettings, catalog: Catalog) -> str:
     return render.template(
         "kubelet/10-standalone.conf.j2", kubelet=path, config=kubelet_service.CONFIG, node=node.name
     )
+
+
+def read_name(host: HostView) -> str | None:
+    """Return the name that this machine was set up with, which may differ from its host name."""
+    found = re.search(r"--hostname-override=(\S+)", (host.read(DROP_IN) or b"").decode(errors="replace"))
+    return found[1] if found else None
 
 
 def steps(

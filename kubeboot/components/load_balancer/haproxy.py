@@ -449,6 +449,7 @@ class ApiServerAnswers:
     `pods`: the static pods on this machine that are part of the connection.
     """
 
+    node: str
     address: str
     port: int
     pods: tuple[str, ...] = ("haproxy",)
@@ -463,7 +464,7 @@ class ApiServerAnswers:
             return client.readiness_problem(api_server, view.host.dial)
 
     def explain(self, view: View) -> str:
-        return pod_logs.last_log_lines(view.host, view.host.name, self.pods)
+        return pod_logs.last_log_lines(view.host, self.node, self.pods)
 
 
 def pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticPod:

@@ -59,7 +59,7 @@ def steps(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> tuple[Step
             on=node.name,
             requires=frozenset({MANIFEST, "kubelet/service"}),
             condition=haproxy.ApiServerAnswers(
-                endpoint.virtual_ip(spec), spec.load_balancer.port, ("keepalived", "haproxy")
+                node.name, endpoint.virtual_ip(spec), spec.load_balancer.port, ("keepalived", "haproxy")
             ),
             cost=5.0,
         ),

@@ -96,6 +96,7 @@ class Reboot(Step):
 class AddressReleased:
     """The machine does not have the virtual IP."""
 
+    node: str
     address: str
     deadline: float = 30.0
     sentence: str = "keepalived to release the virtual IP"
@@ -105,7 +106,7 @@ class AddressReleased:
         return f"the machine still has {self.address}" if is_here else None
 
     def explain(self, view: View) -> str:
-        return pod_logs.last_log_lines(view.host, view.host.name, ("keepalived",))
+        return pod_logs.last_log_lines(view.host, self.node, ("keepalived",))
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

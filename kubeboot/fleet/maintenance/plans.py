@@ -81,7 +81,7 @@ def plan_reboot(spec: ClusterSpec, node: NodeSettings, *, shares_virtual_ip: boo
     pause = Pause(PHASE, node, spec.api_server.bind_port)
     steps: list[Step] = []
     if shares_virtual_ip and spec.load_balancer.virtual_ip:
-        released = os_update_steps.AddressReleased(spec.load_balancer.virtual_ip.address)
+        released = os_update_steps.AddressReleased(node.name, spec.load_balancer.virtual_ip.address)
         steps.append(
             os_update_steps.ReleaseVirtualIp(
                 id="os/virtual-ip", title="Release the virtual IP", on=node.name, condition=released
@@ -97,7 +97,7 @@ def plan_reboot(spec: ClusterSpec, node: NodeSettings, *, shares_virtual_ip: boo
 def plan_return(spec: ClusterSpec, node: NodeSettings, *, is_updated: bool) -> Plan:
     """Wait until everything on the machine is healthy, then uncordon its Node."""
     name, is_node = node.name, node.is_node
-    balancer = haproxy.ApiServerAnswers(addresses.loopback(node.address), spec.load_balancer.port)
+    balancer = haproxy.ApiServerAnswers(name, addresses.loopback(node.address), spec.load_balancer.port)
     works = os_update_steps.NodeWorks(name, agents=providers.of(spec).daemon_sets())
     table: tuple[tuple[bool, str, str, Condition], ...] = (
         (runs_etcd(spec, node), "etcd", "etcd", etcd_version.MemberRuns(name)),

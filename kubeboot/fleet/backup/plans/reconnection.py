@@ -93,7 +93,9 @@ def endpoint_step(spec: ClusterSpec, node: NodeSettings) -> Step:
         id="restore/endpoint",
         title=f"Wait for {node.name} to reach the API",
         on=node.name,
-        condition=haproxy.ApiServerAnswers(address, port, sentence=f"an API server to respond at {address}"),
+        condition=haproxy.ApiServerAnswers(
+            node.name, address, port, sentence=f"an API server to respond at {address}"
+        ),
     )
 
 
