@@ -2,6 +2,7 @@
 
 kubeadm creates a cluster of the previous minor version on cp-1 and worker-1. kubeboot adopts it, upgrades it,
 rotates its CA, reboots it, backs it up, restores it on the spare machine cp-2, and removes it.
+These are the names of the Nodes and in the inventory. The host names are host-1 to host-3.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from tests.e2e.support.kube import (
     versions,
 )
 from tests.e2e.support.outside_client import OutsideClient
-from tests.e2e.support.power import container
+from tests.e2e.support.power import container, set_hostname
 from tests.e2e.support.restoring import PASSPHRASE, destroy, write_inventory
 from tests.e2e.support.traffic import WEB
 from tests.e2e.support.upgrading import NEW, OLD
@@ -60,6 +61,8 @@ def hosts(lab: Lab, place: Path) -> Path:
 @pytest.fixture(scope="module")
 def client(lab: Lab, cp: Machine, worker: Machine) -> Iterator[OutsideClient]:
     """Create the kubeadm cluster with some settings and data of its owner, and send requests to it."""
+    for number, machine in enumerate(lab.machines, 1):
+        set_hostname(machine, f"host-{number}")
     settings = {"apiServer": {"extraArgs": [OWN_FLAG]}}
     kubeadm_cluster.make(dataclasses.replace(lab, machines=(cp, worker)), OLD, settings=settings)
     worker.run("sh", "-c", "echo 'maxPods: 42' >>/var/lib/kubelet/config.yaml && systemctl restart kubelet")
@@ -138,6 +141,11 @@ def test_os_reboot_restarts_each_machine_once(
     reboots = subprocess.check_output(("docker", "inspect", "--format={{.RestartCount}}", *containers))
     assert reboots.split() == [b"1", b"1"]
     check_cluster(lab, cp, hosts, client)
+
+
+def test_the_restore_of_a_snapshot_can_be_previewed(cp: Machine, client: OutsideClient) -> None:
+    cp.run("kubeboot", "etcd", "snapshot", "save", "/root/etcd.db")
+    cp.run("kubeboot", "etcd", "snapshot", "restore", "/root/etcd.db", "--dry-run")
 
 
 def test_restore_replaces_the_lost_control_plane(

@@ -201,7 +201,8 @@ def _without_none(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _named(document: Mapping[str, Any], machine: Machine, domain: str) -> dict[str, Any]:
-    return deep_merge(document, {"nodeRegistration": {"name": f"{machine.name}.{domain}"}} if domain else {})
+    name = f"{machine.name}.{domain}" if domain else machine.name
+    return deep_merge(document, {"nodeRegistration": {"name": name}})
 
 
 def join_control_plane(lab: Lab, name: str, domain: str = "") -> None:

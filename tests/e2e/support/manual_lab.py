@@ -13,7 +13,7 @@ from lablib import build, lock, machine_docker
 
 from tests.e2e.support.debian_packages import REPOSITORY
 from tests.e2e.support.harness import Lab, Machine
-from tests.e2e.support.power import container, power
+from tests.e2e.support.power import container, power, set_hostname
 from tests.manual import pages
 
 _ADDON_IMAGES = ("addon-gateway-", "addon-cert-manager-", "addon-lab-page")
@@ -21,11 +21,7 @@ _PREPARE = """
 id ops || useradd --create-home ops
 install -D -o ops -m 600 -t /home/ops/.ssh /home/vagrant/.ssh/authorized_keys
 echo 'ops ALL=(ALL) NOPASSWD: ALL' >/etc/sudoers.d/ops
-rename="echo $1 $0 >>/etc/hosts; echo $0 >/etc/hostname; hostname $0"
-sed -i "/^exec /i $rename" /usr/local/sbin/machine
-eval "$rename"
 """
-"""NAME ADDRESS. Docker resets the host name at each boot, so the entry point sets it too."""
 _UPDATES = f"""rm -f /etc/apt/sources.list /etc/apt/sources.list.d/*{REPOSITORY}
 package $0 1 /opt/$0; package $0 2 /boot/vmlinuz-2
 package $1 1 /opt/$1; package $1 2 /opt/$1
@@ -74,7 +70,8 @@ def prepare(lab: Lab) -> str:
     keys = []
     for name in pages.MACHINES:
         each = machine(lab, name)
-        each.run("sh", "-euc", _PREPARE, name, each.address)
+        each.run("sh", "-euc", _PREPARE)
+        set_hostname(each, name)
         _set_restart(lab, each, "always")  # in place of firmware
         keys.append(f"{each.address} {each.run('cat', '/etc/ssh/ssh_host_ed25519_key.pub').out}")
     return "".join(keys)

@@ -8,6 +8,18 @@ import subprocess
 from kubeboot.errors import KubebootError
 from tests.e2e.support.harness import Lab, Machine, eventually
 
+_RENAME = """
+rename="echo $1 $0 >>/etc/hosts; echo $0 >/etc/hostname; hostname $0"
+sed -i "/^exec /i $rename" /usr/local/sbin/machine
+eval "$rename"
+"""
+"""NAME ADDRESS. Docker resets the host name at each boot, so the entry point sets it too."""
+
+
+def set_hostname(machine: Machine, hostname: str) -> None:
+    """Give a machine a host name that survives a reboot."""
+    machine.run("sh", "-euc", _RENAME, hostname, machine.address)
+
 
 def container(lab: Lab, machine: Machine) -> str:
     return f"kubeboot-{lab.name}-{machine.name}"
