@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import base64
 import collections
 import dataclasses
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 from tests.fakes.datacentre.centre import DataCentre, Result
@@ -37,6 +38,14 @@ def _general(name: str) -> str:
     return _VARIABLE.sub("*", _BY_ORDER.sub("*", name))
 
 
+def _decoded(secret: dict[str, Any], nodes: Iterable[dict[str, Any]]) -> dict[str, Any]:
+    """The stored inventory has the Nodes' UIDs, which depend on how many objects were created before."""
+    data = {key: base64.b64decode(value).decode("latin-1") for key, value in secret.get("data", {}).items()}
+    for node in (each["metadata"] for each in nodes):
+        data = {key: text.replace(f'"{node["uid"]}"', f"UID of {node['name']}") for key, text in data.items()}
+    return secret | {"data": data}
+
+
 def _state(centre: DataCentre) -> Iterator[tuple[str, object]]:
     for name, machine in centre.machines.items():
         for path, entry in machine.files.items():
@@ -45,9 +54,10 @@ def _state(centre: DataCentre) -> Iterator[tuple[str, object]]:
             yield f"{name}: a process of {program.command[:1]}", (program.image, program.command)
     for number, store in enumerate(dict.fromkeys(centre.stores.values())):
         yield f"etcd {number}", sorted(str(member["peerURLs"]) for member in store.members.values())
+        nodes = [entry.obj for entry in store.tables.get("nodes", {}).values()]
         for resource, table in store.tables.items():
             for name, entry in table.items():
-                obj = entry.obj
+                obj = _decoded(entry.obj, nodes) if resource == "secrets" else entry.obj
                 if resource == "pods":  # their names are generated
                     yield f"{number}: pod {obj['metadata'].get('labels')}", obj["spec"]["containers"]
                 elif resource == "masterleases":  # etcd's ID depends on the order in which programs started
