@@ -18,10 +18,11 @@ import pytest
 from kubeboot.components.load_balancer import haproxy
 from tests.e2e.support import open_ports
 from tests.e2e.support.harness import Lab, Machine, await_health, eventually, members, repeatedly
-from tests.e2e.support.kube import KUBECTL, configmaps, get, items, kubectl
+from tests.e2e.support.kube import KUBECTL, configmaps, get, kubectl
 from tests.e2e.support.moving import BETWEEN, Site
 from tests.e2e.support.on_machine import join_command
 from tests.e2e.support.power import power
+from tests.e2e.support.workloads import await_pods, run_pod
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(control_planes=4, workers=1)]
 
@@ -43,18 +44,20 @@ def check_nodes(site: Site) -> None:
 
 
 def test_a_running_worker_keeps_its_pods(site: Site, cp: Machine) -> None:
-    def pods() -> dict[str, int]:
-        return {
-            pod["metadata"]["name"]: pod["status"]["containerStatuses"][0]["restartCount"]
-            for pod in items(cp, "pods", "-A", "--field-selector", "spec.nodeName=worker-1")
-            if not pod["spec"].get("hostNetwork")
-        }
+    """Only CoreDNS's pod is replaced, because it forwards to its own machine's address in the lab."""
 
-    before, former = pods(), site["worker-1"].address
+    def container() -> tuple[str, bool]:
+        (status,) = get(cp, "pod", "kept")["status"]["containerStatuses"]
+        return status["containerID"], "running" in status["state"]
+
+    run_pod(cp, "kept", nodeName="worker-1")
+    await_pods(cp, "kept")
+    before, former = container(), site["worker-1"].address
     site.move_running("worker-1", site.free_address(61))
     assert "worker-1  done" in site.kubeboot("up").err
     check_nodes(site)
-    assert before and pods() == before
+    assert container() == before
+    kubectl(cp, "delete", "pod", "kept", "--wait=false")
     execute = (*KUBECTL, "-n", "kube-system", "exec", "haproxy-worker-1", "--", "haproxy", "-v")
     eventually("kubectl exec", 120, lambda: cp.run(*execute, check=False).code == 0)
     eventually("the new address", 60, lambda: open_ports.VXLAN in open_ports.reached(site["worker-1"], cp))
