@@ -63,6 +63,7 @@ certificates:
   caValidityDays: 3650
 artifacts:
   imageRepository: registry.k8s.io
+  versions: {}
   mirrors: {}
   locked: false
   delivery: auto

@@ -111,8 +111,9 @@ def test_without_room_the_old_pods_stay(version: str) -> None:
     cluster = enabled(version)
     cordon(cluster, True)
     before = gateway_pods(cluster)
-    [warning] = cluster.run("addon enable gateway").require_success().warnings
+    warning, other = cluster.run("addon enable gateway").require_success().warnings
     assert warning.startswith("gateway keeps its old pods") and " on w-1" in warning
+    assert "has no address yet" in other
     assert gateway_pods(cluster) == before
     assert bool(cluster.store.get("serviceaccounts", OLD_ACCOUNT)) == (version == "per Node")
     assert exposures(cluster)
@@ -126,7 +127,8 @@ def test_the_old_pods_stay_if_only_the_scheduler_sees_that_there_is_no_room() ->
     cluster = enabled("per Node")
     before, start = gateway_pods(cluster), cluster.centre.now
     with mock.patch.object(scheduler, "_obstacle", return_value="Too many pods"):
-        [warning] = cluster.run("addon enable gateway").require_success().warnings
+        warning, other = cluster.run("addon enable gateway").require_success().warnings
+    assert "has no address yet" in other
     assert "keeps its old pods" in warning and cluster.centre.now - start < 30
     assert before.items() <= gateway_pods(cluster).items()
     assert cluster.store.get("clusterrolebindings", "contour")
