@@ -210,11 +210,12 @@ def test_the_fix_for_a_running_ufw_survives_its_reload(cp: Machine, worker: Mach
 
 
 def test_up_ends_the_dns_loop_of_a_local_name_server(lab: Lab, cp: Machine, worker: Machine) -> None:
+    options = cp.run("sed", "/^nameserver/d", "/etc/resolv.conf").out  # Docker restores them at each boot.
     for machine in (cp, worker):
-        machine.run("sh", "-c", f"echo nameserver {machine.address} >/etc/resolv.conf")
+        machine.run("tee", "/etc/resolv.conf", stdin=f"nameserver {machine.address}\n{options}".encode())
     kubeboot(lab, "up")
     for machine in (cp, worker):
-        machine.run("sh", "-c", "echo nameserver 127.0.0.1 >/etc/resolv.conf")
+        machine.run("tee", "/etc/resolv.conf", stdin=f"nameserver 127.0.0.1\n{options}".encode())
     kubectl(cp, "-n", "kube-system", "delete", "pod", "-l", "k8s-app=kube-dns")
     eventually(
         "CoreDNS to crash", 120, lambda: "CrashLoopBackOff" in kubectl(cp, "get", "pods", "-A"), every=2
@@ -291,9 +292,8 @@ def test_a_damaged_database_of_containerd_is_named_and_replaced(
     cause = "containerd's database is damaged"
     eventually("the cause", 120, lambda: cause in advice(worker).get("Unit-containerd", ""), every=3)
     worker.run("systemctl", "stop", "kubelet", "containerd")
-    worker.run(
-        "sh", "-c", "cd /var/lib/containerd && mkdir .damaged && mv * .damaged"
-    )  # It is a mount point.
+    # The directory is a mount point, which cannot be renamed.
+    worker.run("sh", "-c", "cd /var/lib/containerd && mkdir .damaged && mv * .damaged")
     power(lab, worker, "kill")
     boot(lab, worker.name)
     worker.run(*join_command(cp))
