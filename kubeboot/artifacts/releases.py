@@ -156,7 +156,7 @@ def identify(artifact: str) -> tuple[str, str]:
         tail = place if "://" in place else place.rpartition("/")[2]
         pattern = re.escape(_fill(tail, "@", arch="%", name="%")).replace("@", "v?([^/]+)")
         if match := re.fullmatch(f"(?:.*/)?{pattern.replace('%', '[^/]+')}", artifact):
-            return project, match[1]
+            return project, match[1] if match.lastindex else ""
     return "", ""
 
 
