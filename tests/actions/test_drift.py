@@ -232,6 +232,17 @@ def test_a_repaired_haproxy_config_is_reloaded_immediately() -> None:
     assert entries.Change("start", haproxy.SERVICE) in world.host.changes, "and that is now"
 
 
+def test_haproxy_is_reloaded_although_its_updater_times_out() -> None:
+    world = after(INIT)()
+    edit(haproxy.CONFIG)(world)
+    step = next(each for each in init_plan(world).steps if each.id == haproxy.SERVERS)
+    world.host.fail_at(haproxy.SERVICE)
+    with mock.patch.object(haproxy, "reload") as reload:
+        step.apply(Target(world.host, NoApi()), Values())
+    reload.assert_called_once()
+    assert look(world, init_plan(world)) == {}
+
+
 def test_haproxy_is_reloaded_after_a_run_that_has_only_written_its_config() -> None:
     world = after(INIT)()
     edit(haproxy.CONFIG)(world)

@@ -20,7 +20,7 @@ from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Check, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
-from kubeboot.host.api import HostTarget, HostView
+from kubeboot.host.api import CommandFailed, HostTarget, HostView
 from kubeboot.kube.clients import client
 from kubeboot.kube.clients.http import Endpoint
 from kubeboot.kube.objects.cluster import NodeInfo
@@ -350,11 +350,8 @@ class EnsureServers(files.FileStep):
         if current:
             host.write(RELOAD_PENDING, b"")
         host.write(self.path, wanted)
-        if has_updater:
-            if host.unit(SERVICE).stale:
-                host.daemon_reload()
-            host.start(SERVICE)
-        if was_interrupted or (current and not has_updater):
+        is_reloaded = has_updater and _run_updater(host)
+        if was_interrupted or (current and not is_reloaded):
             _finish_reload(host)
         elif current:
             host.remove(RELOAD_PENDING)
@@ -363,6 +360,17 @@ class EnsureServers(files.FileStep):
         listed = dict.fromkeys((*parse_servers(current), *self.required) if current else ())
         servers = render_servers(self.node, self.backends, tuple(listed))
         return with_servers(config(self.spec, self.node, _read_base(host)).encode(), servers)
+
+
+def _run_updater(host: HostTarget) -> bool:
+    """Return whether the updater has succeeded. It can time out while the API server restarts."""
+    if host.unit(SERVICE).stale:
+        host.daemon_reload()
+    try:
+        host.start(SERVICE)
+    except CommandFailed:
+        return False
+    return True
 
 
 def with_all_servers(plan: Plan, nodes: Iterable[NodeInfo]) -> Plan:
