@@ -6,5 +6,5 @@ import pytest
 
 
 def long(*values: object) -> object:
-    """Return a case for `parametrize` that only `tests/run --all` runs."""
+    """Return a case for `parametrize` that only `tests/run --core` and `--all` run."""
     return pytest.param(*values, marks=pytest.mark.long)

@@ -88,6 +88,8 @@ def test_a_sample_of_single_faults(name: str) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.hours
+@pytest.mark.timeout(3600)
 @pytest.mark.parametrize("name", SCENES)
 def test_every_single_fault(name: str) -> None:
     require_harmless(name, single_faults(name))

@@ -12,8 +12,8 @@ from tests.runner import TOP
 
 SUITES = {
     "fast": "linters, type checks and the quick tests without machines",
-    "core": "also the core journeys; up to four hours",
-    "all": "also the long journeys and the long tests without machines",
+    "core": "also the core journeys and most long tests without machines; about four hours",
+    "all": "all journeys and all long tests without machines",
     "chaos": "exhaustive kills, power losses and malformed input; several hours",
     "vm": "clusters on Vagrant's libvirt VMs, and on amd64 and emulated arm64 VMs of QEMU",
     "upstream": "a cluster from upstream's own files and images; needs internet access",

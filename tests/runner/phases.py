@@ -13,7 +13,7 @@ _WORKERS = ("-n", str(WORKERS), "--dist", "worksteal")
 _WITHOUT_MACHINES = {
     "fast": "not slow and not long",
     "default": "not long",
-    "core": "not long",
+    "core": "(long or not long) and not hours",
     "all": "long or not long",
     "chaos": "chaos",
 }

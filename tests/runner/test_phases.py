@@ -47,6 +47,16 @@ def test_the_core_includes_the_default_run_and_fits_four_hours() -> None:
     assert sum(journey.minutes for journey in TABLE if journey.location in core) <= 240
 
 
+@pytest.mark.slow
+def test_the_core_runs_the_long_tests_except_those_that_take_hours() -> None:
+    command = (
+        *phases.plan(options.parse(["--core", "tests/faults/test_slow_answers.py"]))[0].command,
+        "--co",
+    )
+    listed = subprocess.run(command, cwd=TOP, check=True, capture_output=True, text=True).stdout
+    assert "test_the_api_may_stall" in listed and "test_every_single_fault" not in listed
+
+
 def test_the_previous_kubernetes_is_built_only_for_journeys_that_use_it() -> None:
     assert journeys.build_options(["tests/e2e/test_init_and_join.py::test_a"]) == ()
     assert journeys.build_options(DEFAULT) == ("--since", "1.36")
