@@ -17,7 +17,7 @@ _VARIABLE = re.compile(
 )
 _BY_ORDER = re.compile(r"10\.244\.\d+\.\d+|(?<=--initial-cluster=)[\w=:/.,-]+")
 """Depends on the order in which parallel machines and pods have started."""
-_HISTORY = ("/var/lib/kubeboot/journal", "/var/lib/etcd/member")
+_HISTORY = ("/var/lib/kubeboot/journal", "/var/lib/etcd/member", "/var/lib/etcd-snapshots/")
 _DURATION = re.compile(r"\b\d[\d.m]* ?m?s\b")
 _FLANNELS = re.compile(r"/etc/cni/net.d/10-flannel|/run/flannel/")
 """kubeboot writes these files only if flannel has not been faster."""
