@@ -49,11 +49,8 @@ def test_the_core_includes_the_default_run_and_fits_four_hours() -> None:
 
 @pytest.mark.slow
 def test_the_core_runs_the_long_tests_except_those_that_take_hours() -> None:
-    command = (
-        *phases.plan(options.parse(["--core", "tests/faults/test_slow_answers.py"]))[0].command,
-        "--co",
-    )
-    listed = subprocess.run(command, cwd=TOP, check=True, capture_output=True, text=True).stdout
+    (phase,) = phases.plan(options.parse(["--core", "--co", "tests/faults/test_slow_answers.py"]))
+    listed = subprocess.check_output(phase.command, cwd=TOP, text=True)
     assert "test_the_api_may_stall" in listed and "test_every_single_fault" not in listed
 
 
