@@ -39,13 +39,18 @@ def test_a_database_that_exceeded_its_quota_is_defragmented(tmp_path: Path, mino
 
     with bare.process(etcd, tmp_path):
         eventually("etcd", 60, lambda: run((*etcdctl, "endpoint", "health")).returncode == 0)
-        revision = 1
+        spare = [f"spare-{number}" for number in range(20)]
+        for key in spare:
+            run((*etcdctl, "put", key, ""), check=True)
+        revision = 1 + len(spare)
         while run((*etcdctl, "put", "key"), input="x" * (1 << 19)).returncode == 0:
             revision += 1
         run((*etcdctl, "compact", "--physical", str(revision)), check=True)
-        run((*etcdctl, "del", "key"), check=True)  # Freed pages are counted after the next commit.
         assert "NOSPACE" in run((*etcdctl, "alarm", "list")).stdout
-        eventually(
-            "a defragmentation", 30, lambda: "were freed" in run(("sh", "-c", script), check=True).stdout
-        )
+
+        def is_defragmented() -> bool:
+            run((*etcdctl, "del", spare.pop()), check=True)  # Freed pages are counted after later commits.
+            return "were freed" in run(("sh", "-c", script), check=True).stdout
+
+        eventually("a defragmentation", 30, is_defragmented, every=2)
     assert (tmp_path / "data/member/snap/db").stat().st_size < 4 << 20

@@ -87,7 +87,7 @@ def test_no_code_block_scrolls_sideways(tab: browser.Tab, address: str, tmp_path
 
 
 def test_the_copy_button_of_an_example_copies_only_its_commands(tab: browser.Tab, address: str) -> None:
-    load(tab, f"{address}/index.html")
+    load(tab, f"{address}/quick-start.html")
     button = "document.querySelector('code > b').closest('pre').querySelector('[data-clipboard-target]')"
     eventually("the copy button", 60, lambda: tab.evaluate(f"{button} != null"), every=0.1)
     tab.evaluate("document.addEventListener('copy', event => { window.copied = event.target.value })")
@@ -95,6 +95,4 @@ def test_the_copy_button_of_an_example_copies_only_its_commands(tab: browser.Tab
     assert tab.evaluate("copied").splitlines() == [
         "kubeboot up --control-plane ops@10.0.0.11 \\",
         "  --worker ops@10.0.0.12 --worker ops@10.0.0.13",
-        "export KUBECONFIG=$PWD/kubeconfig",
-        "kubectl get nodes",
     ]
