@@ -30,8 +30,10 @@ def summarize(lacking: Sequence[Standing], failed: Sequence[str]) -> str:
     """Return the progress line of a wait. It has only the reason of each pod, which rarely changes."""
 
     def describe(standing: Standing) -> str:
-        pod = _culprit(standing)
-        return _describe(standing) + (f" ({pod.reason})" if pod else "")
+        if pod := _culprit(standing):
+            return f"{_describe(standing)} ({pod.reason})"
+        has_restarted = any(each.crash for each in standing.unready) and not is_settling(standing)
+        return _describe(standing) + (" (restarted, and has yet to stay ready)" if has_restarted else "")
 
     text = shortened(map(describe, lacking) if lacking else failed, _EXPLAINED)
     if full := next((each for each in lacking if each.lacks_room), None):

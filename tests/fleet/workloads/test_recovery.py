@@ -238,6 +238,7 @@ def test_a_pod_that_is_ready_between_its_crashes_has_not_recovered() -> None:
     cluster.centre.hazards.images["web"] = pods.Image(crashes_after=8)
     report = REBOOT.run(cluster, "--workload-timeout 5m")
     assert report.code == 1 and report.replicas("web").lowest == 2, report.replicas("web")
+    assert "2 of 3 ready pods (restarted, and has yet to stay ready)" in report.text
 
 
 @for_operations("restart", "adopt switch patch")
