@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 from lablib import lock
 
+from kubeboot.components.network import cni_config
 from tests.e2e.support import addons, earlier
 from tests.e2e.support.addons import same_objects
 from tests.e2e.support.earlier import NEWEST, PATIENT
@@ -41,6 +42,10 @@ def test_the_earlier_kubeboot_enables_an_addon_and_saves_snapshots(
 def test_a_snapshot_is_restored(cp: Machine, name: str) -> None:
     earlier.restore_snapshot(cp, name)
     cp.run("kubeboot", "init", *PATIENT)
+    if cp.run("test", "-L", cni_config.PATH, check=False).code == 0:
+        # The kubelet's watch had not reconnected, so flannel's new pod ran the earlier version's hook.
+        assert "Drift-node/cni-config" in "".join(ill(cp))
+        cp.run("kubeboot", "init", *PATIENT)
     await_health(cp)
 
 
