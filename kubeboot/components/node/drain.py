@@ -25,6 +25,8 @@ BY_REMOVAL = "kubeboot.io/cordoned-by-removal"
 MARKED = "true"
 """The value of the annotation that marks a cordon."""
 _FORCE = "run `kubeboot node remove` or `reset` with --force to continue without draining"
+_ELECTION_SECONDS = 60.0
+"""The time that a controller manager gets to restart and to acquire its Lease."""
 
 
 def steps(
@@ -187,6 +189,7 @@ class Drain(Step):
 
     def _move_pods(self, api: Api) -> bool:
         """Return False if the Node must first give its room to the other drains of its batch."""
+        _await_controllers(api, self.node)
         deadline, progress = waiting.Deadline(self.within, is_exact=True), Evictions()
         pods: Sequence[Replica] = ()
 
@@ -318,6 +321,22 @@ def evictable(api: ApiView, node: str) -> list[Replica]:
     """Return the pods on a Node that a drain evicts."""
     pods = api.list("v1", "Pod", fields=f"spec.nodeName={node}", keep=replicas.replica_of)
     return [pod for pod in pods if not pod.stays]
+
+
+def _await_controllers(api: ApiView, node: str) -> None:
+    """Wait until the controller manager has tainted the cordoned Node, which shows that it has a leader.
+
+    Without one, an evicted pod stays in its Services after it has ended. The drain proceeds at the time
+    limit, because a rollback must be able to replace a controller manager that does not work.
+    """
+
+    def probe() -> waiting.NotYet | None:
+        found = api.get("v1", "Node", node)
+        state = None if found is None else placement.node_of(found)
+        is_unnoticed = state is not None and not state.is_schedulable and placement.CORDON not in state.taints
+        return waiting.NotYet(f"it has not noticed the cordon of {node}") if is_unnoticed else None
+
+    waiting.poll(probe, "the controller manager", _ELECTION_SECONDS, interval=wait.INTERVAL)
 
 
 def _is_alone(places: Places, pod: Replica) -> bool:

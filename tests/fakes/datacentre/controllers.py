@@ -13,7 +13,7 @@ from typing import Any
 from cryptography import x509
 
 from kubeboot.pki import build, inspect, pem, profiles, tokens
-from tests.fakes.datacentre import addon_programs, cilium, containers, pod_probe, pods
+from tests.fakes.datacentre import addon_programs, cilium, containers, pod_probe, pods, scheduler
 from tests.fakes.datacentre.api_server import ApiServer
 from tests.fakes.datacentre.kubelet import Kubelet
 from tests.fakes.datacentre.programs import Crash, Program, read_kubeconfig
@@ -38,6 +38,8 @@ def settle(
     centre = servers[0].machine.centre
     now = centre.now
     previous, store.now = max(store.heard.values(), default=now), now
+    if now < centre.hazards.leaderless_until:
+        manager = None
     for server in servers:
         server.fill_cache(store)
     for kubelet in kubelets:
@@ -101,6 +103,17 @@ def _publish_api_servers(store: Store, servers: list[ApiServer]) -> None:
     )
 
 
+def _taint_cordoned_nodes(store: Store) -> None:
+    """As doNoScheduleTaintingPass in the node lifecycle controller."""
+    for node in store.list("nodes"):
+        spec, taints = node["spec"], node["spec"].get("taints") or []
+        if bool(spec.get("unschedulable")) != (scheduler.CORDON in taints):
+            taints = [each for each in taints if each != scheduler.CORDON]
+            taints += [scheduler.CORDON] if spec.get("unschedulable") else []
+            changed = {key: value for key, value in {**spec, "taints": taints}.items() if value != []}
+            store.put("nodes", {**node, "spec": changed})
+
+
 class ControllerManager(Program):
     """Also does the work of the scheduler."""
 
@@ -124,6 +137,7 @@ class ControllerManager(Program):
             )
             store.ensure("v1", "ServiceAccount", {"name": "default", "namespace": namespace})
         self._watch_nodes(store)
+        _taint_cordoned_nodes(store)
         pod_probe.publish_endpoints(store)
         self._sign_requests(store)
         _sign_tokens(store)

@@ -41,6 +41,8 @@ class Hazards:
     """A webhook denies every eviction with 500. The pod is deleted so many seconds after the first."""
     room: dict[str, int] = dataclasses.field(default_factory=dict)
     """For how many application pods a Node has the CPU, by its name."""
+    leaderless_until: float = -math.inf
+    """The time until which no controller manager holds the Lease, although its pod is Ready."""
 
 
 def image_of(pod: Any) -> str:

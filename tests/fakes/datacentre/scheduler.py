@@ -9,6 +9,8 @@ from tests.fakes.datacentre import clock, pods
 from tests.fakes.datacentre.store import Store, name_of
 
 _REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
+CORDON = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
+"""The pods of DaemonSets tolerate this taint, and the others are kept away by `spec.unschedulable`."""
 _NOT_READY = {"key": "node.kubernetes.io/not-ready", "operator": "Exists"}
 
 
@@ -97,7 +99,7 @@ def _tolerates(spec: Any, node: Any) -> bool:
     return all(
         any(_is_tolerated(taint, each) for each in spec.get("tolerations", ()))
         for taint in node["spec"].get("taints") or ()
-        if taint.get("effect") != "PreferNoSchedule"
+        if taint.get("effect") != "PreferNoSchedule" and taint != CORDON
     )
 
 

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest import mock
 
 import pytest
 
+from tests.fakes.datacentre import admission
 from tests.fakes.datacentre.applications import DATABASES, budget, local_volume, one_per_node
 from tests.fakes.datacentre.clusters import Cluster
-from tests.fakes.datacentre.pods import Image
+from tests.fakes.datacentre.pods import Hazards, Image
 from tests.fleet.workloads.scenes import (
     LIMIT,
     REBOOT,
@@ -26,6 +28,23 @@ from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 FORCED = "node.kubernetes.io/out-of-service"
+
+
+@for_operations("remove", "reboot upgrade")
+def test_no_pod_is_evicted_while_no_controller_can_remove_it_from_its_service(operation: Operation) -> None:
+    cluster = operation.cluster(web())
+    centre, delays = cluster.centre, []
+
+    def admit(store: Any, hazards: Hazards, pod: Any, now: float) -> None:
+        delays.append(now - hazards.leaderless_until)
+
+    def listen(event: Any) -> None:
+        if event.get("state") == "started" and event["step"].endswith("/cordon"):
+            centre.hazards.leaderless_until = centre.now + 20
+
+    with mock.patch.object(admission, "admit_eviction", admit):
+        operation.run(cluster, listen=listen).require_success()
+    assert delays and min(delays) >= 0
 
 
 @for_operations("reboot", "upgrade replace remove")
@@ -144,7 +163,7 @@ def test_a_volume_that_stays_attached_prevents_the_reboot() -> None:
     attach(cluster)
     report = REBOOT.run(cluster, "--limit w-1")
     require_stop(report, REBOOT, "attached")
-    assert not report.disrupted("reboot") and not cluster.store.get("nodes", "w-1")["spec"].get("taints")
+    assert not report.disrupted("reboot") and FORCED not in str(cluster.store.get("nodes", "w-1")["spec"])
 
 
 @pytest.mark.parametrize(
