@@ -133,7 +133,8 @@ def test_an_unchanged_cluster_is_upgraded_to_the_next_minor(lab: Lab, cp: Machin
     worker, inventory = lab["worker-1"], write_inventory(lab, place / "hosts.json", "cp-1", "worker-1")
     earlier.share_bundle(lab, lock.load(minor="1.36"))
     for machine in (cp, worker):
-        machine.run("find", "/var/lib/kubelet", "-mindepth", "1", "-delete")  # the state of a newer kubelet
+        # Remove the state of the newer kubelet, but keep the lab's eviction thresholds.
+        machine.run("find", "/var/lib/kubelet", "-mindepth", "1", "!", "-path", "*/config.yaml.d*", "-delete")
         earlier.install(machine, earlier.OLDEST, f"{earlier.HEAD}kubernetesVersion: {OLD}\n")
     earlier.make_cluster(cp, worker)
     assert set(versions(lab).values()) == {OLD}
