@@ -7,7 +7,7 @@ from unittest import mock
 
 import pytest
 
-from tests.fakes.datacentre import admission
+from tests.fakes.datacentre import admission, scheduler
 from tests.fakes.datacentre.applications import DATABASES, budget, local_volume, one_per_node
 from tests.fakes.datacentre.clusters import Cluster
 from tests.fakes.datacentre.pods import Hazards, Image
@@ -163,7 +163,8 @@ def test_a_volume_that_stays_attached_prevents_the_reboot() -> None:
     attach(cluster)
     report = REBOOT.run(cluster, "--limit w-1")
     require_stop(report, REBOOT, "attached")
-    assert not report.disrupted("reboot") and FORCED not in str(cluster.store.get("nodes", "w-1")["spec"])
+    assert not report.disrupted("reboot")
+    assert cluster.store.get("nodes", "w-1")["spec"].get("taints") == [scheduler.CORDON]
 
 
 @pytest.mark.parametrize(
