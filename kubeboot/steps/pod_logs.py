@@ -5,7 +5,8 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 from kubeboot.host import last_words
 from kubeboot.host.api import HostView
@@ -51,6 +52,12 @@ def count_crashes(host: HostView, node: str, component: str) -> Crashes:
     if not starts or any(_seconds(host, f"{pod}/{number}.log") > BRIEF for _, pod, number in starts):
         return Crashes()
     return Crashes(starts[-1][2], min(time for time, _, _ in starts))
+
+
+def has_restarted(host: HostView, pod: str, uid: str, status: Mapping[str, Any]) -> bool:
+    """Return whether a static pod's container has a later run than the one that its status describes."""
+    log = f"{_LOGS}/kube-system_{pod}_{uid}/{status['name']}/{status['restartCount'] + 1}.log"
+    return host.stat(log) is not None
 
 
 def _start_time(host: HostView, path: str) -> float:

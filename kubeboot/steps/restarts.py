@@ -24,6 +24,8 @@ PAUSED_API_SERVER = f"{STATE_DIR}/kube-apiserver.yaml"
 """The manifest during a pause. A reset removes it with the journal's directory."""
 INPUTS_ANNOTATION = "kubeboot.io/inputs"
 """The annotation with the digest of the inputs that a static pod's process was started with."""
+POD_HASH = "kubernetes.io/config.hash"
+"""The mirror pod annotation that holds the UID under which the kubelet runs the pod's containers."""
 
 KUBELET_UNIT = "kubelet.service"
 MAX_RESTARTS = 3
@@ -197,14 +199,20 @@ class StaticPodReady:
         manifest = view.host.read(f"{MANIFEST_DIR}/{self.component}.yaml")
         if manifest is None:
             return "its manifest does not exist yet"
-        pod = view.api.get("v1", "Pod", f"{self.component}-{self.node}", "kube-system")
+        name = f"{self.component}-{self.node}"
+        pod = view.api.get("v1", "Pod", name, "kube-system")
         if pod is None:
             return "the kubelet has not reported it yet"
         if is_outdated(pod, manifest):
             return "it still runs with its old manifest"
         containers = pod.get("status", {}).get("containerStatuses") or ()
-        is_ready = containers and all(container.get("ready") for container in containers)
-        return None if is_ready else "it is starting"
+        if not containers or not all(container.get("ready") for container in containers):
+            return "it is starting"
+        # An outage of the API server restarts its clients, and also keeps the kubelet from reporting that.
+        uid = pod["metadata"].get("annotations", {}).get(POD_HASH)
+        if uid and any(pod_logs.has_restarted(view.host, name, uid, each) for each in containers):
+            return "the kubelet has not reported its restart yet"
+        return None
 
     def give_up(self, view: View) -> errors.KubebootError | None:
         return pod_crash_error(view.host, self.node, self.component)

@@ -6,7 +6,10 @@ import datetime
 
 import pytest
 
+from kubeboot.engine.step import View
+from kubeboot.engine.values import Values
 from kubeboot.steps import restarts
+from tests.fakes.api import FakeApi
 from tests.fakes.host import FakeHost
 
 pytestmark = pytest.mark.sim
@@ -55,3 +58,26 @@ def test_crashes_of_a_previous_pod_do_not_count_against_the_new_pod() -> None:
         host.mkdir(path.rpartition("/")[0])
         host.write(path, text.encode())
     assert restarts.pod_crash_error(host, "cp-1", "kube-scheduler") is None
+
+
+@pytest.mark.parametrize(("uid", "reported", "is_ready"), [("1", 3, True), ("1", 2, False), ("2", 2, True)])
+def test_the_readiness_of_an_earlier_run_does_not_count(uid: str, reported: int, is_ready: bool) -> None:
+    """The scheduler loses its Lease while the only API server restarts, so its status is reported late."""
+    host = FakeHost("cp-1")
+    files = {
+        "/etc/kubernetes/manifests/kube-scheduler.yaml": "kind: Pod",
+        f"{LOGS}/2.log": LOST,
+        f"{LOGS}/3.log": STARTED,
+    }
+    for path, text in files.items():
+        host.mkdir(path.rpartition("/")[0])
+        host.write(path, text.encode())
+    metadata = {
+        "name": "kube-scheduler-cp-1",
+        "namespace": "kube-system",
+        "annotations": {"kubernetes.io/config.hash": uid},
+    }
+    status = {"containerStatuses": [{"name": "kube-scheduler", "ready": True, "restartCount": reported}]}
+    api = FakeApi({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "status": status})
+    reason = restarts.StaticPodReady("cp-1", "kube-scheduler").unmet_reason(View(host, api), Values())
+    assert (reason is None) == is_ready

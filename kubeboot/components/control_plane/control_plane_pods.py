@@ -332,8 +332,6 @@ def _audit_log_dir(node: NodeSettings, directory: str) -> Step:
 
 
 _API_SERVER = "kube-apiserver"
-_POD_HASH = "kubernetes.io/config.hash"
-"""The mirror pod annotation that holds the UID under which the kubelet runs the pod's containers."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -381,7 +379,7 @@ class ApiServerReady:
         if mirror_pod is not None and annotations.get(INPUTS_ANNOTATION) != wanted:
             return False
         running = [process for process in host.processes() if process.name == _API_SERVER]
-        if pod_hash := annotations.get(_POD_HASH):
+        if pod_hash := annotations.get(restarts.POD_HASH):
             return not running or any(pod_hash in process.cgroup for process in running)
         command = tuple(map(str, static_pod.read_container(manifest).get("command", ())))
         return not running or any(process.cmdline == command for process in running)
