@@ -15,7 +15,7 @@ from tests.fakes.datacentre.centre import DataCentre, Result
 _VARIABLE = re.compile(
     r"(?<=bootstrap-token-)\w+|(?<=kubeboot-verify-)\w+|(?<=csr-)[\w-]+|\d{4}-?\d\d-?\d\d[T_-][\d:.-]+Z?|[0-9a-f]{8,}"
 )
-_BY_ORDER = re.compile(r"10\.244\.\d+\.\d+|(?<=--initial-cluster=)[\w=:/.,-]+")
+_BY_ORDER = re.compile(r'10\.244\.\d+\.\d+|(?<=--initial-cluster=)[\w=:/.,-]+|(?<="nodeName": ")[\w.-]+')
 """Depends on the order in which parallel machines and pods have started."""
 _HISTORY = ("/var/lib/kubeboot/journal", "/var/lib/etcd/member", "/var/lib/etcd-snapshots/")
 _DURATION = re.compile(r"\b\d[\d.m]* ?m?s\b")
