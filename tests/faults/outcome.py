@@ -18,7 +18,8 @@ _VARIABLE = re.compile(
 _BY_ORDER = re.compile(r'10\.244\.\d+\.\d+|(?<=--initial-cluster=)[\w=:/.,-]+|(?<="nodeName": ")[\w.-]+')
 """Depends on the order in which parallel machines and pods have started."""
 _HISTORY = ("/var/lib/kubeboot/journal", "/var/lib/etcd/member", "/var/lib/etcd-snapshots/")
-_DURATION = re.compile(r"\b\d[\d.m]* ?m?s\b")
+_BY_TIME = re.compile(r"\b\d[\d.m]* ?m?s\b|(?<=at revision )\d+")
+"""Durations, and etcd's revision, which grows as Leases are renewed."""
 _FLANNELS = re.compile(r"/etc/cni/net.d/10-flannel|/run/flannel/")
 """kubeboot writes these files only if flannel has not been faster."""
 _RUN_RECORD = (("mkdir", "/var/lib/kubeboot"), ("append", "/var/lib/kubeboot/journal.jsonl"))
@@ -79,7 +80,7 @@ class Outcome:
         centre.wait()
         state = collections.defaultdict(list)
         if not result.changes:
-            state["the output"] = [_DURATION.sub("", _general(result.out))]
+            state["the output"] = [_BY_TIME.sub("", _general(result.out))]
         for name, value in _state(centre):
             state[_general(name)].append(_general(str(value)))
         changed = (
