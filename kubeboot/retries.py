@@ -27,7 +27,7 @@ import contextlib
 import contextvars
 import dataclasses
 import itertools
-from collections.abc import Callable, Hashable, Iterable
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from typing import Generic, TypeVar
 
 from kubeboot import errors, timeouts, waiting
@@ -290,6 +290,12 @@ class _Request(Generic[T]):
         return _is_hopeless.get() or (self._is_probe and (self._is_check or not has_responded))
 
 
+def _produced_in(context: contextvars.Context, candidates: Iterator[T]) -> Iterator[T]:
+    """Produce each candidate outside the probe, so that its own requests are repeated as usual."""
+    while found := context.run(tuple, itertools.islice(candidates, 1)):
+        yield from found
+
+
 def first(
     candidates: Iterable[T],
     problem_of: Callable[[T], str | None],
@@ -300,7 +306,8 @@ def first(
     All are checked in turn, until the retry period of each has ended. Within a wait, each is checked once.
     After each round, `is_in_vain` can end the wait, because other evidence has shown the cause.
     """
-    current, is_probe, unchecked = _commands[-1], waiting.is_probing(), iter(candidates)
+    current, is_probe = _commands[-1], waiting.is_probing()
+    unchecked = _produced_in(contextvars.copy_context(), iter(candidates))
     checked: list[T] = []
     problems: dict[int, str] = {}
     failures: list[_Failure] = []

@@ -28,6 +28,11 @@ SAMPLE = (
 )
 AFTER_A_LOSS = ("etcd recover", "restore", "up revives in a rotation")
 ALL = [pytest.param(name, marks=() if name in SAMPLE else pytest.mark.long) for name in SCENES]
+EXHAUSTIVE = [
+    pytest.param(name, marks=() if name == "token list" else (pytest.mark.long, pytest.mark.hours))
+    for name in SCENES
+]
+"""The shortest scene over SSH has only the requests that all of them start with, so it runs by default."""
 
 
 def run(name: str, plan: Plan) -> Outcome:
@@ -87,10 +92,8 @@ def test_a_sample_of_single_faults(name: str) -> None:
     require_harmless(name, random.Random(name).sample(cases, min(len(cases), 2)))  # noqa: S311
 
 
-@pytest.mark.long
-@pytest.mark.hours
 @pytest.mark.timeout(3600)
-@pytest.mark.parametrize("name", SCENES)
+@pytest.mark.parametrize("name", EXHAUSTIVE)
 def test_every_single_fault(name: str) -> None:
     require_harmless(name, single_faults(name))
 

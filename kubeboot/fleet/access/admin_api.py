@@ -59,6 +59,8 @@ def choose(
         return False
 
     ready = readiness.first_ready(connect_in_turn(), is_in_vain)
+    if isinstance(ready, Unknown) and not apis:
+        raise ready.error
     chosen = next(iter(apis)) if isinstance(ready, Unknown) else ready
     for other in apis.keys() - {chosen}:
         other.close()
