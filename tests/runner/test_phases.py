@@ -51,7 +51,8 @@ def test_the_core_includes_the_default_run_and_fits_four_hours() -> None:
 def test_the_core_runs_the_long_tests_except_those_that_take_hours() -> None:
     (phase,) = phases.plan(options.parse(["--core", "--co", "tests/faults/test_slow_answers.py"]))
     listed = subprocess.check_output(phase.command, cwd=TOP, text=True)
-    assert "test_the_api_may_stall" in listed and "test_every_single_fault" not in listed
+    assert "test_the_api_may_stall" in listed
+    assert listed.count("test_every_single_fault") == 1, "only its default scene runs"
 
 
 def test_the_previous_kubernetes_is_built_only_for_journeys_that_use_it() -> None:
