@@ -32,7 +32,7 @@ EXHAUSTIVE = [
     pytest.param(name, marks=() if name == "token list" else (pytest.mark.long, pytest.mark.hours))
     for name in SCENES
 ]
-"""The shortest scene over SSH has only the requests that all of them start with, so it runs by default."""
+"""One short scene runs by default, because it has the reads with which a command chooses an API server."""
 
 
 def run(name: str, plan: Plan) -> Outcome:
