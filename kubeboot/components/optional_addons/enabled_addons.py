@@ -103,34 +103,13 @@ def _steps(
 ) -> tuple[Step, ...]:
     group = f"{GROUP}/{addon.name}"
     objects = objects_by_addon[addon.name]
-    own_kinds = dependencies.defined_kinds(objects)
-    of_run = [obj for each in objects_by_addon.values() for obj in each]
     options = addon.given_options(spec.addons[addon.name])
     record = record_of(addon, options, objects)
     if problem := record.size_problem():
         hint = "split its objects into several addons"
         raise errors.ConfigInvalid(f"{addon.name} is too large: {problem}", hint=hint, reason="KB_ADDON")
-    images = RequireImages(
-        id=f"{group}/images",
-        title=f"Check that the Nodes have the images of {addon.name}",
-        on=CLUSTER,
-        requires=frozenset(requires),
-        images=tuple(names.get(component, name) for component, name in addon.needed_images(options).items()),
-        given=frozenset(names.values()),
-        receivers=receivers,
-    )
-    needs = (*requires, images.id) if spec.artifacts.is_offline else requires
-    applicable = RequireApplicable(
-        id=f"{group}/applicable",
-        title=f"Validate the objects of {addon.name}",
-        on=CLUSTER,
-        requires=frozenset(needs),
-        addon=addon.name,
-        can_take_back=addon.can_be_handed_over,
-        objects=tuple(obj for obj in objects if not Kind.of(obj).is_among(own_kinds)),
-        expected_kinds=frozenset(dependencies.defined_kinds(of_run)),
-        expected_namespaces=dependencies.defined_namespaces(of_run),
-    )
+    images = (_require_images(addon, spec, names, requires, receivers),) if spec.artifacts.is_offline else ()
+    applicable = _require_applicable(addon, objects_by_addon, (*requires, *(step.id for step in images)))
     begin = EnsureRecord(
         id=f"{group}/record",
         title=f"Record the objects of {addon.name}",
@@ -138,16 +117,8 @@ def _steps(
         requires=frozenset({applicable.id}),
         record=record,
     )
-    has_secrets = addon.shown_options(options) != addon.options(options)
-    applied = _object_steps(group, objects, begin.id, secret=has_secrets, alternative=unmanaged.advice(addon))
-    applied = _accepting(applied, earlier_workloads(addon, spec, names))
-    if addon.name == spec.networking.traits.addon:
-        applied = tuple(_awaiting_agents(step, addon) for step in applied)
     handover = Handover.of(addon, objects)
-    if not addon.own:
-        applied = _with_certificates(group, tuple(map(newer_images.keep, applied)), objects)
-    if handover:
-        applied = _with_handover(group, paused_webhooks.postponing(applied), handover)
+    applied = _apply_objects(addon, spec, names, objects, begin.id, handover)
     pruned = DeleteObsolete(
         id=f"{group}/delete",
         title=f"Delete obsolete objects of {addon.name}",
@@ -167,26 +138,89 @@ def _steps(
         exposing=_exposing(options, objects),
         keeps_rights=handover is not None,
     )
-    found = (applicable, begin, *applied, dataclasses.replace(pruned, settle=Gone(pruned)), end)
-    daemon_sets = [(key.namespace or "", key.name) for key in record.objects if key.kind == "DaemonSet"]
+    deleted = dataclasses.replace(pruned, settle=Gone(pruned))
+    found = (*images, applicable, begin, *applied, deleted, end, *_replace_held_pods(addon, end))
+    return found if addons.is_managed(spec, addon.name) else _as_unmanaged(found, addon, end)
+
+
+def _require_images(
+    addon: Addon,
+    spec: ClusterSpec,
+    names: Mapping[str, str],
+    requires: Iterable[StepRef],
+    receivers: frozenset[str] | None,
+) -> Step:
+    needed = addon.needed_images(addon.given_options(spec.addons[addon.name]))
+    return RequireImages(
+        id=f"{GROUP}/{addon.name}/images",
+        title=f"Check that the Nodes have the images of {addon.name}",
+        on=CLUSTER,
+        requires=frozenset(requires),
+        images=tuple(names.get(component, name) for component, name in needed.items()),
+        given=frozenset(names.values()),
+        receivers=receivers,
+    )
+
+
+def _require_applicable(
+    addon: Addon, objects_by_addon: Mapping[str, tuple[Object, ...]], requires: Iterable[StepRef]
+) -> Step:
+    objects = objects_by_addon[addon.name]
+    own_kinds = dependencies.defined_kinds(objects)
+    of_run = [obj for each in objects_by_addon.values() for obj in each]
+    return RequireApplicable(
+        id=f"{GROUP}/{addon.name}/applicable",
+        title=f"Validate the objects of {addon.name}",
+        on=CLUSTER,
+        requires=frozenset(requires),
+        addon=addon.name,
+        can_take_back=addon.can_be_handed_over,
+        objects=tuple(obj for obj in objects if not Kind.of(obj).is_among(own_kinds)),
+        expected_kinds=frozenset(dependencies.defined_kinds(of_run)),
+        expected_namespaces=dependencies.defined_namespaces(of_run),
+    )
+
+
+def _apply_objects(
+    addon: Addon,
+    spec: ClusterSpec,
+    names: Mapping[str, str],
+    objects: tuple[Object, ...],
+    record: StepRef,
+    handover: Handover | None,
+) -> tuple[Step, ...]:
+    group = f"{GROUP}/{addon.name}"
+    options = addon.given_options(spec.addons[addon.name])
+    has_secrets = addon.shown_options(options) != addon.options(options)
+    applied = _object_steps(group, objects, record, secret=has_secrets, alternative=unmanaged.advice(addon))
+    applied = _accepting(applied, earlier_workloads(addon, spec, names))
+    if addon.name == spec.networking.traits.addon:
+        applied = tuple(_awaiting_agents(step, addon) for step in applied)
+    if not addon.own:
+        applied = _with_certificates(group, tuple(map(newer_images.keep, applied)), objects)
+    return _with_handover(group, paused_webhooks.postponing(applied), handover) if handover else applied
+
+
+def _replace_held_pods(addon: Addon, end: EnsureRecord) -> Iterator[Step]:
+    daemon_sets = [(key.namespace or "", key.name) for key in end.record.objects if key.kind == "DaemonSet"]
     if daemon_sets:
-        held = ReplaceHeldPods(
-            id=f"{group}/held-pods",
+        yield ReplaceHeldPods(
+            id=f"{GROUP}/{addon.name}/held-pods",
             title=f"Replace outdated pods of {addon.name}",
             on=CLUSTER,
             requires=frozenset({end.id}),
             daemon_sets=frozenset(daemon_sets),
         )
-        found = (*found, held)
-    found = (images, *found) if spec.artifacts.is_offline else found
-    if addons.is_managed(spec, addon.name):
-        return found
+
+
+def _as_unmanaged(found: Iterable[Step], addon: Addon, end: EnsureRecord) -> tuple[Step, ...]:
+    """Install the addon only if it is missing, and record that it is handed over."""
     last = unmanaged.RecordUnmanaged(
         id=end.id,
         title=f"Record that {addon.name} is handed over",
         on=CLUSTER,
         requires=end.requires,
-        record=record,
+        record=end.record,
     )
     return tuple(last if step is end else unmanaged.unless_installed(step, addon.name) for step in found)
 
