@@ -11,8 +11,8 @@ from typing import Any
 from kubeboot.host import last_words
 from kubeboot.host.api import HostView
 from kubeboot.host.cri.logs import parse_line
+from kubeboot.host.pod_logs import DIRECTORY, LoggedPod
 
-_LOGS = "/var/log/pods"
 _LINES = 8
 BRIEF = 8.0
 """Seconds within which a component exits if it rejects its settings. Without an API server it takes ten."""
@@ -56,8 +56,8 @@ def count_crashes(host: HostView, node: str, component: str) -> Crashes:
 
 def has_restarted(host: HostView, pod: str, uid: str, status: Mapping[str, Any]) -> bool:
     """Return whether a static pod's container has a later run than the one that its status describes."""
-    log = f"{_LOGS}/kube-system_{pod}_{uid}/{status['name']}/{status['restartCount'] + 1}.log"
-    return host.stat(log) is not None
+    directory = LoggedPod("kube-system", pod, uid).directory
+    return host.stat(f"{directory}/{status['name']}/{status['restartCount'] + 1}.log") is not None
 
 
 def _start_time(host: HostView, path: str) -> float:
@@ -96,11 +96,11 @@ def tail_log(host: HostView, node: str, component: str, lines: int = _LINES) -> 
 
 def _log_files(host: HostView, node: str, component: str) -> list[str]:
     prefix = f"kube-system_{component}-{node}_"
-    pods = [name for name in host.listdir(_LOGS) if name.startswith(prefix)]
+    pods = [name for name in host.listdir(DIRECTORY) if name.startswith(prefix)]
     return [
-        f"{_LOGS}/{pod}/{component}/{log}"
+        f"{DIRECTORY}/{pod}/{component}/{log}"
         for pod in pods
-        for log in host.listdir(f"{_LOGS}/{pod}/{component}")
+        for log in host.listdir(f"{DIRECTORY}/{pod}/{component}")
     ]
 
 
