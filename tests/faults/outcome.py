@@ -15,8 +15,10 @@ from tests.fakes.datacentre.centre import DataCentre, Result
 _VARIABLE = re.compile(
     r"(?<=bootstrap-token-)\w+|(?<=kubeboot-verify-)\w+|(?<=csr-)[\w-]+|\d{4}-?\d\d-?\d\d[T_-][\d:.-]+Z?|[0-9a-f]{8,}"
 )
-_BY_ORDER = re.compile(r'10\.244\.\d+\.\d+|(?<=--initial-cluster=)[\w=:/.,-]+|(?<="nodeName": ")[\w.-]+')
+_BY_ORDER = re.compile(r"10\.244\.\d+\.\d+|(?<=--initial-cluster=)[\w=:/.,-]+")
 """Depends on the order in which parallel machines and pods have started."""
+_PLACEMENT = re.compile(r'(?<="nodeName": ")[\w.-]+')
+"""In Endpoints, this depends on which Node was ready first."""
 _HISTORY = ("/var/lib/kubeboot/journal", "/var/lib/etcd/member", "/var/lib/etcd-snapshots/")
 _BY_TIME = re.compile(r"\b\d[\d.m]* ?m?s\b|(?<=at revision )\d+")
 """Durations, and etcd's revision, which grows as Leases are renewed."""
@@ -64,7 +66,9 @@ def _state(centre: DataCentre) -> Iterator[tuple[str, object]]:
                 elif resource == "masterleases":  # etcd's ID depends on the order in which programs started
                     yield f"{number}: {resource}/{name}", ""
                 elif resource != "leases":
-                    yield f"{number}: {resource}/{name}", json.dumps(_plain(obj), sort_keys=True)
+                    text = json.dumps(_plain(obj), sort_keys=True)
+                    text = _PLACEMENT.sub("*", text) if resource == "endpoints" else text
+                    yield f"{number}: {resource}/{name}", text
 
 
 @dataclasses.dataclass(frozen=True)
