@@ -3,8 +3,8 @@
 `reset` replays the journal backwards. It is never used to skip a step: only the machine's state decides that.
 The oldest undo for a subject is the one that applies, so only that one is written.
 
-A run that adopts another installer's cluster writes two undos for each change: `undo`, with which a reset
-removes that cluster completely, and `before`, which rolls back the adoption.
+From the start of an adoption of another installer's cluster, every run writes two undos for each change:
+`undo`, with which a reset removes that cluster completely, and `before`, which rolls back the adoption.
 
 Entries with `wrote` record the files and objects that steps have written, so that manual edits can be found.
 """
@@ -128,18 +128,20 @@ class Journal:
     def begin(self, command: str, *, remove_leftovers: bool = True, adopted: Collection[str] = ()) -> None:
         """Read the journal and record the start of a run. Optionally remove killed runs' temporary files.
 
-        `adopted` is set for a run that adopts the machine; see `undo.without_cluster`.
+        `adopted` is set for a run that adopts the machine; see `undo.without_cluster`. It also applies to
+        all later runs, because a repair may change a file before an interrupted adoption has reached it.
         """
         data = self._host.read(PATH) or b""
-        undos = _undos(data, "before" if adopted else "undo")
-        self._subjects, self._adopted = {engine_undo.subject(undo) for _, undo in undos}, adopted
+        self._adopted = {*adopted, *(name for entry in _entries(data) for name in entry.get("adopted", ()))}
+        undos = (*_undos(data, "undo"), *(_undos(data, "before") if self._adopted else ()))
+        self._subjects = {engine_undo.subject(undo) for _, undo in undos}
         self._earlier_subjects, self._versions = frozenset(self._subjects), dict(_written(data))
         self.outlasts_run = command != "reset"
         self._repair_last_line(data)
         self._create_state_dir()
         if remove_leftovers:
             self._remove_temporary_files(uploads=command == "reset")
-        self._append([_with_time({"run": command})])
+        self._append([_with_time({"run": command} | ({"adopted": sorted(adopted)} if adopted else {}))])
 
     def record_undo(self, step: str, changes: Sequence[Undo]) -> None:
         """Record how to undo the changes that `step` is about to make. The record is on disk on return."""

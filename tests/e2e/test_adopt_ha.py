@@ -101,7 +101,8 @@ def test_an_adoption_that_is_killed_in_every_stage_disturbs_no_client(
     ):
         while worker.run(*haproxy, check=False).code:
             assert not finishes()
-        assert "with `kubeboot adopt`" in kubeboot(lab, "up", inventory=hosts, code=7).err
+        refused = kubeboot(lab, "up", inventory=hosts, code=7).err
+        assert "nothing was changed" in refused and "with `kubeboot adopt`" in refused
         with without_lost_writes(worker) as api:
             eventually("the end of the adoption", 1500, finishes)
     assert len(kills.stages) >= 8 and kills.changes > max(kills.drawn)

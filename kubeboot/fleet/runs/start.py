@@ -22,14 +22,17 @@ from kubeboot.fleet.discovery import (
     topology,
 )
 from kubeboot.fleet.discovery.discover import Discovery
+from kubeboot.fleet.options import FleetOptions
 from kubeboot.fleet.runs import run_settings
 from kubeboot.fleet.runs.delivery import ArtifactSources
 from kubeboot.fleet.runs.execute import TaskRunner
+from kubeboot.fleet.runs.hooks import Hooks
 from kubeboot.fleet.runs.purpose import UP, Purpose
 from kubeboot.fleet.runs.request import Request, without_user_managed_etcd
 from kubeboot.fleet.runs.run import FleetRun, Revival
 from kubeboot.fleet.runs.tasks import TaskFactory
 from kubeboot.kube.records import unfinished_changes
+from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.plans import revival as revival_plan
 
 
@@ -61,11 +64,7 @@ def discover_cluster(
     known = found.cluster.known if found.cluster else affiliation.read_known(found.lead.view())
     if known.authority:
         discover.require_one_cluster((each for each in reached.machines if each is not found.lead), known)
-    if found.cluster:
-        verified = role_labels.verify(
-            found.cluster, options.inventory, connector, runner.emit, has_own_names=not options.from_addresses
-        )
-        found = dataclasses.replace(found, cluster=verified)
+    found = _with_verified_roles(found, options, connector, runner.emit)
     serving, refusal = found.cluster, _find_refusal(found, purpose)
     if refusal and not may_mend:
         raise refusal
@@ -80,32 +79,21 @@ def discover_cluster(
     elif is_down or refusal or (may_mend and found.verdict.lacks_identity):
         found = dataclasses.replace(found, cluster=None)
         revival = Revival(run_settings.read_stored(options, found), serving, refusal)
-        restrict = (
-            revival_plan.with_stored_settings if serving or refusal else revival_plan.without_staged_settings
-        )
-        options = dataclasses.replace(options, spec=restrict(options.spec))
-        given = ClusterSpec() if serving or refusal else given
+        options, given = _restrict_for_revival(options, given, revival)
     spec = run_settings.resolve(options, given, found, runner.emit, has_stages=purpose.changes_settings)
     if purpose.changes_settings and revival is None:
         spec = run_settings.with_pod_network(spec, options.inventory, found, runner.emit, dry_run=dry_run)
-    options = dataclasses.replace(options, spec=spec)
-    if found.cluster is not None and purpose.changes_settings:
+    if purpose.changes_settings and found.cluster is not None:
         spec = run_settings.decide_verification(spec, found.cluster, runner.emit)
-        options = dataclasses.replace(options, spec=spec)
     elif purpose.changes_settings and serving is None:
         silent_cluster.require_no_paused_upgrade(found.lead, reached.machines, spec.kubernetes_version)
-    artifacts = ArtifactSources(
-        options.spec, runner.emit, dry_run=dry_run, stored_catalogs=options.catalogs, control_plane=found.lead
-    )
+    options = dataclasses.replace(options, spec=spec)
     saved_id = request.options.spec.cluster_id
-    factory = TaskFactory(options.spec, artifacts, request.hooks, options.ignore_preflight, options.skip)
     factory = dataclasses.replace(
-        factory,
+        _task_factory(options, request.hooks, found, runner.emit, dry_run=dry_run),
         is_new_cluster=found.cluster is None and revival is None,
         cluster_id=known.id if found.cluster else identity.choose(found.lead.view(), saved=saved_id),
         reconnects=purpose.changes_settings,
-        has_own_names=not options.from_addresses,
-        signs_kubelets=run_settings.signs_kubelets(options, found.cluster),
     )
     return FleetRun(
         options,
@@ -124,6 +112,45 @@ def discover_cluster(
     )
 
 
+def _with_verified_roles(
+    found: Discovery, options: FleetOptions, connector: Connector, emit: Emit
+) -> Discovery:
+    if found.cluster is None:
+        return found
+    verified = role_labels.verify(
+        found.cluster, options.inventory, connector, emit, has_own_names=not options.from_addresses
+    )
+    return dataclasses.replace(found, cluster=verified)
+
+
+def _restrict_for_revival(
+    options: FleetOptions, given: ClusterSpec, revival: Revival
+) -> tuple[FleetOptions, ClusterSpec]:
+    """Return the options and the user's settings, without those that must wait until after the revival."""
+    if revival.serving or revival.refusal:
+        spec, given = revival_plan.with_stored_settings(options.spec), ClusterSpec()
+    else:
+        spec = revival_plan.without_staged_settings(options.spec)
+    return dataclasses.replace(options, spec=spec), given
+
+
+def _task_factory(
+    options: FleetOptions, hooks: Hooks, found: Discovery, emit: Emit, *, dry_run: bool
+) -> TaskFactory:
+    artifacts = ArtifactSources(
+        options.spec, emit, dry_run=dry_run, stored_catalogs=options.catalogs, control_plane=found.lead
+    )
+    return TaskFactory(
+        options.spec,
+        artifacts,
+        hooks,
+        options.ignore_preflight,
+        options.skip,
+        has_own_names=not options.from_addresses,
+        signs_kubelets=run_settings.signs_kubelets(options, found.cluster),
+    )
+
+
 def _find_refusal(found: Discovery, purpose: Purpose) -> errors.KubebootError | None:
     """Return the refusal that may follow a repair of single machines. Raise one that allows no change."""
     verdict, cluster = found.verdict, found.cluster
@@ -133,7 +160,10 @@ def _find_refusal(found: Discovery, purpose: Purpose) -> errors.KubebootError | 
         allowed = unknown.attempt(
             lambda: unfinished_changes.require_allowed(purpose.command, cluster.facts.changes)
         )
-        return allowed.error if isinstance(allowed, unknown.Unknown) else None
+        refusal = allowed.error if isinstance(allowed, unknown.Unknown) else None
+        if refusal and cluster.facts.unfinished(Adoption):  # A repair would take kubeadm's files for damage.
+            raise refusal
+        return refusal
     if verdict.state is not State.NEW and not purpose.changes_settings:
         raise advice.outage(verdict) or discover.existing_cluster_error(
             each.name for each in verdict.startable

@@ -16,6 +16,7 @@ from tests.fakes.datacentre.clusters import (
     created,
     kill,
 )
+from tests.faults.damage import make_cold
 from tests.fleet.operations import (
     ADOPT,
     UPGRADE,
@@ -52,6 +53,45 @@ def test_a_failure_stops_the_adoption_before_the_next_machine() -> None:
     cluster["w-1"].fail_at(KUBELET)
     report = cluster.run(ADOPT)
     assert report.states == {"cp-1": "skipped", "w-1": "failed"} and "cp-1" not in report.disrupted("stop")
+
+
+def interrupted(line: str, disruptions: int) -> Cluster:
+    cluster = by_kubeadm(SMALL) if line == ADOPT else after(SMALL, ADOPT).cluster
+    assert cluster.run(line, kill_after=Disruptions(disruptions)).code == KILLED
+    cluster.centre.wait()
+    return cluster
+
+
+def long(*values: object) -> object:
+    return pytest.param(*values, marks=pytest.mark.long)
+
+
+@pytest.mark.parametrize(
+    ("line", "disruptions"),
+    [(ADOPT, 1), *(long(ADOPT, n) for n in (2, 4, 5)), *(long(UNDO, n) for n in (1, 2, 8, 9))],
+)
+def test_up_repairs_nothing_during_an_adoption_while_the_api_responds(line: str, disruptions: int) -> None:
+    report = interrupted(line, disruptions).run("up --yes")
+    report.require_refusal("KB_ADOPTION", "nothing was changed")
+    assert not report.changes
+
+
+@pytest.mark.parametrize(
+    ("repair", "disruptions"),
+    [("up", 1), *(long("up", n) for n in range(2, 8)), *(long("init", n) for n in range(1, 8))],
+)
+def test_a_reset_removes_the_cluster_after_a_repair_during_its_adoption(
+    repair: str, disruptions: int
+) -> None:
+    cluster = interrupted(ADOPT, disruptions)
+    make_cold(cluster["cp-1"])
+    cluster.centre.wait()
+    report = cluster.run("up --yes") if repair == "up" else cluster.run_on("cp-1", "init")
+    assert report.last["reason"] == "KB_ADOPTION" and report.changes
+    cluster.run(ADOPT).require_success()
+    cluster.run_on("cp-1", "reset --yes --force").require_success()
+    assert not cluster["cp-1"].listdir("/var/lib/etcd") and not cluster["cp-1"].listdir("/etc/kubernetes")
+    assert not cluster["cp-1"].unit("kubelet.service").enabled
 
 
 def test_the_haproxy_port_is_fixed_once_the_adoption_has_started() -> None:
