@@ -20,6 +20,7 @@ from kubeboot.actions.options import (
     JoinOptions,
     JoinResult,
 )
+from kubeboot.actions.removal import own_cluster
 from kubeboot.actions.setup import init, join, local_revival, open_firewalls, preflight
 from kubeboot.config import layers, loader
 from kubeboot.config.etcd_access import EtcdInvitation
@@ -112,7 +113,7 @@ def _here(world: World, checked: bool = False) -> Iterator[None]:
             stack.enter_context(mock.patch.object(module, "LocalHost", host))
         for where, name, stand_in in (
             (cluster_access, "lazy_api", lambda *given, **more: world.api),
-            (local_revival, "connect", lambda *given: world.api),
+            (own_cluster, "connect_api", lambda *given: world.api),
             (artifact_source, "select", lambda *given, **more: FakeSource()),
             (preflight, "load_join_context", lambda api, cluster: ClusterToJoin()),
             (preflight, "run_checks", preflight.run_checks if checked else lambda scene, ignored: ()),

@@ -22,6 +22,7 @@ from tests.fleet.operations import (
     UPGRADE,
     after,
 )
+from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
@@ -60,10 +61,6 @@ def interrupted(line: str, disruptions: int) -> Cluster:
     assert cluster.run(line, kill_after=Disruptions(disruptions)).code == KILLED
     cluster.centre.wait()
     return cluster
-
-
-def long(*values: object) -> object:
-    return pytest.param(*values, marks=pytest.mark.long)
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from kubeboot import retries
 from kubeboot.host.ssh import exec
 from kubeboot.host.ssh.errors import SudoPasswordNeeded
 from tests.fakes import sshd as servers
@@ -136,5 +137,6 @@ def test_a_sudo_that_never_starts_the_command_times_out(
     sudo: Callable[..., Sshd], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(exec, "START_TIMEOUT", 0.2)
-    with reached(sudo("while :; do echo words >&2; done"), sudo_password="geheim") as host:
+    chatty = sudo("while :; do echo words >&2; done")
+    with reached(chatty, sudo_password="geheim") as host, retries.briefly():
         assert "did not start the command in time" in str(failing(host))
