@@ -5,7 +5,7 @@
 #   core     whether `tests/run --core` runs it; together, these take at most four hours
 #   default  whether plain `tests/run` runs it; `--changed` runs these for a source path that is not listed
 adopt_customized: {minutes: 8, paths: [kubeboot/fleet/adopt/, kubeboot/fleet/upgrade/kept_containerd.py, kubeboot/components/runtime/kept_containerd/]}
-adopt_ha: {minutes: 25, core: true, paths: [kubeboot/fleet/adopt/stages.py, kubeboot/fleet/adopt/plans.py, kubeboot/plans/pause.py]}
+adopt_ha: {minutes: 34, core: true, paths: [kubeboot/fleet/adopt/stages.py, kubeboot/fleet/adopt/plans.py, kubeboot/plans/pause.py]}
 adopt_kubespray: {minutes: 7, paths: [kubeboot/fleet/adopt/installers/]}
 adopt_own_parts: {minutes: 8, paths: [kubeboot/fleet/adopt/machine_checks.py, kubeboot/fleet/adopt/rollback.py, kubeboot/fleet/adopt/steps/]}
 boot_unattended: {minutes: 6, paths: [kubeboot/actions/cloud_init/, kubeboot/actions/setup/second_cluster.py, kubeboot/host/callers.py, kubeboot/actions/setup/cluster_wait.py, kubeboot/components/node/first_boot.py, templates/first-boot/]}
