@@ -31,6 +31,8 @@ def problems(
         leaf, authorities = pem.certificates(certificate)[0], pem.certificates(signer)
     except ValueError:
         return ("is not a readable certificate",)
+    if malformed := _extension_problems(leaf):
+        return malformed
     issuer = next((a for a in authorities if is_signed_by(leaf, a)), None)
     if issuer is None:
         return (f"is not signed by the CA {_common_name(authorities[0].subject)}",)
@@ -49,6 +51,8 @@ def authority_problems(certificate: bytes, key: bytes, *, at: datetime.datetime)
         parsed = pem.certificates(certificate)[0]
     except ValueError:
         return ("is not a readable certificate",)
+    if malformed := _extension_problems(parsed):
+        return malformed
     kind_problem = () if is_authority(parsed) else ("is not a CA certificate",)
     return (*kind_problem, *_key_problems(parsed, key), *_time_problems(parsed, at, 0))
 
@@ -59,9 +63,20 @@ def client_problems(certificate: bytes, key: bytes, *, at: datetime.datetime) ->
         parsed = pem.certificates(certificate)[0]
     except ValueError:
         return ("is not a readable certificate",)
+    if malformed := _extension_problems(parsed):
+        return malformed
     is_unusable = _has_extended_usages(parsed) and Usage.CLIENT not in usages(parsed)
     usage_problem = ("lacks the extended key usage client auth",) if is_unusable else ()
     return (*_key_problems(parsed, key), *usage_problem, *_time_problems(parsed, at, 0))
+
+
+def _extension_problems(certificate: x509.Certificate) -> tuple[str, ...]:
+    """cryptography parses the extensions at their first use, and is stricter than Kubernetes."""
+    try:
+        _ = certificate.extensions
+    except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+        return ("has an invalid extension, such as an empty list of alternative names",)
+    return ()
 
 
 def _has_extended_usages(certificate: x509.Certificate) -> bool:
@@ -121,7 +136,9 @@ def matches_key(certificate: x509.Certificate, key: bytes) -> bool:
 
 def alternative_names(certificate: x509.Certificate) -> frozenset[str]:
     """Return the certificate's subject alternative names, with DNS names in lower case."""
-    value = pem.extension(certificate, x509.SubjectAlternativeName) or x509.SubjectAlternativeName([])
+    value = pem.extension(certificate, x509.SubjectAlternativeName)
+    if value is None:
+        return frozenset()
     dns = {name.lower() for name in value.get_values_for_type(x509.DNSName)}
     return frozenset(dns | {str(address) for address in value.get_values_for_type(x509.IPAddress)})
 

@@ -6,6 +6,9 @@ import dataclasses
 import datetime
 
 import pytest
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.x509.oid import ExtensionOID
 
 from kubeboot.pki import build, inspect, pem
 from kubeboot.pki.profiles import Profile, Usage
@@ -29,6 +32,26 @@ def problems(
 
 def test_a_valid_certificate_has_no_problems() -> None:
     assert problems() == ()
+
+
+def test_a_certificate_without_the_extension_has_no_alternative_names() -> None:
+    assert inspect.alternative_names(pem.certificates(leaf(Profile("admin"), CA).certificate)[0]) == set()
+
+
+@pytest.mark.parametrize(
+    "oid",
+    [ExtensionOID.SUBJECT_ALTERNATIVE_NAME, ExtensionOID.ISSUER_ALTERNATIVE_NAME],
+    ids=["subject", "issuer"],
+)
+def test_an_invalid_extension_is_a_problem_of_every_kind_of_certificate(oid: x509.ObjectIdentifier) -> None:
+    name, key = pem.certificates(CA.certificate)[0].subject, pem.private_key(CA.key)
+    truncated = x509.Extension(oid, False, x509.UnrecognizedExtension(oid, b"\x30\x01"))
+    builder = x509.CertificateBuilder(name, name, key.public_key(), 1, AT, AT + DAY, [truncated])
+    pair = build.KeyPair(pem.encode_certificate(builder.sign(key, hashes.SHA256())), CA.key)
+    expected = ("has an invalid extension, such as an empty list of alternative names",)
+    assert problems(pair) == expected
+    assert inspect.authority_problems(pair.certificate, pair.key, at=AT) == expected
+    assert inspect.client_problems(pair.certificate, pair.key, at=AT) == expected
 
 
 def test_additional_sans_are_accepted() -> None:
