@@ -284,9 +284,11 @@ def _may_have_variables(group: str, listed: Mapping[str, Any], path: Path) -> bo
 
 def _list(tool: str, path: Path, more_sources: Sequence[str] = ()) -> Mapping[str, Any]:
     """Return the output of `ansible-inventory --list`."""
+    sources = (f"--inventory={source}" for source in (path.absolute(), *more_sources))
     try:
         process = subprocess.Popen(
-            (tool, *(f"--inventory={source}" for source in (path.absolute(), *more_sources)), "--list"),
+            # Without --output, ansible-core 2.22 redacts each value of a vault, even within an address.
+            (tool, *sources, "--list", "--output=/dev/stdout"),
             env={**os.environ, **ansible_values.QUIET_ENVIRONMENT, "PATH": search_path()},
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,

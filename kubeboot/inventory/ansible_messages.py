@@ -13,6 +13,9 @@ from kubeboot.config import file_kinds
 _SKIPPED = re.compile(
     r"Skipping (?:unexpected )?(?:key )?[('\"](?P<key>[^)'\"]*)[)'\"](?: in group \((?P<group>[^)]*)\))?"
 )
+_UNPARSED = re.compile(r"Unabletoparse(.+?)asaninventorysource")
+_REDACTED = "$REDACTED$"
+"""Since ansible-core 2.22, this replaces the vault's password and values in messages, even within a path."""
 _MAPPING_KEY = re.compile(r"^([A-Za-z]\w*):", re.MULTILINE)
 _MANIFEST = re.compile(rb"^apiVersion:", re.MULTILINE)
 _SOURCE_LINE = re.compile(r"^\s*(\d+\s.*|\^.*|\.\.\..*)$")
@@ -37,7 +40,12 @@ def is_incomplete(messages: str, path: Path, groups: Iterable[str]) -> bool:
     if any(name not in manifest_keys for name in skipped):
         return True
     packed = text.replace(" ", "")  # ansible-core 2.18 breaks lines within a path
-    unread = (file for file in files if f"Unabletoparse{file.absolute()}as".replace(" ", "") in packed)
+    patterns = [".+".join(map(re.escape, path.split(_REDACTED))) for path in _UNPARSED.findall(packed)]
+    unread = (
+        file
+        for file in files
+        if any(re.fullmatch(pattern, str(file.absolute()).replace(" ", "")) for pattern in patterns)
+    )
     return any(_is_inventory(file, groups) for file in unread)
 
 

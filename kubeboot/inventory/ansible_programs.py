@@ -11,8 +11,12 @@ from pathlib import Path
 from kubeboot import errors
 
 INVENTORY = "ansible-inventory"
-LOCALE = {"LC_ALL": "C.UTF-8" if sys.platform == "linux" else "en_US.UTF-8"}
-"""Ansible does not start with a locale that is not UTF-8, or not installed."""
+ENVIRONMENT = {
+    # Ansible does not start with a locale that is not UTF-8, or not installed.
+    "LC_ALL": "C.UTF-8" if sys.platform == "linux" else "en_US.UTF-8",
+    # Python's warnings about Ansible's own code would be shown as the cause of an error.
+    "PYTHONWARNINGS": "ignore",
+}
 _PACKAGE_MANAGERS = ("apt-get", "dnf", "zypper")
 
 
@@ -48,7 +52,7 @@ def require_working(program: str) -> None:
     try:
         result = subprocess.run(
             (program, "--version"),
-            env={**os.environ, **LOCALE},
+            env={**os.environ, **ENVIRONMENT},
             stdin=subprocess.DEVNULL,
             capture_output=True,
             check=False,

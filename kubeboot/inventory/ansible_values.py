@@ -57,7 +57,7 @@ _EVALUATOR_VARIABLES = {
 }
 """These values override variables of the group `all`, which may be invalid."""
 QUIET_ENVIRONMENT = {
-    **ansible_programs.LOCALE,
+    **ansible_programs.ENVIRONMENT,
     "ANSIBLE_VERBOSITY": "0",
     "ANSIBLE_DEBUG": "0",
     "ANSIBLE_LOG_PATH": os.devnull,

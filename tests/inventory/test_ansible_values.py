@@ -121,6 +121,33 @@ def test_ansible_cfg_applies_where_no_variable_is_set(machines: dict[str, Machin
     assert ("StrictHostKeyChecking", "no") in first.options and ("ServerAliveInterval", "7") in first.options
 
 
+@pytest.fixture
+def vaulted_site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Create an inventory whose path, names and address contain the vault's password or one of its values."""
+    site = tmp_path / "shop"
+    (site / "group_vars").mkdir(parents=True)
+    (site / "hosts").write_text("[kube_control_plane]\nops-1 ansible_host=10.0.0.22\n")
+    (site / "group_vars/all.yml").write_text("{ansible_user: ops, ansible_port: 22, ansible_become_pass: x1}")
+    (tmp_path / "password").write_text("shop\n")
+    monkeypatch.setenv("ANSIBLE_VAULT_PASSWORD_FILE", str(tmp_path / "password"))
+    subprocess.run(("ansible-vault", "encrypt", site / "group_vars/all.yml"), check=True, capture_output=True)
+    return site
+
+
+def test_the_values_of_a_vaulted_file_are_not_redacted(vaulted_site: Path) -> None:
+    (machine,) = ansible.read(vaulted_site).machines
+    access = machine.access
+    assert (machine.name, access.host, access.port) == ("ops-1", "10.0.0.22", 22)
+    assert (access.user, access.sudo_password) == ("ops", "x1")
+
+
+def test_a_skipped_file_is_noticed_although_its_path_is_redacted(vaulted_site: Path) -> None:
+    (vaulted_site / "workers").write_text("[kube_node]\nw-1 ansible_host\n")
+    with pytest.raises(errors.ConfigInvalid, match="cannot be read") as raised:
+        ansible.read(vaulted_site)
+    assert "workers" in raised.value.output and "DeprecationWarning" not in raised.value.output
+
+
 def test_no_value_is_in_ansibles_log(found: Inventory, home: Path) -> None:
     assert found.machines and not (home / "log").exists()
 

@@ -59,7 +59,7 @@ def in_a_play(inventory: Path, home: Path) -> Any:
     program = ansible_programs.beside(ansible.require_ansible("", ""), "ansible-playbook")
     output = subprocess.check_output(
         (program, "-i", inventory, "-c", "local", home / "play.yml"),
-        env={**os.environ, **ansible_programs.LOCALE, "ANSIBLE_GATHERING": "explicit"},
+        env={**os.environ, **ansible_programs.ENVIRONMENT, "ANSIBLE_GATHERING": "explicit"},
         stdin=subprocess.DEVNULL,
     )
     return json.loads(base64.b64decode(output.partition(b"<<")[2].partition(b">>")[0]))

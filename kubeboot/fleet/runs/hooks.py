@@ -209,7 +209,7 @@ def run_playbook(playbook_run: PlaybookRun, emit: Emit) -> None:
             passwords=ansible_login.passwords,
             envvars={
                 "PATH": ansible.search_path(),
-                **ansible_programs.LOCALE,
+                **ansible_programs.ENVIRONMENT,
                 **ansible_values.config_variables(playbook_run.playbook.parent),
             },
             timeout=int(timeouts.scaled(TIMEOUT)),
