@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import ctypes
 import dataclasses
 import datetime
 import email.utils
 import errno
 import json
 import math
-import os
 import socket
 import ssl
 import tempfile
@@ -19,7 +19,7 @@ from collections.abc import Callable, Hashable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from urllib.parse import unquote, urlsplit
 
-from kubeboot import errors, outages, timeouts, tls
+from kubeboot import errors, outages, system, timeouts, tls
 from kubeboot.answer_limits import AnswerLimits, TooLarge, TooSlow, from_socket
 from kubeboot.connections import TLS_CLOSED, dial
 from kubeboot.kube.clients.api import (
@@ -402,11 +402,16 @@ def tls_context(endpoint: Endpoint) -> ssl.SSLContext:
     return context
 
 
+_MFD_CLOEXEC = 1
+
+
 @contextlib.contextmanager
 def _memory_file(data: bytes) -> Iterator[str]:
     """A path to these bytes, in memory if possible: OpenSSL reads keys from paths only."""
-    if hasattr(os, "memfd_create"):
-        with open(os.memfd_create("kubeboot"), "wb") as file:  # noqa: PTH123 - a descriptor
+    # Portable builds of Python, such as conda's, lack os.memfd_create although the C library has it.
+    create = getattr(ctypes.CDLL(None), "memfd_create", None) if system.PLATFORM == "linux" else None
+    if create and (descriptor := create(b"kubeboot", _MFD_CLOEXEC)) >= 0:
+        with open(descriptor, "wb") as file:  # noqa: PTH123 - a descriptor
             file.write(data)
             file.flush()
             yield f"/proc/self/fd/{file.fileno()}"
