@@ -1,37 +1,56 @@
 """Compiles the methods of kubeboot's dataclasses when they are first called.
 
-Python 3.11 and 3.12 compile six methods for each frozen dataclass, one at a time. That is a third of a
-command's startup time, and most of them are never called. The function that does it is private, but these
-versions receive only security fixes. Later versions compile a class's methods together, and are left alone.
+Python generates and compiles six methods for each frozen dataclass. That is a third of a command's startup
+time, and most of them are never called. This module replaces `exec` within `dataclasses`, and leaves any
+source alone that does not have the form that Python 3.11 to 3.15 generate.
+
+It imports nothing from `__future__`, because `exec` would apply that to the generated methods.
 """
 
-from __future__ import annotations
-
 import dataclasses
-import functools
-import sys
+import re
 from collections.abc import Callable
 from typing import Any
 
 _Method = Callable[..., object]
 
+_FACTORY = "__create_fn__"
+_RETURNED = re.compile(r"\w+|\([\w,]+\)")
+"""The factory returns one method until Python 3.12, and since then a tuple of all methods of the class."""
+_METHOD = re.compile(r"(?m)^(?: @.*\n)? def (\w+)\(.*\n(?:  .*\n)+")
+
 
 def enable() -> None:
     """Defer the methods of the dataclasses that kubeboot defines from now on."""
-    if sys.version_info < (3, 13):
-        module = vars(dataclasses)
-        module["_create_fn"] = functools.partial(_defer, module["_create_fn"])
+    vars(dataclasses)["exec"] = _define_factory
 
 
-def _defer(create: Callable[..., _Method], name: str, *source: object, **options: Any) -> _Method:  # noqa: ANN401
-    if not (options.get("globals") or {}).get("__name__", "").startswith("kubeboot."):
-        return create(name, *source, **options)  # A library may inspect the signatures of its classes.
+def _define_factory(source: str, module: dict[str, Any], namespace: dict[str, Any]) -> None:
+    body, _, returned = source.rpartition(" return ")
+    is_own = (
+        (module or {}).get("__name__", "").startswith("kubeboot.")
+    )  # A library may inspect its signatures.
+    if not (is_own and body.startswith(f"def {_FACTORY}(") and _RETURNED.fullmatch(returned)):
+        exec(source, module, namespace)  # noqa: S102 - as dataclasses would
+        return
+
+    def factory(**values: object) -> object:
+        methods = tuple(_deferred(name, body, module, values) for name in returned.strip("(,)").split(","))
+        return methods if returned.startswith("(") else methods[0]
+
+    namespace[_FACTORY] = factory
+
+
+def _deferred(name: str, body: str, module: dict[str, Any], values: dict[str, object]) -> _Method:
     compiled: _Method | None = None
 
     def method(*args: object, **kwargs: object) -> object:
         nonlocal compiled
         if compiled is None:  # No lock is needed, because compiling a method twice is harmless.
-            compiled = create(name, *source, **options)
+            without_others = _METHOD.sub(lambda found: found[0] if found[1] == name else "", body)
+            namespace: dict[str, Callable[..., _Method]] = {}
+            exec(f"{without_others} return {name}", module, namespace)  # noqa: S102 - as dataclasses would
+            compiled = namespace[_FACTORY](**values)
             compiled.__qualname__ = method.__qualname__
         return compiled(*args, **kwargs)
 

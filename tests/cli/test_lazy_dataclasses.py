@@ -58,6 +58,5 @@ def test_all_dataclasses_of_init_give_the_same_results_and_errors() -> None:
     assert output(ENABLE, USE_ALL) == expected
 
 
-@pytest.mark.skipif(sys.version_info >= (3, 13), reason="this Python is left alone")
 def test_an_import_compiles_no_unused_method() -> None:
     assert output(ENABLE, COUNT_COMPILED) == ["0"] != output(COUNT_COMPILED)
