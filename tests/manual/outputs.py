@@ -8,8 +8,6 @@ from collections.abc import Sequence
 
 OMITTED = "…"
 TIME = "<time>"
-_DURATION = re.compile(r"(?P<setting>--[\w-]+[ =]|≤ |valid for )?(?<![\w.-])(\d+(\.\d+)?(ms|[dhms]))+\b")
-"""A duration counts as measured, unless the text before it shows that it is a setting or a limit."""
 _COUNT = re.compile(r"(?<!\S)\d+(?!\S)")
 _VARYING = {
     "id": r"\b[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\b",
@@ -17,11 +15,15 @@ _VARYING = {
     "secret": r"\b[a-z0-9]{6}\.[a-z0-9]{16}\b|\b[0-9a-f]{64}\b|\b[0-9a-f]{8}\b|(?<=-verify-)\w{6}",
     "revision": r"(?<=revision )\d+",
 }
+_DURATION = r"(?<![\w.-])(\d+(\.\d+)?(ms|[dhms]))+\b"
+_KEPT = "|".join((*_VARYING.values(), rf"(--[\w-]+[ =]|≤ |valid for )(?={_DURATION})[\w.]+"))
+"""Random values, which can look like durations, and the durations that are settings or limits."""
+_MEASURED = re.compile(f"(?P<kept>{_KEPT})|{_DURATION}")
 
 
 def without_times(line: str) -> str:
     """Put the placeholder in place of each measured duration and age."""
-    return _DURATION.sub(lambda found: found[0] if found["setting"] else TIME, line)
+    return _MEASURED.sub(lambda found: found["kept"] or TIME, line)
 
 
 def masked(line: str) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from pathlib import Path
 
 import pytest
@@ -64,6 +65,29 @@ def test_only_wrong_lines_are_replaced(shown: str, printed: str, expected: str) 
 )
 def test_settings_and_limits_are_not_replaced(line: str) -> None:
     assert outputs.without_times(line) == line
+
+
+RANDOM_VALUES = {
+    "access ID": ("########", "d"),
+    "key": ("#" * 64, "d"),
+    "cluster ID": ("########-####-####-####-############", "d"),
+    "token": ("######.################", "dhms"),
+    "namespace": ("kubeboot-verify-######", "d"),
+}
+"""The shape of each value, and those letters of its alphabet that are also units of time."""
+
+
+@pytest.mark.parametrize("line", ["alice  {value}  {time}", "--id {value} after {time}", "{value}"])
+@pytest.mark.parametrize("kind", RANDOM_VALUES)
+def test_another_random_value_does_not_change_a_page(kind: str, line: str) -> None:
+    (shape, units), draw = RANDOM_VALUES[kind], random.Random(0)  # noqa: S311
+
+    def value() -> str:
+        return "".join(draw.choice(units + "0123456789") if each == "#" else each for each in shape)
+
+    for _ in range(100):
+        shown, printed = line.format(value=value(), time="<time>"), line.format(value=value(), time="2m5s")
+        assert outputs.refreshed([shown], [printed]) == [shown]
 
 
 def test_the_placeholder_matches_what_real_machines_print() -> None:
