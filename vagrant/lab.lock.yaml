@@ -2,7 +2,7 @@
 # It has the versions; what is inside each image is recorded in images/.
 # The Go modules' own sums are in go.sum of components/<directory>; Debian's are in its signed package lists.
 kubernetes: v1.37.3
-toolchain: go1.26.8
+toolchain: go1.27.5
 
 # Earlier minors, to try upgrades from (`vagrant/lab build --since 1.33`): what has another version there.
 earlier:
@@ -12,7 +12,7 @@ earlier:
   "1.36": {v1.37.3: v1.36.8, "37": "36", v3.7.3: v3.6.16, 3.7.3-0: 3.6.16-0}
 # The minor after the default, to try upgrades to (`vagrant/lab build --since 1.37`).
 later:
-  "1.38": {v1.37.3: v1.38.0-rc.0, "37": "38", go1.26.8: go1.27.3}
+  "1.38": {v1.37.3: v1.38.0-rc.0, "37": "38"}
 
 # Executables from Go modules. From the upstream's release where one can be reached and has a published sum, else
 # from source: `{arch}` is Go's name of the architecture, `{name}` the executable's, `{url}` the release file's.

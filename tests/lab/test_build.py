@@ -317,6 +317,12 @@ def test_the_go_command_sets_everything_that_affects_its_output(tmp_path: Path) 
     assert env["GOTOOLCHAIN"] == locked.data["toolchain"]
 
 
+def test_every_go_module_requires_the_minor_version_of_the_toolchain() -> None:
+    minor = lock.load().data["toolchain"].removeprefix("go").rpartition(".")[0]
+    for file in lock.COMPONENTS.glob("*/go.mod"):
+        assert f"go {minor}.0" in file.read_text().splitlines(), file
+
+
 @pytest.mark.needs("linux", "gcc")
 def test_pause_is_built_and_prints_its_version(tmp_path: Path) -> None:
     build_source.build([lock.load().executables["pause"]], lock.own_arch(), tmp_path)
@@ -325,7 +331,7 @@ def test_pause_is_built_and_prints_its_version(tmp_path: Path) -> None:
 
 GO = """#!/bin/sh
 case "$1 $2" in
-"version "*) echo go version go1.26.8 linux/amd64 ;;
+"version "*) echo go version go1.27.5 linux/amd64 ;;
 "mod download") echo '{"Dir": "'"$MODULE"'"}' ;;
 "mod edit") echo "$3" >>go.mod ;;
 "list -deps") echo "go: downloading example.org/big v1.2.3" >&2; cat "$MODULE/../packages" ;;

@@ -180,5 +180,8 @@ def _file_of(package: str) -> str:
 
 
 def _compile_c(version: str, file: Path, arch: str, target: Path) -> None:
-    flags = ["-Os", "-Wall", "-Werror", "-static", "-s", f'-DVERSION="{version}"']
-    tools.run([build_cross.compiler(arch), *flags, "-o", str(target), str(file)])
+    compiler = build_cross.compiler(arch)
+    # Before version 14, GCC knows only a draft of C23. Debian 12 has version 12.
+    standard = "c23" if int(tools.run([compiler, "-dumpversion"]).partition(".")[0]) >= 14 else "c2x"
+    flags = [f"-std={standard}", "-Os", "-Wall", "-Werror", "-static", "-s", f'-DVERSION="{version}"']
+    tools.run([compiler, *flags, "-o", str(target), str(file)])

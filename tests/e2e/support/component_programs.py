@@ -23,17 +23,17 @@ def build_with(
 ) -> Path:
     """Build like `build`, with these build tags and these values for the linker's `-X`."""
     locked, home = lock.load(), COMPONENTS / directory
+    toolchain = locked.data["toolchain"]
     files = sorted(each for each in home.rglob("*") if each.is_file())
 
     def make(target: Path) -> None:
         recipes = {
-            name: lock.GoRecipe(home, each, locked.data["toolchain"], tags, variables)
-            for name, each in packages.items()
+            name: lock.GoRecipe(home, each, toolchain, tags, variables) for name, each in packages.items()
         }
         wanted = [lock.Executable(name, locked.kubernetes, "", recipe) for name, recipe in recipes.items()]
         build_source.build(wanted, locked.arch, target)
 
-    key = cache.key_of(locked.arch, *sorted(packages), *files, *tags, *variables.items())
+    key = cache.key_of(locked.arch, toolchain, *sorted(packages), *files, *tags, *variables.items())
     return cache.cached(directory, key, make)
 
 
@@ -50,9 +50,8 @@ def build_tests(directory: str, package: str) -> Path:
             env=build_source.go_environment(recipe, locked.arch),
         )
 
-    return (
-        cache.cached(name, cache.key_of(locked.arch, home / "go.mod", home / "go.sum"), make) / f"{name}.test"
-    )
+    key = cache.key_of(locked.arch, recipe.toolchain, home / "go.mod", home / "go.sum")
+    return cache.cached(name, key, make) / f"{name}.test"
 
 
 def module_files(directory: str, module: str) -> Path:

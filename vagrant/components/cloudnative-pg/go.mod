@@ -1,6 +1,6 @@
 module kubeboot.io/lab/cloudnative-pg
 
-go 1.26.8
+go 1.27.0
 
 tool github.com/cloudnative-pg/cloudnative-pg/cmd/manager
 

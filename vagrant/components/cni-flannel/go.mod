@@ -1,6 +1,6 @@
 module kubeboot.io/lab/cni-flannel
 
-go 1.26
+go 1.27.0
 
 tool github.com/containernetworking/plugins/plugins/meta/flannel
 

@@ -1,6 +1,6 @@
 module kubeboot.io/lab/cri-tools
 
-go 1.26.8
+go 1.27.0
 
 tool sigs.k8s.io/cri-tools/cmd/crictl
 

@@ -1,6 +1,6 @@
 module kubeboot.io/lab/gateway-conformance
 
-go 1.26.0
+go 1.27.0
 
 require (
 	sigs.k8s.io/controller-runtime v0.20.4

@@ -1,6 +1,6 @@
 module kubeboot.io/lab/helm
 
-go 1.26.8
+go 1.27.0
 
 tool helm.sh/helm/v4/cmd/helm
 

@@ -1,6 +1,6 @@
 module kubeboot.io/lab/local-path-provisioner
 
-go 1.26.3
+go 1.27.0
 
 tool github.com/rancher/local-path-provisioner
 

@@ -1,6 +1,6 @@
 module kubeboot.io/lab/metrics-server
 
-go 1.26
+go 1.27.0
 
 tool sigs.k8s.io/metrics-server/cmd/metrics-server
 

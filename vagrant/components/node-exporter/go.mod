@@ -1,6 +1,6 @@
 module kubeboot.io/lab/node-exporter
 
-go 1.26.0
+go 1.27.0
 
 tool github.com/prometheus/node_exporter
 

@@ -1,17 +1,14 @@
 /* The first process of every pod: holds the namespaces, reaps orphans, leaves when told to. */
+#define _XOPEN_SOURCE 700
 #include <signal.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
-static void leave(int signal) {
-  (void)signal;
-  _exit(0);
-}
+static void leave(int) { _exit(0); }
 
-static void reap(int signal) {
-  (void)signal;
+static void reap(int) {
   while (waitpid(-1, NULL, WNOHANG) > 0) {
   }
 }

@@ -1,6 +1,6 @@
 module kubeboot.io/lab/pebble
 
-go 1.26.8
+go 1.27.0
 
 tool (
 	github.com/letsencrypt/pebble/v2/cmd/pebble

@@ -1,6 +1,6 @@
 module kubeboot.io/lab/victoria-logs
 
-go 1.26.5
+go 1.27.0
 
 tool (
 	github.com/VictoriaMetrics/VictoriaLogs/app/victoria-logs

@@ -1,6 +1,6 @@
 module kubeboot.io/lab/victoria-metrics
 
-go 1.26.6
+go 1.27.0
 
 tool (
 	github.com/VictoriaMetrics/VictoriaMetrics/app/victoria-metrics
