@@ -38,13 +38,21 @@ def test_each_lower_bound_is_the_version_that_is_tested() -> None:
         bounds = {Version(clause.version) for clause in each.specifier if clause.operator == ">="}
         if bounds or not each.marker:
             lock = "requirements-dev.lock" if each.name in LINTERS else "requirements-lowest.lock"
-            assert bounds and bounds == locked(lock, each.name), f"{each}: run `.ci/test-lowest --lock`"
+            assert bounds and bounds == locked(lock, each.name), f"{each}: run `.ci/lock`"
 
 
 @pytest.mark.parametrize("lock", ["requirements.lock", "requirements-dev.lock"])
 def test_the_locked_versions_are_within_the_bounds(lock: str) -> None:
     for each in requirements():
         assert each.marker or all(version in each.specifier for version in locked(lock, each.name)), each
+
+
+@pytest.mark.parametrize("lock", ["requirements.lock", "requirements-dev.lock"])
+def test_a_bound_for_intel_macs_holds_back_no_other_platform(lock: str) -> None:
+    for each in requirements():
+        if each.marker:
+            allowed = {version in each.specifier for version in locked(lock, each.name)}
+            assert allowed == {True, False}, each
 
 
 @pytest.mark.parametrize("name", ["paramiko", "fabric", "httpcore2"])

@@ -44,6 +44,16 @@ def test_every_job_has_a_timeout_and_only_calls_existing_scripts() -> None:
             assert all(os.access(TOP / path, os.X_OK) for path in re.findall(r"\.ci/\S+", command)), command
 
 
+def test_every_job_that_runs_python_on_the_workstation_sets_up_the_projects_version() -> None:
+    others = {"change/lowest-versions": "3.11", "package/init-single": None}
+    for name, job in JOBS.items():
+        if "checkout" in str(job):
+            setups = [step["with"] for step in job["steps"] if "setup-python" in step.get("uses", "")]
+            given = setups[-1] if setups else {}
+            version = given.get("python-version-file") or given.get("python-version")
+            assert version == others.get(name, ".python-version"), name
+
+
 def test_no_job_that_can_write_checks_out_the_repository() -> None:
     assert all(each["permissions"] == {"contents": "read"} for each in WORKFLOWS.values())
     writing = {name: job for name, job in JOBS.items() if "permissions" in job}

@@ -18,7 +18,7 @@ jobs:
       - uses: actions/checkout@v6
         with: {persist-credentials: false}
       - uses: actions/setup-python@v6
-        with: {python-version: "3.13", cache: pip, cache-dependency-path: requirements-dev.lock}
+        with: {python-version-file: .python-version, cache: pip, cache-dependency-path: requirements-dev.lock}
       - run: python -m pip install --require-hashes -r requirements-dev.lock
       - run: .ci/test-workstation
 
@@ -28,6 +28,8 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with: {persist-credentials: false}
+      - uses: actions/setup-python@v6
+        with: {python-version: "3.11"}
       - run: .ci/test-lowest -n auto
 
   workflows-and-manual:
@@ -36,5 +38,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with: {persist-credentials: false}
+      - uses: actions/setup-python@v6
+        with: {python-version-file: .python-version}
       - run: .ci/lint-workflows
       - run: .ci/docs

@@ -20,6 +20,10 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with: {persist-credentials: false, fetch-depth: 0} # Some journeys build earlier commits.
+      - uses: actions/setup-python@v6
+        with: {python-version: "3.11"} # `tests/run --all` includes .ci/test-lowest.
+      - uses: actions/setup-python@v6
+        with: {python-version-file: .python-version}
       - run: .ci/prepare-runner ${{ inputs.host }}
       - uses: actions/cache@v5
         with:

@@ -13,6 +13,8 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with: {persist-credentials: false}
+      - uses: actions/setup-python@v6
+        with: {python-version-file: .python-version}
       - run: .ci/release --tag "$TAG"
         env:
           TAG: ${{ inputs.tag }}
@@ -34,7 +36,7 @@ jobs:
         with: {persist-credentials: false}
       - uses: actions/download-artifact@v8
         with: {name: dist, path: dist}
-      - run: .ci/prepare-runner node
+      - run: .ci/prepare-runner node # kubeboot.pyz runs with the distribution's Python, as on a new server.
       - run: .ci/as-root .ci/init-single --on-this-machine dist/kubeboot.pyz
       - if: failure() || cancelled()
         uses: actions/upload-artifact@v7

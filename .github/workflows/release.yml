@@ -19,6 +19,8 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with: {persist-credentials: false}
+      - uses: actions/setup-python@v6
+        with: {python-version-file: .python-version}
       - run: .ci/docs
       - uses: actions/upload-pages-artifact@v4
         with: {path: build/site}

@@ -172,7 +172,7 @@ class HttpClient:
 
 
 def _parse_url(url: str) -> tuple[httpcore2.URL, dict[str, str]]:
-    """Return the URL for httpcore2, and the headers that follow from it: Host, and a login if it has one."""
+    """Return the URL for httpcore2, and the header for its login if it has one."""
     import httpcore2
 
     try:
@@ -186,9 +186,8 @@ def _parse_url(url: str) -> tuple[httpcore2.URL, dict[str, str]]:
         raise DownloadError(f"has the unsupported scheme `{parts.scheme}`")
     if not host:
         raise DownloadError("is not a valid URL")
-    headers = {"Host": (f"[{host}]" if ":" in host else host) + (f":{port}" if port else "")}
-    if login := _basic_login(parts):
-        headers["Authorization"] = login
+    login = _basic_login(parts)
+    headers = {"Authorization": login} if login else {}
     return httpcore2.URL(scheme=parts.scheme, host=host, port=port, target=target), headers
 
 
@@ -214,9 +213,8 @@ def _proxy(url: str, authority: str | None) -> httpcore2.Proxy:
 
 
 def _encode_headers(headers: Mapping[str, str]) -> list[tuple[bytes, bytes]]:
-    """Encode request headers, with Host first, as RFC 9110 recommends."""
-    ordered = sorted(headers.items(), key=lambda header: header[0] != "Host")
-    return [(name.encode(), value.encode()) for name, value in ordered]
+    """Encode request headers as UTF-8, because httpcore2 accepts only ASCII in text."""
+    return [(name.encode(), value.encode()) for name, value in headers.items()]
 
 
 def _decode_headers(raw: list[tuple[bytes, bytes]]) -> dict[str, str]:

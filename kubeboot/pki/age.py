@@ -32,6 +32,8 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.asymmetric.types import PrivateKeyTypes
 
+_PrivateKey = PrivateKeyTypes | serialization.SSHPrivateKeyTypes
+
 KDF_ROUNDS = 128
 """Rounds of bcrypt_pbkdf, which take about a second. ssh-keygen's default is 16."""
 _AGE_LINE = b"age-encryption.org/v1\n"
@@ -134,18 +136,18 @@ def _ssh_identity(data: bytes, ask_passphrase: Callable[[], str]) -> Identity:
     return _identity(key)
 
 
-def _identity(key: PrivateKeyTypes) -> Identity:
+def _identity(key: _PrivateKey) -> Identity:
     plain = key.private_bytes(*_OPENSSH, serialization.NoEncryption())
     return Identity(pyrage.ssh.Identity.from_buffer(plain))
 
 
-def _load_key(data: bytes, password: bytes | None) -> PrivateKeyTypes:
+def _load_key(data: bytes, password: bytes | None) -> _PrivateKey:
     if b"OPENSSH PRIVATE KEY" in data:
         return serialization.load_ssh_private_key(data, password)
     return serialization.load_pem_private_key(data, password)
 
 
-def _unlock(data: bytes, passphrase: str) -> PrivateKeyTypes:
+def _unlock(data: bytes, passphrase: str) -> _PrivateKey:
     """Try the passphrase as given, then as other keyboards and editors would have written it."""
     text = _encode(passphrase).decode(errors="surrogateescape")  # an ASCII locale leaves UTF-8 undecoded
     forms = (text, unicodedata.normalize("NFC", text), unicodedata.normalize("NFD", text))

@@ -143,6 +143,25 @@ def test_the_ca_file_is_trusted_for_a_proxy_too(scene: Scene, authority: str) ->
             assert reply.read(len(DATA) + 1) == DATA
 
 
+@pytest.mark.parametrize(
+    ("server", "header"),
+    [
+        ("mirror.example:80", "mirror.example"),
+        ("mirror.example:8080", "mirror.example:8080"),
+        ("[2001:db8::1]", "[2001:db8::1]"),
+        ("[2001:db8::1]:8080", "[2001:db8::1]:8080"),
+    ],
+)
+def test_a_proxy_is_told_the_server_as_in_a_url(server: str, header: str, authority: str) -> None:
+    proxy = fake.Site()
+    proxy.put(f"http://{header}/kubelet", DATA)
+    with fake.serving(proxy) as url:
+        web = HttpClient(authority, PATIENT, environ={"http_proxy": url})
+        with contextlib.closing(web), web.open(f"http://{server}/kubelet") as reply:
+            assert reply.status == 200
+    assert proxy.asked[0].headers["host"] == header
+
+
 def test_credentials_in_a_url_are_sent_and_the_path_is_escaped(scene: Scene) -> None:
     url = scene.url.replace("://", "://me:p%40ss@") + "/a b/\u00e4;v=1?x=%2F+y"
     with scene.web.open(url) as reply:

@@ -66,7 +66,7 @@ class Sshd:
         (folder / "sshd_config").write_text(config)
         self._addresses = config.count("ListenAddress")
         self._process: subprocess.Popen[bytes] | None = None
-        self._frozen: list[int] = []
+        self._frozen: list[tuple[int, bytes]] = []
 
     def make_key(self, name: str, passphrase: str = "") -> None:
         """Generate an Ed25519 key pair in the server's directory."""
@@ -102,12 +102,12 @@ class Sshd:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
         while self._frozen:
-            _end(self._frozen.pop())
+            _end(*self._frozen.pop())
 
     def freeze(self) -> None:
         """Make every session stall; the sockets stay open."""
         for pid in self.sessions():
-            self._frozen.append(os.pidfd_open(pid))
+            self._frozen.append((pid, _status(pid)[_START_TIME]))
             os.kill(pid, signal.SIGSTOP)
 
     def sessions(self) -> list[int]:
@@ -138,19 +138,27 @@ def running(folder: Path, name: str = "machine", more: str = "", environment: st
             sshd.stop()
 
 
-def _end(frozen: int) -> None:
-    """Kill a stopped process by its pidfd, because it outlives the session that would have ended it."""
-    with contextlib.suppress(ProcessLookupError):
-        signal.pidfd_send_signal(frozen, signal.SIGKILL)
-    os.close(frozen)
+_PARENT, _START_TIME = 1, 19
+
+
+def _status(pid: int) -> list[bytes]:
+    """Return the fields of /proc/PID/stat that follow the name."""
+    with io.FileIO(f"/proc/{pid}/stat") as stat:
+        return stat.read().rpartition(b")")[2].split()
+
+
+def _end(frozen: int, start_time: bytes) -> None:
+    """Kill a stopped process, which outlives its session, unless another one has taken its PID."""
+    with contextlib.suppress(OSError):
+        if _status(frozen)[_START_TIME] == start_time:
+            os.kill(frozen, signal.SIGKILL)
 
 
 def _below(parent: int) -> list[int]:
     children: dict[int, list[int]] = {}
     for pid in filter(str.isdigit, os.listdir("/proc")):  # noqa: PTH208 - pathlib is much slower
-        with contextlib.suppress(OSError), io.FileIO(f"/proc/{pid}/stat") as stat:
-            fields = stat.read().rpartition(b")")[2].split()
-            children.setdefault(int(fields[1]), []).append(int(pid))
+        with contextlib.suppress(OSError):
+            children.setdefault(int(_status(int(pid))[_PARENT]), []).append(int(pid))
     found = list(children.get(parent, ()))
     for pid in found:
         found.extend(children.get(pid, ()))

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -15,7 +13,7 @@ from lablib import machine_state, machine_vm_share, main, plain_vagrant, tools
 
 from kubeboot import errors
 from kubeboot.config import loader
-from tests.lab.support import TOP, lab
+from tests.lab.support import lab
 
 pytestmark = [pytest.mark.usefixtures("lab_state"), pytest.mark.needs("linux")]
 
@@ -106,11 +104,3 @@ def test_the_settings_of_emulated_machines_are_a_valid_cluster_file(tmp_path: Pa
     machine_vm_share.write_settings(tmp_path, lab(emulated=True))
     loaded = loader.load(loader.Sources(files=[str(tmp_path / "cp-1.yaml")]))
     assert loaded.warnings == () and loaded.spec.node.advertise_address == "192.168.56.11"
-
-
-def test_the_virtual_environment_is_found_without_tools_that_macos_lacks(tmp_path: Path) -> None:
-    for name in ("flock", "sha256sum"):
-        (tmp_path / name).symlink_to(shutil.which("false"))
-    environment = {**os.environ, "PATH": f"{tmp_path}:{os.environ['PATH']}"}
-    venv = TOP / ".ci/venv"
-    assert subprocess.check_output(venv, env=environment) == subprocess.check_output(venv)

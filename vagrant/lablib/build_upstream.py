@@ -6,6 +6,7 @@ import hashlib
 import shutil
 import tarfile
 import tempfile
+import urllib.error
 import urllib.request
 from collections.abc import Sequence
 from pathlib import Path
@@ -47,7 +48,9 @@ class Releases:
                 _download(url, published_sum(sums, Path(urlsplit(url).path).name), file)
                 for name in names:
                     _take(file, upstream.member.format(**_words(name, arch)), target / name)
-        except OSError:
+        except OSError as error:
+            if isinstance(error, urllib.error.HTTPError):
+                error.close()
             self._silent.add(site)
             return False
         return True

@@ -66,7 +66,7 @@ def find(host: HostView) -> Member | None:
 def _find(host: HostView) -> Member | None:
     authority, credentials, manifest, load_balancer, etcd_description, kubelet_conf, flags = (
         batch_reads.read_together(
-            lambda path=path: host.read(path)  # type: ignore[misc]
+            lambda path=path: host.read(path)
             for path in (
                 _AUTHORITY,
                 certificate.CURRENT_LINK,

@@ -58,7 +58,7 @@ def read_state(pod: Object) -> PodState:
     states = (
         each for container in status.get("containerStatuses", ()) for each in container["state"].values()
     )
-    cause = status if status.get("reason") else next(states, {})
+    cause: Object = status if status.get("reason") else next(states, {})
     return PodState(
         pod["metadata"]["name"],
         pod["spec"].get("nodeName", ""),

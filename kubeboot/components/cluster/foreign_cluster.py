@@ -61,7 +61,7 @@ def find(view: HostView) -> ForeignCluster | None:
 
 def _find(view: HostView) -> ForeignCluster | None:
     manifest, kubelet_conf, flags, credentials, _ = batch_reads.read_together(
-        lambda path=path: view.read(path)  # type: ignore[misc]
+        lambda path=path: view.read(path)
         for path in (
             API_SERVER,
             kubeconfig.PATH,

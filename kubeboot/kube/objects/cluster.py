@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 import json
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from typing import Any, Protocol, TypeVar, runtime_checkable
 
 import pydantic
@@ -247,7 +247,7 @@ _CONTROLLERS_TAINTS = "node.kubernetes.io/"
 
 
 @runtime_checkable
-class ApiWithClock(ApiView, Protocol):
+class ApiWithClock(ApiView, Hashable, Protocol):
     """Also reads the server's clock."""
 
     def clock(self) -> float | None: ...

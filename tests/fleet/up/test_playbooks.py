@@ -21,7 +21,13 @@ from kubeboot.inventory.model import Access, Inventory, Machine
 from tests.fakes import sshd as servers
 from tests.fakes.sshd import Sshd
 
-pytestmark = [pytest.mark.ssh, pytest.mark.slow]
+pytestmark = [
+    pytest.mark.ssh,
+    pytest.mark.slow,
+    # ansible-runner 2.4.3 opens its logs this way, and starts Ansible on a terminal for password prompts.
+    pytest.mark.filterwarnings(r"ignore:codecs.open\(\) is deprecated:DeprecationWarning:ansible_runner"),
+    pytest.mark.filterwarnings(r"ignore:.* is multi-threaded, use of forkpty:DeprecationWarning:pty"),
+]
 
 GOOD = """\
 - hosts: kube_node
