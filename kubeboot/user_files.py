@@ -25,6 +25,18 @@ def read(path: str | os.PathLike[str], max_bytes: int) -> bytes:
     return _within_limit(read_part(path, max_bytes + 1), max_bytes)
 
 
+def is_missing(path: str | os.PathLike[str]) -> bool:
+    """Return whether nothing is at a path. If that cannot be determined, reading the path names the cause.
+
+    `Path.exists` raises for a closed directory until Python 3.13, and since then takes its files as missing.
+    """
+    try:
+        os.stat(path)
+    except (OSError, ValueError) as error:
+        return isinstance(error, FileNotFoundError | NotADirectoryError | ValueError)
+    return False
+
+
 def read_argument(name: str, max_bytes: int) -> bytes:
     """Like `read`, but the name `-` means standard input."""
     if name != "-":

@@ -5,11 +5,17 @@ from __future__ import annotations
 import os
 import threading
 import tracemalloc
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
-from kubeboot import user_files
+from kubeboot import errors, user_files
+from kubeboot.config import loader
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.fleet.runs import hooks
+from kubeboot.inventory import ansible
+from kubeboot.inventory.model import Inventory
 
 
 def test_a_small_file_needs_little_memory_regardless_of_the_size_limit(tmp_path: Path) -> None:
@@ -54,3 +60,30 @@ def test_a_pipe_without_a_writer_is_an_error(tmp_path: Path, monkeypatch: pytest
 def test_a_path_that_is_not_a_file_raises_oserror(name: str) -> None:
     with pytest.raises(OSError, match=r"."):
         user_files.read(name, 10)
+
+
+def _load_default(path: Path) -> None:
+    loader.load(loader.Sources(default=path))
+
+
+def _load_addons(path: Path) -> None:
+    file = path.parent.parent / "cluster.yaml"
+    head = "apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\n"
+    file.write_text(f"{head}addonTemplates: {{directory: {file.parent}}}\n")
+    loader.load(loader.Sources(files=[str(file)]))
+
+
+def _load_hook(path: Path) -> None:
+    spec = ClusterSpec.model_validate({"hooks": {"before_host": str(path)}})
+    hooks.load(spec, Inventory("hosts", ()), print)
+
+
+@pytest.mark.parametrize("use", [_load_default, _load_addons, _load_hook, ansible.read])
+def test_a_file_that_cannot_be_looked_up_is_not_taken_as_missing(
+    use: Callable[[Path], object], tmp_path: Path
+) -> None:
+    """A loop of links stands for a closed directory, which would not stop root."""
+    (tmp_path / "loop").symlink_to("loop")
+    with pytest.raises(errors.ConfigInvalid) as raised:
+        use(tmp_path / "loop/addon.yaml")
+    assert "too many levels of symbolic links" in f"{raised.value.message}{raised.value.output}".lower()

@@ -73,7 +73,8 @@ def _read_addons(directory: str, report: _Report) -> dict[str, AddonTemplate]:
     """Read NAME/addon.yaml and NAME/objects.yaml.j2 for each directory in this one."""
     at: FieldPath = ("addonTemplates", "directory")
     try:
-        paths = sorted(p for p in pathlib.Path(directory).iterdir() if (p / addons.DESCRIPTION).exists())
+        entries = pathlib.Path(directory).iterdir()
+        paths = sorted(p for p in entries if not user_files.is_missing(p / addons.DESCRIPTION))
     except OSError as error:
         message = f"{directory} cannot be read: {(error.strerror or str(error)).lower()}"
         report.problems.append(Problem(at, message))

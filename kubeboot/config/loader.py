@@ -78,7 +78,9 @@ class LoadedConfig:
 
 def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
     """Load, merge and validate a configuration. Raise ConfigProblems with all problems."""
-    default = [str(sources.default)] if sources.default is not None and sources.default.exists() else []
+    default = (
+        [] if sources.default is None or user_files.is_missing(sources.default) else [str(sources.default)]
+    )
     read = sources.read or reader(sources.stdin)
     base = _read_all(default, read, purpose.ignored_kinds)
     named = _read_all(sources.files, read, purpose.ignored_kinds, sources.texts)

@@ -15,7 +15,7 @@ from concurrent.futures import Executor, Future
 from pathlib import Path
 from typing import Any
 
-from kubeboot import errors
+from kubeboot import errors, user_files
 from kubeboot.config import syntax
 from kubeboot.config.node import NODE_ROLES, Role
 from kubeboot.config.spec import NodeOptions, Taint
@@ -66,10 +66,12 @@ HostVariables = Mapping[str, Variables]
 
 def read(path: Path) -> Inventory:
     """Read the inventory at a path. Raise ConfigInvalid (KB_INVENTORY, KB_ANSIBLE) if it cannot be used."""
-    if not path.exists():
-        raise inventory_error(
-            str(path), "does not exist", "specify a file, a directory or a script with --inventory"
-        )
+    try:
+        path.stat()
+    except OSError as error:
+        problem = "does not exist" if user_files.is_missing(path) else f"cannot be read: {error.strerror}"
+        hint = "specify a file, a directory or a script with --inventory"
+        raise inventory_error(str(path), problem, hint) from None
     if ansible_messages.is_configuration(path):
         hint = f"pass it with `--config {shlex.quote(str(path))}` instead of --inventory"
         raise inventory_error(str(path), "is a cluster configuration, not an Ansible inventory", hint)

@@ -9,16 +9,18 @@ from __future__ import annotations
 import dataclasses
 import functools
 import hashlib
+import itertools
 import json
 import os
 import shlex
+import stat
 import tempfile
 import threading
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-from kubeboot import errors, timeouts
+from kubeboot import errors, timeouts, user_files
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, State, StepFinished, StepStarted
 from kubeboot.engine.plan import Plan
@@ -111,12 +113,18 @@ def load(
 
 def _find_playbook(hook: str, name: str, inventory: Inventory) -> Path:
     """Find a playbook relative to the current directory, or else to the inventory."""
-    path = Path(name).expanduser()
-    for candidate in (path, Path(inventory.source).parent / path):
-        if candidate.is_file():
-            return candidate.absolute()
+    path, problem = Path(name).expanduser(), f"no such playbook: {name}"
+    for candidate in itertools.filterfalse(
+        user_files.is_missing, (path, Path(inventory.source).parent / path)
+    ):
+        try:
+            if stat.S_ISREG(candidate.stat().st_mode):
+                return candidate.absolute()
+        except OSError as error:
+            problem = f"{candidate} cannot be read: {error.strerror}"
+            break
     raise errors.ConfigInvalid(
-        f"hooks.{hook}: no such playbook: {name}",
+        f"hooks.{hook}: {problem}",
         hint="specify a file relative to the current directory or to the inventory",
         reason="KB_HOOK",
     )
