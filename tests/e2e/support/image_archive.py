@@ -19,12 +19,14 @@ SHELL = lock.Record(
 _PACKAGES = ("busybox", "curl", "netcat-openbsd")
 
 
-def write(name: str, program: Path, directory: Path, tools: lock.Record | None = None) -> bytes:
+def write(
+    name: str, program: Path, directory: Path, tools: lock.Record | None = None, command: tuple[str, ...] = ()
+) -> bytes:
     """Return an image archive with the program as its entrypoint. `tools`: extra files from Debian."""
     path = f"/{program.name}"
     others = build_layers.nodes(tools, _debian_files(), {}, {}) if tools else {}
     files = {**others, path: build_layers.Node(program, 0o755)}
-    return write_files(lock.Image(name, entrypoint=(path,)), files, directory)
+    return write_files(lock.Image(name, entrypoint=(path,), command=command), files, directory)
 
 
 def write_busybox(name: str, directory: Path) -> bytes:

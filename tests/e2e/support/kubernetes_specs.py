@@ -20,7 +20,7 @@ SHARES = ("^(...)*(.|..)$", "^(...)*(..)?$", "^(...)*.?$")
 def prepare(lab: Lab, directory: Path) -> Path:
     """Build both programs, import the test image on all machines, and return the programs' directory."""
     programs = component_programs.build("conformance", **PROGRAMS)
-    data = image_archive.write(IMAGE, programs / "agnhost", directory, image_archive.SHELL)
+    data = image_archive.write(IMAGE, programs / "agnhost", directory, image_archive.SHELL, ("pause",))
     for machine in lab.machines:
         machine.run("/usr/local/bin/ctr", "-n", "k8s.io", "images", "import", "-", stdin=data)
     return programs
