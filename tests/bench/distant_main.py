@@ -146,7 +146,7 @@ def prepared(tree: Path) -> Iterator[Workstation]:
         direct = ",".join(machine.address for machine in nodes)
         own = {"HOME": str(home), "NO_PROXY": direct, "no_proxy": direct}
         own |= {f"XDG_{kind}_HOME": str(home / kind.lower()) for kind in ("CACHE", "CONFIG", "STATE")}
-        own["PYTHONPATH"] = str(_install(tree, home / "installed", sites.code / _LOCK))
+        own["PYTHONPATH"] = earlier.python_path(tree, _install(tree, home / "installed", sites.code / _LOCK))
         environment = machines.workstation(**sites.workstation(home) | own)
         connection = stack.enter_context(link.connected(name, ROUND_TRIP, UPLINK))
         yield Workstation(connection, home, environment, tuple(flags))

@@ -14,6 +14,7 @@ from typing import Any
 
 from tests.bench import failover_cluster, fleet_playbook, machines
 from tests.bench.machines import LAB, TOP, Failed, Machine
+from tests.e2e.support import earlier
 
 NOTHING, FASTER, JOIN = 5.0, 10.0, 1.2
 INVENTORY = TOP / "inventories" / "lab"
@@ -51,7 +52,7 @@ def measure(workers: int, samples: int) -> dict[str, Any]:
 
 def kubeboot(lab: str, *argv: str, stdin: str = "", tree: Path = TOP) -> float:
     """Run a kubeboot command as a user would on a workstation, and return its duration in seconds."""
-    environment = machines.workstation(KUBEBOOT_LAB=lab, PYTHONPATH=str(tree))
+    environment = machines.workstation(KUBEBOOT_LAB=lab, PYTHONPATH=earlier.python_path(tree))
     command = (sys.executable, "-P", "-m", "kubeboot", *argv, "-i", str(INVENTORY))
     began = time.monotonic()
     done = subprocess.run(command, env=environment, input=stdin, capture_output=True, text=True, check=False)

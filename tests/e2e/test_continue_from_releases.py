@@ -105,7 +105,7 @@ class Version:
         env = {
             "PATH": os.defpath,
             "HOME": str(self.home),
-            "PYTHONPATH": str(self.tree),
+            "PYTHONPATH": earlier.python_path(self.tree),
             "KUBEBOOT_TIMEOUT_SCALE": os.environ.get("KUBEBOOT_TIMEOUT_SCALE", "1"),
             **restoring.PASSPHRASE,
         }

@@ -6,10 +6,11 @@ import dataclasses
 import os
 import shutil
 import subprocess
+import sysconfig
 import tempfile
 from pathlib import Path
 
-from lablib import build, cache, lock, machine_state
+from lablib import build, cache, lock, machine_share, machine_state
 
 from kubeboot.artifacts import bundle_writer
 from kubeboot.artifacts.bundle import Bundle
@@ -26,6 +27,8 @@ BEFORE_NEW_PINS = "ce20b4fd"
 OLD_PATCH = "v1.37.1"
 BEFORE_IDENTITY = "874e1e2c"
 """This commit has backups, but its clusters have no cluster ID."""
+BEFORE_PYTHON_VERSION = "b3a536a4"
+"""The last commit without .python-version. Its libraries serve all before it, which may lack wheels today."""
 SNAPSHOT = "/root/earlier.db"
 KUBEBOOT = ("python3", "/root/kubeboot.pyz")
 CONFIG = "/root/cluster.yaml"
@@ -150,6 +153,16 @@ def _check_out(commit: str, into: Path) -> Path:
 def source(commit: str) -> Path:
     """Return this commit's source tree."""
     return cache.cached("earlier-source", commit, lambda into: _check_out(commit, into)) / "tree"
+
+
+def python_path(tree: Path, code: Path | None = None) -> str:
+    """Return the PYTHONPATH for a source tree, or for `code` that was built from it.
+
+    It includes the libraries that the tree has locked, because an earlier kubeboot may fail with today's.
+    """
+    locking = tree if (tree / ".python-version").exists() else source(BEFORE_PYTHON_VERSION)
+    libraries = machine_share.packages(locking, machine_share.Python(sysconfig.get_python_version()))
+    return f"{code or tree}{os.pathsep}{libraries}"
 
 
 def package(commit: str) -> Path:
