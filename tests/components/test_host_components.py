@@ -308,15 +308,16 @@ def test_images_that_other_steps_wait_for_are_imported_first_with_limited_parall
     )
     made = plan(*(s for s in steps(FakeSource()) if s.id != "etcd/manifest"), waits_for_apiserver)
     run(made, {"cp-1": HostContext(Target(host, NoApi()), journal)}, events.append).raise_for_failure()
-    running, most, order = 0, 0, []
-    for event in events:
-        if getattr(event, "step", "").startswith("images/"):
-            running += 1 if isinstance(event, StepStarted) else -1
-            most = max(most, running)
-            order += [event.step.removeprefix("images/")] if isinstance(event, StepStarted) else []
-    assert most == containerd.PARALLEL_IMPORTS
-    assert order[0] == "look"
-    assert order[1] == "kube-apiserver"
+    lane_of = {step.id: step.needed_semaphores() for step in made.steps if step.id.startswith("images/")}
+    imports = [e for e in events if isinstance(e, StepStarted | StepFinished) and e.step in lane_of]
+    assert [event.step for event in imports[:2]] == ["images/look"] * 2
+    # Each lane has its own thread, so only the events of one lane have a defined order.
+    lanes: dict[object, list[str]] = {}
+    for event in imports[2:]:
+        lanes.setdefault(frozenset(lane_of[event.step]), []).append(event.step)
+    assert len(lanes) == containerd.PARALLEL_IMPORTS
+    assert all(lane[::2] == lane[1::2] for lane in lanes.values()), "each import ends before the next starts"
+    assert "images/kube-apiserver" in {lane[0] for lane in lanes.values()}
 
 
 def test_import_lanes_get_about_the_same_total_size() -> None:
