@@ -318,9 +318,14 @@ def test_markers_are_evaluated_for_the_target() -> None:
 
 
 def test_a_wheel_with_a_data_directory_is_refused(tmp_path: Path) -> None:
-    own = wheel(tmp_path, "kubeboot-1-py3-none-any.whl", {"kubeboot-1.data/scripts/x": ""})
+    own = wheel(tmp_path, "kubeboot-1-py3-none-any.whl", {"kubeboot-1.data/purelib/x": ""})
     with pytest.raises(SystemExit, match="to be moved"):
         pyz.build(own, {THIS: ()}, tmp_path / "x.pyz")
+
+
+def test_the_scripts_of_a_library_are_no_obstacle(tmp_path: Path) -> None:
+    """jsonpointer has one, which kubeboot never runs."""
+    pyz._check(wheel(tmp_path, "library-1-py3-none-any.whl", {"library-1.data/scripts/x": ""}))
 
 
 def test_the_start_up_code_has_nothing_that_python_3_6_rejects(packed: Path) -> None:

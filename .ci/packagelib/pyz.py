@@ -71,9 +71,10 @@ def _contents(members: Mapping[str, bytes], tags: Iterable[str]) -> bytes:
 
 
 def _check(wheel: Path) -> None:
-    """A wheel is unpacked as it is: what an installer would have to move is refused."""
+    """A wheel is unpacked as it is: what an installer would have to move is refused, except scripts."""
     with zipfile.ZipFile(wheel) as archive:
-        if moved := [name for name in archive.namelist() if ".data/" in name]:
+        needed = (name for name in archive.namelist() if ".data/scripts/" not in name)
+        if moved := [name for name in needed if ".data/" in name]:
             raise SystemExit(f"error: {wheel.name} holds files to be moved: {moved[0]}")
 
 

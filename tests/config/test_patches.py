@@ -115,13 +115,17 @@ REFUSED = [
     ("json", "[{op: put, path: /a}]", "`put` is not one of add, remove"),
     ("json", "[{op: add, path: a, value: 1}]", "is not a pointer"),
     ("json", "[{op: add, path: /a}]", "has no `value`"),
-    ("json", "[{op: remove, path: /spec/no}]", "`no` of /spec/no does not exist"),
-    ("json", "[{op: remove, path: ''}]", "the whole document cannot be removed"),
-    ("json", "[{op: replace, path: /spec/no, value: 1}]", "`no` of /spec/no does not exist"),
-    ("json", "[{op: add, path: /spec/containers/2, value: 1}]", "`2` is not a valid index in a list of 1"),
-    ("json", "[{op: add, path: /spec/containers/01, value: 1}]", "`01` is not a valid index"),
-    ("json", "[{op: add, path: /kind/a, value: 1}]", "`a` cannot be added"),
-    ("json", "[{op: move, from: /spec, path: /spec/a}]", "cannot be moved into itself"),
+    ("json", "[{op: remove, path: /spec/no}]", "`/spec/no` is not an existing field"),
+    ("json", "[{op: remove, path: ''}]", "is not an existing field"),
+    ("json", "[{op: replace, path: /spec/no, value: 1}]", "`/spec/no` is not an existing field"),
+    ("json", "[{op: add, path: /spec/containers/2, value: 1}]", "`/spec/containers/2` is not a place"),
+    ("json", "[{op: add, path: /spec/containers/01, value: 1}]", "`/spec/containers/01` is not a place"),
+    ("json", "[{op: add, path: /kind/a, value: 1}]", "`/kind/a` is not a place"),
+    ("json", "[{op: move, from: /spec, path: /spec/a}]", "in a mapping or list outside it"),
+    ("json", "[{op: copy, path: /a}]", "has no `from`"),
+    ("json", "[{op: copy, from: /no, path: /a}]", "`/no` does not exist"),
+    ("json", "[{op: add, path: /a~b, value: 1}]", "~0 for each ~"),
+    ("json", "[{op: append, path: /kind, value: s}]", "`append` is not one of"),
     (
         "json",
         "[{op: test, path: /kind, value: Node}]",
@@ -178,6 +182,33 @@ RFC_6902 = [
 @pytest.mark.parametrize(("target", "operations", "wanted"), RFC_6902, ids=range(len(RFC_6902)))
 def test_json_patch(target: object, operations: object, wanted: object) -> None:
     assert json_patch.patch(target, operations) == wanted
+
+
+def test_a_replaced_key_moves_to_the_end_so_that_existing_manifests_keep_their_bytes() -> None:
+    assert list(json_patch.patch({"a": 1, "b": 2}, [{"op": "replace", "path": "/a", "value": 3}])) == [
+        "b",
+        "a",
+    ]
+
+
+def test_true_is_not_the_number_one() -> None:
+    with pytest.raises(ValueError, match="does not have the value"):
+        json_patch.patch({"a": [True]}, [{"op": "test", "path": "/a", "value": [1]}])
+
+
+pointers = st.lists(st.sampled_from(["a", "b", "0", "1", "-", "-1", ""]), max_size=3).map(
+    lambda parts: "".join(f"/{part}" for part in parts)
+)
+
+
+@given(st.sampled_from(["add", "remove", "replace", "move", "copy", "test"]), pointers, pointers)
+def test_a_failed_operation_reveals_no_value(name: str, path: str, source: str) -> None:
+    target = {"a": ["secret", {"b": None}], "b": "secret"}
+    try:
+        json_patch.patch(target, [{"op": name, "path": path, "from": source, "value": "secret too"}])
+    except ValueError as error:
+        assert "secret" not in str(error)
+    assert target == {"a": ["secret", {"b": None}], "b": "secret"}
 
 
 RFC_7386 = [

@@ -30,17 +30,12 @@ class Container:
 def execute(session: http.Session, container: Container, command: Sequence[str], timeout: float) -> str:
     """Return the standard output of a command that succeeds, and is never silent for `timeout` seconds."""
     channels: dict[int, bytes] = collections.defaultdict(bytes)
-    path, messages = (
-        container.path("exec", command=command, stdout="true", stderr="true"),
-        websocket.Messages(),
-    )
+    path = container.path("exec", command=command, stdout="true", stderr="true")
     with session.upgrade(path, websocket.headers()) as stream:
-        while not channels[_STATUS] and (data := stream.read(websocket.CHUNK, timeout)):
-            for kind, content in messages.feed(data):
-                if kind == websocket.PING:
-                    stream.write(websocket.message(websocket.PONG, content), timeout)
-                elif kind == websocket.BINARY and content:
-                    channels[content[0]] += content[1:]
+        connection = websocket.Connection(lambda frame: stream.write(frame, timeout))
+        while not channels[_STATUS] and not connection.is_closed:
+            for content in connection.receive(stream.read(websocket.CHUNK, timeout)):
+                channels[content[0]] += content[1:]
             if sum(map(len, channels.values())) > http.MAX_ANSWER:
                 raise TooLarge(http.MAX_ANSWER)
     status = http.json_object(channels[_STATUS]) or {"message": "the connection was closed"}

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from kubeboot import errors
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.clients.http import Session
-from kubeboot.kube.clients.websocket import BINARY, CHUNK, CLOSE, PING, PONG, Messages, headers, message
+from kubeboot.kube.clients.websocket import CHUNK, Connection, headers
 from kubeboot.kube.objects.endpoint_slices import ready_endpoints
 
 if TYPE_CHECKING:
@@ -80,28 +80,21 @@ def forward(session: Session, place: PodPort, client: socket.socket) -> None:
 def _relay(
     client: socket.socket, stream: httpcore2.NetworkStream, send_to_client: Callable[[bytes], None]
 ) -> None:
-    server, messages, begun = stream.get_extra_info("socket"), Messages(), set[int]()
-    while True:
+    server, connection, begun = stream.get_extra_info("socket"), Connection(stream.write), set[int]()
+    while not connection.is_closed:
         has_more = isinstance(server, ssl.SSLSocket) and server.pending()
         ready = [server] if has_more else select.select([client, server], [], [])[0]
         if client in ready:
             data = client.recv(CHUNK)
             if not data:
-                stream.write(message(CLOSE, b""))
+                connection.close()
                 return
-            stream.write(message(BINARY, bytes([_DATA]) + data))
+            connection.send(bytes([_DATA]) + data)
         if server in ready:
-            data = stream.read(CHUNK)
-            if not data:
-                return
-            for kind, content in messages.feed(data):
-                if kind == CLOSE:
-                    return
-                if kind == PING:
-                    stream.write(message(PONG, content))
-                elif content and content[0] in begun:
-                    if content[0] == _ERROR:
-                        raise errors.Unreachable(content[1:].decode(errors="replace").strip())
-                    send_to_client(content[1:])
+            for content in connection.receive(stream.read(CHUNK)):
+                if content[0] not in begun:
+                    begun.add(content[0])
+                elif content[0] == _ERROR:
+                    raise errors.Unreachable(content[1:].decode(errors="replace").strip())
                 else:
-                    begun.update(content[:1])
+                    send_to_client(content[1:])

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import base64
 import os
-import struct
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from kubeboot import errors
 
-BINARY, CLOSE, PING, PONG = 2, 8, 9, 10
 CHUNK = 1 << 16
+_NORMAL_CLOSURE = 1000
 _MAX_MESSAGE = 16 << 20
 """Bytes. Kubelets send 32 KiB at a time."""
 
@@ -27,45 +26,38 @@ def headers() -> dict[str, str]:
     }
 
 
-def message(kind: int, content: bytes) -> bytes:
-    """Return a client's message in one frame. Clients mask theirs, so that no proxy takes them for HTTP."""
-    size = len(content)
-    if size < 126:
-        head = struct.pack("!BB", 0x80 | kind, 0x80 | size)
-    elif size < 1 << 16:
-        head = struct.pack("!BBH", 0x80 | kind, 0x80 | 126, size)
-    else:
-        head = struct.pack("!BBQ", 0x80 | kind, 0x80 | 127, size)
-    mask = os.urandom(4)
-    whole = int.from_bytes(mask * (size // 4 + 1), "big") >> 8 * (4 - size % 4)
-    return head + mask + (int.from_bytes(content, "big") ^ whole).to_bytes(size, "big")
+class Connection:
+    """The client's end of an open WebSocket. It writes its frames with `write`, and answers pings."""
 
+    def __init__(self, write: Callable[[bytes], None]) -> None:
+        from wsproto import connection, events  # imported late, because most commands open no WebSocket
 
-class Messages:
-    """The messages in a server's bytes, which come in pieces. A message can have several frames."""
+        self._write, self._events = write, events
+        self._protocol = connection.Connection(connection.CLIENT)
+        self._message = b""
+        self.is_closed = False
 
-    def __init__(self) -> None:
-        self._received = b""
-        self._begun: tuple[int, bytes] = (0, b"")
+    def send(self, content: bytes) -> None:
+        """Send a binary message."""
+        self._write(self._protocol.send(self._events.BytesMessage(content)))
 
-    def feed(self, data: bytes) -> Iterator[tuple[int, bytes]]:
-        """Return each message that is complete now: its kind, and its content."""
-        self._received += data
-        while len(self._received) >= 2:
-            first, size = self._received[0], self._received[1] & 0x7F
-            start = {126: 4, 127: 10}.get(size, 2)
-            if start > 2 and len(self._received) >= start:
-                size = int.from_bytes(self._received[2:start], "big")
-            if size > _MAX_MESSAGE:
-                raise errors.Unreachable("the API server sent a message that is too large")
-            if len(self._received) < start + size:
+    def close(self) -> None:
+        """Tell the server that no more messages follow."""
+        self._write(self._protocol.send(self._events.CloseConnection(_NORMAL_CLOSURE)))
+
+    def receive(self, data: bytes) -> Iterator[bytes]:
+        """Yield each message that these bytes complete. No bytes, or an invalid frame, end the connection."""
+        self._protocol.receive_data(data or None)
+        for event in self._protocol.events():
+            if isinstance(event, self._events.CloseConnection):
+                self.is_closed = True
                 return
-            content, self._received = self._received[start : start + size], self._received[start + size :]
-            kind = first & 0x0F
-            if kind >= CLOSE:
-                yield kind, content
-                continue
-            self._begun = (kind or self._begun[0], self._begun[1] + content)
-            if first & 0x80:
-                whole, self._begun = self._begun, (0, b"")
-                yield whole
+            if isinstance(event, self._events.Ping):
+                self._write(self._protocol.send(event.response()))
+            elif isinstance(event, self._events.BytesMessage):
+                self._message += event.data
+                if len(self._message) > _MAX_MESSAGE:
+                    raise errors.Unreachable("the API server sent a message that is too large")
+                if event.message_finished and self._message:
+                    message, self._message = self._message, b""
+                    yield message

@@ -11,9 +11,9 @@ from collections.abc import Iterator, Mapping
 import pytest
 
 from kubeboot import errors, http_backend
-from kubeboot.kube.clients import port_forward
+from kubeboot.kube.clients import pod_exec, port_forward
 from kubeboot.kube.clients.port_forward import PodPort
-from kubeboot.kube.clients.websocket import Messages, message
+from kubeboot.kube.clients.websocket import Connection
 from tests.fakes.api import FakeApi
 
 PLACE = PodPort("web", "web-1", 8080)
@@ -54,16 +54,27 @@ def unmasked(frame: bytes) -> bytes:
     return frame[:1] + bytes([frame[1] & 0x7F]) + frame[2:start] + plain
 
 
-@pytest.mark.parametrize("size", [0, 1, 3, 125, 126, 65535, 65536, 70001])
+@pytest.mark.parametrize("size", [1, 3, 125, 126, 65535, 65536, 70001])
 def test_a_message_of_any_size_is_reassembled_from_fragments(size: int) -> None:
     content = bytes(n % 251 for n in range(size))
-    data, messages = unmasked(message(2, content)) * 2, Messages()
+    sent: list[bytes] = []
+    connection = Connection(sent.append)
+    connection.send(content)
+    data = unmasked(sent[0]) * 2
     pieces = (data[start : start + 1000] for start in range(0, len(data), 1000))
-    assert [found for piece in pieces for found in messages.feed(piece)] == [(2, content)] * 2
+    assert [found for piece in pieces for found in connection.receive(piece)] == [content] * 2
 
 
-def test_a_ping_between_the_frames_of_a_message() -> None:
-    assert list(Messages().feed(b"\x02\x01a\x89\x01p\x80\x01b")) == [(9, b"p"), (2, b"ab")]
+def test_a_ping_between_the_frames_of_a_message_is_answered() -> None:
+    sent: list[bytes] = []
+    assert list(Connection(sent.append).receive(b"\x02\x01a\x89\x01p\x80\x01b")) == [b"ab"]
+    assert list(map(unmasked, sent)) == [b"\x8a\x01p"]
+
+
+@pytest.mark.parametrize("data", [b"", b"\x88\x00", b"\x88\x02\x03\xe8\x89\x00", b"\x83\x00"])
+def test_the_end_a_close_frame_or_an_invalid_frame_closes_the_connection(data: bytes) -> None:
+    connection = Connection(pytest.fail)
+    assert not list(connection.receive(data)) and connection.is_closed
 
 
 class Server:
@@ -91,9 +102,8 @@ class Server:
         if self.problem:
             sock.sendall(bytes([0x82, len(self.problem) + 1, 1]) + self.problem)
         while frame := sock.recv(100):
-            kind, content = next(Messages().feed(unmasked(frame)))
-            if kind == 2:
-                answer = b"\x00heard: " + content[1:]
+            if frame[0] == 0x82:
+                answer = b"\x00heard: " + unmasked(frame)[3:]
                 sock.sendall(bytes([0x82, len(answer)]) + answer)
                 if self.last_words:
                     sock.sendall(bytes([0x82, len(self.last_words) + 1, 1]) + self.last_words)
@@ -126,10 +136,33 @@ def test_an_error_after_the_pods_first_data_only_closes_the_connection() -> None
 
 def test_an_oversized_message_is_rejected() -> None:
     with pytest.raises(errors.Unreachable, match="too large"):
-        list(Messages().feed(b"\x82\x7f" + (1 << 40).to_bytes(8, "big")))
+        list(Connection(pytest.fail).receive(b"\x82\x7f" + (1 << 40).to_bytes(8, "big") + bytes(17 << 20)))
 
 
 def test_the_kubelets_error_is_reported() -> None:
     client, ours = socket.socketpair()
     with client, ours, pytest.raises(errors.Unreachable, match="connection refused"):
         port_forward.forward(Server(b"connection refused\n"), PLACE, ours)  # type: ignore[arg-type]
+
+
+class Kubelet:
+    """A fake API server that answers a command with these frames, and then closes the connection."""
+
+    def __init__(self, frames: bytes) -> None:
+        self.frames = frames
+
+    @contextlib.contextmanager
+    def upgrade(self, path: str, headers: Mapping[str, str]) -> Iterator[http_backend.Stream]:
+        ours, theirs = socket.socketpair()
+        with ours, theirs:
+            theirs.sendall(self.frames)
+            theirs.shutdown(socket.SHUT_WR)
+            yield http_backend.Stream(ours)
+
+
+def test_a_command_returns_its_output_only_with_the_status_of_success() -> None:
+    output, status = b"\x82\x01\x01\x82\x00\x89\x00\x82\x03\x01hi", b'\x82\x15\x03{"status":"Success"}'
+    container = pod_exec.Container("web", "web-1", "web")
+    assert pod_exec.execute(Kubelet(output + status), container, ["echo"], 5) == "hi"  # type: ignore[arg-type]
+    with pytest.raises(errors.KubebootError, match="the connection was closed"):
+        pod_exec.execute(Kubelet(output), container, ["echo"], 5)  # type: ignore[arg-type]
