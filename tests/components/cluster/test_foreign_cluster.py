@@ -10,7 +10,7 @@ from kubeboot.components.kubelet.kubeconfig import PATH as KUBELET_CONF
 from kubeboot.engine import journal
 from kubeboot.host.model import Process
 from kubeboot.steps.restarts import API_SERVER
-from tests.fakes.earlier import revive
+from tests.fakes.datacentre import earlier
 from tests.fakes.host import FakeHost
 
 pytestmark = pytest.mark.sim
@@ -56,8 +56,8 @@ def test_the_description_names_the_role_of_a_kubeadm_machine(host: FakeHost, sai
 
 
 def test_a_machine_of_an_earlier_kubeboot_is_not_foreign_even_without_its_journal() -> None:
-    for name in ("cp-1", "worker-1"):
-        host = revive(name).host
+    for name in ("cp-1", "w-1"):
+        host = earlier.revived(earlier.V0_1)[name]
         assert foreign_cluster.find(host) is None
         host.files.pop(journal.PATH, None)
         assert foreign_cluster.find(host) is None

@@ -12,7 +12,7 @@ from kubeboot.engine.step import Target
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import NoApi
 from tests.components.control_plane.test_control_plane import MANIFEST, NODE, all_steps, machine
-from tests.fakes import earlier
+from tests.fakes.datacentre import earlier
 from tests.fakes.entries import File
 from tests.fakes.host import FakeHost
 
@@ -129,7 +129,7 @@ def test_a_repaired_input_file_is_not_an_edit_and_still_restarts_a_patched_pod()
 
 
 def test_a_manifest_of_an_earlier_kubeboot_is_not_an_edit() -> None:
-    host = earlier.revive().host
+    host = earlier.revived(earlier.V0_1)["cp-1"]
     for step in all_steps(ClusterSpec()).values():
         if isinstance(step, EnsureStaticPod) and step.pod.name in static_pod_edits.SECTIONS:
             assert static_pod_edits.find_edits(step.pod, host) is None, step.pod.name

@@ -73,15 +73,19 @@ def settle(
         centre.count_replicas()
 
 
+def create_built_in_objects(store: Store) -> None:
+    for name in ("default", "kube-system", "kube-public", "kube-node-lease"):
+        store.ensure("v1", "Namespace", {"name": name})
+    for name in ("cluster-admin", "system:kube-controller-manager", "system:kube-scheduler"):
+        for kind in ("ClusterRole", "ClusterRoleBinding"):
+            store.ensure("rbac.authorization.k8s.io/v1", kind, {"name": name})
+    for name in ("view", "edit", "admin"):
+        store.ensure("rbac.authorization.k8s.io/v1", "ClusterRole", {"name": name})
+
+
 def _publish_api_servers(store: Store, servers: list[ApiServer]) -> None:
     if not store.tables["namespaces"]:
-        for name in ("default", "kube-system", "kube-public", "kube-node-lease"):
-            store.ensure("v1", "Namespace", {"name": name})
-        for name in ("cluster-admin", "system:kube-controller-manager", "system:kube-scheduler"):
-            for kind in ("ClusterRole", "ClusterRoleBinding"):
-                store.ensure("rbac.authorization.k8s.io/v1", kind, {"name": name})
-        for name in ("view", "edit", "admin"):
-            store.ensure("rbac.authorization.k8s.io/v1", "ClusterRole", {"name": name})
+        create_built_in_objects(store)
     addresses = sorted(each.flags.get("advertise-address", each.machine.address) for each in servers)
     store.ensure(
         "discovery.k8s.io/v1",

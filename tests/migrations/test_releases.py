@@ -1,0 +1,203 @@
+"""Today's commands on the clusters that earlier releases have created."""
+
+from __future__ import annotations
+
+import functools
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from kubeboot import render
+from tests.fakes.api import merge
+from tests.fakes.datacentre import earlier
+from tests.fakes.datacentre.clusters import Cluster, Report
+from tests.fakes.datacentre.earlier import V0_1, V1_3, V1_4
+from tests.migrations import states
+from tests.migrations.states import State, Tolerated
+from tests.variants import long
+
+pytestmark = [pytest.mark.sim, pytest.mark.slow]
+
+RELEASES = (V1_4, V1_3, V0_1)
+FORMER_DEFAULTS: dict[str, dict[str, Any]] = {
+    V1_4: {},
+    V1_3: {"addons": {"victoria-metrics": {"restricted": False}}},
+    V0_1: {
+        "kubernetesVersion": "v1.37.1",
+        "profile": "kubeadm",
+        "compatibility": False,
+        "apiServer": {"encryptSecrets": False},
+        "artifacts": {"delivery": "push"},
+        "certificates": {"algorithm": "ECDSA-P256"},
+        "networking": {"restrictPorts": False, "restrictMetrics": False},
+    },
+}
+"""The settings that a release's cluster has without naming them, and that a new cluster must be given."""
+TOLERATED: dict[str, tuple[Tolerated, ...]] = {
+    V1_4: (),
+    # A new cluster stores the former defaults, which an old one has by omitting them.
+    V1_3: (Tolerated(".*addon-victoria-metrics", r'[-+] *"options": "(\{\}|restricted: false)'),),
+    V0_1: (
+        Tolerated(r".*kubeboot-config(\.yaml)?", r"\+ *(compatibility|restrictPorts|restrictMetrics): false"),
+        # A new comment is not worth a restart of the kubelets or of kube-proxy.
+        Tolerated(r".*/(kubelet\.service|10-kubeadm\.conf|kube-proxy)", r"[-+]# .*"),
+        # The next Kubernetes upgrade makes these two programs use their new serving certificates.
+        Tolerated(r".*kube-(controller-manager|scheduler)(\.yaml)?", r"\+.*--cert-dir=.*"),
+        # The images of the former pins are left to the kubelet's garbage collection.
+        Tolerated(r"\S+ image .*", "extra"),
+        # Only `init` and `join`, which created this cluster, note that they have verified their source.
+        Tolerated(r"\S+ file /var/lib/kubeboot/verified", "extra"),
+        # The journal has no checksums to tell replaced files from edited ones, so copies are saved.
+        Tolerated(r"\S+ (dir|file) /var/lib/kubeboot/edits.*", "extra"),
+    ),
+}
+
+
+def run(cluster: Cluster, line: str, **options: Any) -> Report:
+    """Run a command with the Cluster file that the operator has had since the release."""
+    return cluster.run_on("workstation", f"{line} --config cluster.yaml", **options)
+
+
+def up(cluster: Cluster, flags: str = "") -> Report:
+    report = run(cluster, f"up {flags}")
+    report.require_success()
+    cluster.centre.run_timers()
+    return report
+
+
+def settings_of(cluster: Cluster) -> dict[str, Any]:
+    return dict(render.load(Path(cluster.centre.directory, "cluster.yaml").read_bytes()))
+
+
+def running(commit: str) -> Cluster:
+    """Return the release's cluster with an application."""
+    cluster = earlier.revived(commit)
+    cluster.deploy()
+    return cluster
+
+
+@functools.cache
+def _updated(commit: str) -> tuple[Cluster, Report]:
+    cluster = running(commit)
+    return cluster, up(cluster)
+
+
+def updated(commit: str) -> Cluster:
+    """Return the release's cluster after today's first `up`."""
+    return _updated(commit)[0].fork()
+
+
+@functools.cache
+def updated_state(commit: str) -> State:
+    return states.read(updated(commit))
+
+
+def created_today(commit: str) -> Cluster:
+    """Return a new cluster with the machines and the settings of the release's."""
+    cluster, settings = earlier.unused(commit), settings_of(earlier.revived(commit))
+    settings.pop("clusterID", None)
+    cluster.centre.write("cluster.yaml", json.dumps(merge(settings, FORMER_DEFAULTS[commit])))
+    up(cluster)
+    cluster.deploy()
+    return cluster
+
+
+def repeat_init_and_join(cluster: Cluster) -> list[Report]:
+    """Update the cluster without SSH, and without any settings."""
+    reports = [cluster.run_on("cp-1", "init").require_success()]
+    join = reports[0].last["joinCommand"].removeprefix("kubeboot ")
+    for name in cluster.names[1:]:
+        role = "--control-plane" if name.startswith("cp-") else ""
+        reports.append(cluster.run_on(name, f"{join} {role}").require_success())
+    cluster.centre.run_timers()
+    return reports
+
+
+def keys(cluster: Cluster) -> set[tuple[str, str, bytes]]:
+    files = ((name, path, file.data) for name in cluster.names for path, file in cluster[name].files.items())
+    return {each for each in files if "/pki/" in each[1]}
+
+
+@pytest.mark.parametrize("commit", RELEASES)
+def test_up_reaches_the_state_of_a_new_cluster(commit: str) -> None:
+    found = states.differences(updated_state(commit), states.read(created_today(commit)))
+    assert states.unexplained(found, TOLERATED[commit]) == {}
+    needless = [each for each in TOLERATED[commit] if states.unexplained(found, [each]) == found]
+    assert needless == []
+
+
+@pytest.mark.parametrize("commit", RELEASES)
+def test_up_keeps_the_keys_and_the_operators_files(commit: str) -> None:
+    before, after = earlier.revived(commit), updated(commit)
+    assert keys(before) <= keys(after)
+    assert settings_of(after) == settings_of(before)
+    if commit != V0_1:
+        assert after.run_on("workstation", "status --kubeconfig kubeconfig").last["healthy"]
+
+
+@pytest.mark.parametrize("commit", RELEASES)
+def test_a_second_up_changes_nothing(commit: str) -> None:
+    assert up(updated(commit)).changed == set()
+
+
+@pytest.mark.parametrize("commit", [V1_4, V1_3])
+def test_up_restarts_no_control_plane_kubelet_runtime_or_application(commit: str) -> None:
+    def applications(cluster: Cluster) -> set[str]:
+        return {e.id for name in cluster.names for e in cluster[name].pod_containers.values() if e.workload}
+
+    assert _updated(commit)[1].disruptions == []
+    assert len(applications(running(commit))) == 3
+    assert applications(updated(commit)) == applications(running(commit))
+
+
+def test_up_from_the_last_release_replaces_no_pod() -> None:
+    assert updated(V1_4).store.tables["pods"].keys() == running(V1_4).store.tables["pods"].keys()
+
+
+@pytest.mark.parametrize("commit", [V0_1, long(V1_3), V1_4])
+def test_init_and_join_do_the_same_as_up(commit: str) -> None:
+    cluster = running(commit)
+    repeat_init_and_join(cluster)
+    tolerated = (
+        Tolerated(r"\S+ file /var/lib/kubeboot/verified", "extra"),
+        Tolerated("secrets kube-system/bootstrap-token-.*", "extra"),
+        Tolerated("configmaps kube-public/cluster-info", '- *"jws-kubeconfig-.*'),
+        # Only `up` stores the list of machines, and vouches for a worker's address.
+        Tolerated("secrets kube-system/kubeboot-fleet", r'missing|\+ *"node_uid".*'),
+        Tolerated("nodes w-1", r'\+ *"kubeboot.node-restriction.kubernetes.io/address".*'),
+    )
+    assert (
+        states.unexplained(states.differences(states.read(cluster), updated_state(commit)), tolerated) == {}
+    )
+    assert [each.last["changed"] for each in repeat_init_and_join(cluster)[1:]] == [0] * len(
+        cluster.names[1:]
+    )
+
+
+def test_the_first_run_can_change_a_setting() -> None:
+    cluster = earlier.revived(V0_1)
+    config = cluster.centre.config("", kubelet={"maxPods": 70})
+    cluster.run_on("cp-1", f"init --config {config}").require_success()
+    assert cluster["cp-1"].programs["kubelet"].config["maxPods"] == 70
+
+
+def test_status_and_doctor_work_before_the_update() -> None:
+    cluster = earlier.revived(V0_1)
+    status, doctor = run(cluster, "status"), run(cluster, "doctor")
+    assert [(node["name"], node["ready"]) for node in status.last["nodes"]] == [("cp-1", True), ("w-1", True)]
+    drifted = {name.removeprefix("Drift-") for name in doctor.findings.keys() - {"Unprotected-flannel"}}
+    assert {"kubelet/config", "network/daemonset-kube-flannel-ds"} <= drifted
+    assert [step for step in drifted if not _updated(V0_1)[1].ran(step)] == []
+    assert status.changed == doctor.changed == set()
+
+
+@pytest.mark.parametrize("is_updated", [False, True])
+@pytest.mark.parametrize("commit", [V0_1, long(V1_3), long(V1_4)])
+def test_down_restores_the_machines(commit: str, is_updated: bool) -> None:
+    cluster = updated(commit) if is_updated else earlier.revived(commit)
+    run(cluster, "down --yes").require_success()
+    found = states.differences(states.read_machines(cluster), states.read_machines(earlier.unused(commit)))
+    stays = Tolerated(r"\S+ (module .*|sysctl net\.bridge\..*|file /var/lib/kubeboot-cluster-state)", "extra")
+    assert states.unexplained(found, [stays]) == {}
