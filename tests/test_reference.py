@@ -58,15 +58,6 @@ def test_every_flag_is_described_by_its_command_or_as_a_shared_one() -> None:
                 assert {*param.opts, *param.secondary_opts} <= set(described), ctx.command_path
 
 
-def test_every_listed_variable_sets_its_option(monkeypatch: pytest.MonkeyPatch) -> None:
-    for ctx in command_tree.walk(command_tree.root()):
-        for option, _, _ in command_tree.options(ctx, shared=False):
-            for name in reference.variables(ctx, option):
-                monkeypatch.setenv(name, "value")
-                assert option.resolve_envvar_value(ctx) == "value", name
-                monkeypatch.delenv(name)
-
-
 def test_help_text_is_not_read_as_markup() -> None:
     assert reference._escape("a|b <ip>\n *.x `a|<b>`") == r"a\|b &lt;ip&gt; \*.x `a|<b>`"
 

@@ -43,10 +43,10 @@ def flags() -> Iterator[str]:
     uses = collections.defaultdict(list)
     for ctx in (root, *command_tree.walk(root)):
         for option, _, _ in command_tree.options(ctx, shared=ctx is root):
-            uses[_flag(option), " or ".join(f"`{name}`" for name in variables(ctx, option))].append(ctx)
+            uses[_flag(option), f"`{option.envvar}`" if option.envvar else ""].append(ctx)
     yield from ("", "## Index of flags", "", "| flag | variable | commands |", "|---|---|---|")
-    for (flag, names), users in sorted(uses.items()):
-        yield f"| `{flag}` | {names or 'none'} | {_describe_users(flag, users)} |"
+    for (flag, variable), users in sorted(uses.items()):
+        yield f"| `{flag}` | {variable or 'none'} | {_describe_users(flag, users)} |"
 
 
 def _describe_users(flag: str, users: list[click.Context]) -> str:
@@ -79,13 +79,6 @@ def _link(ctx: click.Context, page: str = "") -> str:
 def _summary(ctx: click.Context) -> str:
     text = _escape(ctx.command.help or "").removesuffix(".")
     return f"{text[:1].upper()}{text[1:]}."
-
-
-def variables(ctx: click.Context, option: click.Option) -> list[str]:
-    """Return the environment variables that set an option."""
-    named = [option.envvar] if isinstance(option.envvar, str) else list(option.envvar or ())
-    is_automatic = option.allow_from_autoenv and not {"--help", "--version"} & {*option.opts}
-    return [f"{ctx.auto_envvar_prefix}_{option.name}".upper(), *named] if is_automatic else named
 
 
 def _flag(option: click.Option) -> str:

@@ -35,7 +35,6 @@ def _machines_option(name: str, what: str) -> Callable[[F], F]:
         name,
         multiple=True,
         callback=_split_addresses,
-        allow_from_autoenv=False,  # KUBEBOOT_CONTROL_PLANE is a switch of `join`.
         metavar="[USER@]HOST[:PORT]",
         help=f"the SSH address of {what}; repeatable or comma-separated",
     )

@@ -13,7 +13,7 @@ from click.core import ParameterSource
 
 import kubeboot
 from kubeboot import errors, printable
-from kubeboot.cli.command import ENVIRONMENT_PREFIX, Group, guess
+from kubeboot.cli.command import Group, guess
 from kubeboot.cli.console import Terminal
 from kubeboot.cli.habits import translate
 from kubeboot.cli.runtime import Runtime
@@ -276,7 +276,7 @@ def _environment_variable(error: click.ClickException) -> str | None:
         return None
     if error.ctx.get_parameter_source(error.param.name or "") is not ParameterSource.ENVIRONMENT:
         return None
-    return f"{ENVIRONMENT_PREFIX}_{(error.param.name or '').upper()}"
+    return str(error.param.envvar)
 
 
 def _rephrase(message: str) -> str:

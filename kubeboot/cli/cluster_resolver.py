@@ -117,14 +117,14 @@ class Resolver:
 
         yield from read(Kind.ADDRESSES)
         if Trait.API in self.traits:  # A file and its context are one source.
-            parts = [each for each in read(*BY_KUBECONFIG) if not self._is_only_for_merge(each)]
+            parts = [each for each in read(*BY_KUBECONFIG) if not self._is_for_another_file(each)]
             yield from sorted(parts, key=lambda each: not each.is_typed)[:1]
         yield from read(Kind.INVENTORY, Kind.FROM)
         if self._config and any(each.has_hosts for each in self.files):
             yield self._config
 
-    def _is_only_for_merge(self, source: Source) -> bool:
-        """KUBEBOOT_CONTEXT also names the context that `kubeconfig --merge` has yet to create."""
+    def _is_for_another_file(self, source: Source) -> bool:
+        """KUBEBOOT_CONTEXT does not apply to admin.conf or --kubeconfig if that file lacks the context."""
         if source.kind is not Kind.CONTEXT or source.is_typed:
             return False
         if not (self.is_member or self._ctx.params["kubeconfig"]):
@@ -209,7 +209,7 @@ class Resolver:
     def kubeconfig(self) -> UserKubeconfig:
         """The file and the context that the options and variables select."""
         context = cluster_sources.read(self._ctx, Kind.CONTEXT) if Trait.API in self.traits else None
-        if context is None or self._is_only_for_merge(context):
+        if context is None or self._is_for_another_file(context):
             return self._load_kubeconfig(None)
         selected = self._load_kubeconfig(self._ctx.params["context"])
         if self._ctx.params["kubeconfig"] and not context.is_typed:

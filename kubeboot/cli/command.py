@@ -12,17 +12,12 @@ import click
 from click.core import ParameterSource
 
 from kubeboot import errors, printable
-from kubeboot.cli import node_commands, waivers
+from kubeboot.cli import node_commands, variables
 from kubeboot.cli.advice import Advice
 from kubeboot.cli.effects import BRIEF, EFFECTS, THOROUGH, Effect
 from kubeboot.cli.runtime import current_runtime
 
-ENVIRONMENT_PREFIX = "KUBEBOOT"
-_CONTEXT = {
-    "auto_envvar_prefix": ENVIRONMENT_PREFIX,
-    "help_option_names": ["-h", "--help"],
-    "max_content_width": 100,
-}
+_CONTEXT = {"help_option_names": ["-h", "--help"], "max_content_width": 100}
 
 
 def _store_setting(ctx: click.Context, param: click.Parameter, value: object) -> None:
@@ -97,13 +92,13 @@ def _dry_run_option(params: Sequence[click.Parameter]) -> list[click.Parameter]:
     return [option]
 
 
-def _require_no_effect(ctx: click.Context, _param: click.Parameter, dry_run: bool) -> None:
+def _require_no_effect(ctx: click.Context, param: click.Parameter, dry_run: bool) -> None:
     """Refuse the dry run of a command without a preview, unless it is declared to change nothing."""
-    name = ctx.command_path.partition(" ")[2]
+    name = _full_name(ctx)
     if dry_run and not ctx.resilient_parsing and EFFECTS.get(name) is not Effect.NOTHING:
         raise errors.UsageProblem(
             f"`{ctx.command_path}` cannot preview its changes, so it was not run",
-            hint=f"to run it, omit --dry-run and unset {ENVIRONMENT_PREFIX}_DRY_RUN",
+            hint=f"to run it, omit --dry-run and unset {param.envvar}",
         )
 
 
@@ -119,10 +114,23 @@ def _output_option(choices: Sequence[str]) -> click.Option:
     )
 
 
+def _full_name(ctx: click.Context) -> str:
+    """Return a name such as `bundle create`. `ctx.command_path` would call `get_params` again."""
+    return f"{_full_name(ctx.parent)} {ctx.info_name}".lstrip() if ctx.parent else ""
+
+
 class _WithHelp(click.Command):
-    """The help format: description, examples, usage, options."""
+    """The help format (description, examples, usage, options), and the variables of the options."""
 
     examples: tuple[str, ...] = ()
+
+    def get_params(self, ctx: click.Context) -> list[click.Parameter]:
+        """Name each option's variable here, because only the context knows the command's full name."""
+        params, name = super().get_params(ctx), _full_name(ctx)
+        for param in params:
+            if isinstance(param, click.Option):
+                param.envvar = variables.name_of(name, param)
+        return params
 
     def get_help_option(self, ctx: click.Context) -> click.Option | None:
         option = super().get_help_option(ctx)
@@ -186,10 +194,9 @@ class Command(_WithHelp):
                 param.type = FileName()
 
     def invoke(self, ctx: click.Context) -> object:
-        name = ctx.command_path.partition(" ")[2]
+        name = _full_name(ctx)
         node_commands.require_supported(name)
         current_runtime(ctx).advice = Advice(flag for param in self.params for flag in param.opts)
-        waivers.confirm_variables(ctx)
         if name == "up" and ctx.params["dry_run"]:
             name = "plan"
         from kubeboot import read_only, retries, waiting

@@ -28,7 +28,6 @@ limit_option = cli_options.list_option("--limit", help=_LIMIT, metavar="NAME")
 
 from_option = click.option(
     "--from",
-    envvar="KUBEBOOT_ORIGIN",  # its earlier name
     metavar="[USER@]HOST[:PORT]",
     help="use the inventory and configuration stored in the cluster, read from this control plane over SSH",
 )

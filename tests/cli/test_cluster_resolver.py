@@ -171,7 +171,7 @@ def test_no_variable_for_other_commands_leads_a_control_plane_away(centre: DataC
             run(centre, command, (source, "test"), on="test-cp-1").require_success()
             result = run(centre, command, (source, "prod"), on="test-cp-1")
             assert is_refused(result) or ("is ignored" in result.err and result.contacted == {"test-cp-1"})
-    centre.run(command, on="test-cp-1", env={"KUBEBOOT_CONTEXT": "not-merged-yet"}).require_success()
+    centre.run(command, on="test-cp-1", env={"KUBEBOOT_CONTEXT": "not-in-admin-conf"}).require_success()
 
 
 def test_the_context_variable_does_not_redirect_a_typed_kubeconfig(centre: DataCentre) -> None:

@@ -21,7 +21,6 @@ EXCEPTIONS = {
         "actions.machine.cluster_access.read_file --kubeconfig",
         "cli.cluster_selection.Selection --limit",
         "cli.command._require_no_effect --dry-run",
-        "cli.waivers.confirm_variables --force",
         "components.optional_addons.removal.DeleteVolumes --delete-volumes",
         "fleet.backup.gaps._provided_keys --ca-keys",
         "fleet.discovery.from_cluster.machine_at --from",

@@ -45,10 +45,7 @@ def bundle() -> None:
 @click.option("--to", metavar="FILE", help="the file to write; default: kubeboot-VERSION-ARCH.bundle")
 @click.option("--sign-key", metavar="FILE", help="sign the bundle with this private SSH key")
 @click.option(
-    "--from",
-    envvar="KUBEBOOT_ORIGIN",  # its earlier name
-    metavar="DIR",
-    help="read the artifacts from a directory created by `artifacts pull --to`",
+    "--from", metavar="DIR", help="read the artifacts from a directory created by `artifacts pull --to`"
 )
 @options.list_option("--also-version", help="additional Kubernetes versions to include", metavar="VERSION")
 @options.list_option(

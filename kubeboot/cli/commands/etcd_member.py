@@ -138,7 +138,6 @@ def _next_steps(runtime: Runtime, result: EtcdMachineResult) -> str:
 @click.argument("file", metavar="FILE")
 @click.option(
     "--for",
-    envvar="KUBEBOOT_WHOM",  # its earlier name
     type=click.Choice(_EXPORT_FOR),
     default=_EXPORT_FOR[0],
     show_default=True,

@@ -17,10 +17,7 @@ if TYPE_CHECKING:
     from kubeboot.cli.fleet_selection import Fleet
 
 _new_cluster_option = click.option(
-    "--new-cluster",
-    is_flag=True,
-    allow_from_autoenv=False,
-    help="create an empty cluster if the one in clusterID is lost",
+    "--new-cluster", is_flag=True, help="create an empty cluster if the one in clusterID is lost"
 )
 _shared_options = options.combine(
     address_options,
@@ -57,7 +54,6 @@ _shared_options = options.combine(
 @click.option(
     "--start-without",
     metavar="NAMES",
-    allow_from_autoenv=False,
     help="start a stopped etcd although these members cannot be read, and may hold a restore",
 )
 @options.drain_timeout_option

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 import click
 
 from kubeboot import errors
-from kubeboot.cli.command import ENVIRONMENT_PREFIX
+from kubeboot.cli import variables
 from kubeboot.cli.habits import table
 from kubeboot.cli.habits.table import Alias, Ignore, Refuse
 
@@ -182,13 +182,12 @@ class _FlagReader:
         """Translate `--flag=true`. `--flag=false` is dropped only if nothing else can turn the flag on."""
         name, _, value = word.partition("=")
         state = _BOOLEANS.get(value) if self._is_kubeadm and not hasattr(option, "field") else None
-        variable = f"{ENVIRONMENT_PREFIX}_{option.name}".upper()
-        is_set = option in self._seen or variable in os.environ
+        variable = variables.name_of(self._name, option)
+        is_set = option in self._seen or (variable is not None and variable in os.environ)
         self._seen[option] = name, value
         if state == "false" and is_set:
-            raise errors.UsageProblem(
-                f"{word} cannot override {variable} or an earlier {name}", hint="remove one of them"
-            )
+            others = " or ".join(filter(None, (variable, f"an earlier {name}")))
+            raise errors.UsageProblem(f"{word} cannot override {others}", hint="remove one of them")
         return [word] if state is None else [name] if state == "true" else []
 
     def _record(self, option: click.Option, name: str, value: str) -> None:
