@@ -109,17 +109,11 @@ class Cache:
 
     def _lock_part(self, sha256: str) -> PartialDownload | None:
         """Lock the partial download; None when another run has just completed the blob."""
-        path = self.path(sha256).with_suffix(".part")
+        path = self.path(sha256).with_suffix(".private")
+        path.with_suffix(".part").unlink(missing_ok=True)  # Others may be able to read it, and so to lock it.
         while True:
             descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
-            # Version 1.3 or older has left a file that every user can lock, or still writes to it.
-            is_public = os.fstat(descriptor).st_mode & 0o044 and path.suffix == ".part"
-            try:
-                fcntl.flock(descriptor, fcntl.LOCK_EX | (fcntl.LOCK_NB if is_public else 0))
-            except BlockingIOError:
-                os.close(descriptor)
-                path = path.with_suffix(".private")
-                continue
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
             if self.has(sha256):
                 self._discard_part(descriptor, path)
                 return None

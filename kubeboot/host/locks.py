@@ -59,7 +59,7 @@ def _acquire(path: str, host: str) -> int:
 
 
 def _replace_public(path: str) -> None:
-    """Replace the file of version 1.3 or older as a run over SSH does. If that fails, it stays the lock."""
+    """Replace a file that others can read, as a run over SSH does. If that fails, it stays the lock."""
     with contextlib.suppress(FileNotFoundError):
         mode = os.lstat(path).st_mode
         if stat.S_ISREG(mode) and mode & 0o077:

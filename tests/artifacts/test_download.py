@@ -75,8 +75,8 @@ def test_a_wrong_checksum_is_an_artifact_error_and_not_a_network_error(scene: Sc
     found = refusal(scene, fake.other_bytes)
     assert (found.exit_code, found.reason) == (4, "KB_ARTIFACT")
     assert SUM in found.message
-    assert scene.left() == [f"{SUM}.part"]
-    assert (scene.cache.path(SUM).with_suffix(".part")).stat().st_size == 0
+    assert scene.left() == [f"{SUM}.private"]
+    assert (scene.cache.path(SUM).with_suffix(".private")).stat().st_size == 0
 
 
 def test_a_shorter_file_of_unknown_size_is_refused(scene: Scene) -> None:

@@ -67,7 +67,7 @@ def test_bytes_that_were_already_received_are_not_requested_again(scene: Scene) 
 
 def test_an_aborted_download_is_resumed_by_the_next_run(scene: Scene) -> None:
     refusal(scene, fake.cut(100_000), fake.answer(404))
-    assert scene.left() == [f"{SUM}.from", f"{SUM}.part"]
+    assert scene.left() == [f"{SUM}.from", f"{SUM}.private"]
     scene.site.asked.clear()
     assert scene.fetch().read_bytes() == DATA
     assert scene.ranges() == ["bytes=100000-"]
@@ -93,7 +93,7 @@ def test_a_weak_or_missing_etag_is_not_sent_in_if_range(scene: Scene, tag: str |
 
 def test_a_partial_file_with_wrong_content_costs_one_more_request(scene: Scene) -> None:
     """Resuming a part of another file gives a wrong checksum, so the download is restarted once."""
-    part = scene.cache.path(SUM).with_suffix(".part")
+    part = scene.cache.path(SUM).with_suffix(".private")
     part.parent.mkdir(parents=True)
     part.write_bytes(b"x" * 1000)
     assert scene.fetch().read_bytes() == DATA
@@ -101,7 +101,7 @@ def test_a_partial_file_with_wrong_content_costs_one_more_request(scene: Scene) 
 
 
 def test_a_partial_file_that_is_complete_needs_no_request(scene: Scene) -> None:
-    part = scene.cache.path(SUM).with_suffix(".part")
+    part = scene.cache.path(SUM).with_suffix(".private")
     part.parent.mkdir(parents=True)
     part.write_bytes(DATA)
     assert scene.fetch().read_bytes() == DATA
@@ -109,7 +109,7 @@ def test_a_partial_file_that_is_complete_needs_no_request(scene: Scene) -> None:
 
 
 def test_a_complete_part_of_unknown_size_is_recognized_by_416(scene: Scene) -> None:
-    part = scene.cache.path(SUM).with_suffix(".part")
+    part = scene.cache.path(SUM).with_suffix(".private")
     part.parent.mkdir(parents=True)
     part.write_bytes(DATA)
     assert scene.fetch(size=0).read_bytes() == DATA

@@ -16,20 +16,20 @@ from kubeboot.artifacts.cache import Cache, PartialDownload
 SUM = hashlib.sha256(b"data").hexdigest()
 
 
-def test_a_locked_public_part_is_left_alone(tmp_path: Path) -> None:
+def test_a_locked_public_part_is_replaced(tmp_path: Path) -> None:
     cache = Cache(tmp_path)
-    earlier = cache.path(SUM).with_suffix(".part")
-    earlier.parent.mkdir(parents=True)
-    earlier.write_bytes(b"da")
-    earlier.chmod(0o644)
-    with earlier.open() as held:
+    public = cache.path(SUM).with_suffix(".part")
+    public.parent.mkdir(parents=True)
+    public.write_bytes(b"da")
+    public.chmod(0o644)
+    with public.open() as held:
         fcntl.flock(held, fcntl.LOCK_EX)
         with cache.lock(SUM) as part:
             assert isinstance(part, PartialDownload)
             assert stat.S_IMODE(part.path.stat().st_mode) == 0o600
             part.write(b"data")
             part.finish()
-    assert (cache.path(SUM).read_bytes(), earlier.read_bytes()) == (b"data", b"da")
+    assert cache.path(SUM).read_bytes() == b"data" and not public.exists()
     assert stat.S_IMODE(cache.path(SUM).stat().st_mode) == 0o644
 
 

@@ -1,4 +1,4 @@
-"""No other user can block a run or a timer with a lock, and a running earlier version still can."""
+"""No other user can block a run or a timer with a lock."""
 
 from __future__ import annotations
 
@@ -45,8 +45,8 @@ def timer_works(lock: Path) -> bool:
 TAKERS = (takes_locally, takes_over_ssh, takes_for_packages)
 
 
-def earlier_file(directory: Path) -> Path:
-    """Return the lock file that a killed run of an earlier version has left."""
+def public_file(directory: Path) -> Path:
+    """Return a lock file that others can read, with the description of a killed run."""
     lock = directory / "lock"
     lock.write_text("ada: kubeboot up\n")
     lock.chmod(0o644)
@@ -65,7 +65,7 @@ def held_by(user: int | None, path: Path) -> Iterator[None]:
 @pytest.mark.parametrize("takes", TAKERS)
 def test_only_its_owner_can_open_a_lock_file(takes: Callable[[Path], bool], tmp_path: Path) -> None:
     assert takes(tmp_path / "new")
-    with earlier_file(tmp_path).open() as opened_before:
+    with public_file(tmp_path).open() as opened_before:
         assert takes(tmp_path / "lock")
         fcntl.flock(opened_before, fcntl.LOCK_EX)
         assert takes(tmp_path / "lock")
@@ -76,7 +76,7 @@ def test_only_its_owner_can_open_a_lock_file(takes: Callable[[Path], bool], tmp_
 @pytest.mark.needs("root")
 @pytest.mark.parametrize("takes", [*TAKERS, timer_works])
 def test_another_users_lock_is_ignored(takes: Callable[[Path], bool], tmp_path: Path) -> None:
-    with held_by(NOBODY, lock := earlier_file(tmp_path)):
+    with held_by(NOBODY, lock := public_file(tmp_path)):
         assert takes(lock)
 
 
@@ -88,15 +88,18 @@ def test_another_users_lock_of_a_directory_is_ignored(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("takes", [*TAKERS, timer_works])
-def test_a_running_earlier_version_keeps_its_lock(takes: Callable[[Path], bool], tmp_path: Path) -> None:
-    with held_by(None, lock := earlier_file(tmp_path)):
+def test_the_lock_of_a_replaced_file_is_respected(takes: Callable[[Path], bool], tmp_path: Path) -> None:
+    lock = public_file(tmp_path)
+    assert takes_locally(lock)
+    lock.write_text("ada: kubeboot up\n")
+    with held_by(None, lock):
         assert not takes(lock)
     assert takes(lock)
 
 
 @pytest.mark.needs("root")
 def test_only_one_of_several_runs_gets_a_replaced_lock(tmp_path: Path) -> None:
-    lock = earlier_file(tmp_path)
+    lock = public_file(tmp_path)
     with held_by(NOBODY, lock), contextlib.ExitStack() as stack:
 
         def takes(number: int) -> bool:
