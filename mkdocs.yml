@@ -1,4 +1,4 @@
-# Build the site with .ci/docs, which copies docs/ to build/docs, and adds the README.
+# Build the site with .ci/docs, which copies docs/ to build/docs, and adds the README and the changelog.
 site_name: kubeboot
 docs_dir: build/docs
 site_dir: build/site
@@ -89,6 +89,7 @@ nav:
       - preflight.md
       - node.md
       - versions.md
+      - Changelog: CHANGELOG.md
       - platforms.md
       - performance.md
       - glossary.md

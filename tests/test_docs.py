@@ -19,7 +19,7 @@ ROOT = pathlib.Path(__file__).parents[1]
 DOCS = ROOT / "docs"
 REASON = re.compile(r"\bKB_[A-Z0-9_]+\b")
 CLUSTER = "apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\n"
-ALL = sorted([ROOT / "README.md", *DOCS.glob("*.md")])
+ALL = sorted([ROOT / "README.md", ROOT / "CHANGELOG.md", *DOCS.glob("*.md")])
 SAID = re.compile(r"`(?:sudo )?(kubeboot [^`\n{]*)`")
 """A command within a sentence."""
 TYPED = re.compile(r"^(?:[\w-]*\$ +)?(?:sudo )?(kubeboot .*)$", re.MULTILINE)

@@ -36,7 +36,7 @@ jobs:
         with: {name: dist, path: dist}
       - run: gh release create "$GITHUB_REF_NAME" dist/* --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes --notes "$NOTES"
         env:
-          NOTES: Before you update, read ${{ github.server_url }}/${{ github.repository }}/blob/${{ github.ref_name }}/docs/versions.md
+          NOTES: Before you update, read ${{ github.server_url }}/${{ github.repository }}/blob/${{ github.ref_name }}/CHANGELOG.md
           GH_TOKEN: ${{ github.token }}
 
   site:
