@@ -2,13 +2,14 @@
 
     cd CHECKOUT && PYTHONPATH=. python PATH/TO/tests/formats.py > formats.txt
 
-prints them for any checkout. golden/formats.txt records those of the oldest clusters that must keep working.
+prints them for any checkout. golden/formats.txt records those of the last release, commit b3a536a4.
 """
 
 from __future__ import annotations
 
 import dataclasses
 import json
+import os
 import re
 import sys
 import textwrap
@@ -16,6 +17,7 @@ import tomllib
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, get_args
+from unittest import mock
 
 import click
 
@@ -24,7 +26,7 @@ from kubeboot import errors
 from kubeboot.actions.status import status
 from kubeboot.cli import app
 from kubeboot.cli.output import json_lines
-from kubeboot.config import schema
+from kubeboot.config import phases, schema
 from kubeboot.engine import events, undo
 from kubeboot.engine.plan import Plan
 from kubeboot.inventory import ansible
@@ -34,20 +36,25 @@ from tests.fakes import commands
 
 TOP = Path(kubeboot.__file__).parents[1]
 
-SECTIONS = {
+INTERFACE = {
     "commands": "scripts that call kubeboot: a command, an option with its metavar, an argument",
+    "variables": "scripts that set a documented variable: the commands whose flag it sets",
     "exit codes": "scripts that look at $?",
     "reasons": "scripts that look for a reason in what went wrong",
     "findings": "--ignore-preflight-errors",
+    "phases": "--skip-phases",
     "json": "programs that read -o json",
-    "configuration": "descriptions that people have in files, and clusters in ConfigMap kubeboot-config",
     "inventory": "inventories: groups, and variables of hosts",
     "entry points": "packages, and python -m kubeboot",
+}
+STORED = {
+    "configuration": "descriptions that people have in files, and clusters in ConfigMap kubeboot-config",
     "journal": "reset, which reads what earlier runs wrote: runs, and undos with their fields",
-    "steps": "journals, --skip-phases and -o json",
+    "steps": "journals",
     "machine": "machines that earlier runs made: files, links and units",
     "cluster": "clusters that earlier runs made: objects, and the keys of their data",
 }
+SECTIONS = INTERFACE | STORED
 """Who relies on the names in each section."""
 
 VARIABLE = re.compile(r'"((?:ansible|kubeboot|kube|node)_[a-z_]+|access_ip|ip)"')
@@ -56,12 +63,14 @@ VARIABLE = re.compile(r'"((?:ansible|kubeboot|kube|node)_[a-z_]+|access_ip|ip)"'
 def collect() -> dict[str, set[str]]:
     """Return the lines of each section for this checkout."""
     made = {command.name: command for command in (commands.INIT, commands.JOIN, commands.ETCD)}
-    context = click.Context(app.cli, info_name="kubeboot", **app.cli.context_settings)
+    contexts = list(_contexts(app.cli, "kubeboot", None))
     lines = {
-        "commands": set(_commands(app.cli, context)),
+        "commands": {line for context in contexts for line in _command(context)},
+        "variables": set(_variables(contexts)),
         "exit codes": {f"{kind.exit_code}: {kind.reason}" for kind in _errors(errors.KubebootError)},
         "reasons": {f"names: {name}" for name in re.findall(r"\bKB_[A-Z_]*[A-Z]\b", _sources())},
         "findings": {f"names: {name}" for name in _findings()},
+        "phases": {f"names: {name}" for name in (*phases.GROUPS, *phases._KUBEADM)},
         "json": set(_json()),
         "configuration": set(_fields(schema.json_schema())),
         "inventory": {*ansible.GROUPS, *VARIABLE.findall(_sources("inventory"))},
@@ -107,18 +116,36 @@ def load(text: str) -> dict[str, set[str]]:
     return found
 
 
-def _commands(command: click.Command, context: click.Context) -> Iterator[str]:
+def _contexts(command: click.Command, name: str, parent: click.Context | None) -> Iterator[click.Context]:
+    context = click.Context(command, parent, name, **command.context_settings)
+    yield context
+    if isinstance(command, click.Group):
+        for inner_name in command.list_commands(context):
+            inner = command.get_command(context, inner_name)
+            assert inner is not None
+            yield from _contexts(inner, inner_name, context)
+
+
+def _command(context: click.Context) -> Iterator[str]:
     path = context.command_path
     yield path
-    for parameter in command.params:
+    for parameter in context.command.params:
         for name in (*parameter.opts, *parameter.secondary_opts):
             takes = not getattr(parameter, "is_flag", False) and not getattr(parameter, "count", False)
             yield f"{path}: {name}" + (f" {parameter.make_metavar(context)}" if takes else "")
-    if isinstance(command, click.Group):
-        for name in command.list_commands(context):
-            inner = command.get_command(context, name)
-            assert inner is not None
-            yield from _commands(inner, click.Context(inner, parent=context, info_name=name))
+
+
+def _variables(contexts: Iterable[click.Context]) -> Iterator[str]:
+    """Yield each variable of the manual that the code reads by its name, or that sets a command's flag."""
+    manual = "".join(page.read_text() for page in TOP.glob("docs/*.md") if page.name != "testing.md")
+    code = _sources() + (TOP / ".ci/packagelib/unpack.py").read_text()
+    parameters = [(context, each) for context in contexts for each in context.command.get_params(context)]
+    for name in set(re.findall(r"\bKUBEBOOT_[A-Z0-9_]+", manual)):
+        if f'"{name}"' in code:
+            yield name
+        with mock.patch.dict(os.environ, {name: "1"}, clear=True):
+            users = [context for context, each in parameters if each.resolve_envvar_value(context)]
+        yield from (f"{name}: {context.command_path.removeprefix('kubeboot ')}" for context in users)
 
 
 def _errors(kind: type[errors.KubebootError]) -> Iterator[type[errors.KubebootError]]:
@@ -133,8 +160,7 @@ def _sources(room: str = "") -> str:
 
 def _findings() -> Iterator[str]:
     yield from (f"Unchecked-{check.name}" for check in checks.CHECKS)
-    for page in TOP.glob("docs/findings.md"):  # An earlier version has no such page.
-        yield from re.findall(r"^\| `([A-Z][\w-]+)", page.read_text(), re.MULTILINE)
+    yield from re.findall(r"^\| `([A-Z][\w-]+)", (TOP / "docs/findings.md").read_text(), re.MULTILINE)
 
 
 class _Lines:
