@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import json
 import os
 import select
 import stat
@@ -25,6 +26,34 @@ def read(path: str | os.PathLike[str], max_bytes: int) -> bytes:
     return _within_limit(read_part(path, max_bytes + 1), max_bytes)
 
 
+class NotText(OSError):
+    """Bytes that `decode` does not accept. It is reported like any other failure to read a file."""
+
+
+def decode(data: bytes, errors: str = "strict") -> str:
+    """Return the text of UTF-8, UTF-16 or UTF-32, without a byte order mark. Raise NotText for other bytes.
+
+    A code page is never guessed, because a misread passphrase would lock a backup.
+    """
+    try:
+        return data.decode(json.detect_encoding(data), errors)
+    except UnicodeDecodeError as error:
+        line = error.object[: error.start].decode(error.encoding).count("\n") + 1
+        fix = "save it as UTF-8, or convert it with `iconv -f ENCODING -t UTF-8`"
+        raise NotText(errno.EILSEQ, f"line {line} is not UTF-8 or UTF-16 text; {fix}") from None
+
+
+def read_text(path: str | os.PathLike[str], max_bytes: int) -> str:
+    """Like `read`, but return the text."""
+    return decode(read(path, max_bytes))
+
+
+def describe(error: OSError) -> str:
+    """Return the cause of an error, to follow `FILE cannot be read:`."""
+    cause = error.strerror or str(error)
+    return cause[:1].lower() + cause[1:]
+
+
 def is_missing(path: str | os.PathLike[str]) -> bool:
     """Return whether nothing is at a path. If that cannot be determined, reading the path names the cause.
 
@@ -41,7 +70,12 @@ def read_argument(name: str, max_bytes: int) -> bytes:
     """Like `read`, but the name `-` means standard input."""
     if name != "-":
         return read(name, max_bytes)
-    return _within_limit(sys.stdin.buffer.read(max_bytes + 1) if sys.stdin else b"", max_bytes)
+    return read_stream(sys.stdin.buffer if sys.stdin else None, max_bytes)
+
+
+def read_stream(stream: IO[bytes] | None, max_bytes: int) -> bytes:
+    """Like `read`, for standard input, which is None if it is closed."""
+    return _within_limit(stream.read(max_bytes + 1) if stream else b"", max_bytes)
 
 
 def _within_limit(data: bytes, max_bytes: int) -> bytes:

@@ -98,11 +98,11 @@ def read_signers(host: HostView, directory: str | None) -> Mapping[str, build.Ke
 
 def _read_key(path: str) -> bytes | None:
     try:
-        return user_files.read(path, MAX_KEY)
+        return user_files.read_text(path, MAX_KEY).encode()
     except FileNotFoundError:
         return None
     except OSError as error:
-        raise errors.UsageProblem(f"{path} cannot be read: {(error.strerror or '').lower()}") from None
+        raise errors.UsageProblem(f"{path} cannot be read: {user_files.describe(error)}") from None
 
 
 def _no_key(unsigned: Iterable[MachineCertificate]) -> errors.KubebootError:

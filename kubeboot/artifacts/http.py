@@ -10,6 +10,7 @@ import datetime
 import os
 import re
 import ssl
+import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -19,7 +20,7 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING
 from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit
 
-from kubeboot import answer_limits, connections, errors, retries, system, timeouts, tls, waiting
+from kubeboot import answer_limits, connections, errors, retries, system, timeouts, tls, user_files, waiting
 from kubeboot.answer_limits import AnswerLimits
 from kubeboot.artifacts.proxy_variables import is_exempt, proxy_variable
 
@@ -237,6 +238,7 @@ def _redirected_headers(headers: Mapping[str, str], old_url: str, new_url: str) 
 
 MACOS_CA_FILE = "/etc/ssl/cert.pem"
 """The public CAs that macOS ships. The Python of python.org has none of its own."""
+_MAX_CA_FILE = 16 << 20
 _KEYCHAIN_HINT = (
     "kubeboot does not read the keychain; if the server or a proxy uses your organization's CA, export that"
     " CA to a PEM file and set artifacts.caFile"
@@ -251,7 +253,10 @@ def _tls_context(authority: str | None) -> ssl.SSLContext:
             context.load_verify_locations(cafile=MACOS_CA_FILE)
     try:
         if authority is not None:
-            context.load_verify_locations(cafile=authority)
+            # OpenSSL reads only UTF-8, and accepts its own TRUSTED CERTIFICATE blocks only from a file.
+            with tempfile.NamedTemporaryFile(buffering=0) as file:
+                file.write(user_files.read_text(authority, _MAX_CA_FILE).encode())
+                context.load_verify_locations(cafile=file.name)
     except (OSError, ssl.SSLError) as error:
         why = error.strerror if isinstance(error, OSError) and error.strerror else "contains no certificate"
         raise invalid_artifact(f"artifacts.caFile {authority}: {why}") from None

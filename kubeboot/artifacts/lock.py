@@ -166,7 +166,7 @@ class UserLock:
     def read(self) -> LockData:
         """Its content, empty when the file does not exist; ConfigInvalid when it is not valid."""
         try:
-            data = render.load_untrusted(user_files.read_part(self.path, render.MAX_BYTES + 1))
+            data = render.load_untrusted(user_files.read_text(self.path, render.MAX_BYTES))
         except FileNotFoundError:
             return LockData()
         except OSError as error:

@@ -379,14 +379,14 @@ def read(path: str) -> Credentials:
             raise _credentials_error(path, "is accessible to all users", f"chmod 600 {path}")
         return parse(user_files.read(file, 1 << 20))
     except OSError as error:
-        raise _credentials_error(path, f"cannot be read: {(error.strerror or '').lower()}") from None
+        raise _credentials_error(path, f"cannot be read: {user_files.describe(error)}") from None
     except UNREADABLE:
         raise _credentials_error(path, "is not a registry credentials file", PODMAN_LOGIN) from None
 
 
 def parse(data: bytes) -> Credentials:
-    """Parse a credentials file; one of UNREADABLE when it is not valid."""
-    body = json.loads(data)
+    """Parse a credentials file; NotText or one of UNREADABLE when it is not valid."""
+    body = json.loads(user_files.decode(data))
     helpers = {
         registry_host(_host_of(name)): str(store) for name, store in body.get("credHelpers", {}).items()
     }
@@ -400,6 +400,8 @@ def kubelet_problem(data: bytes) -> str | None:
     """Return why the kubelet cannot use a credentials file; it supports passwords alone."""
     try:
         credentials = parse(data)
+    except user_files.NotText as error:
+        return f"cannot be read: {user_files.describe(error)}"
     except UNREADABLE:
         return "is not valid"
     if any(login.password and not login.identity_token for login in credentials.logins.values()):

@@ -83,13 +83,13 @@ def verify(bundle: Path, key_file: Path) -> Verified:
 
 
 @functools.lru_cache(maxsize=1)
-def _verify(bundle: Path, key_file: Path, signers: str, signature: bytes, file_state: object) -> Verified:
+def _verify(bundle: Path, key_file: Path, signers: str, signature: str, file_state: object) -> Verified:
     """Run ssh-keygen. A command opens its bundle several times, so the result is cached by `file_state`."""
     try:
         with tempfile.TemporaryDirectory(prefix="kubeboot-") as directory:
             signers_file, signature_file = Path(directory, "allowed_signers"), Path(directory, "signature")
             signers_file.write_text(signers, encoding="utf-8")
-            signature_file.write_bytes(signature)
+            signature_file.write_bytes(signature.encode())
             files = ("-f", str(signers_file), "-s", str(signature_file))
             command = (_ssh_keygen(), "-Y", "verify", "-n", NAMESPACE, "-I", _PRINCIPAL, *files)
             status, output, head = _run_with_bundle(command, bundle)
@@ -125,7 +125,7 @@ def _run_with_bundle(command: tuple[str, ...], bundle: Path) -> tuple[int, str, 
 def _allowed_signers(key_file: Path) -> str:
     """Convert a file of public keys to ssh-keygen's format. Errors never quote it: it may be private."""
     hint = "specify a file with OpenSSH public keys, one per line, such as the .pub file of the signing key"
-    lines = _read(key_file, "the bundle key", hint).decode(errors="replace").splitlines()
+    lines = _read(key_file, "the bundle key", hint).splitlines()
     signers = []
     for number, line in enumerate(map(str.strip, lines), start=1):
         if key := _PUBLIC_KEY.fullmatch(line):
@@ -137,9 +137,9 @@ def _allowed_signers(key_file: Path) -> str:
     return "".join(signers)
 
 
-def _read(path: Path, subject: str, hint: str) -> bytes:
+def _read(path: Path, subject: str, hint: str) -> str:
     try:
-        return user_files.read(path, _MAX_FILE_SIZE)
+        return user_files.read_text(path, _MAX_FILE_SIZE)
     except OSError as error:
         raise _error(f"{subject} {path} cannot be read: {error.strerror}", hint) from None
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -34,16 +34,27 @@ decryption_options = options.combine(passphrase_option, _identity_option)
 """The options of every command that reads a backup."""
 
 
-def _read_text(
-    path: str, option: str, invalid: Callable[..., errors.KubebootError] = errors.UsageProblem
-) -> str:
-    from kubeboot.config import characters
+def _read_passphrase_file(path: str) -> str:
+    """Return the first line. A file that may have encrypted a backup with another passphrase is refused."""
+    import json
+    import shlex
 
-    data = secret_options.read_file(path, option, invalid=invalid)
-    try:
-        return data.decode(characters.detect_encoding(data)).removeprefix("\ufeff")
-    except UnicodeError:
-        raise errors.UsageProblem(f"{option} {path} is not a text file", hint="save it as UTF-8") from None
+    from kubeboot import user_files
+
+    with secret_options.reading(path, "--passphrase-file"):
+        data = user_files.read_argument(path, secret_options.MAX_FILE_BYTES)
+        text = user_files.decode(data)
+    if (encoding := json.detect_encoding(data).upper()) not in ("UTF-8", "UTF-8-SIG", "UTF-16"):
+        name, file = encoding.replace("-LE", "LE").replace("-BE", "BE"), shlex.quote(path)
+        mark, misread = r"printf '\357\273\277'", "UTF-16" if name == "UTF-32" else "UTF-8"
+        raise errors.UsageProblem(
+            f"--passphrase-file {path} looks like {name}, whose zero bytes may be part of the passphrase of"
+            " an existing backup",
+            hint=f"convert it with `iconv -f {name} -t UTF-8 {file} > NEW`; to open a backup that was created"
+            f" with this file, keep the zero bytes: `({mark}; iconv -f {misread} -t UTF-8 {file}) > NEW`",
+        )
+    # PowerShell adds its own byte order mark to a text that already has one.
+    return text.removeprefix("\ufeff").partition("\n")[0].removesuffix("\r")
 
 
 def read_passphrase(runtime: Runtime, params: Mapping[str, Any]) -> str:
@@ -52,7 +63,7 @@ def read_passphrase(runtime: Runtime, params: Mapping[str, Any]) -> str:
     others = (*params.get("identity", ()), *params.get("recipients_file", ()))
     secret_options.require_one_stdin_reader(path, params.get("config", ()), *others)
     if path is not None:
-        passphrase = _read_text(path, "--passphrase-file").partition("\n")[0].removesuffix("\r")
+        passphrase = _read_passphrase_file(path)
         if not passphrase:
             raise errors.UsageProblem(
                 f"the first line of --passphrase-file {path} is empty", hint="put the passphrase on that line"
@@ -89,7 +100,7 @@ def read_recipients(params: Mapping[str, Any]) -> tuple[str, ...]:
 
     keys = [("a value of --recipient", key.strip()) for key in params["recipient"]]
     for path in params["recipients_file"]:
-        lines = age.key_lines(_read_text(path, "--recipients-file"))
+        lines = age.key_lines(secret_options.read_text(path, "--recipients-file"))
         if not lines:
             raise errors.UsageProblem(
                 f"--recipients-file {path} is empty, or contains only comments",
@@ -120,17 +131,17 @@ def read_credentials(runtime: Runtime, params: Mapping[str, Any]) -> Credentials
     def warn(message: str) -> None:
         runtime.say(f"{runtime.stderr.paint('warn', 'warning:')} {message}")
 
-    invalid = functools.partial(errors.KubebootError, reason="KB_BACKUP_KEY")
     identities: list[age.Identity] = []
     for path in params["identity"]:
         try:
             identities += age.parse_identities(
-                _read_text(path, "--identity", invalid), functools.partial(passphrase_of, path)
+                secret_options.read_text(path, "--identity"), functools.partial(passphrase_of, path)
             )
         except age.WrongKey as error:
-            raise invalid(
+            raise errors.KubebootError(
                 f"--identity {path} cannot be used: {error}",
                 hint="specify a private key file that was created by age-keygen or ssh-keygen",
+                reason="KB_BACKUP_KEY",
             ) from None
     return Credentials(
         tuple(identities),

@@ -132,8 +132,8 @@ def find_in_directory() -> str | None:
     path = Path(saved_identity.CLUSTER_FILE)
     with contextlib.suppress(OSError, ValueError):
         if path.is_file() and path.stat().st_uid in ownership.callers():
-            text = user_files.read_part(path, yaml_document.MAX_BYTES).replace(b"\0", b"")
-            if all(word.encode() in text for word in ("kubeboot.io/", KIND, "hosts")):
+            text = user_files.decode(user_files.read_part(path, yaml_document.MAX_BYTES), "replace")
+            if all(word in text for word in ("kubeboot.io/", KIND, "hosts")):
                 return str(path)
     return None
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, cast
 
 import click
 
-from kubeboot import errors, printable
+from kubeboot import errors, printable, user_files
 from kubeboot.cli import prompt
 from kubeboot.cli.runtime import Runtime, current_runtime
 
@@ -99,16 +99,22 @@ def _ask_secret(runtime: Runtime, question: str) -> str:
         secret = prompt.ask_hidden(runtime, question)
     else:
         with runtime.pause_output():
-            secret = _read_line() if sys.stdin is not None else ""
+            secret = _read_line(question) if sys.stdin is not None else ""
     if not secret and not is_interactive:
         raise errors.UsageProblem(f"standard input has no line left for {question}")
     runtime.redactor.add_secret(secret)
     return secret
 
 
-def _read_line() -> str:
+def _read_line(question: str) -> str:
     """Read byte by byte, because what follows the line belongs to the command of `kubeboot ssh`."""
     stream, line = cast(io.BufferedReader, sys.stdin.buffer), b""
     while (byte := stream.read1(1)) not in (b"", b"\n"):
         line += byte
-    return line.decode(sys.stdin.encoding, sys.stdin.errors or "strict").rstrip("\r")
+    try:
+        return user_files.decode(line).rstrip("\r")
+    except user_files.NotText:  # A line of UTF-16 does not end at the byte of a newline.
+        hint = "convert the input with `iconv -f ENCODING -t UTF-8`"
+        raise errors.UsageProblem(
+            f"the line of standard input for {question} is not UTF-8", hint=hint
+        ) from None

@@ -5,9 +5,9 @@ They are kept out of the log and out of the environment of child processes.
 
 from __future__ import annotations
 
+import contextlib
 import errno
-import functools
-from collections.abc import Callable
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 import click
@@ -21,8 +21,7 @@ if TYPE_CHECKING:
     from kubeboot.engine.values import Secret
 
 _MAX_SECRET_BYTES = 4096
-_MAX_FILE_BYTES = 1 << 20
-_FORMAT_REASONS = {"token": "KB_TOKEN_FORMAT", "certificate_key": "KB_CERTIFICATE_KEY"}
+MAX_FILE_BYTES = 1 << 20
 
 
 def require_one_stdin_reader(token_file: str | None, config: tuple[str, ...], *others: str | None) -> None:
@@ -73,8 +72,7 @@ def _value(
             raise errors.UsageProblem(f"use either {option} or {option}-file, not both")
         text = None
     if path is not None:
-        invalid = functools.partial(errors.UsageProblem, reason=_FORMAT_REASONS[name])
-        text = read_file(path, f"{option}-file", _MAX_SECRET_BYTES, invalid).decode("ascii", "replace")
+        text = read_text(path, f"{option}-file", _MAX_SECRET_BYTES)
     if text is None and configured is not None:
         text = configured.value
     if text is not None:
@@ -82,28 +80,26 @@ def _value(
     return text
 
 
-def read_etcd_file(path: str, option: str) -> bytes:
-    """Read a file from `kubeboot etcd export`."""
-    return read_file(path, option, invalid=functools.partial(errors.ConfigInvalid, reason="KB_ETCD_FILE"))
+def read_text(path: str, option: str, max_bytes: int = MAX_FILE_BYTES) -> str:
+    """Read a file that contains keys, or standard input. Raise UsageProblem if it cannot be read."""
+    from kubeboot import user_files
+
+    with reading(path, option):
+        return user_files.decode(user_files.read_argument(path, max_bytes))
 
 
-def read_file(
-    path: str,
-    option: str,
-    max_bytes: int = _MAX_FILE_BYTES,
-    invalid: Callable[..., errors.KubebootError] = errors.UsageProblem,
-) -> bytes:
-    """Read a file that contains keys, or standard input. Raise UsageProblem if it cannot be read.
-
-    A file that is too large raises `invalid`, like any other wrong content.
-    """
+@contextlib.contextmanager
+def reading(path: str, option: str) -> Iterator[None]:
+    """Turn a failure to read the file of an option into a UsageProblem."""
     from kubeboot import user_files
 
     try:
-        return user_files.read_argument(path, max_bytes)
+        yield
     except OSError as error:
-        message = f"{option} {path} cannot be read: {(error.strerror or str(error)).lower()}"
-        if error.errno == errno.EFBIG:
-            raise invalid(message, hint="check that this is the right file") from None
-        hint = "specify a file that the current user can read, or `-` for standard input"
+        hint = (
+            "check that this is the right file"
+            if error.errno in (errno.EFBIG, errno.EILSEQ)
+            else "specify a file that the current user can read, or `-` for standard input"
+        )
+        message = f"{option} {path} cannot be read: {user_files.describe(error)}"
         raise errors.UsageProblem(message, hint=hint) from None

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import re
 import unicodedata
 from collections.abc import Iterable
@@ -11,7 +10,6 @@ import yaml
 
 from kubeboot.config.problems import Origin, Problem
 
-_UTF_16 = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 _INVISIBLE = ("Zs", "Cf")
 """The Unicode categories of spaces and zero-width characters."""
 _QUOTES = "“”„‟‘’‚‛«»"  # noqa: RUF001 - they are the point
@@ -28,20 +26,10 @@ _LINE_ERRORS: tuple[tuple[re.Pattern[str], str, str], ...] = (
 """Patterns for the start of an invalid YAML line, each with the problem and the fix."""
 
 
-def detect_encoding(text: bytes) -> str:
-    """Return the encoding of a text: UTF-16 if it has a UTF-16 byte order mark, else UTF-8."""
-    return "utf-16" if text.startswith(_UTF_16) else "utf-8-sig"
-
-
-def find_encoding_problem(text: bytes, source: str) -> Problem | None:
-    """Return the first encoding error or control character in a file, or None if it is valid text."""
-    try:
-        decoded = text.decode(detect_encoding(text))
-    except UnicodeDecodeError as error:
-        line = text.count(b"\n", 0, error.start) + 1
-        return Problem((), f"is not {error.encoding.upper()[:6]}", "save it as UTF-8", Origin(source, line))
-    if match := yaml.reader.Reader.NON_PRINTABLE.search(decoded):
-        line = decoded.count("\n", 0, match.start()) + 1
+def find_control_character(text: str, source: str) -> Problem | None:
+    """Return the first character that YAML does not allow, or None."""
+    if match := yaml.reader.Reader.NON_PRINTABLE.search(text):
+        line = text.count("\n", 0, match.start()) + 1
         message = f"contains the control character U+{ord(match[0]):04X}"
         return Problem((), message, "remove it, and save the file as UTF-8", Origin(source, line))
     return None
@@ -59,9 +47,9 @@ def check_value(text: str) -> tuple[str, str] | None:
     return _describe_invisible(invisible) if invisible else _check_quotes(text)
 
 
-def find_bad_line(text: bytes, numbers: Iterable[int]) -> tuple[int, str, str] | None:
+def find_bad_line(text: str, numbers: Iterable[int]) -> tuple[int, str, str] | None:
     """Return number, problem and fix of the first of these lines (from 0) that explains a syntax error."""
-    lines = re.split(r"\r\n|[\r\n]", text.decode(detect_encoding(text), "replace"))
+    lines = re.split(r"\r\n|[\r\n]", text)
     for number in numbers:
         line = lines[number] if 0 <= number < len(lines) else ""
         for pattern, what, fix in _LINE_ERRORS:

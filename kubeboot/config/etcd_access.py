@@ -63,9 +63,9 @@ def _dump(kind: str, fields: Mapping[str, Any]) -> bytes:
     return render.dump({"apiVersion": API_VERSION, "kind": kind, **fields}).encode()
 
 
-def load_access(data: bytes, source: str) -> EtcdAccess:
+def load_access(text: str, source: str) -> EtcdAccess:
     """Read a file for control planes. Raise ConfigInvalid (KB_ETCD_FILE) if it is invalid."""
-    fields = _fields(data, source, ACCESS, ("authority", "certificate", "key"))
+    fields = _fields(text, source, ACCESS, ("authority", "certificate", "key"))
     return EtcdAccess(
         tuple(fields["endpoints"]),
         fields["authority"].encode(),
@@ -74,9 +74,9 @@ def load_access(data: bytes, source: str) -> EtcdAccess:
     )
 
 
-def load_invitation(data: bytes, source: str) -> EtcdInvitation:
+def load_invitation(text: str, source: str) -> EtcdInvitation:
     """Read a file for new members. Raise ConfigInvalid (KB_ETCD_FILE) if it is invalid."""
-    fields = _fields(data, source, INVITATION, ("authority", "key"))
+    fields = _fields(text, source, INVITATION, ("authority", "key"))
     return EtcdInvitation(
         tuple(fields["endpoints"]),
         fields["authority"].encode(),
@@ -98,9 +98,9 @@ def require_valid(invited: EtcdInvitation, source: str, now: datetime.datetime) 
     return invited
 
 
-def _fields(data: bytes, source: str, kind: str, strings: Iterable[str]) -> Mapping[str, Any]:
+def _fields(text: str, source: str, kind: str, strings: Iterable[str]) -> Mapping[str, Any]:
     try:
-        fields = render.load_untrusted(data)
+        fields = render.load_untrusted(text)
     except ValueError:
         fields = None
     if not isinstance(fields, dict) or (fields.get("apiVersion"), fields.get("kind")) != (API_VERSION, kind):

@@ -76,7 +76,7 @@ def _read_addons(directory: str, report: _Report) -> dict[str, AddonTemplate]:
         entries = pathlib.Path(directory).iterdir()
         paths = sorted(p for p in entries if not user_files.is_missing(p / addons.DESCRIPTION))
     except OSError as error:
-        message = f"{directory} cannot be read: {(error.strerror or str(error)).lower()}"
+        message = f"{directory} cannot be read: {user_files.describe(error)}"
         report.problems.append(Problem(at, message))
         return {}
     if not paths:
@@ -85,10 +85,7 @@ def _read_addons(directory: str, report: _Report) -> dict[str, AddonTemplate]:
     for path in paths:
         description = _read_mapping(at, str(path / addons.DESCRIPTION), report)
         text = _read_text(at, path / addons.OBJECTS, report, addons.MAX_TEMPLATE_BYTES)
-        try:
-            found[path.name] = AddonTemplate(description=description, objects=(text or b"").decode())
-        except UnicodeDecodeError:
-            report.problems.append(Problem(at, f"{path / addons.OBJECTS} is not UTF-8"))
+        found[path.name] = AddonTemplate(description=description, objects=text or "")
     return found
 
 
@@ -107,13 +104,11 @@ def _read_mapping(at: FieldPath, path: str, report: _Report) -> dict[str, Any]:
 
 def _read_text(
     at: FieldPath, path: pathlib.Path, report: _Report, limit: int = yaml_document.MAX_BYTES
-) -> bytes | None:
+) -> str | None:
     try:
-        return user_files.read(path, limit)
+        return user_files.read_text(path, limit)
     except OSError as error:
-        report.problems.append(
-            Problem(at, f"{path} cannot be read: {(error.strerror or str(error)).lower()}")
-        )
+        report.problems.append(Problem(at, f"{path} cannot be read: {user_files.describe(error)}"))
     return None
 
 
@@ -122,7 +117,7 @@ def _read_patches(directory: str, report: _Report) -> Iterable[Patch]:
     try:
         paths = sorted(p for p in pathlib.Path(directory).iterdir() if not p.is_dir())
     except OSError as error:
-        message = f"{directory} cannot be read: {(error.strerror or str(error)).lower()}"
+        message = f"{directory} cannot be read: {user_files.describe(error)}"
         report.problems.append(Problem(at, message))
         return []
     return [patch for path in paths if (patch := _read_patch(at, path, report)) is not None]
@@ -142,13 +137,12 @@ def _read_patch(at: FieldPath, path: pathlib.Path, report: _Report) -> Patch | N
     text = _read_text(at, path, report)
     if text is None:
         return None
-    if problem := characters.find_encoding_problem(text, str(path)):
+    if problem := characters.find_control_character(text, str(path)):
         report.problems.append(problem)
         return None
-    decoded = text.decode(characters.detect_encoding(text))
-    data = {"target": target, "type": kind or PATCH_TYPES[0], "patch": decoded}
+    data = {"target": target, "type": kind or PATCH_TYPES[0], "patch": text}
     report.problems += [
         dataclasses.replace(problem, message=f"{path.name}: {problem.message}")
-        for problem in check_patch(at, data["type"], decoded)
+        for problem in check_patch(at, data["type"], text)
     ]
     return Patch.model_validate(data)

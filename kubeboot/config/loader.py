@@ -40,7 +40,7 @@ from kubeboot.config.yaml_document import Document
 from kubeboot.pki import addresses
 
 DEFAULT_FILE = pathlib.Path("/etc/kubeboot/cluster.yaml")
-Read = Callable[[str], list[tuple[str, bytes, Problem | None]]]
+Read = Callable[[str], list[tuple[str, str, Problem | None]]]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -56,7 +56,7 @@ class Sources:
     files: Sequence[str] = ()
     flags: Sequence[Setting] = ()
     stdin: BinaryIO | None = None
-    texts: Sequence[tuple[str, bytes]] = ()
+    texts: Sequence[tuple[str, str]] = ()
     read: Read | None = None
 
 
@@ -205,7 +205,7 @@ def _read_all(
     sources: Iterable[str],
     read: Read,
     unwanted: frozenset[str],
-    texts: Iterable[tuple[str, bytes]] = (),
+    texts: Iterable[tuple[str, str]] = (),
 ) -> _Content:
     """Read and merge files, with errors as problems. Documents of `unwanted` kinds give a warning."""
     parts = [_parse(name, text, unwanted) for name, text in texts]
@@ -244,33 +244,34 @@ def _merge(parts: Sequence[_Content]) -> _Content:
     )
 
 
-def _read_source(source: str, stdin: BinaryIO | None) -> list[tuple[str, bytes, Problem | None]]:
+def _read_source(source: str, stdin: BinaryIO | None) -> list[tuple[str, str, Problem | None]]:
     """Return the texts of one --config: a file, the files of a directory in order, or standard input."""
+    name = "<stdin>" if source == "-" else source
     try:
         if source == "-":
-            return [("<stdin>", stdin.read(yaml_document.MAX_BYTES + 1) if stdin is not None else b"", None)]
+            return [(name, user_files.decode(user_files.read_stream(stdin, yaml_document.MAX_BYTES)), None)]
         if not source:
             raise ValueError(source)
         path = pathlib.Path(source)
         if path.is_dir():
             paths = sorted(p for p in path.iterdir() if p.suffix in _SUFFIXES and not p.name.startswith("."))
             if not paths and (any(path.glob("*.ini")) or (path / "group_vars").is_dir()):
-                return [(source, b"", _inventory_problem(source))]
+                return [(source, "", _inventory_problem(source))]
             if not paths:
                 return [_unreadable(source, f"no {', '.join(_SUFFIXES)} file in this directory")]
             return [text for p in paths for text in _read_source(str(p), None)]
-        return [(source, user_files.read_part(source, yaml_document.MAX_BYTES + 1), None)]
+        return [(source, user_files.read_text(source, yaml_document.MAX_BYTES), None)]
     except OSError as error:
-        return [_unreadable(source, f"cannot be read: {(error.strerror or str(error)).lower()}")]
+        return [_unreadable(name, f"cannot be read: {user_files.describe(error)}")]
     except ValueError:
         return [_unreadable(source, "is not a valid file name")]
 
 
-def _unreadable(source: str, message: str) -> tuple[str, bytes, Problem]:
-    return source, b"", Problem((), message, None, Origin(source))
+def _unreadable(source: str, message: str) -> tuple[str, str, Problem]:
+    return source, "", Problem((), message, None, Origin(source))
 
 
-def _parse(source: str, text: bytes, unwanted: frozenset[str]) -> _Content:
+def _parse(source: str, text: str, unwanted: frozenset[str]) -> _Content:
     documents, problems = yaml_document.parse(text, source)
     if not documents and not problems:
         problems = [Problem((), "is empty", _HEAD, Origin(source))]

@@ -53,8 +53,10 @@ class Document:
     problems: tuple[Problem, ...] = ()
 
 
-def parse(text: bytes, source: str) -> tuple[list[Document], list[Problem]]:
+def parse(text: str, source: str) -> tuple[list[Document], list[Problem]]:
     """Return the non-empty documents of a text, and the problems of the text as a whole."""
+    if problem := characters.find_control_character(text, source):
+        return [], [problem]
     misread: list[Problem] = []
     try:
         render.check_size(text)
@@ -70,7 +72,7 @@ def parse(text: bytes, source: str) -> tuple[list[Document], list[Problem]]:
     except render.TooLarge as error:
         return [], [Problem((), str(error), None, Origin(source, error.line))]
     except yaml.YAMLError as error:
-        return [], [characters.find_encoding_problem(text, source) or _syntax_problem(error, text, source)]
+        return [], [_syntax_problem(error, text, source)]
     if misread:
         return [], misread
     return [document for document in documents if document.data is not None or document.problems], []
@@ -109,7 +111,7 @@ def _count_values(node: yaml.Node, known: dict[int, int]) -> int:
     return known[id(node)]
 
 
-def _syntax_problem(error: yaml.YAMLError, text: bytes, source: str) -> Problem:
+def _syntax_problem(error: yaml.YAMLError, text: str, source: str) -> Problem:
     marks = getattr(error, "problem_mark", None), getattr(error, "context_mark", None)
     lines = [mark.line for mark in marks if mark]
     if explained := characters.find_bad_line(text, [*lines, *(line - 1 for line in lines)]):

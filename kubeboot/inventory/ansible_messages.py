@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
+from kubeboot import user_files
 from kubeboot.config import file_kinds
 
 _SKIPPED = re.compile(
@@ -54,7 +55,8 @@ def is_configuration(path: Path) -> bool:
     files = list(path.glob("[!.]*")) if path.is_dir() else [path]
     try:
         return bool(files) and all(
-            file.is_file() and file_kinds.is_configuration(_read_start(file)) for file in files
+            file.is_file() and file_kinds.is_configuration(user_files.decode(_read_start(file)))
+            for file in files
         )
     except OSError:
         return False

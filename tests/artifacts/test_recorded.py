@@ -78,7 +78,7 @@ def earlier_user(tmp_path: Path) -> User:
 
 def load(text: str) -> ClusterSpec:
     document = f"apiVersion: kubeboot.io/v1alpha1\nkind: Cluster\n{text}\n"
-    return loader.load(loader.Sources(texts=(("cluster.yaml", document.encode()),))).spec
+    return loader.load(loader.Sources(texts=(("cluster.yaml", document),))).spec
 
 
 def test_an_earlier_directory_bundle_or_lock_file_provides_its_recorded_versions(earlier_user: User) -> None:

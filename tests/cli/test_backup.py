@@ -8,6 +8,8 @@ import hashlib
 import io
 import json
 import random
+import re
+import subprocess
 import tracemalloc
 from pathlib import Path
 from unittest import mock
@@ -196,6 +198,33 @@ def test_a_passphrase_works_as_it_looks_or_gets_a_warning(created: str, typed: s
     ran = run("backup", "create", FILE, env={"KUBEBOOT_PASSPHRASE": created})
     assert warning in ran.err and ("the passphrase" in ran.err) == bool(warning)
     assert run("backup", "verify", FILE, env={"KUBEBOOT_PASSPHRASE": typed}).code == 0
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_second_byte_order_mark_is_no_part_of_the_passphrase(encoding: str) -> None:
+    create()
+    given = "\ufeffcorrect hörse\r\n".encode(encoding)
+    assert run("backup", "verify", FILE, "--passphrase-file=-", stdin=given).code == 0
+
+
+@pytest.mark.needs("linux")
+@pytest.mark.parametrize(
+    ("encoding", "with_zeros"),
+    [("utf-16-le", "p\0w\0"), ("utf-16-be", "\0p\0w\0"), ("utf-32", "\0p\0w\0")],
+)
+def test_an_ambiguous_passphrase_file_is_refused_with_a_command_for_each_meaning(
+    encoding: str, with_zeros: str
+) -> None:
+    """Backups exist whose passphrase is such a file read as UTF-8, or as UTF-16 after the bytes FF FE."""
+    Path("my file").write_bytes("pw\n".encode(encoding))
+    ran = run("backup", "create", FILE, "--passphrase-file=my file")
+    assert ran.code == 2 and not Path(FILE).exists()
+    commands = re.findall("`(.*?)`", ran.err)
+    for command, passphrase in zip(commands, ("pw", with_zeros), strict=True):
+        Path(FILE).unlink(missing_ok=True)
+        assert run("backup", "create", FILE, "--passphrase-file=-", stdin=f"\ufeff{passphrase}").code == 0
+        subprocess.run(("sh", "-c", command), check=True)
+        assert run("backup", "verify", FILE, "--passphrase-file=NEW").code == 0
 
 
 @pytest.mark.parametrize("option", ["--passphrase-file", "--recipients-file"])

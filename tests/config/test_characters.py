@@ -67,7 +67,7 @@ def test_an_easily_overlooked_character_is_reported_as_one_problem_with_its_line
 def test_a_windows_code_page_is_reported_with_the_line_number() -> None:
     with pytest.raises(ConfigProblems) as caught:
         load(f"{HEAD}clusterName: büro\n".encode("cp1252"))
-    assert caught.value.output == "<stdin>:3: is not UTF-8 (save it as UTF-8)"
+    assert caught.value.output.startswith("<stdin>: cannot be read: line 3 is not UTF-8 or UTF-16 text;")
 
 
 def test_special_characters_in_quotes_or_comments_are_accepted() -> None:
@@ -83,4 +83,4 @@ def test_patches_are_read_in_the_same_encodings(tmp_path: pathlib.Path) -> None:
     patch.write_bytes("metadata:\n  annotations: {a: büro}\n".encode("cp1252"))
     with pytest.raises(ConfigProblems) as caught:
         load(text)
-    assert caught.value.output == f"{patch}:2: is not UTF-8 (save it as UTF-8)"
+    assert f"{patch} cannot be read: line 2 is not UTF-8 or UTF-16 text;" in caught.value.output

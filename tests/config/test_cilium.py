@@ -150,7 +150,7 @@ def test_the_values_of_an_existing_cluster_can_change_without_repeating_its_netw
     with pytest.raises(ConfigProblems) as caught:
         load(text)
     assert "podNetwork: cilium" in str(caught.value.problems[0])
-    sources = loader.Sources(files=["-"], read=lambda _: [("-", text.encode(), None)])
+    sources = loader.Sources(files=["-"], read=lambda _: [("-", text, None)])
     asked = loader.load(sources, loader.Purpose(cluster_may_exist=True)).spec
     merged = existing_cluster.apply_changes(cluster({"l7Proxy": False}), asked)
     assert cilium.given_values(merged) == {"l7Proxy": False, "debug": {"enabled": True}}

@@ -233,8 +233,8 @@ INVITATION = EtcdInvitation(ENDPOINTS, b"CA\n", b"KEY\n", ClusterSpec(etcd=Etcd(
 
 
 def test_exported_files_can_be_loaded_again_and_their_keys_are_not_in_a_repr() -> None:
-    assert etcd_access.load_access(etcd_access.encode(ACCESS), "f") == ACCESS
-    assert etcd_access.load_invitation(etcd_access.encode(INVITATION), "f") == INVITATION
+    assert etcd_access.load_access(etcd_access.encode(ACCESS).decode(), "f") == ACCESS
+    assert etcd_access.load_invitation(etcd_access.encode(INVITATION).decode(), "f") == INVITATION
     assert "KEY" not in repr(ACCESS) + repr(INVITATION)
 
 
@@ -246,7 +246,7 @@ def test_exported_files_can_be_loaded_again_and_their_keys_are_not_in_a_repr() -
 )  # fmt: skip
 def test_an_invalid_access_file_is_refused_with_a_hint(data: bytes) -> None:
     with pytest.raises(errors.ConfigInvalid) as raised:
-        etcd_access.load_access(data, "f")
+        etcd_access.load_access(data.decode(), "f")
     assert raised.value.reason == "KB_ETCD_FILE" and "--for control-planes" in str(raised.value.hint)
 
 

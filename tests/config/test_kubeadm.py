@@ -237,7 +237,7 @@ def test_disabled_addons_become_skipped_phases() -> None:
 def test_a_translated_value_keeps_its_file_line_and_field() -> None:
     version = kubeadm_documents.API_VERSION
     text = f"apiVersion: {version}\nkind: ClusterConfiguration\nnetworking:\n\n  podSubnet: x\n"
-    (doc,), _ = yaml_document.parse(text.encode(), "c.yaml")
+    (doc,), _ = yaml_document.parse(text, "c.yaml")
     moved = kubeadm_documents.translate(doc, "ClusterConfiguration").layer.origins[
         ("networking", "podSubnet")
     ]

@@ -113,7 +113,7 @@ def test_migrate_warns_about_flannel_unless_the_pod_network_is_chosen() -> None:
 
 
 def test_on_an_existing_cluster_a_disabled_addon_only_skips_its_phase() -> None:
-    texts = [("file", f"{CLUSTER}proxy: {{disabled: true}}\ndns: {{disabled: true}}".encode())]
+    texts = [("file", f"{CLUSTER}proxy: {{disabled: true}}\ndns: {{disabled: true}}")]
     loaded = loader.load(loader.Sources(texts=texts), layers.CREATE)
     assert loaded.spec.model_fields_set.isdisjoint({"networking", "dns"})
     assert loaded.run.skip_phases == ("proxy", "dns")

@@ -102,6 +102,6 @@ def test_the_undamaged_file_is_valid() -> None:
 @given(st.integers(1, 400))
 def test_depth_never_exhausts_the_stack(depth: int) -> None:
     for text in ("[" * depth + "]" * depth, "{a: " * depth + "b" + "}" * depth, "- " * depth + "a"):
-        documents, problems = yaml_document.parse(text.encode(), "x")
+        documents, problems = yaml_document.parse(text, "x")
         assert bool(problems) is (depth > render.MAX_DEPTH)
         assert bool(documents) is not bool(problems)

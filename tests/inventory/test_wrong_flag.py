@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from kubeboot import user_files
 from kubeboot.config import file_kinds
 from tests.cli.support import run
 from tests.every import every
@@ -35,5 +36,5 @@ def test_the_kinds_are_told_apart_in_files_from_windows(encoding: str) -> None:
         ("apiVersion: kubeadm.k8s.io/v1beta4\nkind: InitConfiguration\nall: 1\n", (False, True)),
         ("hosts:\n- name: a\n", (False, False)),
     ):
-        data = text.replace("\n", "\r\n").encode(encoding)
+        data = user_files.decode(text.replace("\n", "\r\n").encode(encoding))
         assert (file_kinds.is_inventory(data), file_kinds.is_configuration(data)) == expected, text

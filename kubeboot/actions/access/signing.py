@@ -55,7 +55,7 @@ def read_signer(directory: str, authorities: bytes) -> build.KeyPair:
     """Return the cluster's CA with the key in this directory."""
     path = Path(directory, "ca.key")
     try:
-        key = user_files.read(path, _MAX_KEY)
+        key = user_files.read_text(path, _MAX_KEY).encode()
     except OSError as error:
         problem = f"cannot be read: {error.strerror}"
     else:

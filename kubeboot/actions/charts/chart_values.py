@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import re
-import sys
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 
@@ -36,20 +35,14 @@ def _split(text: str) -> Iterable[str]:
 
 
 def _read(name: str) -> bytes:
-    limit = MAX_TEMPLATE_BYTES
     try:
-        content = sys.stdin.buffer.read(limit + 1) if name == "-" else user_files.read_part(name, limit + 1)
+        return user_files.decode(user_files.read_argument(name, MAX_TEMPLATE_BYTES)).encode()
     except OSError as error:
-        reason = (error.strerror or str(error)).lower()
-    else:
-        if len(content) <= limit:
-            return content
-        reason = f"it is larger than {limit >> 20} MiB"
-    raise errors.ConfigInvalid(
-        f"--values {name} cannot be read: {reason}",
-        hint="specify a YAML file with the chart's values, or `-` for standard input",
-        reason="KB_ADDON",
-    )
+        raise errors.ConfigInvalid(
+            f"--values {name} cannot be read: {user_files.describe(error)}",
+            hint="specify a YAML file with the chart's values, or `-` for standard input",
+            reason="KB_ADDON",
+        ) from None
 
 
 def set_flags(assignments: Iterable[tuple[str, str]], replaced: Collection[str]) -> Iterator[str]:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import yaml
 
-from kubeboot import errors, render
+from kubeboot import errors, render, user_files
 from kubeboot.components.optional_addons import objects
 from kubeboot.components.optional_addons.dependencies import CRD, Kind, defined_kinds
 from kubeboot.config import addons
@@ -70,6 +70,6 @@ class OtherAddons:
 
 
 def _read(directory: Path) -> Addon:
-    description = render.load_untrusted((directory / DESCRIPTION).read_bytes())
-    text = (directory / OBJECTS).read_text(encoding="utf-8-sig")
+    description = render.load_untrusted(user_files.read_text(directory / DESCRIPTION, render.MAX_BYTES))
+    text = user_files.read_text(directory / OBJECTS, addons.MAX_TEMPLATE_BYTES)
     return addons.parse(directory.name, AddonTemplate(description=description, objects=text))

@@ -51,10 +51,10 @@ def connect_with_kubeconfig(path: str, server: str | None = None) -> client.Clie
 def read_credential(path: str) -> bytes:
     """Read a certificate, key or token file that the kubeconfig refers to."""
     try:
-        return user_files.read(path, MAX_KUBECONFIG)
+        return user_files.read_text(path, MAX_KUBECONFIG).encode()
     except OSError as error:
         raise errors.ConfigInvalid(
-            f"the kubeconfig refers to {path}, which is unreadable: {(error.strerror or str(error)).lower()}",
+            f"the kubeconfig refers to {path}, which is unreadable: {user_files.describe(error)}",
             hint="check the kubeconfig with `kubectl config view`, or specify another with --kubeconfig"
             if not isinstance(error, PermissionError)
             else "run the same command with sudo",
@@ -68,7 +68,7 @@ def read_kubeconfig(path: str, server: str | None) -> Secret[str]:
     try:
         config = pki_kubeconfig.decode(data)
         if server is None:
-            return Secret(data.decode())
+            return Secret(data)
     except ValueError as error:
         raise errors.ConfigInvalid(
             f"{path}: {error}",
@@ -78,10 +78,10 @@ def read_kubeconfig(path: str, server: str | None) -> Secret[str]:
     return Secret(pki_kubeconfig.encode(dataclasses.replace(config, server=server)).decode())
 
 
-def read_file(path: str) -> bytes:
+def read_file(path: str) -> str:
     """Read a kubeconfig on this machine. Raise ConfigInvalid if it is missing or unreadable."""
     try:
-        return user_files.read(path, MAX_KUBECONFIG)
+        return user_files.read_text(path, MAX_KUBECONFIG)
     except FileNotFoundError:
         if path == ADMIN_CONF and Path(drill_machine.KUBECONFIG).exists():
             raise drill_machine.refusal() from None

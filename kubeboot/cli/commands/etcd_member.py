@@ -75,7 +75,7 @@ def join(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 
     file = params["file"]
     secret_options.require_one_stdin_reader(None, params["config"], file)
-    invitation = etcd_access.load_invitation(secret_options.read_etcd_file(file, "FILE"), file)
+    invitation = etcd_access.load_invitation(secret_options.read_text(file, "FILE"), file)
     return _run(ctx, params, etcd_access.require_valid(invitation, file, datetime.datetime.now(datetime.UTC)))
 
 

@@ -194,7 +194,7 @@ def _etcd_access(file: str | None) -> EtcdAccess | None:
         return None
     from kubeboot.config import etcd_access
 
-    return etcd_access.load_access(secret_options.read_etcd_file(file, "--external-etcd"), file)
+    return etcd_access.load_access(secret_options.read_text(file, "--external-etcd"), file)
 
 
 def _certificate_key(

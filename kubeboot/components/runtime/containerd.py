@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from kubeboot import errors, render
+from kubeboot import errors, render, user_files
 from kubeboot.artifacts import mirrors, registry
 from kubeboot.artifacts.api import LATER_IMAGES, Catalog, Image, Source
 from kubeboot.components.cluster import addons
@@ -258,7 +258,7 @@ class EnsureCredentials(file_steps.FileStep):
             return Blocked(f"registry credentials {self.source} {problem}", registry.PODMAN_LOGIN)
         if stat is None:
             return Drift(f"copy {self.source} to {self.path}", "create")
-        if credentials is not None and view.host.read(self.path) != credentials:
+        if credentials is not None and view.host.read(self.path) != _as_utf_8(credentials):
             return Drift(f"copy {self.source} to {self.path}", "change")
         mode_drift = file_steps.describe_mode_drift(stat, MODE, "root:root")
         return Drift(f"{self.path}: {mode_drift}", "change") if mode_drift else Ok()
@@ -266,8 +266,13 @@ class EnsureCredentials(file_steps.FileStep):
     def apply(self, target: Target, values: Values) -> None:
         data = target.view.host.read(self.source)
         if data is not None:
-            target.host.write(self.path, data, MODE)
+            target.host.write(self.path, _as_utf_8(data), MODE)
         target.host.chmod(self.path, MODE)
+
+
+def _as_utf_8(data: bytes) -> bytes:
+    """The kubelet reads JSON only as UTF-8 without a byte order mark."""
+    return user_files.decode(data).encode()
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

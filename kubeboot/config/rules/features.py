@@ -139,7 +139,7 @@ def _patches(spec: ClusterSpec) -> Iterator[Problem]:
 
 def check_patch(path: FieldPath, kind: str, text: str) -> Iterator[Problem]:
     """Yield the problems in the text of a patch."""
-    documents, problems = yaml_document.parse(text.encode("utf-8", "surrogatepass"), "the patch")
+    documents, problems = yaml_document.parse(text, "the patch")
     for problem in (*problems, *(problem for document in documents for problem in document.problems)):
         yield Problem(path, problem.message, problem.fix)
     if not documents and not problems:

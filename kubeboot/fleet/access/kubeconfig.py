@@ -141,11 +141,11 @@ def _rows(config: Mapping[str, Any], table: str, path: str) -> Sequence[Mapping[
 def _read(path: Path) -> Mapping[str, Any]:
     """Return the user's kubeconfig, or an empty one if the file does not exist."""
     try:
-        document = render.load_untrusted(user_files.read(path, cluster_access.MAX_KUBECONFIG))
+        document = render.load_untrusted(user_files.read_text(path, cluster_access.MAX_KUBECONFIG))
     except FileNotFoundError:
         return {}
     except (OSError, ValueError) as error:
-        raise _invalid(f"{path} cannot be read: {error}") from None
+        raise _invalid(f"{path} cannot be read: {getattr(error, 'strerror', error)}") from None
     if not isinstance(document, Mapping | None):
         raise _invalid(f"{path} is not a kubeconfig")
     return document or {}

@@ -86,9 +86,12 @@ def with_ca_keys(backup: Backup, directory: str | None) -> Backup:
         if directory is None:
             raise missing(f"the backup lacks {', '.join(names)}, which a restore needs to issue certificates")
         try:
-            files[path] = archive.SavedFile(user_files.read(f"{directory}/{name}", archive.MAX_FILE_BYTES))
+            key = user_files.read_text(f"{directory}/{name}", archive.MAX_FILE_BYTES)
         except OSError as error:
-            raise missing(f"the CA key {directory}/{name} cannot be read: {_describe(error)}") from None
+            raise missing(
+                f"the CA key {directory}/{name} cannot be read: {user_files.describe(error)}"
+            ) from None
+        files[path] = archive.SavedFile(key.encode())
     completed = dataclasses.replace(backup, files=files, provided_keys=tuple(names))
     if names and (mismatched := shared_certs.mismatched_pairs(completed.shared_files)):
         raise errors.KubebootError(

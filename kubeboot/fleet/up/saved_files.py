@@ -167,7 +167,7 @@ def _at(config: kubeconfig.Kubeconfig, other: kubeconfig.Kubeconfig) -> kubeconf
 
 def _works(path: Path, access: api_address.AdminAccess) -> bool:
     try:
-        config = kubeconfig.decode(user_files.read(path, MAX_KUBECONFIG))
+        config = kubeconfig.decode(user_files.read_text(path, MAX_KUBECONFIG))
     except (OSError, ValueError):
         return False
     return config.authority == access.config.authority and not endpoint_check.find_problem(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import contextlib
 import dataclasses
 import json
@@ -23,7 +22,6 @@ _EARLIER_HEADER = "# Apply changes with `kubeboot up --config "
 """How the files began that versions before 1.2 saved without an ID."""
 _STATE_LINE = re.compile(r"(?m)^clusterState: \w+ *(\r?\n|\Z)")
 _KIND_LINE = re.compile(r"(?m)^kind: Cluster\b.*?(\r?\n)")
-_ENCODINGS = {codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -42,7 +40,7 @@ def find_kubeconfigs(cluster_file: Path) -> Iterator[SavedKubeconfig]:
     for path in sorted(paths, key=lambda path: (len(path.name), path.name)):
         with contextlib.suppress(OSError, ValueError, TypeError, KeyError):
             if re.fullmatch(r"kubeconfig(-\d+)?", path.name) and path.is_file():
-                document = render.load_untrusted(user_files.read(path, MAX_KUBECONFIG))
+                document = render.load_untrusted(user_files.read_text(path, MAX_KUBECONFIG))
                 for row in document["clusters"]:
                     if (link := user_kubeconfig.read_link(row["cluster"])).id:
                         yield SavedKubeconfig(path, row["name"], link, document)
@@ -104,7 +102,6 @@ def write_kubeconfig(path: Path, document: Mapping[str, Any]) -> None:
 
 
 def _read(path: Path) -> tuple[str, str]:
-    """Return the text, which includes its byte order mark, and its encoding."""
+    """Return the text and its encoding."""
     data = user_files.read(path, yaml_document.MAX_BYTES)
-    encoding = _ENCODINGS.get(data[:2], "utf-8")
-    return data.decode(encoding), encoding
+    return user_files.decode(data), json.detect_encoding(data)

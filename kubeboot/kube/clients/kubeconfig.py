@@ -36,7 +36,9 @@ def errors_with_path(path: str) -> Iterator[None]:
         raise errors.ConfigInvalid(f"{path}: {error.message}", hint=error.hint, reason=error.reason) from None
 
 
-def to_endpoint(data: bytes | Mapping[str, object], read: ReadFile, server: str | None = None) -> Endpoint:
+def to_endpoint(
+    data: bytes | str | Mapping[str, object], read: ReadFile, server: str | None = None
+) -> Endpoint:
     """Return the current context's server and credentials, or another `server` with the same credentials.
 
     `read` reads certificates and keys that the kubeconfig names as files, as a kubelet's does.
@@ -45,7 +47,7 @@ def to_endpoint(data: bytes | Mapping[str, object], read: ReadFile, server: str 
 
 
 def to_own_endpoint(
-    data: bytes | Mapping[str, object],
+    data: bytes | str | Mapping[str, object],
     read: ReadFile,
     path_of: Callable[[str], str],
     server: str | None = None,
@@ -87,12 +89,12 @@ def _endpoint(config: kubeconfig.Kubeconfig, read: ReadFile, server: str | None)
 def _read_authority(path: str, read_file: Callable[[str], bytes]) -> bytes:
     """Raise ConfigInvalid for an empty file, because the system's CAs would otherwise be trusted."""
     try:
-        authorities = read_file(path)
-    except errors.ConfigInvalid:
-        authorities = b""
+        authorities, cause = read_file(path), None
+    except errors.ConfigInvalid as error:
+        authorities, cause = b"", error.message
     if path and not authorities:
         text = f"the kubeconfig's certificate-authority {path} cannot be read, or is empty"
-        raise errors.ConfigInvalid(text, hint=_CHECK_KUBECONFIG, reason="KB_KUBECONFIG")
+        raise errors.ConfigInvalid(text, hint=_CHECK_KUBECONFIG, reason="KB_KUBECONFIG", output=cause)
     return authorities
 
 
@@ -130,7 +132,7 @@ def _impersonation_headers(identity: kubeconfig.Impersonation) -> Iterator[tuple
             yield f"Impersonate-Extra-{quote(name, safe=_HEADER_CHARACTERS)}", _header_value(value)
 
 
-def _decode(data: bytes | Mapping[str, object], *, is_users_own: bool = False) -> kubeconfig.Kubeconfig:
+def _decode(data: bytes | str | Mapping[str, object], *, is_users_own: bool = False) -> kubeconfig.Kubeconfig:
     try:
         return kubeconfig.decode(data, is_users_own=is_users_own)
     except kubeconfig.UnusableKubeconfig as error:

@@ -38,7 +38,7 @@ def find_objection(command: str, home: str) -> str | None:
 
 def _read(path: str) -> Mapping[str, Any]:
     """Return the first document that kubectl understands."""
-    data = user_files.read(path, _MAX_BYTES)
+    data = user_files.read_text(path, _MAX_BYTES)
     render.check_size(data)
     documents = render.load_all(data)
     for each in documents:

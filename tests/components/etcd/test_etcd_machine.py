@@ -167,7 +167,7 @@ def test_the_exported_file_is_readable_only_by_its_owner(tmp_path: pathlib.Path,
         ran = run("etcd", "export", "--for", "members", str(path))
     assert ran.code == 0 and "PRIVATE" not in ran.out + ran.err
     assert stat.S_IMODE(path.stat().st_mode) == 0o600 and list(tmp_path.iterdir()) == [path]
-    assert etcd_access.load_invitation(path.read_bytes(), "f").key == CA.key
+    assert etcd_access.load_invitation(path.read_text(), "f").key == CA.key
 
 
 def test_etcd_join_requires_a_file_exported_for_members(tmp_path: pathlib.Path) -> None:

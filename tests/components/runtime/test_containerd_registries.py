@@ -89,6 +89,14 @@ def test_credentials_are_copied_readable_only_by_root_and_never_shown() -> None:
     assert "secret" not in repr(credentials())
 
 
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_the_kubelet_gets_credentials_as_plain_utf_8(encoding: str) -> None:
+    machine = a_host()
+    machine.write(ORIGIN, LOGIN.decode().encode(encoding), 0o600)
+    converges(credentials(), machine)
+    assert machine.read(containerd.KUBELET_CREDENTIALS) == LOGIN
+
+
 def test_new_credentials_replace_the_old_ones() -> None:
     machine = a_host()
     machine.write(ORIGIN, LOGIN, 0o600)
@@ -107,7 +115,7 @@ def test_credentials_are_kept_when_their_source_file_is_missing() -> None:
 
 
 @pytest.mark.parametrize(
-    "data", [None, b"", b"[]", b"{}", b'{"auths": {"r": {"auth": "?"}}}', b'{"auths": 7}']
+    "data", [None, b"", b"\xe4", b"[]", b"{}", b'{"auths": {"r": {"auth": "?"}}}', b'{"auths": 7}']
 )
 def test_missing_or_invalid_credentials_are_refused_without_showing_them(data: bytes | None) -> None:
     machine = a_host()

@@ -31,7 +31,7 @@ def kubeadm(minor: int, *arguments: object) -> str:
 
 
 def read(text: str) -> loader.LoadedConfig:
-    return loader.load(loader.Sources(texts=[("file", text.encode())]), layers.PRINT)
+    return loader.load(loader.Sources(texts=[("file", text)]), layers.PRINT)
 
 
 def draw_document(draw: random.Random, head: str, *required: str) -> str:

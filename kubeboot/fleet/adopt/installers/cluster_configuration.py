@@ -53,7 +53,7 @@ def read_document(api: ApiView) -> dict[str, Any]:
 def read_spec(api: ApiView, control_plane: HostView | None) -> ClusterSpec:
     """Return the cluster's settings. Raise ConfigProblems only for fields that kubeadm would reject too."""
     fields = {**_without_manifest_fields(read_document(api)), "apiVersion": kubeadm_documents.API_VERSION}
-    [document], _ = yaml_document.parse(render.dump(fields).encode(), _NAME)
+    [document], _ = yaml_document.parse(render.dump(fields), _NAME)
     translated = kubeadm_documents.translate(document, configmaps.KUBEADM_KEY)
     spec, problems = validate(translated.layer.data, translated.layer.origins)
     if spec is None or translated.problems:
