@@ -124,7 +124,6 @@ REFUSED = [
     ("json", "[{op: move, from: /spec, path: /spec/a}]", "in a mapping or list outside it"),
     ("json", "[{op: copy, path: /a}]", "has no `from`"),
     ("json", "[{op: copy, from: /no, path: /a}]", "`/no` does not exist"),
-    ("json", "[{op: add, path: /a~b, value: 1}]", "~0 for each ~"),
     ("json", "[{op: append, path: /kind, value: s}]", "`append` is not one of"),
     (
         "json",
@@ -189,6 +188,10 @@ def test_a_replaced_key_moves_to_the_end_so_that_existing_manifests_keep_their_b
         "b",
         "a",
     ]
+
+
+def test_a_tilde_that_begins_no_escape_is_literal_as_in_kubeadm() -> None:
+    assert json_patch.patch({"a~b": 1}, [{"op": "move", "from": "/a~b", "path": "/c~"}]) == {"c~": 1}
 
 
 def test_true_is_not_the_number_one() -> None:

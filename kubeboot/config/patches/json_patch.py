@@ -7,7 +7,6 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-_POINTER = re.compile(r"(/([^~/]|~[01])*)*")
 _FIELDS = {
     "add": ("path", "value"), "remove": ("path",), "replace": ("path", "value"),
     "move": ("from", "path"), "copy": ("from", "path"), "test": ("path", "value"),
@@ -57,16 +56,24 @@ def _apply_operation(target: object, operation: object) -> object:
     name, path = str(operation.get("op")), operation.get("path")
     if name not in _FIELDS:
         raise ValueError(f"`{name}` is not one of {', '.join(_FIELDS)}")
+    step = dict(operation)
     for field in _FIELDS[name]:
-        if field not in operation:
+        if field not in step:
             raise ValueError(f"has no `{field}`")
-        if field != "value" and not (isinstance(text := operation[field], str) and _POINTER.fullmatch(text)):
-            raise ValueError(f"`{field}` is not a pointer like /spec/containers/0, with ~0 for each ~")
-    steps = [operation]
+        if field != "value":
+            step[field] = _pointer(step[field], field)
+    steps = [step]
     if name == "replace" and path:
         # The key moves to the end of its mapping. Another order would change the files of running components.
-        steps = [{**operation, "op": "remove"}, {**operation, "op": "add"}]
+        steps = [{**step, "op": "remove"}, {**step, "op": "add"}]
     try:
         return jsonpatch.apply_patch(target, steps, in_place=True)
     except (jsonpatch.JsonPatchException, jsonpatch.JsonPointerException):
         raise ValueError(_FAILURES[name].format(path=path, source=operation.get("from"))) from None
+
+
+def _pointer(text: object, field: str) -> str:
+    """Like kubeadm, and unlike jsonpatch, take a `~` that begins no escape literally."""
+    if not isinstance(text, str) or text[:1] not in ("", "/"):
+        raise ValueError(f"`{field}` is not a pointer like /spec/containers/0")
+    return re.sub("~(?![01])", "~0", text)
