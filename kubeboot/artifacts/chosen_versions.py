@@ -12,6 +12,7 @@ from kubeboot.artifacts.releases import Executable, ImageRef, Release
 from kubeboot.config import removals
 from kubeboot.config.rules.artifacts import VERSION_PREFIXES
 from kubeboot.config.spec import ClusterSpec
+from kubeboot.config.versions import numbers
 
 
 def of(spec: ClusterSpec) -> Mapping[str, str]:
@@ -57,7 +58,7 @@ def require_paired_etcd(spec: ClusterSpec) -> None:
     """Raise ConfigInvalid for another minor of etcd, which only an upgrade may change."""
     chosen = spec.artifacts.versions.get("etcd")
     pinned = releases.pinned_versions(spec.kubernetes_version)["etcd"]
-    if chosen and chosen.split(".")[:2] != pinned.split(".")[:2]:
+    if chosen and numbers(chosen)[:2] != numbers(pinned)[:2]:
         raise invalid_artifact(
             f"artifacts.versions.etcd is {chosen}, but Kubernetes {spec.kubernetes_version} needs a patch"
             f" release of the same minor version as {pinned}",

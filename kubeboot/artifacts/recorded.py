@@ -14,6 +14,7 @@ from kubeboot.artifacts import releases
 from kubeboot.artifacts.api import Catalog
 from kubeboot.artifacts.lock import Entry, LockData
 from kubeboot.artifacts.releases import Executable, ImageRef, Release
+from kubeboot.config.versions import numbers
 
 _VERSION = re.compile(r"v\d+\.\d+\.\d+(?:-flannel\d+|-rc\.\d+)?")
 _SAME_MINOR = frozenset({"etcd"})
@@ -66,7 +67,7 @@ def from_lock(release: Release, lock_data: LockData, exact: frozenset[str] = fro
             return pinned
         others = (name for name, archs in lock_data.images.items() if release.arch in archs)
         fitting = (name for name in others if _can_replace(name, pinned))
-        return ImageRef(pinned.component, max(fitting, key=_numbers, default=pinned.name))
+        return ImageRef(pinned.component, max(fitting, key=_tag_numbers, default=pinned.name))
 
     return dataclasses.replace(
         release,
@@ -88,13 +89,13 @@ def tool_versions(name: str, arch: str, lock_data: LockData) -> tuple[str, ...]:
     """Return every locked version of a tool, the newest first."""
     pattern = re.compile(re.escape(releases.find_tool(name, "@", arch).url).replace("@", "([^/]+)"))
     found = (match[1] for url in lock_data.files if (match := pattern.fullmatch(url)))
-    return tuple(sorted(found, key=lambda each: (_numbers(each)[:3], "-" not in each), reverse=True))
+    return tuple(sorted(found, key=lambda each: (numbers(each)[:3], "-" not in each), reverse=True))
 
 
 def _locked_executables(name: str, arch: str, lock_data: LockData) -> Iterable[Executable]:
     """Every locked version of a binary, the newest first."""
     versions = {found for place in (*lock_data.files, *lock_data.images) for found in _VERSION.findall(place)}
-    candidates = (releases.find_executable(name, each, arch) for each in sorted(versions, key=_numbers)[::-1])
+    candidates = (releases.find_executable(name, each, arch) for each in sorted(versions, key=numbers)[::-1])
     return (candidate for candidate in candidates if _is_locked(candidate, arch, lock_data))
 
 
@@ -106,8 +107,8 @@ def _can_replace(name: str, pinned: ImageRef) -> bool:
     """Return whether the image is another version of the pinned one."""
     if name.rpartition(":")[0] != pinned.name.rpartition(":")[0] or "@" in name:
         return False
-    return pinned.component not in _SAME_MINOR or _numbers(name)[:2] == _numbers(pinned.name)[:2]
+    return pinned.component not in _SAME_MINOR or _tag_numbers(name)[:2] == _tag_numbers(pinned.name)[:2]
 
 
-def _numbers(version_or_image: str) -> tuple[int, ...]:
-    return tuple(map(int, re.findall(r"[0-9]{1,9}", version_or_image.rpartition(":")[2])))
+def _tag_numbers(image: str) -> tuple[int, ...]:
+    return numbers(image.rpartition(":")[2])

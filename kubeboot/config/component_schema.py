@@ -59,8 +59,8 @@ class Schema:
     @property
     def previous_minor(self) -> str:
         """The previous minor version, as components write it: `1.36`."""
-        major, minor = self.minor.removeprefix("v").split(".")
-        return f"{major}.{int(minor) - 1}"
+        major, minor = versions.numbers(self.minor)
+        return f"{major}.{minor - 1}"
 
     def is_on(self, gate: str, chosen: Mapping[str, object]) -> bool:
         """Return whether a gate is enabled with these settings. A removed gate is always enabled."""

@@ -68,6 +68,11 @@ def parse(text: str) -> Version | None:
     return parse(pinned.version) if pinned else Version(major, minor, 0)
 
 
+def numbers(text: str) -> tuple[int, ...]:
+    """Return the numbers in any program's version, such as (3, 7, 3, 0) for `v3.7.3-0`, or else nothing."""
+    return tuple(map(int, re.findall("[0-9]{1,9}", text))) if re.match(r"v?[0-9]+\.[0-9]", text) else ()
+
+
 def minor_of(version: str) -> str:
     """Return `v1.37` for `v1.37.3`."""
     return ".".join(version.split(".")[:2])

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
@@ -16,7 +15,7 @@ from kubeboot.components.effective.containerd import (
 )
 from kubeboot.components.runtime.containerd import CERTS
 from kubeboot.config import containerd
-from kubeboot.config.versions import OLDEST_CONTAINERD
+from kubeboot.config.versions import OLDEST_CONTAINERD, numbers
 from kubeboot.host import distributions
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member
 
@@ -41,7 +40,7 @@ def versions(context: PreflightContext) -> Iterable[Finding]:
     installed = context.host.installed_versions()
     wanted = {**pinned_versions(context.spec.kubernetes_version), **context.spec.artifacts.versions}
     for name, minimum in (("containerd", OLDEST_CONTAINERD), ("runc", MIN_RUNC)):
-        version, own = _minor(installed.get(name, "")), wanted[name]
+        version, own = numbers(installed.get(name, ""))[:2], wanted[name]
         if version and version < minimum:
             yield Finding(
                 f"Old-{name}",
@@ -50,7 +49,7 @@ def versions(context: PreflightContext) -> Iterable[Finding]:
                 f"if nothing else needs it: {distributions.remove_command(context.facts, name)}",
                 "warning",
             )
-        elif version > _minor(own):
+        elif version > numbers(own)[:2]:
             yield Finding(
                 f"Newer-{name}",
                 f"{name} {installed[name]} is installed, and kubeboot's older {own.lstrip('v')} takes its "
@@ -58,10 +57,6 @@ def versions(context: PreflightContext) -> Iterable[Finding]:
                 "if Docker or other software runs containers here, reboot after the installation",
                 "warning",
             )
-
-
-def _minor(version: str) -> tuple[int, ...]:
-    return tuple(int(part) for part in re.findall(r"\d+", version)[:2])
 
 
 @on_member("adapt")

@@ -10,6 +10,7 @@ from kubeboot.components.network import flannel_backends, kube_proxy, providers
 from kubeboot.components.network import network_policies as policies
 from kubeboot.components.network.interface import KernelNeeds
 from kubeboot.components.node import kernel
+from kubeboot.config.versions import numbers
 from kubeboot.host import distributions
 from kubeboot.preflight import config_dirs, packages
 from kubeboot.preflight.model import Check, Finding, PreflightContext, on_member, read_each
@@ -53,8 +54,7 @@ def _uses_nftables(context: PreflightContext) -> bool:
 
 
 def _is_older(context: PreflightContext, minimum: tuple[int, int]) -> bool:
-    numbers = context.facts.kernel.split("-")[0].split(".")[:2]
-    kernel_version = tuple(int(number) for number in numbers if number.isdigit())
+    kernel_version = numbers(context.facts.kernel)
     return bool(kernel_version) and kernel_version < minimum
 
 

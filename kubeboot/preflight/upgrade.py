@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from kubeboot import errors
 from kubeboot.components.etcd import etcd_version
 from kubeboot.config import component_schema, versions
+from kubeboot.config.versions import numbers
 from kubeboot.errors import Symptom
 from kubeboot.kube.objects.names import shortened
 from kubeboot.preflight import admission, evictions, outages
@@ -126,8 +127,7 @@ def missed_etcd_stop(running: str, target: str) -> str | None:
     if not current or not wanted or current >= wanted:
         return None
     oldest = OLDEST_ETCD.get(wanted, (wanted[0], wanted[1] - 1, 0))
-    patch = tuple(int(part) for part in running.split(".") if part.isdigit())
-    return ".".join(map(str, oldest)) if patch < oldest else None
+    return ".".join(map(str, oldest)) if numbers(running) < oldest else None
 
 
 # APIs that the new version has removed.

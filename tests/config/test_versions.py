@@ -126,3 +126,20 @@ def test_a_formatted_duration_can_be_parsed_again(seconds: int) -> None:
     back = syntax.parse_duration(syntax.format_duration(length))
     assert back is not None
     assert abs(back - length) < datetime.timedelta(minutes=1)
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("v1.37", (1, 37)),
+        ("3.7.3-0", (3, 7, 3, 0)),
+        ("1.6.20~ds1", (1, 6, 20, 1)),
+        ("5.10+", (5, 10)),
+        ("v1.9.0-flannel2", (1, 9, 0, 2)),
+        ("", ()),
+        ("latest", ()),
+        ("5000/etcd", ()),
+    ],
+)
+def test_the_numbers_of_any_programs_version(text: str, expected: tuple[int, ...]) -> None:
+    assert versions.numbers(text) == expected

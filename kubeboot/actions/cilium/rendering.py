@@ -13,6 +13,7 @@ from kubeboot.artifacts import tools
 from kubeboot.components.optional_addons import controllers
 from kubeboot.config import addons, cilium, cilium_values, derived, existing_cluster
 from kubeboot.config.spec import ClusterSpec
+from kubeboot.config.versions import numbers
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.records import addon_records
@@ -86,7 +87,7 @@ def _version_of(image: str) -> str:
 def _require_next_minor(current: str, wanted: str) -> None:
     if not current:
         return
-    old, new = (int(version.split(".")[1]) for version in (current, wanted))
+    old, new = (numbers(version)[1] for version in (current, wanted))
     if abs(new - old) > 1:
         between = old + (1 if new > old else -1)
         raise errors.ConfigInvalid(

@@ -6,11 +6,11 @@ If the packet came through a bridge, both share a new conntrack entry, and nfnet
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 
 from kubeboot.actions.doctor.context import DoctorContext
 from kubeboot.components.network import network_policies
+from kubeboot.config.versions import numbers
 from kubeboot.preflight.model import Finding
 
 NAME = "PolicyPacketSocket"
@@ -27,7 +27,7 @@ def packet_sockets(context: DoctorContext) -> Iterable[Finding]:
     bound = {tuple(line.split()[3:5]) for line in (host.read(SOCKETS) or b"").decode().splitlines()}
     families = ("IPv6" if ":" in each else "IPv4" for each in networking.pod_ranges)
     affected = " and ".join(each for each in families if (_ETHER_TYPES[each], _ALL_LINKS) in bound)
-    if affected and tuple(map(int, re.findall(r"\d+", host.facts().kernel)[:2])) >= _FIRST_KERNEL:
+    if affected and numbers(host.facts().kernel) >= _FIRST_KERNEL:
         yield Finding(
             NAME,
             f"a program has a packet socket for {affected} on all interfaces, so with this kernel, pods "

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import re
 from collections.abc import Iterable, Iterator
 
 from kubeboot import unknown
@@ -13,6 +12,7 @@ from kubeboot.components.control_plane import static_pod
 from kubeboot.components.control_plane.static_pod import EnsureStaticPod
 from kubeboot.components.etcd import etcd_machine, local_member
 from kubeboot.components.etcd.stacked_etcd import EnsureEtcd
+from kubeboot.config.versions import numbers
 from kubeboot.engine import journal, last_working
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.undo import RemoveImage
@@ -31,7 +31,7 @@ def find_images(whole: Plan, host: HostView, version: str, data_version: str) ->
         if isinstance(step, EnsureEtcd):
             image = _image_of(host, step.pod.name)
             # A recovery on an upgraded member raises the version of the data that the others must read.
-            if not image or (0,) < _version_of(image)[:2] < _numbers(data_version)[:2]:
+            if not image or (0,) < _version_of(image)[:2] < numbers(data_version)[:2]:
                 image = _find_etcd(host, step, data_version)
         elif step.id.startswith("control-plane/kube-"):
             image = _image_of(host, step.pod.name) or _find_api_server(host, step, version)
@@ -67,10 +67,6 @@ def _tag(image: str) -> str:
     return image.partition("@")[0].rpartition(":")[2]
 
 
-def _numbers(version: str) -> tuple[int, ...]:
-    return tuple(map(int, re.findall(r"\d+", version)))
-
-
 def _was_upgraded(host: HostView, step: EnsureStaticPod) -> bool | None:
     settings = etcd_machine.DESCRIPTION if host.stat(etcd_machine.DESCRIPTION) else cluster_description.PATH
     return history.was_upgraded(journal.read_entries(host), step.pod.path, settings)
@@ -85,7 +81,7 @@ def _find_api_server(host: HostView, step: EnsureStaticPod, version: str) -> str
 
 def _find_etcd(host: HostView, step: EnsureEtcd, data_version: str) -> str:
     """A member runs the minor version of its data, unless an upgrade has already replaced it."""
-    repository, minor = step.pod.image.rpartition(":")[0], _numbers(data_version)[:2]
+    repository, minor = step.pod.image.rpartition(":")[0], numbers(data_version)[:2]
     images = sorted(
         {name for name in _list_images(host) if name.startswith(f"{repository}:")}, key=_version_of
     )
@@ -95,7 +91,7 @@ def _find_etcd(host: HostView, step: EnsureEtcd, data_version: str) -> str:
 
 
 def _version_of(image: str) -> tuple[int, ...]:
-    return _numbers(_tag(image))
+    return numbers(_tag(image))
 
 
 def _list_images(host: HostView) -> Iterable[str]:

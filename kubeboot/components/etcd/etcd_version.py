@@ -10,6 +10,7 @@ from kubeboot.components.control_plane.api_server_pause import Replaced
 from kubeboot.components.etcd import local_member
 from kubeboot.components.etcd.learner import own_member
 from kubeboot.components.etcd.local_member import LocalMember
+from kubeboot.config.versions import numbers
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.open_file import open_file
@@ -25,8 +26,7 @@ def version_of_image(image: str) -> str:
 
 def minor(version: str) -> tuple[int, ...]:
     """Return (3, 7) for `3.7.3`, or an empty tuple for an invalid version."""
-    parts = version.removeprefix("v").split(".")[:2]
-    return tuple(map(int, parts)) if len(parts) == 2 and all(part.isdigit() for part in parts) else ()
+    return numbers(version)[:2]
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

@@ -15,6 +15,7 @@ from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.network import pod_network
 from kubeboot.config import containerd, cri, endpoint
+from kubeboot.config.versions import numbers
 from kubeboot.fleet.adopt import settings
 from kubeboot.fleet.adopt.installers import recognition
 from kubeboot.fleet.adopt.steps.adopted_machine import KeptKubelet
@@ -118,7 +119,7 @@ def runtime(context: PreflightContext) -> Iterator[Finding]:
 def image_collection(context: PreflightContext) -> Iterator[Finding]:
     """Report a nearly full disk if the runtime cannot pin images (an old containerd or an external one)."""
     installed = context.host.installed_versions().get("containerd", "")
-    version = tuple(int(part) for part in re.findall(r"\d+", installed)[:3])
+    version = numbers(installed)
     is_external = bool(context.node.cri_socket)
     if not is_external and (not version or version >= _PINS_IMAGES.get(version[:2], (1, 8))):
         return

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 
 from kubeboot.config.node import RESOLVED_RESOLV_CONF
+from kubeboot.config.versions import numbers
 from kubeboot.fleet.adopt.comparison.differences import ADDED, Difference, Rule, always, was
 
 PODS, ETCD = "static pod *", "static pod etcd"
@@ -23,14 +24,14 @@ PERMISSIONS = "permissions"
 _ADDONS = f"{COREDNS}|{PROXY}|{FLANNEL}"
 _LINUX = [{"matchExpressions": [{"key": "kubernetes.io/os", "operator": "In", "values": ["linux"]}]}]
 _PROBE_PORTS = ("probe-port", "liveness-probe", "readiness-probe", "healthz")
-_RELEASE = re.compile(r"(.+):v?(\d+)\.(\d+)\.(\d+)(?:-\d+)?")
+_RELEASE = re.compile(r"(.+):v?(\d+\.\d+\.\d+)(?:-\d+)?")
 
 
 def _is_no_older_release(image: Difference) -> bool:
     old, new = (_RELEASE.fullmatch(str(each)) for each in (image.before, image.after))
     if old is None or new is None or old[1] != new[1]:
         return False
-    return [*map(int, old.groups()[1:])] <= [*map(int, new.groups()[1:])]
+    return numbers(old[2]) <= numbers(new[2])
 
 
 def _is_same_repository(image: Difference) -> bool:
