@@ -120,7 +120,7 @@ def _copy(
         .not_valid_after(end)
     )
     replaced = {authority_key.oid, *((names.oid,) if names else ())}
-    for extension in certificate.extensions:
+    for extension in pem.extensions(certificate):
         if extension.oid not in replaced:  # a CA from openssl has its own authority key identifier
             builder = builder.add_extension(extension.value, extension.critical)
     builder = builder.add_extension(names, False) if names else builder

@@ -7,10 +7,12 @@ import ipaddress
 
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature
-from cryptography.x509.oid import ExtensionOID, NameOID
+from cryptography.x509.oid import NameOID
 
 from kubeboot.pki import addresses, build, pem, profiles
 from kubeboot.pki.profiles import Profile, Usage
+
+_UNREADABLE = "is not a readable certificate"
 
 
 def problems(
@@ -27,12 +29,10 @@ def problems(
     Any CA in `signer` may have signed it. Expiry in fewer than `renew_days` days is a problem, unless the CA
     expires no later than the certificate.
     """
-    try:
-        leaf, authorities = pem.certificates(certificate)[0], pem.certificates(signer)
-    except ValueError:
-        return ("is not a readable certificate",)
-    if malformed := _extension_problems(leaf):
-        return malformed
+    if isinstance(leaf := read(certificate), str):
+        return (leaf,)
+    if not (authorities := pem.readable_certificates(signer)):
+        return (_UNREADABLE,)
     issuer = next((a for a in authorities if is_signed_by(leaf, a)), None)
     if issuer is None:
         return (f"is not signed by the CA {_common_name(authorities[0].subject)}",)
@@ -47,45 +47,35 @@ def problems(
 
 def authority_problems(certificate: bytes, key: bytes, *, at: datetime.datetime) -> tuple[str, ...]:
     """Return the reasons why a certificate and key cannot be used as a CA, phrased as in `problems`."""
-    try:
-        parsed = pem.certificates(certificate)[0]
-    except ValueError:
-        return ("is not a readable certificate",)
-    if malformed := _extension_problems(parsed):
-        return malformed
+    if isinstance(parsed := read(certificate), str):
+        return (parsed,)
     kind_problem = () if is_authority(parsed) else ("is not a CA certificate",)
     return (*kind_problem, *_key_problems(parsed, key), *_time_problems(parsed, at, 0))
 
 
 def client_problems(certificate: bytes, key: bytes, *, at: datetime.datetime) -> tuple[str, ...]:
     """Return the reasons why a client cannot use a certificate and key, phrased as in `problems`."""
-    try:
-        parsed = pem.certificates(certificate)[0]
-    except ValueError:
-        return ("is not a readable certificate",)
-    if malformed := _extension_problems(parsed):
-        return malformed
-    is_unusable = _has_extended_usages(parsed) and Usage.CLIENT not in usages(parsed)
+    if isinstance(parsed := read(certificate), str):
+        return (parsed,)
+    has_usages = pem.extension(parsed, x509.ExtendedKeyUsage) is not None
+    is_unusable = has_usages and Usage.CLIENT not in usages(parsed)
     usage_problem = ("lacks the extended key usage client auth",) if is_unusable else ()
     return (*_key_problems(parsed, key), *usage_problem, *_time_problems(parsed, at, 0))
 
 
-def _extension_problems(certificate: x509.Certificate) -> tuple[str, ...]:
-    """cryptography parses the extensions at their first use, and is stricter than Kubernetes."""
+def read(certificate: bytes) -> x509.Certificate | str:
+    """Return the first certificate, or the reason why it or its extensions cannot be read."""
     try:
-        _ = certificate.extensions
-    except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
-        return ("has an invalid extension, such as an empty list of alternative names",)
-    return ()
-
-
-def _has_extended_usages(certificate: x509.Certificate) -> bool:
-    return any(extension.oid == ExtensionOID.EXTENDED_KEY_USAGE for extension in certificate.extensions)
+        parsed = pem.certificates(certificate)[0]
+        pem.extensions(parsed)
+    except ValueError as error:
+        return error.problem if isinstance(error, pem.InvalidExtension) else _UNREADABLE
+    return parsed
 
 
 def trust_problems(authorities: bytes) -> tuple[str, ...]:
     """Return the reasons why these CAs cannot be used to verify a server, phrased as in `problems`."""
-    return () if pem.readable_certificates(authorities) else ("is not a readable certificate",)
+    return () if pem.readable_certificates(authorities) else (_UNREADABLE,)
 
 
 def node_name(certificate: bytes) -> str | None:

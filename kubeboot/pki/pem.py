@@ -11,6 +11,8 @@ from cryptography import x509
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
+from kubeboot import errors
+
 PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 PublicKey = ec.EllipticCurvePublicKey | rsa.RSAPublicKey
 
@@ -48,9 +50,27 @@ def share_certificate(own: bytes, other: bytes) -> bool | None:
     return not set(first).isdisjoint(second) if first and second else None
 
 
+class InvalidExtension(errors.KubebootError, ValueError):
+    """A certificate has an extension that cannot be parsed."""
+
+    reason = "KB_PKI"
+    problem = "has an invalid extension, such as an empty list of alternative names"
+
+
+def extensions(certificate: x509.Certificate) -> x509.Extensions:
+    """Raise InvalidExtension: cryptography parses them only now, and is stricter than Kubernetes."""
+    try:
+        return certificate.extensions
+    except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+        raise InvalidExtension(
+            f"the certificate {certificate.subject.rfc4514_string()} {InvalidExtension.problem}",
+            hint="issue it again without that extension, which `openssl x509 -noout -text -in FILE` shows",
+        ) from None
+
+
 def extension(certificate: x509.Certificate, kind: type[E]) -> E | None:
     """Return the value of the certificate's extension of this kind, if it has one."""
-    return next((each.value for each in certificate.extensions if isinstance(each.value, kind)), None)
+    return next((each.value for each in extensions(certificate) if isinstance(each.value, kind)), None)
 
 
 @functools.lru_cache(maxsize=32)  # Validating an RSA key takes about 40 ms.

@@ -5,11 +5,14 @@ from __future__ import annotations
 import dataclasses
 import datetime
 
+import cryptography
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.x509.oid import ExtensionOID
 
+from kubeboot import errors
+from kubeboot.actions.charts import chart_certificates
 from kubeboot.pki import build, inspect, pem
 from kubeboot.pki.profiles import Profile, Usage
 from tests.fakes.pki import AT, authority, leaf
@@ -52,6 +55,24 @@ def test_an_invalid_extension_is_a_problem_of_every_kind_of_certificate(oid: x50
     assert problems(pair) == expected
     assert inspect.authority_problems(pair.certificate, pair.key, at=AT) == expected
     assert inspect.client_problems(pair.certificate, pair.key, at=AT) == expected
+
+
+def test_no_reader_of_extensions_crashes_on_an_empty_list_of_names() -> None:
+    name, key = pem.certificates(CA.certificate)[0].subject, pem.private_key(CA.key)
+    oid = ExtensionOID.SUBJECT_ALTERNATIVE_NAME
+    empty = x509.Extension(oid, False, x509.UnrecognizedExtension(oid, b"\x30\x00"))
+    parsed = x509.CertificateBuilder(name, name, key.public_key(), 1, AT, AT + DAY, [empty]).sign(
+        key, hashes.SHA256()
+    )
+    data = pem.encode_certificate(parsed)
+    assert len(chart_certificates.names(data.decode())) == 1
+    if int(cryptography.__version__.partition(".")[0]) >= 51:  # Older versions accept it.
+        for use in (
+            lambda: build.renewed(data, CA, days=1, at=AT),
+            lambda: inspect.alternative_names(parsed),
+        ):
+            with pytest.raises(errors.KubebootError, match=r"the certificate CN=.* has an invalid extension"):
+                use()
 
 
 def test_additional_sans_are_accepted() -> None:

@@ -11,6 +11,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives import serialization
 
 from kubeboot.actions.charts.generated_text import PEM
+from kubeboot.pki import pem
 
 
 def _decode(block: str) -> bytes:
@@ -28,10 +29,14 @@ def find(text: str) -> Iterator[x509.Certificate]:
 
 def names(text: str) -> list[object]:
     """Return the subjects and alternative names of the certificates in a text."""
-    return [
-        (each.subject, [e.value for e in each.extensions if isinstance(e.value, x509.SubjectAlternativeName)])
-        for each in find(text)
-    ]
+    return [(each.subject, _alternative_names(each)) for each in find(text)]
+
+
+def _alternative_names(certificate: x509.Certificate) -> x509.SubjectAlternativeName | None:
+    try:
+        return pem.extension(certificate, x509.SubjectAlternativeName)
+    except pem.InvalidExtension:
+        return None
 
 
 def is_separate_key(block: str, certificates: Iterable[x509.Certificate]) -> bool:

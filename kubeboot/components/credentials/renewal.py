@@ -103,7 +103,7 @@ def _read_kubeconfig(identity: profiles.Identity, data: bytes | None) -> Iterato
 
 def _read(name: str, path: str, data: bytes | None) -> Iterator[MachineCertificate]:
     if data is not None:
-        yield MachineCertificate(name, path, data if pem.readable_certificates(data) else b"")
+        yield MachineCertificate(name, path, b"" if isinstance(inspect.read(data), str) else data)
 
 
 # Remaining validity, and the thresholds for warnings and errors.
