@@ -54,8 +54,11 @@ def test_the_changelog_has_a_step_for_each_name_that_has_gone(
 @pytest.mark.parametrize("section", formats.STORED)
 def test_a_migration_knows_each_stored_name_that_has_gone(section: str, today: dict[str, set[str]]) -> None:
     source = "".join(path.read_text() for path in formats.TOP.glob("kubeboot/migrations/**/*.py"))
+    changelog = (formats.TOP / "CHANGELOG.md").read_text()
     forgotten = [
-        each for each in gone(RECORDED[section], today[section]) if not is_migrated(section, *each, source)
+        each
+        for each in gone(RECORDED[section], today[section])
+        if not (is_migrated(section, *each, source) or is_announced(section, *each, changelog))
     ]
     assert not forgotten, f"relied on by {formats.SECTIONS[section]}"
 

@@ -8,10 +8,6 @@ from typing import Any, Protocol
 
 CHUNK = 1 << 20
 """The number of bytes to read at a time."""
-LATER_IMAGES = frozenset({"kube-network-policies"})
-"""Components whose images older bundles lack; a cluster works without them."""
-LATER_BINARIES = frozenset({"crictl"})
-"""Binaries that older bundles, locks and mirrors lack; a cluster works without them."""
 
 
 @dataclasses.dataclass(frozen=True)

@@ -1,7 +1,7 @@
 """Releases that use the versions recorded in a catalog or a lock file instead of the pinned versions.
 
-A newer kubeboot pins newer versions. The clusters, directories and lock files of an earlier one stay usable,
-because what they record takes precedence wherever the pinned version cannot be used.
+Clusters, directories and lock files stay usable when the pins change, because
+what they record takes precedence wherever the pinned version cannot be used.
 """
 
 from __future__ import annotations

@@ -12,9 +12,9 @@ from typing import Any
 
 from kubeboot import render
 from kubeboot.artifacts import lock
-from kubeboot.artifacts.api import LATER_BINARIES
 from kubeboot.artifacts.http import invalid_artifact
 from kubeboot.config import versions
+from kubeboot.migrations.artifacts import LATER_BINARIES
 
 ARCHITECTURES = ("amd64", "arm64")
 UPSTREAM_REPOSITORY = "registry.k8s.io"

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from kubeboot import errors
 from kubeboot.artifacts import cache, chosen_versions, directory, recorded, registry, releases, signatures
-from kubeboot.artifacts.api import LATER_IMAGES, Binary, Catalog
+from kubeboot.artifacts.api import Binary, Catalog
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.artifacts.download import ProgressCallbacks
 from kubeboot.artifacts.http import HttpClient, invalid_artifact
@@ -21,6 +21,7 @@ from kubeboot.artifacts.source import Inspect, ReleaseSource, locked_executable
 from kubeboot.artifacts.upstream import Upstream, UpstreamSettings
 from kubeboot.config import addons, endpoint, existing_cluster, versions
 from kubeboot.config.spec import Artifacts, ClusterSpec
+from kubeboot.migrations.artifacts import LATER_IMAGES
 
 SYSTEM_LOCK = Path("/etc/kubeboot/lock.yaml")
 
@@ -63,7 +64,7 @@ def with_available_patch(spec: ClusterSpec) -> ClusterSpec:
 def available_patch(settings: Artifacts, minor: str) -> str:
     """Return the patch release to use for a minor version: the pinned one, if the source has it.
 
-    A bundle, directory or required lock file from an earlier kubeboot may have only an earlier patch release.
+    A bundle, directory or required lock file may have only an earlier patch release.
     """
     newest = versions.normalize(minor)
     try:
@@ -284,7 +285,7 @@ def publishers(spec: ClusterSpec) -> Publishers:
 
 
 def missing_images(spec: ClusterSpec, catalog: Catalog) -> frozenset[str]:
-    """Return the optional components whose images are missing because the catalog is from before 1.0."""
+    """Return the optional components whose images the catalog lacks."""
     wanted = endpoint.optional_images(spec) & LATER_IMAGES
     return frozenset(name for name in wanted if not catalog.has_image(name))
 

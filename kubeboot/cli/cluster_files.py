@@ -19,6 +19,7 @@ from kubeboot.cli.runtime import Runtime
 from kubeboot.config import yaml_document
 from kubeboot.config.schema import KIND
 from kubeboot.fleet.up import saved_identity
+from kubeboot.migrations import saved_files as earlier_files
 
 if TYPE_CHECKING:
     from kubeboot.fleet.access.login import OpenHost
@@ -32,7 +33,7 @@ class ClusterFile:
     path: str
     id: str = ""
     state: str = ""
-    """`clusterState`, which version 1.2 wrote, or `unknown` if the file was saved without an ID."""
+    """Set if the file must still be converted, and until then allows the creation of its cluster."""
     name: str = ""
     endpoint: str = ""
     machines: frozenset[tuple[str, str]] = frozenset()
@@ -46,10 +47,8 @@ class ClusterFile:
     @classmethod
     def from_data(cls, path: str, data: Mapping[str, Any]) -> ClusterFile:
         """Read the fields from a document that has not been validated yet."""
-        fields = ("clusterID", "clusterState", "clusterName", "controlPlaneEndpoint")
-        cluster_id, state, name, endpoint = (str(data.get(field) or "") for field in fields)
-        if not cluster_id and (cluster_id := saved_identity.read_earlier_id(Path(path))):
-            state = "unknown"
+        name, endpoint = (str(data.get(field) or "") for field in ("clusterName", "controlPlaneEndpoint"))
+        cluster_id, state = earlier_files.read_identity(Path(path), data)
         machines, known_as = set[tuple[str, str]](), set[str]()
         with contextlib.suppress(TypeError, AttributeError):
             for host in data.get("hosts") or ():
@@ -164,8 +163,8 @@ class SavedFiles:
         """Make sure that the files protect the cluster, now that it exists."""
         line = f"`clusterID: {self._cluster_id}`"
         for file in (each for each in self._files if each.state and self._cluster_id):
-            change = f"add {line}" if file.state == "unknown" else "remove clusterState"
-            if not (file.is_regular and saved_identity.convert_earlier(Path(file.path), self._cluster_id)):
+            change = earlier_files.describe_conversion(file.state, self._cluster_id)
+            if not (file.is_regular and earlier_files.convert(Path(file.path), self._cluster_id)):
                 self.warn(f"{change} in {file.path}, or `up` may replace a lost cluster with an empty one")
         if self._listing and self._lacks_id and self._is_new:
             self._runtime.say(

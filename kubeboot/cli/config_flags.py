@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from kubeboot.actions.options import PackageOffer
     from kubeboot.config.layers import RunSettings, Setting
     from kubeboot.config.loader import LoadedConfig, Read
-    from kubeboot.config.spec import ClusterSpec
 
 
 def load_config(
@@ -64,12 +63,13 @@ def load_config(
     return loaded
 
 
-def require_own_cluster(spec: ClusterSpec) -> None:
+def require_own_cluster(loaded: LoadedConfig) -> None:
     """Raise Occupied if `clusterID` is set, and this machine is not in that cluster."""
-    if spec.cluster_id:
+    if loaded.spec.cluster_id:
         from kubeboot.actions.machine import named_cluster
 
-        named_cluster.require_configured(spec, named_cluster.read_this_machine())
+        found = named_cluster.read_this_machine()
+        named_cluster.require_configured(loaded.spec, found, may_create=loaded.may_create)
 
 
 def reader(ctx: click.Context) -> Read:

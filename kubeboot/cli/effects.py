@@ -37,7 +37,10 @@ _COMMANDS = {
     ),
 }  # fmt: skip
 
-THOROUGH = frozenset({"plan", "upgrade plan", "doctor"})
+PREVIEWS = frozenset({"plan", "upgrade plan"})
+"""The commands that show what another one would change."""
+
+THOROUGH = PREVIEWS | {"doctor"}
 """The commands without an effect that examine whole machines, including their keys."""
 
 BRIEF = frozenset({"status", "doctor", "etcd status", "support"})

@@ -104,7 +104,7 @@ def is_string(text: str) -> bool:
 def load_all(text: str | bytes, *, compatible: bool = False) -> Iterator[Any]:
     """Yield the non-empty documents. A ValueError gives the line number, and never quotes a value.
 
-    `compatible` is for addon templates, which versions before 1.0 wrote and read with PyYAML's types:
+    `compatible` is for addon templates, which are written for PyYAML's types:
     strings remain strings, and a merge key does not replace the keys before it.
     """
     parser = yaml.CSafeLoader(text)

@@ -37,6 +37,7 @@ from kubeboot.config.schema import KIND
 from kubeboot.config.spec import API_VERSION, ApiServer, ClusterSpec
 from kubeboot.config.validate import validate
 from kubeboot.config.yaml_document import Document
+from kubeboot.migrations.documents import cluster_file
 from kubeboot.pki import addresses
 
 DEFAULT_FILE = pathlib.Path("/etc/kubeboot/cluster.yaml")
@@ -74,6 +75,8 @@ class LoadedConfig:
     default_conflicts: tuple[Problem, ...] = ()
     implies_flannel: bool = False
     """Whether kubeadm documents configure the network without anything selecting a pod network."""
+    may_create: bool = False
+    """Whether the files allow the creation of the cluster that `clusterID` names."""
 
 
 def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
@@ -87,7 +90,9 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
     if purpose.omits_unsupported_version:
         named = _without_unsupported_version(named)
     environment, flags = layers.from_settings(sources.environment), layers.from_settings(sources.flags)
-    merged, removed = removals.extract(layers.merge(base.layer, environment, named.layer, flags))
+    merged = layers.merge(base.layer, environment, named.layer, flags)
+    data, state = cluster_file(merged.data)
+    merged, removed = removals.extract(Layer(data, merged.origins))
     joins = purpose.joins_cluster or named.run.endpoint is not None
     may_exist = joins or purpose.cluster_may_exist
     if not may_exist:  # an existing cluster keeps its parts, and only skips their phases
@@ -122,6 +127,7 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
         names,
         () if joins else tuple(conflicts),
         not joins and _implies_flannel(merged, named),
+        bool(state),
     )
 
 

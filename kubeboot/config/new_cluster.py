@@ -1,18 +1,20 @@
 """The defaults that apply only to new clusters, and the versions that a new cluster can have.
 
-The model's defaults apply to a cluster whose stored configuration lacks the field. A field with a different
-default for new clusters is set when the cluster is created and then stored, so no later version changes it.
+The model's defaults add nothing to what kubeadm sets up, because they also describe an adopted cluster. These
+defaults are set when a cluster is created, and are then stored with it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from typing import TypeVar
 
 from kubeboot import errors
 from kubeboot.config import derived, versions
 from kubeboot.config.security import NEW_CLUSTER_PROFILE
-from kubeboot.config.spec import ClusterSpec
+from kubeboot.config.spec import ClusterSpec, Model
 
+M = TypeVar("M", bound=Model)
 _SIGNING_ALGORITHM = "RSA-2048"
 """Some identity providers, such as Entra ID, reject tokens with an ECDSA signature."""
 DEFAULTS: Mapping[str, object] = {
@@ -35,41 +37,38 @@ def with_defaults(spec: ClusterSpec, skipped: Collection[str] = ()) -> ClusterSp
 
     `skipped` lists the skipped phases. As with kubeadm, skipping kube-proxy disables it permanently.
     """
-    api_server = spec.api_server
-    has_own_encryption = any(arg.name == "encryption-provider-config" for arg in api_server.extra_args)
-    if "encrypt_secrets" not in api_server.model_fields_set and not has_own_encryption:
-        api_server = api_server.model_copy(update={"encrypt_secrets": True})
-    if api_server.verify_kubelets is None and derived.kubelets_are_signed(spec):
-        api_server = api_server.model_copy(update={"verify_kubelets": True})
-    profile = spec.profile if "profile" in spec.model_fields_set else NEW_CLUSTER_PROFILE
-    networking, policies = spec.networking, spec.network_policies
-    traits = networking.traits
-    if "proxy" in skipped and "kube_proxy" not in networking.model_fields_set:
-        networking = networking.model_copy(update={"kube_proxy": False})
-    for name in ("restrict_ports", "restrict_metrics"):
-        if getattr(networking, name) is None:
-            networking = networking.model_copy(update={name: True})
-    if networking.restrict_vxlan is None and not traits.is_managed:
-        networking = networking.model_copy(update={"restrict_vxlan": True})
-    has_enforcer = traits.needs_policy_enforcer or traits.enforces_policies
-    if not has_enforcer and "enforced" not in policies.model_fields_set:
-        policies = policies.model_copy(update={"enforced": False})
-    updates = {
-        "api_server": api_server,
-        "profile": profile,
-        "compatibility": spec.compatibility is not False,
-        "networking": networking,
-        "network_policies": policies,
+    has_own_encryption = any(arg.name == "encryption-provider-config" for arg in spec.api_server.extra_args)
+    spec = _fill(spec, profile=NEW_CLUSTER_PROFILE, compatibility=True)
+    traits, is_tuned = spec.networking.traits, spec.profile != "kubeadm"
+    signing = None if "algorithm" in spec.certificates.model_fields_set else _SIGNING_ALGORITHM
+    sections = {
+        "api_server": _fill(
+            spec.api_server,
+            encrypt_secrets=not has_own_encryption,
+            verify_kubelets=derived.kubelets_are_signed(spec) or None,
+        ),
+        "networking": _fill(
+            spec.networking,
+            kube_proxy=spec.networking.kube_proxy and "proxy" not in skipped,
+            restrict_ports=True,
+            restrict_metrics=True,
+            restrict_vxlan=None if traits.is_managed else True,
+        ),
+        "network_policies": _fill(
+            spec.network_policies, enforced=traits.needs_policy_enforcer or traits.enforces_policies
+        ),
+        "certificates": _fill(spec.certificates, service_account_algorithm=signing),
+        "artifacts": _fill(spec.artifacts, delivery="push" if spec.artifacts.is_offline else "auto"),
     }
-    keys = spec.certificates
-    if keys.service_account_algorithm is None and "algorithm" not in keys.model_fields_set:
-        updates["certificates"] = keys.model_copy(update={"service_account_algorithm": _SIGNING_ALGORITHM})
-    if "delivery" not in spec.artifacts.model_fields_set and not spec.artifacts.is_offline:
-        updates["artifacts"] = spec.artifacts.model_copy(update={"delivery": "auto"})
-    for name in ("save_memory", "tune_resources"):
-        if getattr(spec, name) is None and profile != "kubeadm":
-            spec = spec.model_copy(update={name: True})
-    return spec.model_copy(update=updates)
+    changed = {name: section for name, section in sections.items() if section != getattr(spec, name)}
+    return _fill(spec, save_memory=is_tuned, tune_resources=is_tuned).model_copy(update=changed)
+
+
+def _fill(model: M, **defaults: object) -> M:
+    """Set the fields that have no value of their own, where the default differs from the model's."""
+    own = {name for name in model.model_fields_set if getattr(model, name) is not None}
+    unset = {name: value for name, value in defaults.items() if name not in own}
+    return model.model_copy(update={n: value for n, value in unset.items() if value != getattr(model, n)})
 
 
 def require_version(spec: ClusterSpec, *, has_ca: bool) -> None:

@@ -80,7 +80,7 @@ def _remove(value: Any, path: FieldPath, defaults: object) -> Any:  # noqa: ANN4
                 default = getattr(defaults, name, field.default)
                 inner = _remove(getattr(value, name), rest, default) if rest else default
                 return value.model_copy(update={name: inner})
-    # A null that a version before 1.0 has stored is kept, because removing it would restart a component.
+    # A null that the cluster has stored is kept, because removing it would restart a component.
     if not isinstance(value, dict) or value.get(key) is None:
         return value
     if rest:

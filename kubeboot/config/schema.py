@@ -102,7 +102,6 @@ def _describe(model: str, properties: dict[str, Any]) -> None:
 
 DESCRIPTIONS: Mapping[str, str] = {
     "ClusterSpec.clusterID": "the ID of this file's cluster, or of one that this cluster has replaced",
-    "ClusterSpec.clusterState": "from kubeboot 1.2; lets `up` create that cluster, and is then removed",
     "ClusterSpec.clusterName": "the cluster's name in certificates and kubeconfigs",
     "ClusterSpec.kubernetesVersion": "the Kubernetes version; a minor version such as `1.37` means its "
     "pinned release",

@@ -67,7 +67,7 @@ def is_on(spec: ClusterSpec) -> bool:
 
 
 def _is_lenient(spec: ClusterSpec) -> bool:
-    return bool(spec.compatibility) and spec.profile != "hardened"
+    return spec.compatibility and spec.profile != "hardened"
 
 
 def component_flags(spec: ClusterSpec, component: Component) -> Flags:

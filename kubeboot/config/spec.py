@@ -123,8 +123,7 @@ class Snapshots(Model):
     directory: str = "/var/lib/etcd-snapshots"
     s3: ObjectStore | None = None
     command: str = ""
-    # Versions before 1.0 reject this field, so the stored configuration has it only if it is set.
-    recipients: tuple[str, ...] = Field(default=(), exclude_if=lambda keys: not keys)
+    recipients: tuple[str, ...] = ()
 
 
 class Defragmentation(Model):
@@ -143,9 +142,7 @@ class Etcd(Component):
     server_cert_sans: tuple[str, ...] = Field(default=(), alias="serverCertSANs")
     peer_cert_sans: tuple[str, ...] = Field(default=(), alias="peerCertSANs")
     snapshots: Snapshots = Snapshots()
-    defragmentation: Defragmentation = Field(
-        default=Defragmentation(), exclude_if=lambda value: value == Defragmentation()
-    )
+    defragmentation: Defragmentation = Defragmentation()
     external: ExternalEtcd | None = None
 
 
@@ -299,12 +296,10 @@ class Networking(Model):
     encryption: Literal["none", "wireguard"] = "none"
     flannel_mode: Literal["nftables", "iptables"] = "nftables"
     restrict_ports: bool | None = None
-    restrict_metrics: bool | None = None
+    restrict_metrics: bool = False
     restrict_vxlan: bool | None = None
     trusted_ranges: tuple[str, ...] = ()
-    cilium_ports: dict[CiliumPort, Annotated[int, Field(ge=0, le=65535)]] | None = Field(
-        default=None, exclude_if=lambda ports: ports is None
-    )
+    cilium_ports: dict[CiliumPort, Annotated[int, Field(ge=0, le=65535)]] | None = None
 
     @property
     def traits(self) -> Traits:
@@ -481,10 +476,7 @@ class ClusterSpec(Model):
     """The configuration of a cluster."""
 
     cluster_id: Annotated[str, Field(pattern=r"^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$")] | None = Field(
-        default=None, alias="clusterID", exclude_if=lambda value: value is None
-    )
-    cluster_state: Literal["creating", "removed"] | None = Field(
-        default=None, exclude_if=lambda value: value is None
+        default=None, alias="clusterID"
     )
     cluster_name: str = "kubernetes"
     kubernetes_version: str = DEFAULT_VERSION
@@ -492,9 +484,9 @@ class ClusterSpec(Model):
     profile: Literal["kubeadm", "default", "hardened"] = "kubeadm"
     single: bool = False
     open_firewall: bool = False
-    save_memory: bool | None = None
-    tune_resources: bool | None = None
-    compatibility: bool | None = None
+    save_memory: bool = False
+    tune_resources: bool = False
+    compatibility: bool = False
     networking: Networking = Networking()
     api_server: ApiServer = ApiServer()
     controller_manager: Component = Component()
@@ -512,7 +504,7 @@ class ClusterSpec(Model):
     network_policies: NetworkPolicies = NetworkPolicies()
     audit: Audit = Audit()
     admission: Admission = Admission()
-    oidc: tuple[OidcIssuer, ...] = Field(default=(), exclude_if=lambda issuers: not issuers)
+    oidc: tuple[OidcIssuer, ...] = ()
     containerd: Containerd = Containerd()
     patches: Patches = Patches()
     addons: dict[str, ComponentDocument] = {}

@@ -25,7 +25,7 @@ _TAG = "tag:yaml.org,2002:"
 _SCALARS = ("str", "int", "float", "bool", "null")
 _OF_KUBEADM = ("kubeadm.k8s.io/", "kubelet.config.k8s.io/", "kubeproxy.config.k8s.io/")
 _ALWAYS_STRINGS = ("name", "value", "clusterName")
-"""Fields in which versions before 1.0 accepted an unquoted `n` or `1e3`, which kubeadm rejects."""
+"""Fields in which an unquoted `n` or `1e3` is a string, although kubeadm rejects it."""
 _AMBIGUOUS_NUMBER = re.compile(r"[-+]?(0[0-7_]+|[0-9_]+:[0-9:_]+)")
 """YAML 1.1 reads 06443 as octal, and 1:30 as 90."""
 

@@ -7,6 +7,7 @@ From the start of an adoption of another installer's cluster, every run writes t
 `undo`, with which a reset removes that cluster completely, and `before`, which rolls back the adoption.
 
 Entries with `wrote` record the files and objects that steps have written, so that manual edits can be found.
+The last entry with `format` has the format of the machine's state.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from kubeboot.engine import undo as engine_undo
 from kubeboot.engine.undo import RestoreFile, RestoreMode, Undo
 from kubeboot.host.api import HostTarget, HostView
 from kubeboot.host.transfer import interrupted_upload, interrupted_write
+from kubeboot.migrations import formats
 
 STATE_DIR = "/var/lib/kubeboot"
 PATH = f"{STATE_DIR}/journal.jsonl"
@@ -52,7 +54,27 @@ Written = Mapping[str, tuple[Version, ...]]
 
 def read_entries(host: HostView) -> tuple[dict[str, Any], ...]:
     """Return the journal's entries, ignoring an incomplete last line such as a power failure leaves."""
-    return _entries(host.read(PATH) or b"")
+    return _entries(_read(host))
+
+
+def read_format(host: HostView) -> int:
+    """Return the format of the machine's state. Raise Occupied if it is newer than this version's."""
+    return _format(host, host.read(PATH) or b"").known()
+
+
+def record_format(host: HostTarget) -> None:
+    """Record that the machine's state has the current format."""
+    host.append(PATH, _lines([_with_time(formats.JOURNAL_FIELDS)]), 0o600)
+
+
+def _read(host: HostView) -> bytes:
+    data = host.read(PATH) or b""
+    formats.require_known_if_changing(_format(host, data))
+    return data
+
+
+def _format(host: HostView, data: bytes) -> formats.Format:
+    return formats.of_machine(_entries(data), host.name, PATH)
 
 
 @functools.lru_cache(maxsize=_CACHED)
@@ -79,12 +101,14 @@ def read_undos(host: HostView, kind: Kind = "undo") -> tuple[tuple[str, Undo], .
 
     With the kind `before`, the undos return an adopted machine to the installer of its cluster.
     """
-    return _undos(host.read(PATH) or b"", kind)
+    data = host.read(PATH) or b""
+    _format(host, data).known()  # A newer format may have other kinds of undos.
+    return _undos(data, kind)
 
 
 def read_written(host: HostView) -> Written:
     """Return the versions that steps on this machine wrote last."""
-    return _written(host.read(PATH) or b"")
+    return _written(_read(host))
 
 
 @functools.lru_cache(maxsize=_CACHED)
@@ -132,6 +156,7 @@ class Journal:
         all later runs, because a repair may change a file before an interrupted adoption has reached it.
         """
         data = self._host.read(PATH) or b""
+        _format(self._host, data).known()
         self._adopted = {*adopted, *(name for entry in _entries(data) for name in entry.get("adopted", ()))}
         undos = (*_undos(data, "undo"), *(_undos(data, "before") if self._adopted else ()))
         self._subjects = {engine_undo.subject(undo) for _, undo in undos}
@@ -141,7 +166,8 @@ class Journal:
         self._create_state_dir()
         if remove_leftovers:
             self._remove_temporary_files(uploads=command == "reset")
-        self._append([_with_time({"run": command} | ({"adopted": sorted(adopted)} if adopted else {}))])
+        start = {"run": command, **({"adopted": sorted(adopted)} if adopted else {})}
+        self._append([_with_time(start if b"\n" in data else {**start, **formats.JOURNAL_FIELDS})])
 
     def record_undo(self, step: str, changes: Sequence[Undo]) -> None:
         """Record how to undo the changes that `step` is about to make. The record is on disk on return."""
@@ -250,8 +276,12 @@ class Journal:
                     self._host.remove(posixpath.join(directory, name))
 
     def _append(self, entries: Sequence[dict[str, Any]]) -> None:
-        self._host.append(PATH, b"".join(json.dumps(entry).encode() + b"\n" for entry in entries), 0o600)
+        self._host.append(PATH, _lines(entries), 0o600)
 
 
-def _with_time(entry: dict[str, Any]) -> dict[str, Any]:
+def _lines(entries: Sequence[dict[str, Any]]) -> bytes:
+    return b"".join(json.dumps(entry).encode() + b"\n" for entry in entries)
+
+
+def _with_time(entry: Mapping[str, Any]) -> dict[str, Any]:
     return {"at": datetime.now(UTC).isoformat(timespec="milliseconds"), **entry}

@@ -324,8 +324,8 @@ def _evaluate(
 ) -> Mapping[str, Any]:
     """Return the listing with these variables, of which those that kubeboot uses are evaluated.
 
-    Versions before 1.1 created clusters without the variables of derived groups. So that those clusters stay
-    usable, a variable that only such a group sets is left out and reported if it cannot be evaluated.
+    An existing cluster may not need the variables of derived groups. So a variable that only such a group
+    sets is left out and reported if it cannot be evaluated.
     """
     groups = _groups(listed)
     of_derived_groups = USED.difference(*_host_variables(listed).values())

@@ -1,7 +1,7 @@
 """Translates kubespray's cluster variables to fields of the configuration.
 
-The variables apply only when a cluster is created. Versions before 1.0 ignored them, so an existing
-cluster may have different values, and an unusable variable is not an error for such a cluster.
+The variables apply only when a cluster is created. An existing cluster may have different values,
+and an unusable variable is not an error for such a cluster.
 """
 
 from __future__ import annotations

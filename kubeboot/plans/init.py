@@ -23,7 +23,7 @@ from kubeboot.components.etcd.learner import CorrectAddress
 from kubeboot.components.kubelet import checkpoint_change, config
 from kubeboot.components.load_balancer import haproxy, keepalived
 from kubeboot.components.network import flannel, providers
-from kubeboot.components.node import cleanup, node_registration
+from kubeboot.components.node import node_registration
 from kubeboot.components.optional_addons import enabled_addons
 from kubeboot.config import endpoint
 from kubeboot.config.node import NodeSettings
@@ -64,7 +64,6 @@ def plan(
         *addon_steps,
         *_cluster_info(spec, node),
         *node_registration.steps(spec, node),
-        cleanup.former_table_step(node.name),
         *token_steps,
     )
     title = (
@@ -91,25 +90,6 @@ def with_member(plan: Plan, node: NodeSettings, ready: StepRef = control_plane_p
         peer_url=stacked_etcd.peer_url(member.pod),
     )
     return dataclasses.replace(plan, steps=(*plan.steps, address))
-
-
-def with_range_check(plan: Plan) -> Plan:
-    """Check the pod network again once the Node has its range, and reset it if it has another one.
-
-    Version 1.2 wrote flannel's files for a predicted range, and its `init` may have been interrupted.
-    """
-    steps = {step.id: step for step in plan.steps}
-    if not {"node/registered", "node/mark", "network/pod-cidr"} <= steps.keys():
-        return plan
-    check = dataclasses.replace(
-        steps["node/registered"],
-        id="node/first-range",
-        title="Check that flannel's files have the Node's pod range",
-        requires=frozenset({"network/pod-cidr", "node/mark"}),
-    )
-    for later in steps.keys() & {flannel.FIRST_PODS, "node/ready"}:
-        steps[later] = dataclasses.replace(steps[later], after=steps[later].after | {check.id})
-    return dataclasses.replace(plan, steps=(*steps.values(), check))
 
 
 def _certificates(spec: ClusterSpec, node: NodeSettings, etcd_files: Mapping[str, bytes]) -> tuple[Step, ...]:

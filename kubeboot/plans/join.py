@@ -33,7 +33,7 @@ from kubeboot.components.load_balancer import (
 )
 from kubeboot.components.load_balancer.haproxy import MANIFEST, Backend
 from kubeboot.components.network import coredns, flannel
-from kubeboot.components.node import cleanup, node_registration
+from kubeboot.components.node import node_registration
 from kubeboot.config import endpoint, existing_cluster
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -156,7 +156,6 @@ def plan_control_plane(
         *haproxy.ready_steps(spec, node, control_plane_pods.READY),
         *checkpoint_change.kubelet_steps(spec, node, catalog, source, cluster.kubelet_config, before_kubelet),
         *node_registration.steps(spec, node),
-        cleanup.former_table_step(node.name),
         *haproxy_kubeadm_nodes.server_steps(spec, node),
         *((coredns.spread_step("node/ready"),) if spec.dns.managed else ()),
     )

@@ -58,7 +58,7 @@ def derive(
         keeps_containerd=_keeps_containerd(spec, facts),
         keeps_containerd_config=bool(facts.kept_containerd),
         memory_variables=memory.service_variables(spec, role),
-        raises_file_limit=bool(spec.compatibility) and role in NODE_ROLES,
+        raises_file_limit=spec.compatibility and role in NODE_ROLES,
         proxy_variables=derived.proxy_variables(spec, *filter(None, (chosen, ipv6_address))),
         kubelet_arguments=tuple((a.name, a.value) for a in spec.node.kubelet_extra_args),
         timeout_scale=timeouts.factor(),

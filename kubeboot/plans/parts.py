@@ -34,6 +34,7 @@ GROUPS: Mapping[str, Part] = {
     "defrag": Part.PREREQUISITES,
     "etcd": Part.ETCD,
     "identity": Part.PREREQUISITES,
+    "migrate": Part.PREREQUISITES,
     "ports": Part.PREREQUISITES,
 }
 """The part for steps that declare none, by step group. There is no default: a new group needs an entry."""

@@ -120,7 +120,7 @@ def public_ports(context: PreflightContext) -> Iterable[Finding]:
 def _is_unrestricted(context: PreflightContext) -> bool:
     """Return whether the internal ports will accept every source.
 
-    The setting is absent in an older cluster, but also before a cluster exists, and if it cannot be read.
+    The setting is absent if a cluster has not chosen it, but also if there is none, or it cannot be read.
     """
     if (setting := context.spec.networking.restrict_ports) is not None:
         return not setting

@@ -66,7 +66,7 @@ def _without_place(context: UpgradeContext, pods: Sequence[Replica]) -> Finding:
 
 
 def arriving_controllers(context: UpgradeContext) -> Iterator[Finding]:
-    """Check for the controllers of version 1.3 or older, which an upgrade moves to the only control plane."""
+    """Check for controllers on workers, which an upgrade moves to the only control plane."""
     planes = [node.name for node in context.nodes if node.is_control_plane and node.is_schedulable]
     if context.source == context.target or len(planes) != 1 or planes[0] not in context.drained:
         return

@@ -9,7 +9,7 @@ import signal
 from collections.abc import Sequence
 from typing import Any
 
-from kubeboot.artifacts import cache, lowered_pins
+from kubeboot.artifacts import cache
 from kubeboot.artifacts.api import Binary, Catalog, Image, Source
 from kubeboot.artifacts.bundle import Bundle
 from kubeboot.config import containerd
@@ -33,6 +33,7 @@ from kubeboot.engine.undo import RemoveImage, Undo
 from kubeboot.engine.values import Key, Values
 from kubeboot.host import model
 from kubeboot.host.api import HostTarget, HostView
+from kubeboot.migrations.artifacts import LOWERED_BINARIES
 from kubeboot.paths import MANIFEST_DIR
 from kubeboot.steps import files, kubelet_restart, restarts, units
 from kubeboot.steps.units import UnitReader
@@ -95,8 +96,8 @@ class EnsureBinary(Step):
 
 
 def has_newer(host: HostView, binary: Binary) -> bool:
-    """Return whether the machine has an intact, newer version of the binary from kubeboot 1.1 or older."""
-    stat = host.stat(binary.path) if lowered_pins.is_lowered(binary) else None
+    """Return whether the machine has the intact, newer version of a binary whose pin was lowered."""
+    stat = host.stat(binary.path) if (binary.name, binary.version) in LOWERED_BINARIES else None
     if stat is None or stat.kind != "file" or (installed := host.sha256(binary.path)) == binary.sha256:
         return False
     return any(each.fingerprint == installed for each in journal.read_written(host).get(binary.path, ()))

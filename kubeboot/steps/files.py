@@ -27,8 +27,9 @@ from kubeboot.engine.undo import (
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.host.model import DIRECTORY_MODE, Stat
+from kubeboot.migrations import former_wording
 from kubeboot.paths import KUBELET_DIR, KUBERNETES_DIR
-from kubeboot.steps import former_wording, hidden_values
+from kubeboot.steps import hidden_values
 from kubeboot.steps.units import FileReader
 
 

@@ -15,8 +15,9 @@ from kubeboot.engine.step import CLUSTER, Check, Drift, Later, Ok, Step, StepRef
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiError, ApiUnavailable, ApiView, Object, describe_object
 from kubeboot.kube.objects import configmaps
+from kubeboot.migrations import former_wording
 from kubeboot.steps import files as file_steps
-from kubeboot.steps import former_wording, hidden_values
+from kubeboot.steps import hidden_values
 
 T = TypeVar("T")
 

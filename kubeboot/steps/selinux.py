@@ -18,9 +18,8 @@ _SHOWN = 3
 class EnsureLabels(Step):
     """Every path in the journal, and each of `directories`, has the label of SELinux's policy.
 
-    Each write labels its own path. This step corrects what a version before 1.0 or a killed run left, and
-    directories that existed before, such as mount points. The content of directories is left alone: it
-    includes the volumes of pods.
+    Each write labels its own path. This step corrects what a killed run left, and directories that existed
+    before, such as mount points. The content of directories is left alone: it includes the volumes of pods.
     """
 
     directories: tuple[str, ...]

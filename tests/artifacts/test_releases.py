@@ -9,9 +9,9 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.artifacts import lock, releases
-from kubeboot.artifacts.api import LATER_IMAGES
 from kubeboot.components.runtime import containerd
 from kubeboot.config import versions
+from kubeboot.migrations.artifacts import LATER_IMAGES
 
 KUBEADM = {  # cmd/kubeadm/app/constants of each version: CoreDNS, pause, and etcd's minor in its newest patch
     "v1.38.0-rc.0": ("3.7.3-0", "v1.15.0", "3.10.2"),

@@ -13,7 +13,7 @@ import pytest
 
 from kubeboot import render
 from kubeboot.components.cluster import succession
-from kubeboot.fleet.up import saved_identity
+from kubeboot.migrations import saved_files as earlier_files
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre, Result
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -296,7 +296,7 @@ def test_converting_changes_nothing_else(
 
     path = tmp_path / "cluster.yaml"
     path.write_bytes(content(before))
-    assert saved_identity.convert_earlier(path, "new") and path.read_bytes() == content(after)
+    assert earlier_files.convert(path, "new") and path.read_bytes() == content(after)
 
 
 @pytest.mark.parametrize(
@@ -305,11 +305,11 @@ def test_converting_changes_nothing_else(
 def test_a_file_that_cannot_be_edited_safely_stays(tmp_path: Path, content: str) -> None:
     path = tmp_path / "cluster.yaml"
     path.write_text(content)
-    assert not saved_identity.convert_earlier(path, "new") and path.read_text() == content
+    assert not earlier_files.convert(path, "new") and path.read_text() == content
 
 
 def test_a_json_file_stays_json(tmp_path: Path) -> None:
     path = tmp_path / "cluster.json"
     path.write_text('{"kind": "Cluster", "clusterID": "old", "clusterState": "removed"}')
-    saved_identity.convert_earlier(path, "new")
+    earlier_files.convert(path, "new")
     assert json.loads(path.read_text()) == {"kind": "Cluster", "clusterID": "old"}

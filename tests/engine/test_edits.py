@@ -16,13 +16,14 @@ from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config import containerd
 from kubeboot.engine import journal
-from kubeboot.engine.edits import detect, fingerprints
+from kubeboot.engine.edits import fingerprints
 from kubeboot.engine.edits.guard import COPIES_DIR
 from kubeboot.engine.events import Event, Notice
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.scheduler import HostContext, run
 from kubeboot.engine.step import CLUSTER
 from kubeboot.kube.clients.api import describe_object
+from kubeboot.migrations import unrecorded_files
 from kubeboot.steps.files import EnsureFile
 from kubeboot.steps.objects import ensure_object, object_key
 from tests.every import every
@@ -219,7 +220,7 @@ def test_without_a_record_lost_settings_are_reported_and_new_versions_are_not() 
 def test_the_earlier_health_check_of_keepalived_is_not_an_edit(page: str, is_edit: bool) -> None:
     host, path = FakeHost(), "/etc/kubernetes/keepalived/keepalived.conf"
     host.write(path, f'    script "/usr/bin/wget -q -O /dev/null http://127.0.0.1:8444/{page}"\n'.encode())
-    assert (detect.in_unrecorded_file(host, path, b"") is not None) is is_edit
+    assert (unrecorded_files.find_edit(host, path, b"") is not None) is is_edit
 
 
 def test_a_run_records_the_unchanged_files_of_an_earlier_version() -> None:

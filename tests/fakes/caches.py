@@ -11,8 +11,8 @@ import pytest
 
 from kubeboot import render
 from kubeboot.components.control_plane import static_pod
+from kubeboot.migrations import former_wording
 from kubeboot.pki import inspect, pem
-from kubeboot.steps import former_wording
 
 _cache = functools.lru_cache(2048)
 

@@ -22,7 +22,6 @@ PLANTED = {
     "addons": {"planted": {}},
     "addonTemplates": {"inline": {"planted": {"description": {}, "objects": ""}}},
     "clusterID": "00000000-0000-0000-0000-000000000000",
-    "clusterState": "removed",
 }
 
 

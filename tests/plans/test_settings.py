@@ -23,7 +23,6 @@ NEW = settings.resolve_cluster(
 )
 NOT_STORED = (
     "clusterID",
-    "clusterState",
     "hosts",
     "hooks.",
     "artifacts.",

@@ -34,9 +34,8 @@ from kubeboot.kube.clients.api import Api, ApiView
 from kubeboot.kube.objects import cluster, service_addresses
 from kubeboot.kube.records import addon_records, kubeboot_version
 from kubeboot.kube.records.addon_records import Record
+from kubeboot.migrations.addons import template_warning
 from kubeboot.paths import ADMIN_CONF
-
-_OPTIONS_IN_ANNOTATIONS = ' " ~ (options | tojson)) | quoted'
 
 
 @dataclasses.dataclass(frozen=True)
@@ -97,9 +96,8 @@ def enable(options: AddonOptions, emit: Emit) -> AddonResult:
     plan = _plan_enable(addon, spec, View(host, api), emit, dry=options.dry_run, wait=wait)
     for remark in apply.remarks(plan.steps, api):
         emit(Notice("info", remark))
-    if _OPTIONS_IN_ANNOTATIONS in addon.template:
-        message = f"{addon.name} was imported by an earlier kubeboot, so pod annotations expose its options"
-        emit(Notice("warning", f"{message}: if an option is secret, run `kubeboot addon import --replace`"))
+    if warning := template_warning(addon):
+        emit(Notice("warning", warning))
     result = _run(plan, options, host, api, emit)
     if options.dry_run:
         return result

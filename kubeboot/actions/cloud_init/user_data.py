@@ -22,7 +22,7 @@ from kubeboot.pki import addresses
 MAX_BYTES = 16_000
 """EC2 accepts 16 KB of user data."""
 _JOIN_FIELDS = ("apiVersion", "kind", "artifacts", "openFirewall")
-_FLEET_FIELDS = ("hosts", "hooks", "clusterID", "clusterState")
+_FLEET_FIELDS = ("hosts", "hooks", "clusterID")
 _SHARED_NODE_FIELDS = ("criSocket", "kubeletExtraArgs")
 
 

@@ -66,7 +66,7 @@ def bypassed_tables(context: DoctorContext) -> Iterable[Finding]:
         flag = " --open-firewall" if is_command else " (add --open-firewall to the join command)"
         yield Finding(
             "FirewallBypass",
-            f"the firewall script of an earlier kubeboot accepts packets ahead of the rules in {tables}, "
+            f"an outdated firewall script accepts packets ahead of the rules in {tables}, "
             "so those rules do not protect this machine's ports",
             context.rerun_command + ("" if context.spec.open_firewall else flag),
         )

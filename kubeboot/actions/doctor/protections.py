@@ -21,7 +21,7 @@ _UPDATE = RERUN_COMMANDS["init"]
 
 
 def machine_lock(context: DoctorContext) -> Iterable[Finding]:
-    """Report a lock file that version 1.3 or older has left readable."""
+    """Report a lock file that other users can read."""
     stat = context.host.stat(journal.LOCK)
     if stat is not None and stat.mode & 0o077:
         message = f"every local user can lock {journal.LOCK}, and so keep kubeboot from changing this machine"

@@ -32,6 +32,7 @@ from kubeboot.kube.etcd import etcd_api, etcd_client
 from kubeboot.kube.etcd.etcd_api import EtcdView
 from kubeboot.kube.objects import machine_identity
 from kubeboot.kube.objects.machine_identity import MachineIdentity
+from kubeboot.migrations import steps as migrations
 from kubeboot.paths import PKI_DIR
 from kubeboot.pki import build, pem, profiles
 from kubeboot.plans import etcd_plans, init, settings
@@ -65,6 +66,8 @@ def set_up_member(options: EtcdMachineOptions, emit: Emit) -> EtcdMachineResult:
     if existing is not None and invited is None:
         plan = init.with_member(plan, node, member_wait.READY)
         cluster = ClusterAccess(etcd=connect(host, read_authority(host)))
+    if facts.uid == 0:
+        plan = migrations.add_to(plan, migrations.Machine(host, spec, node))
     plan = packages.with_installation(plan, installation)
     if options.dry_run:
         dry_run(plan, node.name, host, NoApi(), emit, cluster=cluster)

@@ -38,6 +38,7 @@ from kubeboot.kube.etcd.etcd_api import Etcd, Member
 from kubeboot.kube.etcd.stored_objects import StoredCluster
 from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.kube.objects import personal_access
+from kubeboot.migrations import formats
 from kubeboot.paths import PKI_DIR
 from kubeboot.pki import pem, stored_secret
 from kubeboot.plans import etcd_plans, settings
@@ -120,12 +121,14 @@ def _read_situation(host: HostView, path: str) -> tuple[_Situation, ClusterAcces
     """Read the snapshot and the member. Raise KubebootError if the snapshot cannot be restored here."""
     snapshot = etcd_snapshot.status(path)
     stored, members = etcd_snapshot.read_cluster(path)
+    formats.of_cluster(stored.annotations, f"the cluster in {path}").known()
     member = _find_member(host)
     api = local.local_api(host, member)
     etcd = local.connect(host, api)
     unfinished = local.resumed_repair(host, RESTORE, path)
     has_leader = local.has_leader(etcd, member) is True
     current = local.read_cluster(member, etcd if has_leader else None, unfinished, stored.prefix)
+    formats.of_cluster(current.annotations).known()
     require_same_cluster(host, stored, current)
     others = local.other_members(host, member, local.known_members(member, etcd))
     _require_image(host, member)

@@ -14,11 +14,7 @@ from kubeboot.config.node import Role
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import DownloadProgress, Emit, Notice
 from kubeboot.host.transfer import AssembledOnMachine, FileSlice
-
-_NO_IMAGE = (
-    "the bundle or directory is from an earlier kubeboot and lacks the image;"
-    " create a new bundle with `kubeboot bundle create`"
-)
+from kubeboot.migrations.artifacts import NO_LATER_IMAGE
 
 
 @dataclasses.dataclass(frozen=True)
@@ -84,5 +80,5 @@ def open_source(
         emit(Notice("warning", "a bundle key is configured but no bundle is used, so the key has no effect"))
     missing = sources.missing_images(spec, selected.catalog()) if spec.artifacts.is_offline else ()
     for name in sorted(missing):
-        emit(Notice("warning", f"{name} is not installed: {_NO_IMAGE}"))
+        emit(Notice("warning", f"{name} is not installed: {NO_LATER_IMAGE}"))
     return selected

@@ -155,14 +155,14 @@ def _own_vacancy() -> dict[str, succession.Vacancy | None]:
     return {host.name: succession.read(host)}
 
 
-def require_configured(spec: ClusterSpec, found: Found | None) -> None:
+def require_configured(spec: ClusterSpec, found: Found | None, *, may_create: bool = False) -> None:
     """Compare `clusterID` with the cluster of a command that sets up the local machine."""
     if not spec.cluster_id:
         return
     hint = "use that cluster's own file; for another cluster, copy this one without clusterID"
     if found:
         require_same([Named("the configuration", hint, spec.cluster_id, is_saved=True)], found)
-    elif not (spec.cluster_state or succession.find_vacancy(spec.cluster_id, _own_vacancy())):
+    elif not (may_create or succession.find_vacancy(spec.cluster_id, _own_vacancy())):
         raise errors.Occupied(
             f"the configuration refers to the existing cluster {spec.cluster_id}, but this machine is not in "
             "it; no second cluster is created, and nothing was changed",

@@ -11,11 +11,11 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.host.api import HostView
 from kubeboot.host.model import machine_addresses
-from kubeboot.inventory import model
 from kubeboot.kube.clients import http
 from kubeboot.kube.clients.api import Api, ApiView, if_permitted
 from kubeboot.kube.records import load_balancers
 from kubeboot.kube.records.load_balancers import Entry
+from kubeboot.migrations.load_balancers import unregistered
 from kubeboot.pki import addresses
 from kubeboot.unknown import Unknown
 
@@ -49,13 +49,6 @@ def find_meant(text: str, api: ApiView, spec: ClusterSpec) -> Entry | None:
         )
     known = members or [each for each in named if each.machine_id]
     return known[0] if known else (unregistered(text, spec) if text == _endpoint_host(spec) else None)
-
-
-def unregistered(text: str, spec: ClusterSpec) -> Entry | None:
-    """Return the entry for a name or address that may be a load balancer of version 1.1 or older."""
-    if not (endpoint.runs_haproxy(spec, "load_balancer") and model.is_name(text)):
-        return None
-    return Entry(text, text if addresses.is_ip(text) else "")
 
 
 def check_removal(entry: Entry, spec: ClusterSpec, host: HostView, emit: Emit, *, force: bool) -> None:

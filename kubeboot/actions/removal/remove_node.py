@@ -33,6 +33,7 @@ from kubeboot.kube.objects.cluster import cluster_spec
 from kubeboot.kube.objects.machine_identity import MachineIdentity
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records import kubeboot_version
+from kubeboot.migrations.load_balancers import unregistered
 from kubeboot.paths import ADMIN_CONF
 from kubeboot.pki import addresses as pki_addresses
 from kubeboot.plans import leave
@@ -169,7 +170,7 @@ def _plan_other(options: NodeRemoveOptions, cluster: _Cluster, removed: RemovedN
         load_balancer.check_removal(entry, spec, host, emit, force=options.force)
         return dataclasses.replace(leave.plan_load_balancer_removal(host.name, entry), title=plan.title)
     emit(Notice("info", f"there is no Node and no etcd member named {options.node}"))
-    entry = load_balancer.unregistered(options.node, spec)
+    entry = unregistered(options.node, spec)
     steps = leave.plan_load_balancer_removal(host.name, entry).steps if entry else ()
     return dataclasses.replace(plan, steps=(*plan.steps, *steps))
 

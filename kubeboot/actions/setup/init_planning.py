@@ -24,13 +24,14 @@ from kubeboot.artifacts.api import Source
 from kubeboot.components.cluster import identity
 from kubeboot.components.credentials import bootstrap_token
 from kubeboot.components.etcd import local_member
-from kubeboot.components.network import pod_network
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Step
 from kubeboot.engine.values import Secret
 from kubeboot.host.local import LocalView
 from kubeboot.kube.clients import readiness
 from kubeboot.kube.clients.api import Api
+from kubeboot.kube.objects import cluster
+from kubeboot.migrations import steps as migrations
 from kubeboot.pki import tokens
 from kubeboot.plans import first_start, new_machine
 from kubeboot.plans import init as init_plan
@@ -54,7 +55,7 @@ class _Found:
 
     host: LocalView | None = None
     cluster_id: str | None = None
-    has_unused_subnet_file: bool = False
+    cluster_format: int | None = None
     is_etcd_member: bool = False
     is_new: bool = False
 
@@ -67,16 +68,16 @@ def plan(
     A control plane that has lost its etcd data joins the `ready` cluster again, even if it was the first.
     """
     quorum = ready if local_revival.find_lost_data(own) else None
-    member = membership.find(host)
+    member, stored = membership.find(host), cluster.read_format(ready) if ready else None
     if quorum or (member is not None and not member.founded):
         steps, access = _of_joined_control_plane(run, host, quorum, is_ready=ready is not None)
-        found = _Found(host, _cluster_id(run, host))
+        found = _Found(host, _cluster_id(run, host), stored)
     else:
         steps, access = _of_first_control_plane(run), _connect_member(host, run.api)
         found = _Found(
             host,
             _cluster_id(run, host),
-            has_unused_subnet_file=pod_network.has_unused_subnet_file(host),
+            stored,
             is_etcd_member=access is not None,
             is_new=access is None and not restarts.has_api_server(host),
         )
@@ -92,8 +93,6 @@ def _apply_passes(plan: Plan, run: Prepared, found: _Found) -> Plan:
     """Return the final graph. Those of the usual cases are in tests/golden/graph-init.txt."""
     node = run.settings.node
     plan = plan.without(run.options.skip, strict=True)
-    if found.has_unused_subnet_file:
-        plan = init_plan.with_range_check(plan)
     if found.is_etcd_member:
         plan = init_plan.with_member(plan, node)
     if found.is_new:
@@ -102,6 +101,9 @@ def _apply_passes(plan: Plan, run: Prepared, found: _Found) -> Plan:
         plan = new_machine.shorten(plan, found.host)
     if found.cluster_id is not None:
         plan = identity.add_to(plan, node.name, found.cluster_id)
+    if found.host is not None:
+        machine = migrations.Machine(found.host, run.settings.spec, node)
+        plan = migrations.add_to(plan, machine, found.cluster_format)
     return packages.with_installation(plan, run.installation)
 
 

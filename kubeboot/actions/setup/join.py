@@ -30,7 +30,6 @@ from kubeboot.artifacts import sources
 from kubeboot.artifacts.api import Source
 from kubeboot.components.cluster import drill_machine, identity
 from kubeboot.components.kubelet import kubeconfig, standalone
-from kubeboot.components.load_balancer import registration
 from kubeboot.components.network import other_pod_network
 from kubeboot.config import endpoint, own_address
 from kubeboot.config.node import NodeSettings
@@ -46,7 +45,9 @@ from kubeboot.kube.clients import client
 from kubeboot.kube.clients.api import Api
 from kubeboot.kube.objects import cluster as kube_cluster
 from kubeboot.kube.objects import environment
-from kubeboot.kube.records import kubeboot_version, load_balancers, unfinished_changes
+from kubeboot.kube.records import kubeboot_version, unfinished_changes
+from kubeboot.migrations import steps as migrations
+from kubeboot.migrations.load_balancers import NOT_PERMITTED, read_if_permitted
 from kubeboot.paths import ADMIN_CONF
 from kubeboot.pki import addresses, tokens
 from kubeboot.plans import join as join_plan
@@ -85,6 +86,8 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
     if machine.facts.uid == 0:
         plan = new_machine.shorten(plan, machine.host)
     plan = identity.add_to(plan, machine.node.name, machine.cluster.identity)
+    if machine.facts.uid == 0:
+        plan = migrations.add_to(plan, migrations.Machine(machine.host, machine.spec, machine.node))
     plan = packages.with_installation(plan, installation)
     local_api, access = _access(machine, emit)
     name, cluster_name = machine.node.name, machine.spec.cluster_name
@@ -96,8 +99,8 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
         outcome = run_plan(permitted, target, local_api, emit, cluster=access)
     if outcome.changed and options.role == "control_plane":
         kubeboot_version.record(local_api)
-    if options.role == "load_balancer" and load_balancers.read_if_permitted(machine.api) is None:
-        emit(Notice("warning", registration.NOT_PERMITTED))
+    if options.role == "load_balancer" and read_if_permitted(machine.api) is None:
+        emit(Notice("warning", NOT_PERMITTED))
     problem = ""
     if options.role == "worker":  # its Node is Ready, so its own path to the API works
         moved_machine.warn_of_recorded_address(machine.api, machine.host, machine.node, emit)

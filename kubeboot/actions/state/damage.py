@@ -72,7 +72,7 @@ def _read(whole: Plan, host: HostView, *, has_moved: bool) -> Damage:
 
 
 def _is_damaged(host: HostView, path: str, written: journal.Written) -> bool:
-    """Versions before 1.0 kept no fingerprints, so their files count as intact unless they are empty."""
+    """A file without a recorded fingerprint counts as intact unless it is empty."""
     stat, known = host.stat(path), {version.fingerprint for version in written.get(path, ())}
     return stat is None or not stat.size or bool(known and fingerprints.of_file(host, path) not in known)
 

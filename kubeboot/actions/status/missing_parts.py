@@ -8,7 +8,6 @@ import functools
 from collections.abc import Container, Iterable, Iterator
 
 from kubeboot import errors, read_only
-from kubeboot.artifacts.api import LATER_IMAGES
 from kubeboot.components.cluster import addons
 from kubeboot.components.network import providers
 from kubeboot.components.network.flannel import POLICY_KEYS
@@ -18,6 +17,7 @@ from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
 from kubeboot.kube.objects import cluster, configmaps, object_status
 from kubeboot.kube.records import addon_records
+from kubeboot.migrations.artifacts import LATER_IMAGES
 from kubeboot.steps import waits
 from kubeboot.steps.objects import object_key
 
@@ -84,9 +84,9 @@ def find(api: ApiView, pods: Container[str], at: datetime.datetime) -> tuple[Mis
 
 
 def _system_objects(api: ApiView, spec: ClusterSpec) -> Iterator[Key]:
-    """Yield the system objects. A cluster created from an older bundle lacks the newer addons entirely.
+    """Yield the system objects. A cluster lacks an addon entirely if its bundle lacked the image.
 
-    A cluster is healthy without flannel's policy, which versions up to 1.3 did not create. `doctor` names it.
+    A cluster is healthy without flannel's policy, which is a protection. `doctor` names it.
     """
     used = []
     for addon in (each for each in addons.ADDONS if each.is_used(spec)):

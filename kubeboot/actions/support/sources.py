@@ -8,7 +8,6 @@ import datetime
 import json
 import os
 import platform
-import re
 import tomllib
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
@@ -26,6 +25,7 @@ from kubeboot.engine import journal
 from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap.rbac import SYSTEM_NAMESPACES
 from kubeboot.kube.clients.api import ApiView, NoApiServer, Object, get_if_allowed
+from kubeboot.migrations import documents
 from kubeboot.paths import KUBELET_DIR, KUBELET_PKI_DIR, KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR
 
 
@@ -50,11 +50,6 @@ _MAX_BYTES = 1 << 20
 """How much of a file is packed, from its end."""
 _MAX_LOGS = 10
 """How many of kubeboot's own logs are packed."""
-_DIFF = re.compile(
-    r"(StepFinished\(step='(?:addons/|kubelet/config'|cluster/kube\w+-config'|(?=.*/manifests/))"
-    r".*?, diff=).*(?=, reason=)"
-)
-"""In logs from before version 1.4, a diff may contain an addon's secret option or the values of a patch."""
 _YAML_FILES = (
     f"{redact.CONFIG_DIRECTORY}/cluster.yaml",
     f"{redact.CONFIG_DIRECTORY}/lock.yaml",
@@ -115,7 +110,7 @@ def own_logs(context: SupportContext) -> Iterator[Part]:
     directory = str(context.log_directory or log.default_directory(os.environ, os.geteuid()))
     newest = sorted(name for name in context.host.listdir(directory) if name.endswith(".log"))[-_MAX_LOGS:]
     for part, text in _read_ends(context.host, (f"{directory}/{name}" for name in newest), "files"):
-        yield part, _DIFF.sub(r"\1None", text)
+        yield part, documents.log(text)
 
 
 def pod_logs(context: SupportContext) -> Iterator[Part]:

@@ -159,9 +159,10 @@ def list_(ctx: click.Context, /, **_: object) -> int:
 def revoke(ctx: click.Context, /, names: tuple[str, ...], dry_run: bool, **_: object) -> int:
     """Revoke the kubeconfigs that exist. The exit code is 1 if a name has none."""
     from kubeboot.cli.cluster_selection import Selection
-    from kubeboot.kube.objects import personal_access
+    from kubeboot.kube.objects import cluster, personal_access
 
     runtime, api = command_output.open_log(ctx, dry_run=dry_run), Selection(ctx).connect()
+    cluster.require_own(api)
     grants = [each for each in personal_access.list_all(api) if any(map(each.holder.matches, names))]
     missing = [name for name in names if not any(each.holder.matches(name) for each in grants)]
     changes = [f"{each.holder.id} with {each.rights}" for each in grants]

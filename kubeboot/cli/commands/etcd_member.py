@@ -84,7 +84,7 @@ def _run(ctx: click.Context, params: dict[str, Any], invitation: EtcdInvitation 
 
     loaded = config_flags.load_config(ctx, params["config"], layers.ETCD_MACHINE)
     if invitation is None:
-        config_flags.require_own_cluster(loaded.spec)
+        config_flags.require_own_cluster(loaded)
     if loaded.spec.etcd.external is not None:
         raise errors.UsageProblem(
             "etcd.external applies only to control planes; this machine will run etcd itself"

@@ -171,7 +171,7 @@ def _init_options(ctx: click.Context, params: dict[str, Any]) -> InitOptions:
         else []
     )
     loaded = config_flags.load_config(ctx, params["config"], layers.CREATE, extra_flags=endpoints)
-    config_flags.require_own_cluster(loaded.spec)
+    config_flags.require_own_cluster(loaded)
     run = loaded.run
     key = _certificate_key(ctx, params, run.certificate_key)
     if token is None:

@@ -196,8 +196,9 @@ def node(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
         return _apply(ctx, {**params, "max_unavailable": "1", "version": version})
     from kubeboot.cli import config_flags
 
-    spec = config_flags.load_config(ctx, params["config"]).spec
-    config_flags.require_own_cluster(spec)
+    loaded = config_flags.load_config(ctx, params["config"])
+    config_flags.require_own_cluster(loaded)
+    spec = loaded.spec
     seconds = None if params["no_drain"] else params["drain_timeout"].total_seconds()
     workloads = options.read_workload_options(params)
     with command_output.open_output(ctx, dry_run=params["dry_run"]) as emit:

@@ -11,7 +11,7 @@ import functools
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from kubeboot import render
-from kubeboot.artifacts.api import LATER_IMAGES, Catalog
+from kubeboot.artifacts.api import Catalog
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.control_plane.control_plane_pods import READY, SCHEDULER
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
@@ -24,6 +24,7 @@ from kubeboot.config.spec import ClusterSpec, Patches
 from kubeboot.engine.step import CLUSTER, Step, StepRef
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects.selectors import label_selector
+from kubeboot.migrations.artifacts import LATER_IMAGES
 from kubeboot.steps import waits
 from kubeboot.steps.objects import EnsureObject, object_steps
 

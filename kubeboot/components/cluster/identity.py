@@ -51,7 +51,7 @@ def choose(host: HostView, published: str = "", *, saved: str | None = None) -> 
     """Return the ID of this control plane's cluster, or a new one if it has no cluster yet.
 
     `saved` is the ID in the user's file, which must also stand for a new cluster.
-    A cluster from before IDs existed gets the same one in each run, because a run may change only workers.
+    An existing cluster without an ID gets the same one in each run, because a run may change only workers.
     """
     if recorded := read(host):
         return recorded

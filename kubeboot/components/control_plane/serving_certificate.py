@@ -22,7 +22,7 @@ _USER_FLAGS = ("--cert-dir=", "--tls-cert-file=", "--tls-private-key-file=")
 class EnsureServingPod(EnsureStaticPod):
     """A manifest that uses the component's serving certificate, if that exists.
 
-    A faster start does not justify a restart. So a pod of kubeadm or of a version before 1.2 gets the flag
+    A faster start does not justify a restart. So a pod that lacks the flag, such as one of kubeadm, gets it
     only together with another image.
     """
 

@@ -1,6 +1,6 @@
 """Detection of manual edits to a static pod manifest, which the next run would overwrite.
 
-An unedited manifest is identified by the journal or, before version 1.0, by the digest in its annotation.
+An unedited manifest is identified by the journal, or else by the digest in its annotation.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
 from kubeboot.engine.edits import fingerprints
 from kubeboot.host.api import HostView
+from kubeboot.migrations import manifests
 from kubeboot.steps.objects import changed_fields
 from kubeboot.steps.restarts import INPUTS_ANNOTATION
 
@@ -122,9 +123,7 @@ def _shown(flag: str, patched: set[str]) -> str:
 
 
 def _has_digest(pod: StaticPod, host: HostView, text: str) -> bool:
-    # Versions before 1.0 mounted the kubeconfig from the path that it has in the container.
-    earlier = {v.path: v.mount_path for v in pod.volumes if v.name == "kubeconfig" and v.path not in text}
-    return static_pod.is_as_written(text, [host.sha256(earlier.get(path, path)) for path in pod.inputs])
+    return static_pod.is_as_written(text, [host.sha256(path) for path in manifests.inputs(pod, text)])
 
 
 def _is_in_journal(host: HostView, path: str, data: bytes) -> bool:

@@ -26,7 +26,7 @@ _OF_UPGRADE = re.compile(r"before-(v[\d.]+|adopt)(-\d+)?\.db")
 class SavedSnapshot:
     """A snapshot in the directory. `number` defines the order, because the clock may have been wrong.
 
-    `cluster` is the start of the cluster's UID. Names from before 1.0 have neither it nor the machine.
+    `cluster` is the start of the cluster's UID. A name may have neither it nor the machine.
     """
 
     name: str

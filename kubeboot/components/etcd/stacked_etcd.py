@@ -18,6 +18,7 @@ from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, PEER_PORT
+from kubeboot.migrations import manifests
 from kubeboot.paths import PKI_DIR
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
@@ -70,7 +71,7 @@ class EnsureDataDir(files.EnsureDir):
 class EnsureEtcd(EnsureStaticPod):
     """etcd's manifest. Its undo also removes the data that etcd writes.
 
-    A manifest from before version 1.0 may lack only the data marker, which is no reason to restart etcd.
+    A manifest that lacks only the data marker is no reason to restart etcd.
     The new manifest is then stored as a pending file and installed before etcd's next start.
     """
 
@@ -119,20 +120,16 @@ class EnsureEtcd(EnsureStaticPod):
         return current if _normalized(current, ignored) == _normalized(wanted, ignored) else wanted
 
     def _lacks_marker(self, host: HostView) -> bool:
-        """Return whether the manifest is current except for the marker, as versions before 1.0 wrote it."""
-        volumes = tuple(volume for volume in self.pod.volumes if volume.path != data.LINK)
-        earlier = dataclasses.replace(self.pod, volumes=volumes)
+        """Return whether the manifest is current except for the marker."""
+        unmarked = dataclasses.replace(self, pod=manifests.without_data_marker(self.pod))
         current = host.read(self.pod.path)
-        return current is not None and current == dataclasses.replace(self, pod=earlier)._manifest(
-            host, current
-        )
+        return current is not None and current == unmarked._manifest(host, current)
 
 
 def _normalized(manifest: bytes, ignored_flags: tuple[str, ...]) -> object:
     """Return the pod without its digest and with its flags sorted by name.
 
-    Versions before 1.0 ordered the flags differently in `init` and `up`. The values of a repeated flag keep
-    their order, because the last one wins.
+    The values of a repeated flag keep their order, because the last one wins.
     """
     pod = render.load_untrusted(manifest)
     pod["metadata"]["annotations"].pop(INPUTS_ANNOTATION, None)

@@ -24,11 +24,12 @@ from kubeboot.host.api import CommandFailed, HostTarget, HostView
 from kubeboot.kube.clients import client
 from kubeboot.kube.clients.http import Endpoint
 from kubeboot.kube.objects.cluster import NodeInfo
+from kubeboot.migrations import former_wording
 from kubeboot.paths import KUBERNETES_DIR, MANIFEST_DIR, PKI_DIR
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.pki.profiles import SERVER_NAME
-from kubeboot.steps import files, former_wording, pod_logs, restarts, waits
+from kubeboot.steps import files, pod_logs, restarts, waits
 from kubeboot.steps.node_service import Helper, NodeService
 
 Backend = tuple[str, str, int]

@@ -62,7 +62,7 @@ def _check_revocation(api: ApiView, token: bytes) -> Check:
         account = api.get("v1", "ServiceAccount", rbac.LOAD_BALANCER, rbac.KUBE_SYSTEM)
     except (KeyError, TypeError):
         return Ok()
-    except ApiAccessDenied:  # A cluster of version 1.3 or older does not let a join token read it.
+    except ApiAccessDenied:  # The cluster may not let a join token read it yet.
         return Ok()
     return Ok() if account and account["metadata"]["uid"] == uid else Drift(f"{TOKEN} was revoked", "change")
 

@@ -11,12 +11,9 @@ from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap.rbac import REVOKE_LOAD_BALANCERS
 from kubeboot.kube.records import load_balancers
 from kubeboot.kube.records.load_balancers import Entry
+from kubeboot.migrations.load_balancers import read_if_permitted
 from kubeboot.steps import objects
 
-NOT_PERMITTED = (
-    "the cluster does not let load balancers register yet, so fleet commands may overlook this one; repeat "
-    "`kubeboot up` or `kubeboot init` with this version of kubeboot, and then this command"
-)
 _VALID_COPIES = (
     "copies of a removed load balancer's token stay valid; if someone else may have one, run "
     f"`{REVOKE_LOAD_BALANCERS}`, wait 15 seconds, and run `kubeboot up`"
@@ -30,7 +27,7 @@ class Register(objects.ApiStep):
     address: str
 
     def _check(self, view: View) -> Check:
-        entries, own = load_balancers.read_if_permitted(view.api), self._entry(view.host)
+        entries, own = read_if_permitted(view.api), self._entry(view.host)
         if entries is None or any(dataclasses.replace(each, name=own.name) == own for each in entries):
             return Ok()
         return Drift(f"add {own.name} ({own.address}) to the cluster's load balancers")

@@ -26,7 +26,7 @@ RUN_DIR = "/run/flannel"
 SUBNET_FILE = f"{RUN_DIR}/subnet.env"
 PATH = "/etc/cni/net.d/10-flannel.conflist"
 SAVED = f"{RUN_DIR}/10-flannel.conflist"
-"""The file's location from boot until flannel runs. Versions before 1.0 kept it there, behind a symlink."""
+"""The file's location from boot until flannel runs."""
 UNIT = "kubeboot-cni-config.service"
 _VERSIONS = ("0.3.1", "0.4.0", "1.0.0")
 """The CNI specification versions that are kept: an adopted cluster or chained plugin may use a later one."""
@@ -42,7 +42,7 @@ def _parse(data: bytes | None) -> dict[str, Any] | None:
 
 
 def has_subnet_file(host: HostView) -> bool:
-    """Return whether the subnet file exists. A link was left by version 1.2, before flannel ran."""
+    """Return whether the subnet file exists. flannel replaces a link with a file when it runs."""
     stat = host.stat(SUBNET_FILE)
     return stat is not None and stat.kind != "link"
 

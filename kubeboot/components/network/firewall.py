@@ -219,7 +219,7 @@ def is_cluster_table(name: str) -> bool:
 
 
 def find_bypassed(host: HostView) -> list[str]:
-    """Return the cluster's own tables into which the script of version 1.0 or older has put its rules."""
+    """Return the cluster's own tables that have the script's accept rules, which disable their protection."""
     names = {f"kubeboot-{hook}" for hook in _HOOKS}
     return sorted({c.table for c in host.nft_chains() if c.name in names and is_cluster_table(c.table)})
 

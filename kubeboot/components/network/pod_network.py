@@ -9,7 +9,7 @@ import ipaddress
 import signal
 from collections.abc import Iterator
 
-from kubeboot.components.network import cni_config, flannel_backends
+from kubeboot.components.network import cni_config
 from kubeboot.components.network.cni_config import SUBNET_FILE
 from kubeboot.host.api import HostTarget, HostView
 from kubeboot.host.model import Container
@@ -35,12 +35,6 @@ def _used_ranges(host: HostView) -> Iterator[str]:
         interface = ipaddress.ip_interface(address) if address else None
         if interface is not None and not interface.is_link_local:
             yield str(interface.network)
-
-
-def has_unused_subnet_file(host: HostView) -> bool:
-    """Return whether kubeboot has written the subnet file, and neither a pod nor flannel has run yet."""
-    links = (BRIDGE, *flannel_backends.LINKS)
-    return host.stat(SUBNET_FILE) is not None and not any(link.name in links for link in host.links())
 
 
 def reset(target: HostTarget) -> None:

@@ -22,6 +22,7 @@ from kubeboot.engine.step import Blocked, Check, Drift, Impact, Ok, Step, Target
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.model import CONTAINER_PREFIX, Container, IptablesTable, Mount
+from kubeboot.migrations.leftovers import FIRST_START_TABLE
 from kubeboot.paths import KUBELET_DIR
 from kubeboot.steps import files
 
@@ -133,14 +134,12 @@ def steps(
 # The network: the virtual IP, interfaces, nftables tables.
 
 LINKS = ("cni0", *flannel_backends.LINKS, "kube-ipvs0")
-FORMER_TABLE = "kubeboot-first-start"
-"""An interrupted `init` of version 1.2 leaves this table, which leads pods to its own API server."""
 _COMPONENT_TABLES = (
     "kube-proxy",
     "flannel-ipv4",
     "flannel-ipv6",
     "kube-network-policies",
-    FORMER_TABLE,
+    FIRST_START_TABLE,
     policy_labels.TABLE[1],
     restricted_ports.TABLE[1],
 )
@@ -210,17 +209,6 @@ class DeleteNftTables(Step):
     def apply(self, target: Target, values: Values) -> None:
         for family, name in _tables(target.view, self.names):
             target.host.delete_nft_table(family, name)
-
-
-def former_table_step(host: str) -> Step:
-    """Return the step for every plan of a control plane, any of which may follow that `init`."""
-    return DeleteNftTables(
-        id="packet-rules/api-shortcut-removed",
-        title="Remove an earlier version's packet rule for the first pods",
-        on=host,
-        after=frozenset({"dns/"}),
-        names=(FORMER_TABLE,),
-    )
 
 
 def _tables(view: View, names: tuple[str, ...]) -> tuple[tuple[str, str], ...]:

@@ -247,7 +247,7 @@ class EnsureWorkload(EnsureObject):
     """Applies a workload, and warns if its controller will not update all pods to the changed template."""
 
     earlier: Object | None = dataclasses.field(default=None, repr=False)
-    """The same workload from version 1.1 or older. It stays, so that its pods do not restart."""
+    """An equivalent workload that the cluster may have. It stays, so that its pods do not restart."""
     handover: Handover | None = None
     """Set in a built-in addon that has controllers."""
 

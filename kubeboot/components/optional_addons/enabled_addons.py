@@ -26,7 +26,7 @@ from kubeboot.components.optional_addons.apply import EnsureWorkload, RequireApp
 from kubeboot.components.optional_addons.dependencies import Kind, Predecessor
 from kubeboot.components.optional_addons.handover import RIGHTS, AwaitControllers, EndOldPods, Handover
 from kubeboot.components.optional_addons.health_check import AddonWorks
-from kubeboot.components.optional_addons.objects import WORKLOADS, earlier_workloads, load
+from kubeboot.components.optional_addons.objects import WORKLOADS, load
 from kubeboot.components.optional_addons.ownership import Leftovers
 from kubeboot.components.optional_addons.removal import CUSTOM, ENTRANCES, DeleteObsolete, Gone, stage
 from kubeboot.components.upgrade.held_pods import ReplaceHeldPods
@@ -39,6 +39,7 @@ from kubeboot.kube.clients.api import ApiError, ApiView, Object
 from kubeboot.kube.objects import object_status
 from kubeboot.kube.records import addon_records
 from kubeboot.kube.records.addon_records import ObjectKey, Record, record_of
+from kubeboot.migrations.addons import equivalent_workloads, record_warning
 from kubeboot.steps import waits
 from kubeboot.steps.objects import ApiStep, EnsureObject, ensure_object
 
@@ -193,7 +194,7 @@ def _apply_objects(
     options = addon.given_options(spec.addons[addon.name])
     has_secrets = addon.shown_options(options) != addon.options(options)
     applied = _object_steps(group, objects, record, secret=has_secrets, alternative=unmanaged.advice(addon))
-    applied = _accepting(applied, earlier_workloads(addon, spec, names))
+    applied = _accepting(applied, equivalent_workloads(addon, spec, names))
     if addon.name == spec.networking.traits.addon:
         applied = tuple(_awaiting_agents(step, addon) for step in applied)
     if not addon.own:
@@ -425,13 +426,7 @@ class EnsureRecord(ApiStep):
         name, options = self.record.name, self.record.options
         if self.exposing:
             return f"whoever may read {', '.join(self.exposing)} can see the credentials in a URL of {name}"
-        for option, value in () if live.has_secrets else live.options.items():
-            if url_credentials.are_in(value) and options.get(option) == value:
-                return (
-                    f"an earlier kubeboot has stored the credentials in the option {option} outside Secrets; "
-                    f"change them, and run `kubeboot addon enable {name} --set {option}=URL`"
-                )
-        return ""
+        return record_warning(live, options)
 
     def _wanted(self, api: ApiView, live: Record | None) -> Record:
         known = live or Record(self.record.name, {ENABLED: False}, ())

@@ -6,16 +6,16 @@ import copy
 import dataclasses
 from typing import Any
 
-from kubeboot.artifacts.lowered_pins import ADDON_IMAGES
 from kubeboot.components.optional_addons.apply import EnsureWorkload
 from kubeboot.engine.step import Step, recast
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.records.addon_records import ObjectKey
+from kubeboot.migrations.artifacts import LOWERED_IMAGES
 
 
 def keep(step: Step) -> Step:
     """Return the step, or its replacement if it applies a workload with such an image."""
-    if isinstance(step, EnsureWorkload) and any(c["image"] in ADDON_IMAGES for c in _containers(step.obj)):
+    if isinstance(step, EnsureWorkload) and any(c["image"] in LOWERED_IMAGES for c in _containers(step.obj)):
         return recast(step, EnsureWithoutDowngrade)
     return step
 
@@ -28,7 +28,7 @@ class EnsureWithoutDowngrade(EnsureWorkload):
         live, obj = api.get(*ObjectKey.of(self.obj)), copy.deepcopy(super()._effective(api))
         running = {container["image"] for container in _containers(live)} if live else set()
         for container in _containers(obj):
-            if (newer := ADDON_IMAGES.get(container["image"])) in running:
+            if (newer := LOWERED_IMAGES.get(container["image"])) in running:
                 container["image"] = newer
         return obj
 

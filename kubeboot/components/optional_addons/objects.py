@@ -90,13 +90,6 @@ def load(
     return tuple(_with_labels(obj, addon.name) for obj in objects)
 
 
-def earlier_workloads(addon: Addon, spec: ClusterSpec, images: Mapping[str, str]) -> tuple[Object, ...]:
-    """Return the workloads as versions before 1.2 rendered them, with URLs' credentials in arguments."""
-    if addon.own or not url_credentials.are_in(spec.addons[addon.name]):
-        return ()
-    return tuple(filter(is_workload, load(addon, spec, images, credentials_digest=lambda url: "")))
-
-
 @functools.lru_cache(16)
 def _parse(text: str) -> tuple[Object, ...]:
     """Parse rendered objects. The result is cached, because a command plans an addon several times."""

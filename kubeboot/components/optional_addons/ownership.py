@@ -27,8 +27,8 @@ _NOT_FOUND = 404
 def is_made_by_kubeboot(live: Object) -> bool:
     """Return whether kubeboot created an object for an addon. The label alone does not prove that.
 
-    Versions before 1.0 also put the label on existing objects. The creator of an object owns the map of its
-    labels (`metadata.managedFields`); programs that change a part of it later do not.
+    An existing object may have been given the label. The creator of an object owns the map of its labels
+    (`metadata.managedFields`); programs that change a part of it later do not.
     """
     meta = live["metadata"]
     return has_label(live) and not any(map(_is_other_creator, meta.get("managedFields") or ()))

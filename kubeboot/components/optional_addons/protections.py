@@ -11,7 +11,7 @@ from kubeboot.kube.records.addon_records import LABEL
 
 
 def speaker_changes_services(api: ApiView) -> bool:
-    """Return whether the role of MetalLB's speakers covers a Service's status, as before version 1.4."""
+    """Return whether the role of MetalLB's speakers covers a Service's status."""
     role = api.get(rbac.API_VERSION, "ClusterRole", "metallb")
     if role is None or (role["metadata"].get("labels") or {}).get(LABEL) != "metallb":
         return False

@@ -8,7 +8,7 @@ from typing import Any
 
 from kubeboot import errors, render, user_files
 from kubeboot.artifacts import mirrors, registry
-from kubeboot.artifacts.api import LATER_IMAGES, Catalog, Image, Source
+from kubeboot.artifacts.api import Catalog, Image, Source
 from kubeboot.components.cluster import addons
 from kubeboot.components.network import network_policies
 from kubeboot.components.runtime.external_runtime import service as external_service
@@ -23,6 +23,7 @@ from kubeboot.engine.step import Blocked, Check, Drift, Ok, Semaphore, Step, Tar
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
+from kubeboot.migrations.artifacts import LATER_IMAGES
 from kubeboot.paths import KUBELET_DIR
 from kubeboot.render import toml_string
 from kubeboot.steps import artifacts, units

@@ -8,8 +8,7 @@ import json
 import re
 from collections.abc import Iterator, Mapping
 
-from kubeboot.artifacts import lowered_pins
-from kubeboot.artifacts.api import LATER_BINARIES, Binary, Catalog, Image, Source
+from kubeboot.artifacts.api import Binary, Catalog, Image, Source
 from kubeboot.components.cluster import addons
 from kubeboot.components.node import drain
 from kubeboot.components.runtime import crictl
@@ -25,6 +24,7 @@ from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.cluster import kubelet_version
 from kubeboot.kube.objects.names import full_name, shortened
 from kubeboot.kube.records.upgrade_record import CORDONED, held_until
+from kubeboot.migrations.artifacts import LATER_BINARIES, LOWERED_BINARIES, LOWERED_IMAGES
 from kubeboot.steps import artifacts, waits
 
 # The catalogs of the old version, which allow a rollback without a bundle or a download.
@@ -75,7 +75,7 @@ def read_installed(host: HostView, version: str, wanted: Catalog) -> Catalog:
     """
     binaries = tuple(
         Binary(binary.name, version, sha256, stat.size, binary.path)
-        if not lowered_pins.is_lowered(binary)
+        if (binary.name, binary.version) not in LOWERED_BINARIES
         and (sha256 := host.sha256(binary.path))
         and (stat := host.stat(binary.path))
         else binary
@@ -178,7 +178,7 @@ class UnpinImages(Step):
         """Return the old pinned images, except the pause image that an adopted containerd is set to use."""
         repositories = {_repository(name) for name in self.images}
         kept = re.findall(r"[^'\"\s]+", host.runtime_config()) if host.stat(containerd.KEPT) else ()
-        used = {*self.images, *map(lowered_pins.ADDON_IMAGES.get, self.images), *kept}
+        used = {*self.images, *map(LOWERED_IMAGES.get, self.images), *kept}
         return tuple(
             image.name
             for image in host.images()

@@ -141,7 +141,7 @@ class Ledger:
                 owner or row.workload, _Expectation(0, row.generation)
             )
             if not row.workload.is_daemon_set:
-                expectation.floor += row.ready  # Version 1.3 has a row for each ReplicaSet of a custom kind.
+                expectation.floor += row.ready  # The ReplicaSets of a custom kind may have a row each.
             elif row.ready:
                 expectation.nodes.add(row.node)
 

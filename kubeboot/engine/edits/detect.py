@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import re
 from collections.abc import Iterator, Sequence
 
 from kubeboot.engine.edits import fingerprints, places
@@ -14,13 +13,6 @@ from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import describe_object
 from kubeboot.kube.objects import edited_fields
 from kubeboot.kube.records import addon_records
-from kubeboot.paths import MANIFEST_DIR
-
-_VERSION_LINE = re.compile(
-    rb'\s*(#|$|image: |sandbox = |kubeboot\.io/|Environment="?KUBEBOOT_INPUTS='
-    rb'|script "/usr/bin/wget -q -O /dev/null http://\S+/serving"$)'
-)
-"""Lines that differ between versions of kubeboot or Kubernetes."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -51,20 +43,6 @@ def in_file(host: HostView, path: str, written: Sequence[Version], new: Version 
         description = f"the mode of {path} was changed to {stat.mode:04o} outside of kubeboot"
         return Edit(description, "give other users a copy of the file instead", has_content=False)
     return None
-
-
-def in_unrecorded_file(host: HostView, path: str, new: bytes) -> Edit | None:
-    """Return a possible edit of a configuration file that a version before 1.0 wrote without a record."""
-    stat = host.stat(path) if places.holds_settings(path) else None
-    if stat is None or stat.kind != "file":
-        return None
-    lost = set((host.read(path) or b"").splitlines()) - set(new.splitlines())
-    if all(_VERSION_LINE.match(line) for line in lost):
-        return None
-    # A manifest contains its own digest, from which preflight detects an edit with certainty.
-    is_manifest = path.startswith(f"{MANIFEST_DIR}/")
-    description = f"{path} has lines from a manual edit or from an earlier configuration"
-    return Edit(description, places.advice(path), needs_warning=not is_manifest)
 
 
 def in_object(drift: Drift, written: Written) -> Edit | None:

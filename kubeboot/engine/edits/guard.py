@@ -16,6 +16,7 @@ from kubeboot.engine.step import Drift, Target
 from kubeboot.host.api import HostTarget, HostView
 from kubeboot.kube.clients.api import Api, Object, describe_object
 from kubeboot.kube.objects import edited_fields
+from kubeboot.migrations import unrecorded_files
 from kubeboot.paths import MANIFEST_DIR
 
 COPIES_DIR = f"{STATE_DIR}/edits"
@@ -61,7 +62,7 @@ class EditGuard:
         if written := self.journal.written.get(path):
             edit = detect.in_file(self.host, path, written, new)
         elif data is not None and self.journal.was_changed_earlier(path):
-            edit = detect.in_unrecorded_file(self.host, path, data)
+            edit = unrecorded_files.find_edit(self.host, path, data)
         if edit is not None:
             self._report(edit, self._copy_file(path, path) if edit.has_content else "")
 

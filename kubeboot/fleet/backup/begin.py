@@ -24,7 +24,8 @@ from kubeboot.fleet.runs.request import Request
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.inventory.host_keys import KnownHostsLines
 from kubeboot.inventory.model import Machine
-from kubeboot.kube.objects.cluster import read_identity
+from kubeboot.kube.objects.cluster import read_format, read_identity
+from kubeboot.migrations import formats
 
 
 class Machines:
@@ -84,6 +85,8 @@ def begin(
         request.hooks,
         fleet.ignore_preflight,
         cluster_id=cluster_id,
+        migrates=True,
+        cluster_format=read_format(backup.api) or formats.CURRENT,
         backup=backup,
         first=first.name,
         api_servers=data.api_servers,

@@ -50,7 +50,7 @@ class DrillTasks(TaskFactory):
         source = self.sources.source_for(machine)
         plan = drill.plan(spec, node, source, snapshot, original=backup.spec, encryption=backup.encryption)
         api = cluster_access.lazy_api(machine.host, (drill_machine.KUBECONFIG,), dialler=machine.host.dial)
-        return Task(machine, node.name, self._complete(machine, node, plan), api, node=node)
+        return Task(machine, node.name, self._complete(machine, spec, node, plan), api, node=node)
 
     def run_preflight(self, task: Task, cluster: Cluster | None) -> tuple[Finding, ...]:
         context = self.preflight_context(task, node_of(task), None)

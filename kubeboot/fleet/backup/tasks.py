@@ -117,7 +117,7 @@ class RestoreTasks(TaskFactory):
         wanted = up.with_requested_spec(spec, facts)
         make = up.plan_worker if node.role == "worker" else up.plan_load_balancer
         plan = make(wanted.spec, node, self.sources.source_for(machine), wanted)
-        plan = self._complete(machine, node, plan, before=(), after=())
+        plan = self._complete(machine, wanted.spec, node, plan, before=(), after=())
         return Task(machine, node.name, plan, NoApi(), node=node, is_member=True)
 
     def plan_reconnection(self, task: Task) -> Plan:

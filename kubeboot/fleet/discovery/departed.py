@@ -48,7 +48,7 @@ def find_removed(
 
 
 def _identified(stored: Machine, found: Members) -> Machine:
-    """Add what the cluster knows about the machine. Versions before 1.2 recorded no identity."""
+    """Add the name under which the cluster knows the machine, if its identity is certain."""
     if stored.name in found.removed:
         return dataclasses.replace(stored, member_name=members.recorded_name(stored))
     member = found.of_stored.get(stored.name)

@@ -30,6 +30,7 @@ from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records import load_balancers
 from kubeboot.kube.records.adoption_record import Adoption
+from kubeboot.migrations.load_balancers import presume
 from kubeboot.pki import addresses, sealed
 from kubeboot.preflight import external_etcd
 
@@ -46,7 +47,7 @@ class Member:
     role: Role
     addresses: tuple[str, ...] = ()
     machine_id: str = ""
-    """Empty if unknown: etcd does not store it, and versions before 1.2 recorded it only in Nodes."""
+    """Empty if unknown: etcd does not store it, and a stored machine may lack it."""
     node: NodeInfo | None = None
     is_presumed: bool = False
     """Whether only the cluster's settings lead to the machine, so that kubeboot may not have set it up."""
@@ -128,7 +129,14 @@ def read(
     found = _combine(api, listed, entries, stored)
     if any(machine.role == "load_balancer" for machine in stored):
         return found
-    presumed = _presumed_load_balancers(spec, plane, found.all, _retired(entries))
+    accounted = _retired(entries).union(*(each.addresses for each in found.all))
+    balancers = presume(
+        spec,
+        {each.role for each in found.all},
+        accounted,
+        lambda host, port: plane is not None and endpoint_check.is_listening(plane, host, port),
+    )
+    presumed = (Member(name, "load_balancer", own, is_presumed=True) for name, own in balancers.items())
     return dataclasses.replace(found, all=(*found.all, *presumed))
 
 
@@ -233,7 +241,7 @@ def _candidates(members: Iterable[Member], machine: Machine) -> list[Member]:
 
 
 def _find_recorded(api: ApiView, listed: Sequence[Member], stored: Machine) -> Member | None:
-    """Return the member that a stored machine is. Versions before 1.2 recorded only name and address."""
+    """Return the member that a stored machine is. Without a machine ID, name and address decide."""
     name, found = recorded_name(stored), _candidates(listed, stored)
     if stored.machine_id and stored.role == "etcd":
         return next((each for each in found if each.name in (name, *each.addresses)), None)
@@ -309,22 +317,3 @@ def _list_etcd(external: ExternalEtcd, plane: HostView) -> tuple[etcd_api.Member
     client = etcd_client.Client(credentials, external.endpoints, dialler=plane.dial, tls_server_name="")
     with contextlib.closing(client):
         return client.stored_members()
-
-
-def _presumed_load_balancers(
-    spec: ClusterSpec, plane: HostView | None, known: Sequence[Member], retired: set[str]
-) -> list[Member]:
-    """Return the load balancers that the settings lead to. Before version 1.2, `join` registered none."""
-    if not (endpoint.runs_haproxy(spec, "load_balancer") and spec.control_plane_endpoint):
-        return []
-    host, port = addresses.split(spec.control_plane_endpoint, endpoint.default_port(spec))
-    virtual_ip, accounted = spec.load_balancer.virtual_ip, retired.union(*(each.addresses for each in known))
-    is_single = addresses.is_ip(host) and virtual_ip is None
-    hosts = virtual_ip.peers if virtual_ip else (host,) if is_single else ()
-    found = [Member(each, "load_balancer", (each,), is_presumed=True) for each in hosts]
-    if not found and not _of_kind(known, "load_balancer"):
-        found = [Member(host, "load_balancer", is_presumed=True)]
-    found = [each for each in found if each.name not in accounted]
-    if not found or any(each.role == "worker" for each in known):
-        return found
-    return found if plane and endpoint_check.is_listening(plane, host, port) else []

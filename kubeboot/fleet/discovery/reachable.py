@@ -162,7 +162,7 @@ def _machine_of(
 def _as_stored(stored: Machine, member: Member | None, origin: Origin) -> Machine:
     """Trust a stored machine only while it has the same Node: a join token can undo a Node's removal.
 
-    Versions before 1.4 stored no UID, so their control planes must still be among the cluster's servers.
+    A control plane that was stored without a UID must still be among the cluster's servers.
     """
     if stored.role not in NODE_ROLES or member is None:
         return stored

@@ -60,7 +60,7 @@ def _is_recorded(
     """A control plane that is lost or reinstalled is known only from records that no worker can write."""
     stored = (each for each in members.read_stored(cluster.api) if each.role == "control_plane")
     uids = {each.node_uid for each in stored if members.recorded_name(each) == node.name}
-    # Versions before 1.4 stored no UID, so their entry may be that of a removed control plane.
+    # An entry without a UID may be that of a removed control plane.
     if node.uid in uids or ("" in uids and not (reached and reached.facts.joined)):
         return True
     if any(address in members.listed_addresses(machine) for address, _ in cluster.facts.control_planes):

@@ -91,7 +91,7 @@ def _primary_address(found: Discovery) -> str:
 
 
 def signs_kubelets(options: FleetOptions, cluster: Cluster | None) -> bool:
-    """Return whether kubelet CSRs get approved, which --limit can prevent in an older cluster."""
+    """Return whether kubelet CSRs get approved, which --limit can keep from starting."""
     selected = {machine.name for machine in options.inventory.select(options.limit)}
     return (
         cluster is None

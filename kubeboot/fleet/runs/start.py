@@ -94,6 +94,8 @@ def discover_cluster(
         is_new_cluster=found.cluster is None and revival is None,
         cluster_id=known.id if found.cluster else identity.choose(found.lead.view(), saved=saved_id),
         reconnects=purpose.changes_settings,
+        migrates=(purpose.changes_settings or purpose.changes_version) and revival is None,
+        cluster_format=found.cluster.facts.format if found.cluster else None,
     )
     return FleetRun(
         options,

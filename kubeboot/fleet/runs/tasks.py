@@ -25,6 +25,8 @@ from kubeboot.fleet.runs.hooks import Hooks
 from kubeboot.kube.clients.api import Api, NoApi
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
 from kubeboot.kube.objects import cluster as kube_cluster
+from kubeboot.migrations import formats
+from kubeboot.migrations import steps as migrations
 from kubeboot.paths import ADMIN_CONF, SUPER_ADMIN_CONF
 from kubeboot.pki import addresses
 from kubeboot.plans import init as init_plan
@@ -108,6 +110,10 @@ class TaskFactory:
     """The ID that the machines record."""
     reconnects: bool = True
     """Whether the run may take over machines that have lost their cluster, as after a restore."""
+    migrates: bool = False
+    """Whether the run brings the state of the machines and the cluster to the current format."""
+    cluster_format: int | None = formats.CURRENT
+    """The format that the cluster has stored; None for a new cluster."""
     has_own_names: bool = True
     """Whether the user has named the machines. Otherwise they have reported their names themselves."""
 
@@ -115,7 +121,7 @@ class TaskFactory:
         """Create a cluster on its first control plane. `client_files`: for dedicated etcd machines."""
         spec, node = self._settings(machine, None)
         plan = up.plan_first_control_plane(spec, node, self.sources.source_for(machine), client_files)
-        plan = self._complete(machine, node, plan, (*BEFORE, "before_init"), ("after_init", *AFTER))
+        plan = self._complete(machine, spec, node, plan, (*BEFORE, "before_init"), ("after_init", *AFTER))
         access = _own_member(machine)
         if access is not None:
             plan = init_plan.with_member(plan, node)
@@ -138,6 +144,7 @@ class TaskFactory:
         spec = _with_pod_network(etcd_access.with_machine_settings(spec, merged), spec)
         plan = self._complete(
             machine,
+            spec,
             node,
             up.plan_etcd_machine(spec, node, self.sources.source_for(machine), etcd.invitation),
         )
@@ -151,7 +158,7 @@ class TaskFactory:
         """Install everything that needs no cluster."""
         spec, node = self._settings(machine, None)
         plan = up.plan_preparation(spec, node, self.sources.source_for(machine))
-        plan = self._complete(machine, node, plan, after=()).without({identity.RECORD})
+        plan = self._complete(machine, spec, node, plan, after=()).without({identity.RECORD})
         return Task(machine, node.name, plan, NoApi(), node=node, etcd_is_later=True)
 
     def join(self, machine: ConnectedMachine, cluster: Cluster) -> Task:
@@ -171,7 +178,7 @@ class TaskFactory:
                 labels = (*node.former_labels, kube_cluster.CONTROL_PLANE_LABEL)
                 node = dataclasses.replace(node, former_labels=labels)
             plan = _PLANS[node.role](wanted.spec, node, source, wanted)
-            plan = self._complete(machine, node, plan)
+            plan = self._complete(machine, wanted.spec, node, plan)
             return Task(machine, node.name, plan, cluster.api, others, node, is_member, former)
         is_lead = machine.name == cluster.lead.name
         node = dataclasses.replace(
@@ -183,20 +190,27 @@ class TaskFactory:
         plan = up.plan_control_plane(
             wanted.spec, node, source, wanted, cluster.shared_files, is_lead, has_api_server=has_api_server
         )
-        plan = self._complete(machine, node, plan, after=("after_init", *AFTER) if is_lead else AFTER)
+        plan = self._complete(
+            machine, wanted.spec, node, plan, after=("after_init", *AFTER) if is_lead else AFTER
+        )
         api = cluster.api if is_lead else self._own_api(machine, node)
         return Task(machine, node.name, plan, api, others, node, is_member, former, cluster.shared_files)
 
     def _complete(
         self,
         machine: ConnectedMachine,
+        spec: ClusterSpec,
         node: NodeSettings,
         plan: Plan,
         before: tuple[str, ...] = BEFORE,
         after: tuple[str, ...] = AFTER,
     ) -> Plan:
-        """Return the plan with the cluster ID, the bundle and the playbooks, and without skipped phases."""
+        """Return the plan with the cluster ID, migrations, bundle and playbooks, without skipped phases."""
         plan = identity.add_to(plan.without(self.skip), node.name, self.cluster_id)
+        if self.migrates:
+            plan = migrations.add_to(
+                plan, migrations.Machine(machine.view(), spec, node), self.cluster_format
+            )
         bundle = self.sources.bundle_to_send(machine.facts.arch)
         plan = plan if bundle is None else artifacts.with_bundle_first(plan, node.name, bundle)
         return self.hooks.add_to(plan, machine, node.name, before, after).without(self.skip)

@@ -79,7 +79,7 @@ def document(spec: ClusterSpec) -> dict[str, Any]:
 
 def save_cluster_file(path: Path, spec: ClusterSpec, cluster_id: str) -> None:
     """Create the Cluster file of a cluster that may not exist yet."""
-    spec = spec.model_copy(update={"cluster_id": cluster_id, "cluster_state": None})
+    spec = spec.model_copy(update={"cluster_id": cluster_id})
     content, comment = document(spec), f"{saved_identity.HEADER}{path.name}`.\n"
     if "kubernetesVersion" in content:
         comment += "# When you upgrade the cluster, update or remove kubernetesVersion.\n"

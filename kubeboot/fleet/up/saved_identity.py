@@ -1,10 +1,9 @@
-"""Reads and marks the kubeconfigs beside a Cluster file, and converts the files of versions before 1.3."""
+"""Reads and marks the kubeconfigs beside a Cluster file."""
 
 from __future__ import annotations
 
 import contextlib
 import dataclasses
-import json
 import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -14,14 +13,9 @@ from kubeboot import errors, render, user_files
 from kubeboot.actions.machine import user_kubeconfig
 from kubeboot.actions.machine.cluster_access import MAX_KUBECONFIG
 from kubeboot.actions.machine.user_kubeconfig import Link
-from kubeboot.config import yaml_document
 
 CLUSTER_FILE = "cluster.yaml"
 HEADER = "# To apply changes, run `kubeboot up --config "
-_EARLIER_HEADER = "# Apply changes with `kubeboot up --config "
-"""How the files began that versions before 1.2 saved without an ID."""
-_STATE_LINE = re.compile(r"(?m)^clusterState: \w+ *(\r?\n|\Z)")
-_KIND_LINE = re.compile(r"(?m)^kind: Cluster\b.*?(\r?\n)")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -46,36 +40,9 @@ def find_kubeconfigs(cluster_file: Path) -> Iterator[SavedKubeconfig]:
                         yield SavedKubeconfig(path, row["name"], link, document)
 
 
-def read_earlier_id(cluster_file: Path) -> str:
-    """Return the ID of a file from before version 1.2, which recorded it only in the kubeconfig."""
-    with contextlib.suppress(OSError, ValueError):
-        if cluster_file.is_file() and _EARLIER_HEADER in _read(cluster_file)[0].partition("\n")[0]:
-            links = [each.link for each in find_kubeconfigs(cluster_file)]
-            return next((link.id for link in reversed(links) if is_linked(link, cluster_file)), "")
-    return ""
-
-
 def is_linked(link: Link, cluster_file: Path) -> bool:
     """Return whether a kubeconfig beside the file was saved for it. Their directory may have moved."""
     return Path(link.config).name == cluster_file.name
-
-
-def convert_earlier(cluster_file: Path, cluster_id: str) -> bool:
-    """Add a missing `clusterID`, and remove `clusterState`. Return False unless nothing else would change."""
-    with contextlib.suppress(OSError, ValueError, TypeError):
-        text, encoding = _read(cluster_file)
-        saved = render.load_untrusted(text)
-        wanted = {**saved, "clusterID": saved.get("clusterID", cluster_id)}
-        wanted.pop("clusterState", None)
-        edited = _STATE_LINE.sub("", text).replace(_EARLIER_HEADER, HEADER, 1)
-        if text.startswith("{") and json.loads(text):
-            edited = json.dumps(wanted, indent=2) + "\n"
-        elif "clusterID" not in saved:
-            edited = _KIND_LINE.sub(lambda kind: f"{kind[0]}clusterID: {cluster_id}{kind[1]}", edited, 1)
-        if render.load_untrusted(edited) == wanted:
-            user_files.replace(cluster_file, edited.encode(encoding), cluster_file.stat().st_mode & 0o777)
-            return True
-    return False
 
 
 def retire_kubeconfigs(cluster_file: Path, cluster_id: str) -> None:
@@ -99,9 +66,3 @@ def write_kubeconfig(path: Path, document: Mapping[str, Any]) -> None:
             hint="`kubeboot kubeconfig --config FILE` prints a current one",
             reason="KB_OUTPUT",
         ) from None
-
-
-def _read(path: Path) -> tuple[str, str]:
-    """Return the text and its encoding."""
-    data = user_files.read(path, yaml_document.MAX_BYTES)
-    return user_files.decode(data), json.detect_encoding(data)

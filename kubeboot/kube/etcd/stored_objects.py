@@ -61,6 +61,8 @@ class StoredCluster:
     """The personal kubeconfigs that have a binding, and are not known to have expired."""
     protections: Mapping[str, bytes] = dataclasses.field(default_factory=dict, repr=False)
     """The values for `PROTECTIONS`, by key."""
+    annotations: Mapping[str, str] = dataclasses.field(default_factory=dict, repr=False)
+    """Those of ConfigMap kubeboot-config."""
 
 
 def read_cluster(values: Iterable[tuple[str, bytes]]) -> StoredCluster:
@@ -90,15 +92,18 @@ def read_cluster(values: Iterable[tuple[str, bytes]]) -> StoredCluster:
         tuple(encrypted.values()),
         frozenset(holders),
         protections,
+        _annotations(unwrap(objects.get(f"{prefix}{_SETTINGS}", b""))),
     )
+
+
+def _annotations(obj: bytes) -> dict[str, str]:
+    return {field(each, 1).decode(): field(each, 2).decode() for each in repeated_field(field(obj, 1), 12)}
 
 
 def _holders(key: str, value: bytes) -> Iterator[Holder]:
     """Yield the unexpired holders among a binding's subjects. Of an encrypted one, only the name is known."""
     binding = unwrap(value)
-    annotations = {field(each, 1): field(each, 2) for each in repeated_field(field(binding, 1), 12)}
-    certificate = annotations.get(personal_access.CERTIFICATE.encode(), b"")
-    chain = personal_access.parse_certificates(certificate.decode())
+    chain = personal_access.parse_certificates(_annotations(binding).get(personal_access.CERTIFICATE, ""))
     if not chain or chain[0].not_valid_after_utc > build.utc_now():
         subjects = (field(subject, 3).decode() for subject in repeated_field(binding, 2))
         yield from filter(None, map(personal_access.parse_user, subjects if binding else key.split("/")[-1:]))

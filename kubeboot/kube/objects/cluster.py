@@ -21,11 +21,12 @@ from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.kube.records.change_record import ChangeRecord
 from kubeboot.kube.records.rotation_record import Rotation
 from kubeboot.kube.records.upgrade_record import Upgrade
+from kubeboot.migrations import documents, formats
 
 NOT_KUBEBOOT = "KB_NOT_KUBEBOOT"
 """The reason id when a command finds a cluster that kubeboot did not create."""
 IDENTITY_ANNOTATION = "kubeboot.io/cluster-id"
-_NEVER_READ = ("apiVersion", "kind", "clusterID", "clusterState", "node", "hosts", "hooks", "addons")
+_NEVER_READ = ("apiVersion", "kind", "clusterID", "node", "hosts", "hooks", "addons")
 _PARTLY_READ: Mapping[str, Callable[[str, object], bool]] = {
     "artifacts": lambda key, value: (
         key in ("imageRepository", "versions") or (key, value) == ("delivery", "auto")
@@ -55,6 +56,7 @@ class ClusterFacts:
     """The latest record of each kind of change, finished or not."""
     identity: str = ""
     """The published cluster ID; empty in a cluster that has none yet."""
+    format: int = formats.CURRENT
 
     def latest(self, kind: type[R]) -> R | None:
         """Return the latest change of this kind, which may have finished."""
@@ -130,18 +132,30 @@ def read_facts(api: ApiWithVersion, authority: bytes) -> ClusterFacts:
         control_planes(api),
         api.version(),
         changes=unfinished_changes.decode_all(settings),
-        identity=_identity(settings),
+        identity=_annotations(settings).get(IDENTITY_ANNOTATION, ""),
+        format=formats.of_cluster(_annotations(settings)).number or formats.CURRENT,
     )
 
 
 def read_identity(api: ApiView) -> str:
     """Return the published cluster ID, or an empty string."""
-    return _identity(api.get("v1", "ConfigMap", configmaps.KUBEBOOT, rbac.KUBE_SYSTEM))
+    return _annotations(_get_settings(api)).get(IDENTITY_ANNOTATION, "")
 
 
-def _identity(settings: Object | None) -> str:
-    annotations = settings["metadata"].get("annotations") if settings else None
-    return str((annotations or {}).get(IDENTITY_ANNOTATION, ""))
+def read_format(api: ApiView) -> int | None:
+    """Return the format of the cluster's state, or None if it has stored none yet. Refuse a newer one."""
+    settings = _get_settings(api)
+    return formats.of_cluster(_annotations(settings)).known() if settings else None
+
+
+def _get_settings(api: ApiView) -> Object | None:
+    if settings := api.get("v1", "ConfigMap", configmaps.KUBEBOOT, rbac.KUBE_SYSTEM):
+        formats.require_known_if_changing(formats.of_cluster(_annotations(settings)))
+    return settings
+
+
+def _annotations(settings: Object | None) -> Mapping[str, str]:
+    return (settings["metadata"].get("annotations") if settings else None) or {}
 
 
 def control_planes(api: ApiView) -> tuple[tuple[str, int], ...]:
@@ -159,7 +173,7 @@ def _read_settings(api: ApiView) -> Object | None:
     """ConfigMap kubeboot-config, which kubeadm's clusters lack, and do not let joining machines read."""
     refused: ApiAccessDenied | None = None
     try:
-        settings = api.get("v1", "ConfigMap", configmaps.KUBEBOOT, rbac.KUBE_SYSTEM)
+        settings = _get_settings(api)
     except ApiAccessDenied as error:
         settings, refused = None, error
     if settings is None and configmaps.is_by_kubeadm(
@@ -191,9 +205,7 @@ def _value(config_map: Object | None, name: str, key: str) -> str:
 def parse_spec(text: str, source: str) -> ClusterSpec:
     """Parse a stored spec. It was validated when it was written, so the rules for input do not run again."""
     try:
-        stored = _without_local_fields(dict(render.load(text)))
-        default = ClusterSpec.model_fields["profile"].default
-        fields = {"profile": default, **stored}  # older clusters have none, and keep that
+        fields = documents.stored_settings(_without_local_fields(dict(render.load(text))))
         return ClusterSpec.model_validate_json(json.dumps(fields), by_alias=True, by_name=False)
     except (ValueError, TypeError, yaml.YAMLError) as error:
         raise errors.ConfigInvalid(

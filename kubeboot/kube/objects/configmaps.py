@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from kubeboot import render
-from kubeboot.config import derived, own_address, security, versions
+from kubeboot.config import derived, own_address, versions
 from kubeboot.config.spec import API_VERSION, Artifacts, ClusterSpec, Component
 from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
 from kubeboot.kube.clients.api import FIELD_MANAGER, Object
@@ -31,7 +31,6 @@ SETTINGS_KEYS = {KUBEADM: KUBEADM_KEY, KUBEBOOT: KUBEBOOT_KEY}
 _HASH_ANNOTATION = "kubeadm.kubernetes.io/component-config.hash"
 _STORED_ELSEWHERE: Mapping[str, Any] = {
     "cluster_id": True,
-    "cluster_state": True,
     "node": True,
     "hosts": True,
     "hooks": True,
@@ -122,21 +121,6 @@ def cluster_document(spec: ClusterSpec, control_plane: str) -> dict[str, Any]:
     fields = with_endpoint.model_dump(
         mode="json", by_alias=True, exclude=_STORED_ELSEWHERE, exclude_none=True
     )
-    # Omit these fields at their defaults, so that earlier versions, which reject them, can read the document.
-    if not security.is_on(spec):
-        del fields["profile"]
-    for name, default in (
-        ("podNetwork", "flannel"),
-        ("kubeProxy", True),
-        ("flannelMode", "nftables"),
-        ("encryption", "none"),
-    ):
-        if fields["networking"][name] == default:
-            del fields["networking"][name]
-    if not spec.networking.trusted_ranges:
-        del fields["networking"]["trustedRanges"]
-    if spec.dns.managed:
-        del fields["dns"]["managed"]
     if spec.artifacts.versions:
         fields["artifacts"]["versions"] = dict(spec.artifacts.versions)
     if spec.artifacts.delivery == "auto":  # the other values depend on the workstation's bundle

@@ -40,7 +40,7 @@ def objects(spec: ClusterSpec) -> tuple[Object, ...]:
 def with_values(spec: ClusterSpec, api: ApiView) -> ClusterSpec:
     """Return a cluster's stored spec with the values, if these credentials may read them.
 
-    ConfigMaps of versions before 1.0 contain the values themselves.
+    A value that the ConfigMap itself contains is kept.
     """
     if not any(not v.value for section in _SECTIONS for v in getattr(spec, section).extra_envs):
         return spec

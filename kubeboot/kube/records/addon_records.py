@@ -4,8 +4,7 @@ The object list shows what a new version of the addon has dropped, and what rema
 If an addon has Secrets or credentials, its options and files are in a Secret of the same name: more people
 may read ConfigMaps.
 
-The ConfigMap of an addon that is handed over has a prefix on its keys. Version 1.3 therefore sees a
-disabled addon without objects, and neither reverts nor deletes what the other tool manages.
+The ConfigMap of an addon that is handed over has a prefix on its keys.
 """
 
 from __future__ import annotations
@@ -21,11 +20,11 @@ from typing import Any, NamedTuple
 
 from kubeboot import read_only, render
 from kubeboot.config import url_credentials
-from kubeboot.config.addon_stores import RESTRICTED, STORES
 from kubeboot.config.addons import ENABLED, MANAGED, Addon
 from kubeboot.config.spec import AddonTemplate, ClusterSpec
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import Api, ApiAccessDenied, ApiView, Object, get_if_allowed
+from kubeboot.migrations import documents
 from kubeboot.render import to_base64
 
 LABEL = "kubeboot.io/addon"
@@ -110,8 +109,7 @@ class Record:
             options = render.dump(public if self.enabled else {ENABLED: False})
             content = {_OPTIONS: options, _OBJECTS: content[_OBJECTS], _CONTINUED_IN: f"{_PREFIX}{self.name}"}
         if not self.is_managed:
-            hidden = {f"{_UNMANAGED}{name}": value for name, value in content.items()}
-            content = {**hidden, _OPTIONS: render.dump({ENABLED: False})}
+            content = {f"{_UNMANAGED}{name}": value for name, value in content.items()}
         data = {name: text for name, text in content.items() if isinstance(text, str)}
         packed = {name: to_base64(value) for name, value in content.items() if isinstance(value, bytes)}
         return {**self._head("ConfigMap"), "data": data, **({"binaryData": packed} if packed else {})}
@@ -152,11 +150,8 @@ def _entries(config_map: Object, field: str) -> dict[str, str]:
 
 
 def _with_restriction(record: Record) -> Record:
-    """Keep a store open that has no NetworkPolicy, as before version 1.4: it may have the user's clients."""
-    has_policy = any(key.kind == "NetworkPolicy" for key in record.objects)
-    if has_policy or record.name not in STORES or not record.enabled:
-        return record
-    return dataclasses.replace(record, options={**record.options, RESTRICTED: False})
+    kinds = {key.kind for key in record.objects}
+    return dataclasses.replace(record, options=documents.addon_options(record.name, record.options, kinds))
 
 
 @functools.lru_cache(4)
@@ -165,7 +160,7 @@ def _parse_template(text: str) -> AddonTemplate:
 
 
 def _pack(text: str) -> bytes:
-    """With gzip, which versions before 1.0 read too; with xz if that would nearly fill the record."""
+    """With gzip, which is faster; with xz if that would nearly fill the record."""
     packed = gzip.compress(text.encode(), compresslevel=6, mtime=0)
     if len(packed) < _MAX_BYTES - _MAX_TEXT:
         return packed

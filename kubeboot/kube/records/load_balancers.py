@@ -14,7 +14,7 @@ from collections.abc import Iterable
 
 from kubeboot.inventory import model
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM, LOAD_BALANCERS
-from kubeboot.kube.clients.api import Api, ApiAccessDenied, ApiView, Object
+from kubeboot.kube.clients.api import Api, ApiView, Object
 from kubeboot.pki import addresses
 
 CONFIG_MAP: Object = {
@@ -46,14 +46,6 @@ def read(api: ApiView) -> tuple[Entry, ...]:
     stored = api.get("v1", "ConfigMap", LOAD_BALANCERS, KUBE_SYSTEM) or {}
     entries = ((key, _decode(text)) for key, text in sorted((stored.get("data") or {}).items()))
     return tuple(entry for key, entry in entries if entry and entry.key == key)
-
-
-def read_if_permitted(api: ApiView) -> tuple[Entry, ...] | None:
-    """Return None if access is denied, as it is to machines in a cluster of version 1.1 or older."""
-    try:
-        return read(api)
-    except ApiAccessDenied:
-        return None
 
 
 def _decode(text: str) -> Entry | None:

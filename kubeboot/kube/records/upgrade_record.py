@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import json
 from typing import ClassVar
 
 from kubeboot.config import versions
@@ -32,12 +31,6 @@ class Upgrade(ChangeRecord):
     def defers_kubelets(self) -> bool:
         """Whether only the control plane's components get the target, on their way to a later minor."""
         return not self.aborted and versions.is_other_minor(self.target, self.kubelet_target)
-
-    def encode(self) -> str:
-        """Without the kubelets' versions where there are none, as versions before 1.0 write it."""
-        fields = dataclasses.asdict(self).items()
-        used = {name: value for name, value in fields if value or not name.startswith("kubelet_")}
-        return json.dumps(used, sort_keys=True)
 
     def followed_by(self, version: str) -> Upgrade:
         """Return the record of the next minor, after one that has deferred the kubelets."""

@@ -32,7 +32,7 @@ NO_PROTECTION = (
 )  # fmt: skip
 NOT_STORED = (
     "node", "hosts", "hooks", "artifacts", "audit.policyFile", "admission.configFile", "patches.directory",
-    "clusterID", "clusterState",
+    "clusterID",
 )  # fmt: skip
 
 

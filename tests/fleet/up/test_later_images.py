@@ -8,10 +8,11 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.actions.machine import artifact_source
-from kubeboot.artifacts.api import LATER_IMAGES, Source
+from kubeboot.artifacts.api import Source
 from kubeboot.config.spec import ClusterSpec, NetworkPolicies
 from kubeboot.engine.events import Event, Notice
 from kubeboot.fleet.runs.delivery import ArtifactSources
+from kubeboot.migrations.artifacts import LATER_IMAGES
 from tests.fakes.source import FakeSource
 
 NOW = FakeSource().catalog()

@@ -19,9 +19,9 @@ from kubeboot.fleet.adopt.steps.adopted_machine import KeptKubelet
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
+from kubeboot.migrations import former_wording
 from kubeboot.paths import KUBELET_CONF, KUBELET_DIR
 from kubeboot.preflight.model import Finding
-from kubeboot.steps import former_wording
 from kubeboot.steps.files import EnsureFile
 
 _DATA_PATHS = {

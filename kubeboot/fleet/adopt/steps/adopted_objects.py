@@ -19,6 +19,7 @@ from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import FIELD_MANAGER, ApiView, Object, describe_object
 from kubeboot.kube.objects.edited_fields import entries_of_others, split_fields
 from kubeboot.kube.records.adoption_record import Adoption
+from kubeboot.migrations import formats
 from kubeboot.pki.tokens import SIGNATURE_PREFIX
 from kubeboot.steps.objects import comparable, object_key
 
@@ -46,7 +47,7 @@ def read_former(api: ApiView) -> FormerObjects | None:
         return None
     data = json.loads(gzip.decompress(base64.b64decode(secret["data"][_KEY])))
     existing, missing = tuple(data["existing"]), tuple(tuple(key) for key in data["missing"])
-    # If version 1.3 or older has adopted the cluster, a later `up` has added flannel's policy.
+    # A later `up` has added flannel's policy, if the adoption did not.
     saved = {*map(object_key, existing), *missing}
     added = (key for key in flannel.POLICY_KEYS if key not in saved and api.get(*key) is not None)
     return FormerObjects(existing, (*missing, *added))
@@ -91,7 +92,7 @@ def _without_controllers(obj: Object) -> dict[str, Any]:
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RecordAdoption(Step):
-    """Creates the ConfigMap kubeboot-config with the adoption record already in it."""
+    """Creates the ConfigMap kubeboot-config with the adoption record and the format already in it."""
 
     description: Object = dataclasses.field(repr=False)
     record: Adoption
@@ -102,7 +103,7 @@ class RecordAdoption(Step):
 
     def apply(self, target: Target, values: Values) -> None:
         annotations = {self.record.ANNOTATION: self.record.encode()}
-        metadata = {**self.description["metadata"], "annotations": annotations}
+        metadata = {**self.description["metadata"], "annotations": {**annotations, **formats.ANNOTATIONS}}
         if target.api.get(*object_key(self.description)) is None:
             target.api.create({**self.description, "metadata": metadata})
         else:

@@ -13,10 +13,12 @@ import pytest
 from kubeboot.engine import plan as engine_plan
 from kubeboot.engine.step import Ok
 from kubeboot.engine.values import Values
-from kubeboot.plans import init
+from kubeboot.migrations import steps
+from kubeboot.plans import node_settings
 from tests.fakes import commands
 from tests.fakes.datacentre.centre import KILLED, DataCentre, Result
 from tests.fakes.datacentre.machine import Machine
+from tests.migrations import unnumbered
 from tests.variants import long
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -43,6 +45,7 @@ def position(result: Result, op: str, subject: str) -> int:
 
 
 def add_entry(machine: Machine) -> None:
+    unnumbered.forget_machine(machine)
     machine.append("/var/lib/kubeboot/journal.jsonl", f"{json.dumps(ENTRY)}\n".encode())
 
 
@@ -85,17 +88,21 @@ def test_the_next_command_removes_the_table(line: str, manifest: str) -> None:
 
 def test_init_replaces_files_for_a_range_that_the_node_does_not_get() -> None:
     centre = interrupted_init("etcd.yaml", "10.244.0.1/26").fork()
-    assert "node/first-range" in centre.run("init -o json", on="cp-1").require_success().out
+    assert "migrate/first-range" in centre.run("init -o json", on="cp-1").require_success().out
     assert b"=10.244.0.1/24" in centre["cp-1"].content(SUBNET_FILE)
     assert centre["cp-1"].link_table["cni0"].addresses == ("10.244.0.1/24",)
-    assert "node/first-range" not in centre.run("init -o json", on="cp-1").require_success().out
+    assert "migrate/first-range" not in centre.run("init -o json", on="cp-1").require_success().out
 
 
 def test_the_range_is_checked_after_its_assignment_and_before_the_files() -> None:
-    order = engine_plan.predecessors(init.with_range_check(commands.INIT.steps))
+    host = interrupted_init("etcd.yaml")["cp-1"]
+    machine = steps.Machine(
+        host, commands.SPEC, node_settings.derive(commands.SPEC, host.facts(), "control_plane")
+    )
+    order = engine_plan.predecessors(steps.add_to(commands.INIT.steps, machine))
     before = {step: {name for _, name in earlier} for (_, step), earlier in order.items()}
-    assert "network/pod-cidr" in before["node/first-range"]
-    assert "node/first-range" in before["network/first-pods"] & before["node/ready"]
+    assert "network/pod-cidr" in before["migrate/first-range"]
+    assert "migrate/first-range" in before["network/first-pods"] & before["node/ready"]
 
 
 @pytest.mark.parametrize("is_reset", [False, True])

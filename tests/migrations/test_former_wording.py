@@ -7,7 +7,7 @@ import hashlib
 import pytest
 
 from kubeboot import render
-from kubeboot.steps.former_wording import FORMER, canonical
+from kubeboot.migrations.former_wording import FORMER, canonical
 from tests.every import every
 from tests.fakes.typed import type_init
 from tests.fakes.world import World

@@ -1,0 +1,43 @@
+"""Recognizes the addons in which earlier versions have exposed credentials."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from kubeboot.components.optional_addons.objects import is_workload, load
+from kubeboot.config import url_credentials
+from kubeboot.config.addons import Addon
+from kubeboot.config.spec import ClusterSpec
+from kubeboot.kube.clients.api import Object
+from kubeboot.kube.records.addon_records import Record
+
+_OPTIONS_IN_ANNOTATIONS = ' " ~ (options | tojson)) | quoted'
+
+
+def equivalent_workloads(addon: Addon, spec: ClusterSpec, images: Mapping[str, str]) -> tuple[Object, ...]:
+    """Return the workloads as versions before 1.2 rendered them, with URLs' credentials in arguments."""
+    if addon.own or not url_credentials.are_in(spec.addons[addon.name]):
+        return ()
+    return tuple(filter(is_workload, load(addon, spec, images, credentials_digest=lambda url: "")))
+
+
+def record_warning(live: Record, options: Mapping[str, Any]) -> str:
+    """Warn if these options keep credentials that a version before 1.2 has stored in a ConfigMap."""
+    for option, value in () if live.has_secrets else live.options.items():
+        if url_credentials.are_in(value) and options.get(option) == value:
+            return (
+                f"an earlier kubeboot has stored the credentials in the option {option} outside Secrets; "
+                f"change them, and run `kubeboot addon enable {live.name} --set {option}=URL`"
+            )
+    return ""
+
+
+def template_warning(addon: Addon) -> str:
+    """Warn if the import of a chart has put its options into the annotations of its pods."""
+    if _OPTIONS_IN_ANNOTATIONS not in addon.template:
+        return ""
+    return (
+        f"{addon.name} was imported by an earlier kubeboot, so pod annotations expose its options: if an "
+        "option is secret, run `kubeboot addon import --replace`"
+    )
