@@ -99,7 +99,7 @@ def _object(obj: dict[str, Any]) -> str:
     kept["metadata"] = {name: value for name, value in obj["metadata"].items() if name not in _BOOKKEEPING}
     if obj["kind"] == "Secret":
         kept["data"] = {name: _decoded(name, text) for name, text in obj.get("data", {}).items()}
-    return _masked(json.dumps(kept, indent=1, sort_keys=True).replace("\\n", "\n"))
+    return _masked(json.dumps(kept, indent=1, separators=("", ": "), sort_keys=True).replace("\\n", "\n"))
 
 
 def _decoded(name: str, text: str) -> object:

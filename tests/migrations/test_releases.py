@@ -2,18 +2,27 @@
 
 from __future__ import annotations
 
+import collections
 import functools
 import json
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
+from unittest import mock
 
 import pytest
 
 from kubeboot import render
+from kubeboot.components.network import firewall
+from kubeboot.engine import failpoints, journal
+from kubeboot.migrations import leftovers
+from kubeboot.migrations.formats import CURRENT
+from tests.components.network.test_firewall import opener
 from tests.fakes.api import merge
 from tests.fakes.datacentre import earlier
-from tests.fakes.datacentre.clusters import Cluster, Report
+from tests.fakes.datacentre.centre import KILLED
+from tests.fakes.datacentre.clusters import Cluster, Report, kill
 from tests.fakes.datacentre.earlier import V0_1, V1_3, V1_4
+from tests.fakes.entries import File
 from tests.migrations import states
 from tests.migrations.states import State, Tolerated
 from tests.variants import long
@@ -21,6 +30,7 @@ from tests.variants import long
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 RELEASES = (V1_4, V1_3, V0_1)
+MACHINE_FORMAT, CLUSTER_FORMAT = "migrate/machine-format", "migrate/cluster-format"
 FORMER_DEFAULTS: dict[str, dict[str, Any]] = {
     V1_4: {},
     V1_3: {"addons": {"victoria-metrics": {"restricted": False}}},
@@ -120,12 +130,42 @@ def keys(cluster: Cluster) -> set[tuple[str, str, bytes]]:
     return {each for each in files if "/pki/" in each[1]}
 
 
+def formats(cluster: Cluster) -> dict[str, int]:
+    """Return the format of each machine, and that of the `cluster`."""
+    meta = cluster.store.get("configmaps", "kube-system/kubeboot-config")["metadata"]
+    own = int(meta.get("annotations", {}).get("kubeboot.io/format", 1))
+    return {name: journal.read_format(cluster[name]) for name in cluster.names} | {"cluster": own}
+
+
+def outdated(cluster: Cluster) -> set[str]:
+    return {name for name, number in formats(cluster).items() if number != CURRENT}
+
+
+def migrations(report: Report, state: str = "") -> set[tuple[str, str]]:
+    """Return the machine and the id of the migration steps that had this state, or any."""
+    events = (each for each in report.of_kind("StepEvent") if each["step"].startswith("migrate/"))
+    return {(each["host"], each["step"]) for each in events if state in ("", each["state"])}
+
+
 @pytest.mark.parametrize("commit", RELEASES)
 def test_up_reaches_the_state_of_a_new_cluster(commit: str) -> None:
     found = states.differences(updated_state(commit), states.read(created_today(commit)))
     assert states.unexplained(found, TOLERATED[commit]) == {}
     needless = [each for each in TOLERATED[commit] if states.unexplained(found, [each]) == found]
     assert needless == []
+    assert outdated(updated(commit)) == set()
+
+
+@pytest.mark.parametrize("commit", RELEASES)
+def test_plan_shows_the_migration_only_before_up(commit: str) -> None:
+    cluster = earlier.revived(commit)
+    before, after = run(cluster, "plan"), run(updated(commit), "plan")
+    assert (before.code, before.changed) == (10, set())
+    planned = migrations(before, "drift")
+    assert sorted(step for _, step in planned) == [CLUSTER_FORMAT, *[MACHINE_FORMAT] * len(cluster.names)]
+    assert planned == migrations(_updated(commit)[1], "changed")
+    assert set(formats(cluster).values()) == {1}
+    assert (after.code, migrations(after)) == (0, set())
 
 
 @pytest.mark.parametrize("commit", RELEASES)
@@ -139,7 +179,8 @@ def test_up_keeps_the_keys_and_the_operators_files(commit: str) -> None:
 
 @pytest.mark.parametrize("commit", RELEASES)
 def test_a_second_up_changes_nothing(commit: str) -> None:
-    assert up(updated(commit)).changed == set()
+    report = up(updated(commit))
+    assert (report.changed, migrations(report)) == (set(), set())
 
 
 @pytest.mark.parametrize("commit", [V1_4, V1_3])
@@ -156,10 +197,11 @@ def test_up_from_the_last_release_replaces_no_pod() -> None:
     assert updated(V1_4).store.tables["pods"].keys() == running(V1_4).store.tables["pods"].keys()
 
 
-@pytest.mark.parametrize("commit", [V0_1, long(V1_3), V1_4])
+@pytest.mark.parametrize("commit", [V0_1, long(V1_3), long(V1_4)])
 def test_init_and_join_do_the_same_as_up(commit: str) -> None:
     cluster = running(commit)
     repeat_init_and_join(cluster)
+    assert outdated(cluster) == set()
     tolerated = (
         Tolerated(r"\S+ file /var/lib/kubeboot/verified", "extra"),
         Tolerated("secrets kube-system/bootstrap-token-.*", "extra"),
@@ -201,3 +243,123 @@ def test_down_restores_the_machines(commit: str, is_updated: bool) -> None:
     found = states.differences(states.read_machines(cluster), states.read_machines(earlier.unused(commit)))
     stays = Tolerated(r"\S+ (module .*|sysctl net\.bridge\..*|file /var/lib/kubeboot-cluster-state)", "extra")
     assert states.unexplained(found, [stays]) == {}
+
+
+@pytest.mark.parametrize(
+    ("commit", "away", "how"),
+    [
+        (V1_4, "w-1", "unreachable"),
+        (V0_1, "w-1", "omitted"),
+        long(V1_4, "cp-2", "omitted"),
+        long(V1_4, "cp-1", "omitted"),
+        long(V1_3, "w-1", "unreachable"),
+        long(V1_3, "cp-3", "omitted"),
+        long(V0_1, "w-1", "unreachable"),
+    ],
+)
+def test_a_machine_that_was_away_is_migrated_at_its_next_run(commit: str, away: str, how: str) -> None:
+    cluster = running(commit)
+    if how == "unreachable":
+        cluster[away].unreachable = True
+        assert run(cluster, "up").states[away] == "unreachable"
+        cluster[away].unreachable = False
+    else:
+        up(cluster, f"--limit '!{away}'")
+    assert outdated(cluster) - {"cluster"} == {away}
+    assert (away, MACHINE_FORMAT) in migrations(up(cluster), "changed")
+    assert outdated(cluster) == set()
+    assert states.differences(states.read(cluster), updated_state(commit)) == {}
+
+
+class Place(NamedTuple):
+    """A failpoint, and how many machines have passed it before."""
+
+    step: str
+    operation: str
+    number: int
+
+
+class Interrupter:
+    """Lists the failpoints of the migration steps, and kills the run at one of them."""
+
+    def __init__(self, fatal: Place | None = None) -> None:
+        self.places: list[Place] = []
+        self._fatal, self._counts = fatal, collections.Counter[tuple[str, str]]()
+
+    def __call__(self, step: str, operation: str, leave: failpoints.LeavePartialState) -> None:
+        if step.startswith("migrate/"):
+            self.places.append(Place(step, operation, self._counts[step, operation]))
+            self._counts[step, operation] += 1
+            if self.places[-1] == self._fatal:
+                leave()
+                kill()
+
+    def up(self, cluster: Cluster) -> Report:
+        with mock.patch.object(failpoints, "create_hook", return_value=failpoints.FailpointCallback(self)):
+            return run(cluster, "up")
+
+
+TABLE, OLD_SCRIPT = ("ip", leftovers.FIRST_START_TABLE), File(b"#!/bin/sh\n", 0o755)
+
+
+def with_leftovers(commit: str) -> Cluster:
+    """Return the release's cluster with leftovers of other releases, so that the migrations have work."""
+    cluster = running(commit)
+    cluster["cp-1"].nft.append(TABLE)
+    cluster["w-1"].files[firewall.SCRIPT] = OLD_SCRIPT
+    cluster["w-1"].on_start[firewall.UNIT] = opener
+    return cluster
+
+
+@functools.cache
+def uninterrupted(commit: str) -> tuple[list[Place], State]:
+    cluster, watcher = with_leftovers(commit), Interrupter()
+    watcher.up(cluster).require_success()
+    cluster.centre.run_timers()
+    assert TABLE not in cluster["cp-1"].nft
+    assert cluster["w-1"].files[firewall.SCRIPT] != OLD_SCRIPT
+    cluster["w-1"].on_start[firewall.UNIT] = opener
+    return watcher.places, states.read(cluster)
+
+
+def kill_and_resume(commit: str, place: Place) -> None:
+    cluster, final = with_leftovers(commit), uninterrupted(commit)[1]
+
+    def unfinished() -> State:
+        # A run that is killed after its last change does not record its version, and neither does the next.
+        version = Tolerated("configmaps .*", r'.*"kubeboot.io/last-changed-by-version".*')
+        return states.unexplained(states.differences(states.read(cluster), final), [version])
+
+    assert Interrupter(place).up(cluster).code == KILLED, place
+    parts = unfinished()
+    owners = {key.split()[0] for key in parts} & {*cluster.names}
+    owners |= {"cluster"} if "configmaps kube-system/kubeboot-config" in parts else set()
+    assert owners <= outdated(cluster), (place, parts)
+    assert outdated(cluster) or place.operation != "before-1", place
+    up(cluster)
+    assert (outdated(cluster), unfinished()) == (set(), {}), place
+
+
+def test_a_migration_resumes_after_a_kill_before_or_after_each_step() -> None:
+    places = [each for each in uninterrupted(V0_1)[0] if each[1:] in (("before-1", 0), ("after-1", 0))]
+    assert {each.step for each in places} >= {MACHINE_FORMAT, CLUSTER_FORMAT, "migrate/first-start-table"}
+    for place in places:
+        kill_and_resume(V0_1, place)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("commit", RELEASES)
+def test_a_migration_resumes_after_a_kill_at_any_failpoint(commit: str) -> None:
+    for place in uninterrupted(commit)[0]:
+        kill_and_resume(commit, place)
+
+
+def test_a_machine_keeps_its_format_while_one_of_its_migrations_fails() -> None:
+    cluster = with_leftovers(V0_1)
+    cluster["w-1"].fail_at(firewall.SCRIPT)
+    assert run(cluster, "up").states["w-1"] == "failed"
+    assert outdated(cluster) == {"w-1"}
+    cluster["w-1"].faults.clear()
+    up(cluster)
+    assert outdated(cluster) == set()
+    assert states.differences(states.read(cluster), uninterrupted(V0_1)[1]) == {}
