@@ -94,11 +94,11 @@ def test_the_hardened_profile_is_strict_about_tokens_and_anonymous_requests() ->
 @simulated
 def test_an_existing_cluster_does_not_change() -> None:
     cluster = _earlier().fork()
-    assert not cluster.run("up").require_success().changed
+    assert not cluster.run("up").require_success().disruptions
     assert not cluster.run_on("cp-1", "init").require_success().disruptions
     cluster.only("cp-1 cp-2 w-1 w-2").run("up").require_success()
     assert behaviour(cluster) == behaviour(cluster, "cp-2", "w-2") == set()
-    assert not re.search("compatibility|restrictMetrics|serviceAccountAlgorithm", stored(cluster))
+    assert not re.search("(compatibility|restrictMetrics): true|serviceAccountAlgorithm", stored(cluster))
 
 
 @simulated
@@ -124,7 +124,7 @@ def test_a_restored_cluster_is_as_it_was(is_new: bool) -> None:
 def test_an_adopted_cluster_gets_none_of_the_settings() -> None:
     cluster = by_kubeadm(SMALL)
     cluster.run("adopt").require_success()
-    assert not re.search("compatibility|restrictMetrics|serviceAccountAlgorithm", stored(cluster))
+    assert not re.search("(compatibility|restrictMetrics): true|serviceAccountAlgorithm", stored(cluster))
 
 
 @simulated
@@ -143,7 +143,7 @@ def test_the_settings_are_recognised_without_the_stored_configuration(is_new: bo
     del plane.files[cluster_description.PATH]
     spec = existing_settings.read_local_spec(plane)
     assert spec and spec.profile == "default"
-    assert spec.compatibility is spec.networking.restrict_metrics is (is_new or None)
+    assert spec.compatibility is spec.networking.restrict_metrics is is_new
 
 
 @pytest.mark.parametrize(

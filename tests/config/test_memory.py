@@ -21,7 +21,7 @@ def test_only_a_new_cluster_gets_save_memory_by_default() -> None:
         ("GOGC", "50"),
     )
     existing = existing_cluster.apply_changes(ClusterSpec(profile="default"), ClusterSpec())
-    assert variables(existing) == () and "saveMemory" not in configmaps.cluster_document(existing, "a:1")
+    assert variables(existing) == () and configmaps.cluster_document(existing, "a:1")["saveMemory"] is False
 
 
 def test_a_user_variable_overrides_the_one_that_kubeboot_sets() -> None:

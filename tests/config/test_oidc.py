@@ -50,8 +50,7 @@ def test_an_adopted_cluster_gets_issuers_and_keeps_its_anonymous_access(fields: 
     assert derived.AUTHENTICATION_CONFIG in (each.value for each in derived.api_server(found).extra_args)
 
 
-def test_the_field_is_stored_only_if_it_is_set() -> None:
-    assert "oidc" not in configmaps.cluster_document(spec(oidc=[]), "192.0.2.1:8443")
+def test_the_field_is_stored() -> None:
     found = spec(**issuer(certificateAuthority=CA, usernamePrefix="", requiredClaims={"hd": "example.org"}))
     text = render.dump(configmaps.cluster_document(found, "192.0.2.1:8443"))
     assert cluster.parse_spec(text, "the ConfigMap").oidc == found.oidc

@@ -89,9 +89,7 @@ def test_pod_network_and_kube_proxy_cannot_be_changed_in_an_existing_cluster() -
         existing_cluster.apply_changes(existing, ClusterSpec(networking=Networking(pod_subnet="10.9.0.0/16")))
 
 
-def test_pod_network_and_kube_proxy_are_stored_only_if_they_differ_from_the_defaults() -> None:
-    stored = configmaps.cluster_document(ClusterSpec(), "k8s.example.org:8443")["networking"]
-    assert set(stored) == {"podSubnet", "serviceSubnet", "dnsDomain"}
+def test_pod_network_and_kube_proxy_are_stored() -> None:
     other = load(HEAD + "networking: {podNetwork: none, kubeProxy: false}").spec
     text = configmaps.kubeboot_config(other, "k8s.example.org:8443")["data"][configmaps.KUBEBOOT_KEY]
     assert cluster.parse_spec(text, "it").networking == other.networking

@@ -49,11 +49,11 @@ def test_existing_clusters_and_the_kubeadm_profile_keep_their_probes() -> None:
         new_cluster.with_defaults(ClusterSpec(profile="kubeadm")),
     ):
         assert list(readiness_periods(spec).values()) == [1] * 4
-        assert "tuneResources" not in configmaps.cluster_document(spec, "a:1")
+        assert configmaps.cluster_document(spec, "a:1")["tuneResources"] is False
 
 
-@pytest.mark.parametrize(("tunes", "expected"), [(True, ["50m", "50m"]), (None, [None, "100m"])])
-def test_kube_proxy_gets_a_part_of_the_request_of_flannel(tunes: bool | None, expected: list[str]) -> None:
+@pytest.mark.parametrize(("tunes", "expected"), [(True, ["50m", "50m"]), (False, [None, "100m"])])
+def test_kube_proxy_gets_a_part_of_the_request_of_flannel(tunes: bool, expected: list[str]) -> None:
     objects = (obj for name in NETWORK[:2] for obj in addon_objects(name, ClusterSpec(tune_resources=tunes)))
     found = (
         obj["spec"]["template"]["spec"]["containers"][0] for obj in objects if obj["kind"] == "DaemonSet"
@@ -68,8 +68,8 @@ def test_a_patch_finds_the_probe_that_it_changes() -> None:
     assert (probe["httpGet"]["path"], probe["periodSeconds"]) == ("/readyz", 7)
 
 
-@pytest.mark.parametrize(("saves", "tunes"), list(itertools.product((None, False, True), repeat=2)))
-def test_all_heaps_are_smaller_only_with_both_settings(saves: bool | None, tunes: bool | None) -> None:
+@pytest.mark.parametrize(("saves", "tunes"), list(itertools.product((False, True), repeat=2)))
+def test_all_heaps_are_smaller_only_with_both_settings(saves: bool, tunes: bool) -> None:
     spec, roles = ClusterSpec(save_memory=saves, tune_resources=tunes), ("control_plane", "worker")
     programs = containers(spec) | {name: addon_objects(name, spec) for name in NETWORK}
     programs |= {role: memory.service_variables(spec, role) for role in (*roles, "load_balancer")}

@@ -74,7 +74,8 @@ def acts() -> Iterator[Actions]:
     """Replace the action of every command with a stub that records its calls."""
     found = Actions()
     with contextlib.ExitStack() as stack:
-        stack.enter_context(replaced("administrator"))
+        api = stack.enter_context(replaced("administrator")).return_value
+        api.get.return_value = {"metadata": {}}
         stack.enter_context(mock.patch.object(affiliation, "has_cluster_files", return_value=True))
         for name in ("check_join_command", "check_kubeconfig"):
             stack.enter_context(mock.patch.object(endpoint_check, name))

@@ -53,6 +53,12 @@ etcd:
     maxAgeDays: 0
     directory: /var/lib/etcd-snapshots
     command: ''
+    recipients: []
+  defragmentation:
+    enabled: true
+    schedule: 45 * * * *
+    minFreeMegabytes: 100
+    minFreePercent: 45
 loadBalancer:
   mode: local
   port: 8443
@@ -90,6 +96,7 @@ audit:
     maxSizeMegabytes: 100
 admission:
   config: {}
+oidc: []
 containerd:
   noProxy: []
 patches:

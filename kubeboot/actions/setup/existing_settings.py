@@ -117,9 +117,9 @@ def _spec_from_manifests(host: HostView) -> ClusterSpec | None:
     data: dict[str, Any] = {
         "clusterName": controller_manager.get("cluster-name"),
         "profile": profile,
-        "compatibility": is_lenient or has_file_limit or None,
-        "saveMemory": memory.NO_HUGE_PAGES[1].encode() in (manifests["kube-apiserver"] or b"") or None,
-        "tuneResources": static_pod.has_idle_probes(manifests["kube-scheduler"]) or None,
+        "compatibility": is_lenient or has_file_limit,
+        "saveMemory": memory.NO_HUGE_PAGES[1].encode() in (manifests["kube-apiserver"] or b""),
+        "tuneResources": static_pod.has_idle_probes(manifests["kube-scheduler"]),
         "networking": {
             "podNetwork": None if has_ranges else "none",
             "encryption": "wireguard" if host.stat(wireguard.UNIT_FILE) else None,
@@ -127,7 +127,7 @@ def _spec_from_manifests(host: HostView) -> ClusterSpec | None:
             "serviceSubnet": api_server.get("service-cluster-ip-range"),
             "dnsDomain": read_fields(host.read(kubelet_service.CONFIG)).get("clusterDomain"),
             "restrictPorts": ports is not None or None,
-            "restrictMetrics": _METRICS_PORT.search(ports or b"") is not None or None,
+            "restrictMetrics": _METRICS_PORT.search(ports or b"") is not None,
             "restrictVxlan": (b"udp_ports { 8472 }" in (ports or b"") and not has_ranges) or None,
         },
         "apiServer": {

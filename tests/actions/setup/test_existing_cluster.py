@@ -161,8 +161,13 @@ EARLIER = "profile: kubeadm\napiServer: {encryptSecrets: false}"
 def test_a_cluster_that_predates_profiles_does_not_get_one_automatically() -> None:
     world = a_cluster(EARLIER)
     record = world.api.get("v1", "ConfigMap", "kubeboot-config", "kube-system")
-    assert record is not None and "profile" not in record["data"]["cluster.yaml"]
-    assert type_init(world).changed == 0
+    assert record is not None
+    stored = record["data"]["cluster.yaml"]
+    world.api.put({**record, "data": {"cluster.yaml": stored.replace("profile: kubeadm\n", "")}})
+    assert type_init(world).changed == 1
+    assert (world.api.get("v1", "ConfigMap", "kubeboot-config", "kube-system") or {})["data"] == record[
+        "data"
+    ]
     assert "--profiling=false" not in flags(world, "kube-apiserver")
 
 

@@ -10,11 +10,9 @@ from pathlib import Path
 import pytest
 
 from kubeboot.components.etcd import defragmentation
-from kubeboot.config import etcd_access
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, Etcd
 from kubeboot.engine import journal
-from kubeboot.kube.objects import configmaps
 
 pytestmark = [pytest.mark.sim, pytest.mark.needs("linux"), pytest.mark.slow]
 
@@ -117,11 +115,3 @@ def test_nothing_happens_during_a_run_of_kubeboot(tmp_path: Path) -> None:
 
 def test_a_disk_without_room_for_the_copy_is_an_error(tmp_path: Path) -> None:
     assert run(tmp_path, (FRAGMENTED, (4 << 30, 1 << 30), FRAGMENTED), code=1) == ""
-
-
-def test_earlier_versions_can_read_the_stored_defaults() -> None:
-    for document in (
-        configmaps.cluster_document(ClusterSpec(), ""),
-        etcd_access.shared_settings(ClusterSpec()),
-    ):
-        assert "defragmentation" not in document["etcd"] and "recipients" not in document["etcd"]["snapshots"]

@@ -68,7 +68,7 @@ def test_a_cluster_without_the_setting_and_its_new_machines_do_not_change() -> N
         spec = resolve(ClusterSpec(), ClusterSpec())
         assert restricted_ports.steps(spec, NODE) == restricted_ports.cluster_steps(spec, ()) == ()
         stored = configmaps.cluster_document(spec, "a:1")["networking"]
-        assert not stored.keys() & {"restrictPorts", "trustedRanges"}
+        assert "restrictPorts" not in stored
 
 
 def test_the_fix_for_a_single_trusted_address_trusts_only_that_address() -> None:

@@ -19,7 +19,6 @@ from kubeboot.fleet.adopt.installers import cluster_configuration, recognition
 from kubeboot.fleet.discovery import discover, owners_etcd, owners_parts
 from kubeboot.host.model import Facts
 from kubeboot.inventory.model import Inventory, Machine
-from kubeboot.kube.objects import configmaps
 from kubeboot.plans import init, node_settings
 from kubeboot.preflight.model import PreflightContext
 from tests.fakes.api import FakeApi
@@ -139,7 +138,6 @@ def test_a_new_cluster_can_be_created_without_coredns() -> None:
     spec = existing_cluster.from_data({"dns": {"managed": False}})
     plan = init.plan(spec, node_settings.derive(spec, seeds.FIT, "control_plane"), FakeSource(), ())
     assert graph.remaining_seconds(plan) and not [step.id for step in plan.steps if "dns" in step.id]
-    assert "managed" not in configmaps.cluster_document(ClusterSpec(), "a:1")["dns"], "for earlier versions"
 
 
 @pytest.mark.parametrize(("flags", "is_owners"), [(HOST_ETCD, True), ((), False)])

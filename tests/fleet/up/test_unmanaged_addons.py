@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from kubeboot import render
 from kubeboot.config import addons
 from kubeboot.config.spec import ClusterSpec
 from tests.fakes import managed_fields
@@ -141,11 +140,6 @@ def test_a_forgotten_addon_keeps_its_objects(cluster: Cluster) -> None:
     cluster.store.delete("configmaps", RECORD)
     cluster.run("up").require_success()
     assert colour(cluster) == "green"
-
-
-def test_an_earlier_version_sees_a_disabled_addon_without_objects(cluster: Cluster) -> None:
-    data = cluster.store.get("configmaps", RECORD)["data"]
-    assert render.load(data["options"]) == {"enabled": False} and "objects" not in data
 
 
 @pytest.mark.parametrize("step", ["record", "namespace-shop", "configmap-shop-settings", "recorded"])

@@ -147,8 +147,9 @@ def test_init_starts_the_api_server_before_an_upgrade_refuses_the_rest() -> None
         ' "subject": "ca", "undone": false',
     ),
 ])  # fmt: skip
-def test_records_are_stored_as_earlier_versions_read_them(record: ChangeRecord, stored: str) -> None:
+def test_records_are_read_as_they_were_stored(record: ChangeRecord, stored: str) -> None:
     text = stored.replace("START", '"started_at": "2026-12-22T00:00:00+00:00", "started_by": "alice@ws1"')
-    assert record.encode() == f"{{{text}}}"
-    config_map = {"metadata": {"annotations": {record.ANNOTATION: record.encode()}}}
-    assert unfinished_changes.decode(config_map) == (record,)
+    for annotation in (f"{{{text}}}", record.encode()):
+        assert unfinished_changes.decode({"metadata": {"annotations": {record.ANNOTATION: annotation}}}) == (
+            record,
+        )
