@@ -15,6 +15,7 @@ from kubeboot.components.node import cleanup
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import journal
+from kubeboot.engine.events import StepFinished
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Check, Drift, Ok, Part, Step, Target, View
 from kubeboot.engine.values import Values
@@ -27,6 +28,7 @@ from kubeboot.steps import objects
 
 _GROUP = "migrate/"
 _SETTINGS = "cluster/kubeboot-config"
+_COPIES = ("control-plane/description", "etcd/description")
 
 
 class Machine(NamedTuple):
@@ -141,6 +143,13 @@ def add_to(plan: Plan, machine: Machine, cluster_format: int | None = formats.CU
         after=frozenset({"identity/"}),  # This patches the same object.
     )
     return _with_steps(plan, step)
+
+
+def converts_settings(step: StepFinished, host: HostView) -> bool:
+    """Return whether a step only stores the settings in full, of which format 1 left out some defaults."""
+    is_rewrite = step.step in (_SETTINGS, *_COPIES) and step.summary.startswith("change ")
+    stored = formats.of_machine(journal.read_entries(host), host.name, journal.PATH) if is_rewrite else None
+    return stored is not None and stored.number == formats.UNNUMBERED
 
 
 def _for_machine(plan: Plan, machine: Machine) -> Plan:

@@ -1,4 +1,4 @@
-"""The one-time steps, on clusters whose shape no recording has."""
+"""The one-time steps, and the commands that meet a cluster before them."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import re
 import pytest
 
 from kubeboot.components.network import firewall
-from tests.fakes.datacentre import clusters
+from tests.fakes.datacentre import clusters, earlier
 from tests.migrations import unnumbered
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -48,3 +48,14 @@ def test_the_firewall_script_of_a_single_join_is_replaced_and_run(has_script: bo
         cluster["w-1"].leave(firewall.SCRIPT, b"#!/bin/sh\n# It opens every table.\n")
     planned = set(re.findall(r"migrate/firewall-\w+", cluster.run("plan").out))
     assert planned == {f"migrate/firewall-{name}" for name in ("script", "unit", "open") if has_script}
+
+
+def test_doctor_does_not_take_the_notation_of_format_1_for_drift() -> None:
+    def drift() -> set[str]:
+        findings = cluster.run_on("workstation", "doctor --config cluster.yaml").findings
+        return {name for name in findings if name.startswith("Drift")}
+
+    cluster = earlier.revived(earlier.V1_4)
+    assert drift() == set()
+    cluster["cp-2"].remove("/etc/kubernetes/kubeboot-config.yaml")
+    assert drift() == {"Drift-control-plane/description"}

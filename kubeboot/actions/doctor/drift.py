@@ -18,6 +18,7 @@ from kubeboot.engine.events import Event, StepFinished
 from kubeboot.engine.plan import Plan
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiUnavailable, ApiView
+from kubeboot.migrations import steps as migrations
 from kubeboot.paths import SUPER_ADMIN_CONF
 from kubeboot.preflight.model import Finding
 
@@ -56,7 +57,7 @@ def by_plan(
     for step in (step for step in steps if not step.step.startswith(_IGNORED_STEPS)):
         if step.reason in (ApiAccessDenied.reason, ApiUnavailable.reason):
             unread = step
-        elif not (_is_reported_elsewhere(step) or serving_certificate.is_unused(step.step, host)):
+        elif not (_is_reported_elsewhere(step) or _is_harmless(step, host)):
             hint = step.hint or f"{rerun}: this changes only what is reported here as Drift"
             yield Finding(f"Drift-{step.step}", f"{step.title}: {step.summary}", hint)
     if unread is not None:
@@ -68,6 +69,10 @@ def by_plan(
 def _is_reported_elsewhere(step: StepFinished) -> bool:
     """Preflight reports a failed external runtime. A triggered restart belongs to another step's repair."""
     return step.reason == "KB_RUNTIME" or step.summary.startswith((f"after {RUNTIME}", TRIGGERED))
+
+
+def _is_harmless(step: StepFinished, host: HostView) -> bool:
+    return serving_certificate.is_unused(step.step, host) or migrations.converts_settings(step, host)
 
 
 def by_journal(host: HostView, rerun: str) -> Iterator[Finding]:
