@@ -17,7 +17,7 @@ continue_from_60451dfb: {minutes: 6, paths: [kubeboot/kube/records/, templates/k
 continue_from_874e1e2c: {minutes: 6, core: true, paths: [kubeboot/actions/machine/affiliation.py, kubeboot/components/backup/]}
 continue_from_c72e09a: {minutes: 13, paths: [kubeboot/engine/journal.py, kubeboot/actions/setup/existing_settings.py]}
 continue_from_ce20b4fd: {minutes: 12, paths: [kubeboot/artifacts/lock.yaml, kubeboot/engine/edits/]}
-continue_from_releases: {minutes: 21, core: true, paths: [kubeboot/components/optional_addons/handover.py, kubeboot/fleet/up/saved_identity.py, kubeboot/cli/cluster_files.py, kubeboot/config/new_cluster.py, kubeboot/config/existing_cluster.py]}
+continue_from_releases: {minutes: 25, core: true, paths: [kubeboot/migrations/, kubeboot/components/optional_addons/handover.py, kubeboot/fleet/up/saved_identity.py, kubeboot/cli/cluster_files.py, kubeboot/config/new_cluster.py, kubeboot/config/existing_cluster.py]}
 dedicate_machines: {minutes: 13, paths: [kubeboot/fleet/up/, kubeboot/fleet/discovery/, kubeboot/fleet/runs/etcd.py]}
 download_artifacts: {minutes: 7, core: true, paths: [kubeboot/artifacts/, kubeboot/host/downloads.py, kubeboot/fleet/runs/machine_downloads.py, kubeboot/fleet/runs/delivery.py, kubeboot/fleet/runs/transfers.py, kubeboot/cli/output/transfers.py]}
 encrypt_traffic: {minutes: 9, core: true, paths: [kubeboot/actions/doctor/tunnel.py, kubeboot/components/network/handover.py, kubeboot/components/network/wireguard.py, kubeboot/fleet/network_switch/, templates/flannel/]}

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import fnmatch
+import json
 import os
 import re
 import shlex
@@ -21,6 +22,8 @@ import pytest
 import yaml
 from lablib import machine_state
 
+from kubeboot.engine import journal
+from kubeboot.migrations.formats import CURRENT
 from tests.e2e.support import (
     addons,
     applications,
@@ -45,8 +48,9 @@ from tests.e2e.support.harness import (
     repeatedly,
     snapshot,
 )
-from tests.e2e.support.kube import apply, cordoned
-from tests.e2e.support.power import count_reboots, start_after_reboots
+from tests.e2e.support.kube import KUBECTL, apply, cordoned, items, kubectl
+from tests.e2e.support.on_machine import join_command
+from tests.e2e.support.power import answers, container, count_reboots, start_after_reboots
 
 pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(workers=1)]
 
@@ -71,7 +75,10 @@ DEFAULTS = (
     "/var/lib/kubelet/config.yaml",
 )
 """Files of a control plane that would change if it got the defaults of a new cluster."""
+SINCE_14 = ("/etc/kubernetes/kubeboot-config.yaml",)
+"""The copy of the stored settings, in which version 1.4 omits some defaults."""
 SINCE_13 = (
+    *SINCE_14,
     "*/kubeboot/approver-*",
     "*/kubeboot/etcd-defrag",
     "*/kubeboot/etcd-snapshot",
@@ -79,12 +86,12 @@ SINCE_13 = (
     "*/kubeboot/restrict-ports",
     "*/kubeboot-ports.service",
 )
-"""The scripts and units that have changed since version 1.3."""
+"""The files that have changed since version 1.3."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Release:
-    """An earlier release, and what the update notes in docs/versions.md say about its clusters."""
+    """An earlier release, and what CHANGELOG.md says about its clusters."""
 
     version: str
     commit: str
@@ -209,6 +216,42 @@ def unprotected(version: Version) -> set[str]:
     return set(re.findall(r"Unprotected-[\w-]+", version.report(f"doctor {SAVED}")))
 
 
+def formats(lab: Lab) -> dict[str, int]:
+    """Return the format of each machine's journal, and that of the `cluster`."""
+    found = {}
+    for machine in lab.machines:
+        entries = map(json.loads, machine.run("cat", journal.PATH).out.splitlines())
+        found[machine.name] = max(entry.get("format", 1) for entry in entries)
+    settings = kubectl(lab["cp-1"], "get", "configmap", "kubeboot-config", "-n", "kube-system", "-o", "json")
+    annotations = json.loads(settings)["metadata"]["annotations"]
+    return found | {"cluster": int(annotations.get("kubeboot.io/format", 1))}
+
+
+def migrations(output: str) -> list[str]:
+    """Return the migration steps that the JSON output of `plan` announces."""
+    events = (each for each in map(json.loads, output.splitlines()) if each["kind"] == "StepEvent")
+    drifted = (each["step"] for each in events if each["state"] == "drift")
+    return sorted(step for step in drifted if step.startswith("migrate/"))
+
+
+def containers(cp: Machine) -> set[str]:
+    """Return the IDs of the containers of all pods."""
+    statuses = (pod["status"].get("containerStatuses", ()) for pod in items(cp, "pods", "--all-namespaces"))
+    return {each.get("containerID", "") for own in statuses for each in own}
+
+
+def has_restarted_its_pods(lab: Lab, cp: Machine) -> bool:
+    """Return whether the Node's pods are ready after a reboot. At first, the API has the old statuses."""
+    inspect = ("docker", "inspect", "--format={{.State.StartedAt}}", container(lab, cp))
+    booted = subprocess.check_output(inspect, text=True).partition(".")[0]
+    line = ("get", "pods", "--all-namespaces", f"--field-selector=spec.nodeName={cp.name}", "-o", "json")
+    listed = cp.run(*KUBECTL, *line, check=False)
+    pods = json.loads(listed.out)["items"] if listed.code == 0 else ()
+    statuses = [each for pod in pods for each in pod["status"].get("containerStatuses", ())]
+    starts = [each["state"].get("running", {}).get("startedAt", "") for each in statuses]
+    return bool(statuses) and all(each["ready"] for each in statuses) and min(starts) >= booted
+
+
 class Stages:
     """The stages that all releases share."""
 
@@ -243,6 +286,7 @@ class Stages:
         print(new.run("plan", (10,)).out)
         new.run(f"up {SAVED}")
         new.run("plan")
+        assert set(formats(lab).values()) == {CURRENT}
         assert saved(place) == expected
         assert processes(lab) == running
         changed = {line.split()[-1] for line in difference(before, files(lab))}
@@ -272,6 +316,7 @@ class Stages:
     def test_the_saved_files_manage_the_restored_cluster(self, lab: Lab, new: Version) -> None:
         new.run("up")
         new.run("plan")
+        assert set(formats(lab).values()) == {CURRENT}
         await_health(*lab.machines)
         new.run("verify --kubeconfig kubeconfig")
 
@@ -322,6 +367,74 @@ class TestFrom13(Stages):
 
     def test_the_passphrase_opens_the_earlier_backup_with_a_warning(self, new: Version) -> None:
         assert "its passphrase does not prove who wrote it" in new.run("backup verify earlier.backup").err
+
+
+class TestFrom14(Stages):
+    """The release also leaves an `os reboot` unfinished. It omits the worker, whose pod must never restart.
+
+    pytest runs the methods of a class after the inherited ones, so the later stages are named again.
+    """
+
+    release = Release("1.4.0", "b3a536a4", saves_id=True, rewritten=SINCE_14)
+    reboot = f"os reboot {SAVED} --limit cp-1 --yes"
+
+    def test_the_release_is_killed_while_the_control_plane_reboots(
+        self, lab: Lab, cp: Machine, old: Version, printed: dict[str, str]
+    ) -> None:
+        start_after_reboots(lab)
+        printed["web"] = restoring.web_servers(lab["worker-1"])
+        old.kill_after(self.reboot, "Reboot cp-1")
+        eventually("the reboot", 180, lambda: count_reboots(lab, "cp-1", "worker-1") == [1, 0])
+        eventually("SSH", 120, lambda: answers(cp))
+        eventually("pods in the new boot", 180, lambda: has_restarted_its_pods(lab, cp), every=2)
+        old.await_healthy_status()
+        assert cordoned(cp) == ["node/cp-1"]
+
+    def test_plan_shows_the_migration(self, lab: Lab, new: Version) -> None:
+        planned = migrations(new.run("plan -o json", (10,)).out)
+        assert planned == ["migrate/cluster-format", "migrate/machine-format", "migrate/machine-format"]
+        assert set(formats(lab).values()) == {1}
+
+    def test_up_changes_only_what_is_announced_and_restarts_nothing(
+        self, lab: Lab, cp: Machine, place: Path, new: Version
+    ) -> None:
+        running = containers(cp)
+        super().test_up_changes_only_what_is_announced_and_restarts_nothing(lab, cp, place, new)
+        assert containers(cp) == running
+        assert cordoned(cp) == ["node/cp-1"]
+
+    test_the_first_command_changes_nothing = Stages.test_the_first_command_changes_nothing
+
+    def test_the_same_command_finishes_the_reboot(
+        self, lab: Lab, cp: Machine, new: Version, printed: dict[str, str]
+    ) -> None:
+        assert "has already rebooted cp-1" in new.run(self.reboot).err
+        assert count_reboots(lab, "cp-1", "worker-1") == [1, 0]
+        assert cordoned(cp) == []
+        assert restoring.web_servers(lab["worker-1"]) == printed["web"]
+
+    test_the_earlier_backup_restores_a_lost_control_plane = (
+        Stages.test_the_earlier_backup_restores_a_lost_control_plane
+    )
+    test_the_saved_files_manage_the_restored_cluster = Stages.test_the_saved_files_manage_the_restored_cluster
+
+    def test_the_release_can_still_join_a_worker(self, lab: Lab, cp: Machine, new: Version) -> None:
+        worker = lab["worker-1"]
+        kubectl(cp, "delete", "pod", "web-worker-1")
+        worker.run("kubeboot", "reset", "--yes")
+        kubectl(cp, "delete", "node", "worker-1", "--ignore-not-found")
+        earlier.install(worker, self.release.commit, "")
+        bundle = f"{machine_state.SHARE}/{machine_state.BUNDLE}"
+        worker.run(*earlier.KUBEBOOT, *join_command(cp)[1:], "--bundle", bundle, *earlier.PATIENT)
+        kubectl(cp, "wait", "--for=condition=Ready", "node/worker-1", "--timeout=120s")
+        assert formats(lab) == {"cp-1": CURRENT, "worker-1": 1, "cluster": CURRENT}
+
+    def test_up_migrates_that_worker(self, lab: Lab, new: Version) -> None:
+        assert migrations(new.run("plan -o json", (10,)).out) == ["migrate/machine-format"]
+        new.run("up")
+        new.run("plan")
+        assert set(formats(lab).values()) == {CURRENT}
+        await_health(*lab.machines)
 
 
 class TestFrom13Reboot:
