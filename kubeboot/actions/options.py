@@ -206,14 +206,6 @@ class NodeRemoveResult(RunResult):
 
 
 @dataclasses.dataclass(frozen=True)
-class EtcdSnapshotSaveOptions:
-    """Options of `etcd snapshot save`. `force`: overwrite an existing file."""
-
-    path: str
-    force: bool = False
-
-
-@dataclasses.dataclass(frozen=True)
 class EtcdSnapshot:
     """A snapshot file. `size` is in bytes, `members` are names, `server` is the member that it came from."""
 
@@ -223,21 +215,6 @@ class EtcdSnapshot:
     size: int
     members: tuple[str, ...] = ()
     server: str = ""
-
-
-@dataclasses.dataclass(frozen=True)
-class EtcdRestoreOptions:
-    """Options of `etcd snapshot restore`."""
-
-    path: str
-    dry_run: bool = False
-
-
-@dataclasses.dataclass(frozen=True)
-class EtcdRecoverOptions:
-    """Options of `etcd recover`."""
-
-    dry_run: bool = False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -270,27 +247,3 @@ class EtcdMachineResult(RunResult):
 
     name: str
     voters: int = 0
-
-
-@dataclasses.dataclass(frozen=True)
-class EtcdRemoveOptions:
-    """Options of `etcd remove`. `name` is the name or address of the member to remove."""
-
-    name: str
-    dry_run: bool = False
-
-
-@dataclasses.dataclass(frozen=True)
-class RenewOptions:
-    """Options of `certs renew`. Empty `names` selects all. `ca_keys`: a PKI directory with CA keys."""
-
-    names: tuple[str, ...] = ()
-    ca_keys: str | None = None
-    dry_run: bool = False
-
-
-@dataclasses.dataclass(frozen=True)
-class RenewResult:
-    """The paths of the renewed certificates."""
-
-    renewed: tuple[str, ...]

@@ -6,7 +6,6 @@ from collections.abc import Iterable, Mapping
 
 from kubeboot import errors, user_files
 from kubeboot.actions.machine.run_plan import dry_run, run_plan
-from kubeboot.actions.options import RenewOptions, RenewResult
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.credentials import renewal
@@ -29,8 +28,11 @@ ALL = "all"
 MAX_KEY = 1 << 16
 
 
-def renew(options: RenewOptions, emit: Emit) -> RenewResult:
-    """Renew the given certificates, or all whose CA key is available. This needs neither the API nor etcd."""
+def renew(names: tuple[str, ...], ca_keys: str | None, emit: Emit, *, dry: bool) -> tuple[str, ...]:
+    """Renew the given certificates, or all whose CA key is available. This needs neither the API nor etcd.
+
+    `ca_keys` is a PKI directory with CA keys. Returns the paths of the renewed certificates.
+    """
     host = LocalView()
     facts = host.facts()
     if facts.uid != 0:
@@ -38,21 +40,21 @@ def renew(options: RenewOptions, emit: Emit) -> RenewResult:
     foreign_cluster.require_none(host, hint="on a kubeadm cluster, use `kubeadm certs renew all`")
     if problem := clock.find_problem(host, facts, haproxy.read_api_servers(host)):
         raise errors.PreflightFailed(f"{problem}; nothing was changed", hint=clock.FIX)
-    chosen = choose(renewal.read_certificates(host), options.names)
-    signers = read_signers(host, options.ca_keys)
+    chosen = choose(renewal.read_certificates(host), names)
+    signers = read_signers(host, ca_keys)
     unsigned = [certificate for certificate in chosen if certificate.signer not in signers]
-    if unsigned and (options.names or len(unsigned) == len(chosen)):
+    if unsigned and (names or len(unsigned) == len(chosen)):
         raise _no_key(unsigned)
     for certificate in unsigned:
         emit(Notice("warning", f"{certificate.path} is not renewed: the key of its CA is not available"))
     renewed = tuple(certificate for certificate in chosen if certificate.signer in signers)
     steps = _steps(host, renewed, signers)
     plan = Plan("certs-renew", f"{host.name}: renew its certificates", steps, {host.name: "control_plane"})
-    if options.dry_run:
+    if dry:
         dry_run(plan, host.name, host, NoApi(), emit)
-        return RenewResult(())
+        return ()
     run_plan(plan, LocalHost(host.name), NoApi(), emit)
-    return RenewResult(tuple(certificate.path for certificate in renewed))
+    return tuple(certificate.path for certificate in renewed)
 
 
 def choose(present: Iterable[MachineCertificate], names: tuple[str, ...]) -> tuple[MachineCertificate, ...]:

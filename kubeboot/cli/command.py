@@ -181,7 +181,7 @@ class Command(_WithHelp):
         self,
         *args: Any,  # noqa: ANN401 - click's own
         examples: Sequence[str] = (),
-        outputs: Sequence[str] = (),
+        outputs: Sequence[str] = ("text", "json"),
         **kwargs: Any,  # noqa: ANN401
     ) -> None:
         kwargs.setdefault("context_settings", dict(_CONTEXT))

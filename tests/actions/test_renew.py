@@ -12,7 +12,6 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.actions import renew_certificates
-from kubeboot.actions.options import RenewOptions
 from kubeboot.actions.status import status
 from kubeboot.components.credentials import certificate_timer, certificates, kubeconfigs, renewal
 from kubeboot.engine import journal
@@ -58,7 +57,7 @@ def days(host: FakeHost) -> dict[str, int]:
 def go(*names: str, ca_keys: Path | None = None, dry_run: bool = False) -> list[str]:
     """Renew the certificates, and return the warnings."""
     events: list[object] = []
-    renew_certificates.renew(RenewOptions(names, str(ca_keys) if ca_keys else None, dry_run), events.append)
+    renew_certificates.renew(names, str(ca_keys) if ca_keys else None, events.append, dry=dry_run)
     return [event.message for event in events if isinstance(event, Notice) and event.level == "warning"]
 
 

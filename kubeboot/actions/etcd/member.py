@@ -9,7 +9,7 @@ from kubeboot import errors
 from kubeboot.actions.etcd import local
 from kubeboot.actions.machine import artifact_source, cluster_access, membership, unfinished_repair
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
-from kubeboot.actions.options import EtcdMachineOptions, EtcdMachineResult, EtcdRemoveOptions
+from kubeboot.actions.options import EtcdMachineOptions, EtcdMachineResult
 from kubeboot.actions.removal import own_cluster
 from kubeboot.actions.setup import endpoint_network, local_revival, packages, preflight
 from kubeboot.actions.setup.open_firewalls import open_firewalls_if_blocked
@@ -214,24 +214,24 @@ def create_client_access(invited: EtcdInvitation) -> EtcdAccess:
     return EtcdAccess(invited.endpoints, invited.authority, certificate, pem.encode_key(key))
 
 
-def remove(options: EtcdRemoveOptions, emit: Emit) -> EtcdMachineResult:
-    """`kubeboot etcd remove`: remove the member of a machine that no longer exists."""
+def remove(name: str, emit: Emit, *, dry: bool) -> EtcdMachineResult:
+    """`kubeboot etcd remove`: remove the member with this name or address, whose machine is gone."""
     host = LocalView()
     if etcd_machine.read_description(host) is None:
         raise _no_etcd_machine()
     client = cluster_access.connect_etcd(own_cluster.etcd_credentials(host), machine_addresses(host.facts()))
-    member = machine_identity.find_meant(options.name, client.members())
+    member = machine_identity.find_meant(name, client.members())
     if member is None:
-        emit(Notice("info", f"etcd has no member {options.name}"))
-    identity = MachineIdentity(options.name, member.id if member else "")
-    plan = etcd_plans.plan_removal(host.name, options.name, identity, checks_clients=True)
+        emit(Notice("info", f"etcd has no member {name}"))
+    identity = MachineIdentity(name, member.id if member else "")
+    plan = etcd_plans.plan_removal(host.name, name, identity, checks_clients=True)
     cluster = ClusterAccess(etcd=client)
-    if options.dry_run:
+    if dry:
         dry_run(plan, host.name, host, NoApi(), emit, cluster=cluster)
-        return EtcdMachineResult(0, 0, 0.0, options.name)
+        return EtcdMachineResult(0, 0, 0.0, name)
     outcome = run_plan(plan, LocalHost(host.name), NoApi(), emit, cluster=cluster)
     voters = warn_if_even(client, emit)
-    return EtcdMachineResult(outcome.changed, outcome.ok, outcome.seconds, options.name, voters)
+    return EtcdMachineResult(outcome.changed, outcome.ok, outcome.seconds, name, voters)
 
 
 def _invited_members(invited: EtcdInvitation | None) -> etcd_api.Etcd:

@@ -6,7 +6,7 @@ from kubeboot import errors
 from kubeboot.actions.etcd import local
 from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
-from kubeboot.actions.options import EtcdRecoverOptions, EtcdRepairResult
+from kubeboot.actions.options import EtcdRepairResult
 from kubeboot.actions.removal import leave_cluster
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.etcd.local_member import LocalMember
@@ -16,14 +16,14 @@ from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.host.model import machine_addresses
 from kubeboot.kube.clients.api import ApiView, NoApi
 from kubeboot.kube.etcd.etcd_client import Client
-from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL, without_images
+from kubeboot.kube.objects.cluster import read_nodes
 from kubeboot.plans import etcd_plans
 from kubeboot.plans.node_settings import default_address
 
 RECOVER = "recover"
 
 
-def recover(options: EtcdRecoverOptions, emit: Emit) -> EtcdRepairResult:
+def recover(emit: Emit, *, dry: bool) -> EtcdRepairResult:
     """Continue with the local member alone. Raise Occupied if etcd has quorum or could regain it."""
     host = LocalView()
     foreign_cluster.require_none(host, hint=local.OTHERS_ETCD)
@@ -39,13 +39,10 @@ def recover(options: EtcdRecoverOptions, emit: Emit) -> EtcdRepairResult:
     lost_addresses = (*others, *filter(None, (former_address,)))
     name = leave_cluster.node_name(host)  # The logs of static pods are found by the Node's name.
     plan = etcd_plans.plan_recovery(name, member, record, lost_addresses, authority, former_address)
-    if options.dry_run:
+    if dry:
         dry_run(plan, name, host, api or NoApi(), emit, cluster=ClusterAccess(api, etcd))
         return EtcdRepairResult(0, 0, 0.0, "", tuple(others.values()))
-    outcome = run_plan(
-        plan, LocalHost(name), api or NoApi(), emit,
-        cluster=ClusterAccess(api, etcd),
-    )  # fmt: skip
+    outcome = run_plan(plan, LocalHost(name), api or NoApi(), emit, cluster=ClusterAccess(api, etcd))
     lost = _lost(api, name) if api is not None else ()
     return EtcdRepairResult(
         outcome.changed, outcome.ok, outcome.seconds, record.kept, lost, member.control_plane
@@ -91,9 +88,4 @@ def _require_lost_quorum(host: HostView, member: LocalMember, etcd: Client, othe
 
 def _lost(api: ApiView, own_name: str) -> tuple[str, ...]:
     """Return the names of the other control planes that still have a Node."""
-    nodes = api.list("v1", "Node", keep=without_images)
-    return tuple(
-        str(node["metadata"]["name"])
-        for node in nodes
-        if CONTROL_PLANE_LABEL in node["metadata"].get("labels", {}) and node["metadata"]["name"] != own_name
-    )
+    return tuple(node.name for node in read_nodes(api) if node.control_plane and node.name != own_name)

@@ -15,7 +15,7 @@ from kubeboot.actions.etcd import local, protections, remote_control_planes, sch
 from kubeboot.actions.etcd import snapshot as etcd_snapshot
 from kubeboot.actions.machine import cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
-from kubeboot.actions.options import EtcdRepairResult, EtcdRestoreOptions, EtcdSnapshot
+from kubeboot.actions.options import EtcdRepairResult, EtcdSnapshot
 from kubeboot.actions.pod_traffic.check import TrafficCheck
 from kubeboot.actions.protections import report
 from kubeboot.actions.removal import leave_cluster
@@ -76,14 +76,14 @@ class _Situation:
     """Whether this machine was not a member of the snapshot's cluster."""
 
 
-def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
+def restore(path: str, emit: Emit, *, dry: bool) -> EtcdRepairResult:
     """Restore the cluster from a snapshot, with this machine's member alone.
 
     Nothing is stopped until the snapshot is verified and no other member can continue with the old data.
     """
     host = LocalView()
     foreign_cluster.require_none(host, hint=local.OTHERS_ETCD)
-    found, access = _read_situation(host, _find_snapshot(host, options.path))
+    found, access = _read_situation(host, _find_snapshot(host, path))
     record = found.unfinished or local.new_repair_note(host, RESTORE, found.path, found.member)
     control_plane = _control_plane(host, found)
     node = control_plane.node if control_plane else None
@@ -91,7 +91,7 @@ def restore(options: EtcdRestoreOptions, emit: Emit) -> EtcdRepairResult:
     plan = _plan(host, name, found, record, control_plane)
     undone = _warn_of_losses(host, found, access.etcd, emit)
     api = access.api
-    if options.dry_run:
+    if dry:
         dry_run(plan, name, host, api or NoApi(), emit, cluster=access)
         return EtcdRepairResult(0, 0, 0.0, "")
     target = LocalHost(name)

@@ -12,7 +12,7 @@ from typing import Any
 
 from kubeboot import errors, retries, unknown, user_files
 from kubeboot.actions.etcd import local
-from kubeboot.actions.options import EtcdSnapshot, EtcdSnapshotSaveOptions
+from kubeboot.actions.options import EtcdSnapshot
 from kubeboot.artifacts.cache import file_sha256
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.host import files
@@ -27,12 +27,12 @@ from kubeboot.pki import age
 _MODE = 0o600
 
 
-def save(options: EtcdSnapshotSaveOptions, emit: Emit) -> EtcdSnapshot:
+def save(file: str, emit: Emit, *, force: bool) -> EtcdSnapshot:
     """Save a snapshot from the first member that responds, starting with the local member.
 
-    The file is only created when the snapshot is complete.
+    The file is only created when the snapshot is complete. `force`: overwrite an existing file.
     """
-    path, etcd, server = _prepare(options, emit)
+    path, etcd, server = _prepare(file, emit, force=force)
 
     def download() -> None:
         with etcd.snapshot(server) as chunks:
@@ -46,9 +46,9 @@ def save(options: EtcdSnapshotSaveOptions, emit: Emit) -> EtcdSnapshot:
     return status(path, server)
 
 
-def preview(options: EtcdSnapshotSaveOptions, emit: Emit) -> tuple[str, ...]:
+def preview(file: str, emit: Emit, *, force: bool) -> tuple[str, ...]:
     """Describe what `save` would change, or raise the error with which it would refuse."""
-    path, _, server = _prepare(options, emit)
+    path, _, server = _prepare(file, emit, force=force)
     try:
         with files.wrap_os_errors(path):
             user_files.check_writable(path, parents=True)
@@ -57,10 +57,10 @@ def preview(options: EtcdSnapshotSaveOptions, emit: Emit) -> tuple[str, ...]:
     return (f"{user_files.describe_write(path)} with a snapshot from {server}",)
 
 
-def _prepare(options: EtcdSnapshotSaveOptions, emit: Emit) -> tuple[str, Client, str]:
+def _prepare(file: str, emit: Emit, *, force: bool) -> tuple[str, Client, str]:
     """Return the snapshot's absolute path, the client, and the URL of the member that provides it."""
-    path = str(Path(options.path).absolute())
-    require_writable(path, options.force)
+    path = str(Path(file).absolute())
+    require_writable(path, force)
     host = LocalView()
     member, etcd = local.find_local_member(host), local.connect(host)
     return path, etcd, _server(etcd, member.client_url, emit)

@@ -34,7 +34,6 @@ def access() -> None:
 
 @access.command(
     help="print a new kubeconfig for one person, which expires and can be revoked",
-    outputs=("text", "json"),
     examples=(
         "kubeboot access issue alice --role edit --namespace shop --config cluster.yaml > alice.conf",
         "kubeboot access issue bob --role cluster-admin --ttl 8h --config cluster.yaml > bob.conf",
@@ -116,7 +115,6 @@ def _connect(ctx: click.Context, server: str | None, warn: Callable[[str], None]
 @access.command(
     "list",
     help="list the personal kubeconfigs that have not been revoked, with their roles",
-    outputs=("text", "json"),
     examples=(
         "kubeboot access list --config cluster.yaml",
         "kubeboot access list --config cluster.yaml -o json | jq -r .access[].user",
@@ -146,7 +144,6 @@ def list_(ctx: click.Context, /, **_: object) -> int:
 
 @access.command(
     help="revoke all kubeconfigs of a person, or one by its ID",
-    outputs=("text", "json"),
     examples=(
         "kubeboot access revoke alice --config cluster.yaml",
         "kubeboot access revoke alice:3f9c2a1b --config cluster.yaml",

@@ -48,7 +48,6 @@ def addon() -> None:
 @addon.command(
     name="list",
     help="list all addons and show which ones are enabled",
-    outputs=("text", "json"),
     examples=("kubeboot addon list --config cluster.yaml", "kubeboot addon list --templates ./addons"),
 )
 @_templates_option
@@ -71,7 +70,6 @@ def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 
 @addon.command(
     help="show an addon's options, images and state",
-    outputs=("text", "json"),
     examples=(
         "kubeboot addon show metrics-server --config cluster.yaml",
         "kubeboot addon show cilium --config cluster.yaml --print-values > values.yaml",
@@ -181,7 +179,6 @@ _change_options = options.combine(cluster_options, options.dry_run_option, optio
 
 @addon.command(
     help="install an addon in the cluster, or change its options",
-    outputs=("text", "json"),
     examples=(
         "kubeboot addon enable metrics-server --config cluster.yaml",
         "kubeboot addon enable metrics-server --config cluster.yaml --set replicas=2",
@@ -282,7 +279,6 @@ def _set_options(command: F) -> F:
 @addon.command(
     name="import",
     help="convert a Helm chart into an addon",
-    outputs=("text", "json"),
     examples=(
         "kubeboot addon import podinfo-6.9.2.tgz",
         "kubeboot addon import podinfo-6.9.2.tgz --values values.yaml --namespace web",
@@ -374,7 +370,6 @@ def import_(
 
 @addon.command(
     help="remove an addon and all of its objects from the cluster",
-    outputs=("text", "json"),
     examples=(
         "kubeboot addon disable metrics-server --config cluster.yaml",
         "kubeboot addon disable local-path --config cluster.yaml   # keeps the volumes",

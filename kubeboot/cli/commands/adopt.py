@@ -24,7 +24,6 @@ if TYPE_CHECKING:
 @click.command(
     cls=Command,
     help="take over a kubeadm cluster while its pods keep running",
-    outputs=("text", "json"),
     examples=(
         "kubeboot adopt --config cluster.yaml --dry-run   # show the configuration, stages and findings",
         "kubeboot adopt --config cluster.yaml             # the file lists the machines under `hosts`",

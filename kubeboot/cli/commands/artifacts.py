@@ -30,7 +30,6 @@ def artifacts() -> None:
 @artifacts.command(
     "list",
     help="list every binary and image with its known version and checksum, without network access",
-    outputs=("text", "json"),
     examples=(
         "kubeboot artifacts list --kubernetes-version 1.36",
         "kubeboot artifacts list -o json | jq -r '.images[].name'",
@@ -76,7 +75,6 @@ def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 
 @artifacts.command(
     help="look up every version and checksum upstream, and record them in your lock file",
-    outputs=("text", "json"),
     examples=(
         "kubeboot artifacts lock",
         "kubeboot artifacts lock --arch amd64 --arch arm64 --lock ./lock.yaml",
@@ -113,7 +111,6 @@ def lock(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 
 @artifacts.command(
     help="download and verify all artifacts, into the cache or into a directory for an offline site",
-    outputs=("text", "json"),
     examples=(
         "kubeboot artifacts pull                          # download before `kubeboot init`",
         "kubeboot artifacts pull --to /media/usb/kubeboot --arch amd64 --arch arm64",

@@ -33,7 +33,6 @@ def backup() -> None:
 
 @backup.command(
     help="write an etcd snapshot, the keys and the configuration to one encrypted file",
-    outputs=("text", "json"),
     examples=(
         "kubeboot backup create prod.backup --config cluster.yaml   # asks for a passphrase",
         "kubeboot backup create prod.backup --config cluster.yaml --passphrase-file passphrase.txt",
@@ -93,7 +92,6 @@ def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
 
 @backup.command(
     help="show the cluster, version, addons, machines and files in a backup",
-    outputs=("text", "json"),
     examples=(
         "kubeboot backup show prod.backup",
         "kubeboot backup show prod.backup --identity key.txt -o json | jq .configuration",
@@ -112,7 +110,6 @@ def show(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 
 @backup.command(
     help="check that a backup is intact and that its keys match its snapshot; exit code 1 if not",
-    outputs=("text", "json"),
     examples=("kubeboot backup verify prod.backup", "kubeboot backup verify prod.backup --identity key.txt"),
 )
 @click.argument("file", metavar="FILE")
@@ -133,7 +130,6 @@ def verify(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
 
 @backup.command(
     help="write a backup's etcd snapshot to an unencrypted file",
-    outputs=("text", "json"),
     examples=(
         "kubeboot backup extract prod.backup etcd.db     # for `kubeboot etcd snapshot restore`",
         "kubeboot backup extract prod.backup etcd.db --identity key.txt --force",

@@ -31,7 +31,6 @@ def bundle() -> None:
 
 @bundle.command(
     help="download everything, verify it, and pack it into one file",
-    outputs=("text", "json"),
     examples=(
         "kubeboot bundle create",
         "kubeboot bundle create --kubernetes-version 1.36 --arch arm64 --to site.bundle",
@@ -107,7 +106,6 @@ def _with_addons(spec: ClusterSpec, names: tuple[str, ...]) -> ClusterSpec:
 
 @bundle.command(
     help="verify a bundle's checksums, and its signature if a key is configured",
-    outputs=("text", "json"),
     examples=(
         "kubeboot bundle verify site.bundle",
         "kubeboot bundle verify site.bundle --bundle-key site-key.pub",
@@ -140,7 +138,6 @@ def verify(ctx: click.Context, /, file: str, **params: Any) -> int:  # noqa: ANN
 
 @bundle.command(
     help="show the contents of a bundle",
-    outputs=("text", "json"),
     examples=("kubeboot bundle show site.bundle", "kubeboot bundle show site.bundle -o json"),
 )
 @click.argument("file", metavar="FILE")
@@ -164,7 +161,6 @@ def show(ctx: click.Context, file: str) -> int:
 
 @bundle.command(
     help="copy a bundle into a registry, which then serves as a mirror of upstream",
-    outputs=("text", "json"),
     examples=(
         "kubeboot bundle push site.bundle registry.example.org/k8s",
         "kubeboot bundle push site.bundle http://10.0.0.5:5000/k8s",

@@ -33,7 +33,6 @@ def certs() -> None:
 
 @certs.command(
     help="store the shared certificates in the cluster, encrypted, for two hours, and print the key",
-    outputs=("text", "json"),
     examples=(
         "sudo kubeboot certs upload",
         "sudo kubeboot certs upload > key",
@@ -73,6 +72,7 @@ def upload(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
 @certs.command(
     "certificate-key",
     help="print a random certificate key without using it in a cluster",
+    outputs=(),
     examples=("kubeboot certs certificate-key > key",),
 )
 @click.pass_context
@@ -87,7 +87,6 @@ def certificate_key(ctx: click.Context) -> int:
 @certs.command(
     help="show this machine's certificates, when they expire and how they are renewed; exit code 1 if any is "
     "damaged or about to expire",
-    outputs=("text", "json"),
     examples=("sudo kubeboot certs status", "sudo kubeboot certs status -o json | jq .certificates"),
 )
 @click.pass_context
@@ -156,7 +155,6 @@ _RENEWERS = {"timer": "this machine", "kubelet": "the kubelet", "nobody": "you"}
 
 @certs.command(
     help="renew the named certificates on this machine now, or all of them; nothing is restarted",
-    outputs=("text", "json"),
     examples=(
         "sudo kubeboot certs renew",
         "sudo kubeboot certs renew apiserver admin.conf",
@@ -175,14 +173,13 @@ _RENEWERS = {"timer": "this machine", "kubelet": "the kubelet", "nobody": "you"}
 def renew(ctx: click.Context, names: tuple[str, ...], ca_keys: str | None, dry_run: bool) -> int:
     """Renew the certificates, and print the result."""
     from kubeboot.actions import renew_certificates as renew_action
-    from kubeboot.actions.options import RenewOptions
 
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
-        result = renew_action.renew(RenewOptions(names, ca_keys, dry_run), emit)
+        renewed = renew_action.renew(names, ca_keys, emit, dry=dry_run)
     if not dry_run:
-        count = len(result.renewed)
+        count = len(renewed)
         text = f"renewed {count} certificate{'s' if count != 1 else ''}; nothing needs a restart"
         command_output.print_result(
-            current_runtime(ctx), "CertificatesRenewed", {"renewed": list(result.renewed)}, text
+            current_runtime(ctx), "CertificatesRenewed", {"renewed": list(renewed)}, text
         )
     return 0

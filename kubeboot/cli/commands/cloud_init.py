@@ -29,7 +29,6 @@ _SHA256 = re.compile(r"(?:sha256:)?([0-9a-f]{64})")
     "cloud-init",
     cls=Command,
     help="write the credentials and user data for machines that boot unattended",
-    outputs=("text", "json"),
     examples=(
         "kubeboot cloud-init --virtual-ip 10.0.0.100 --install-packages    # the image contains kubeboot",
         "kubeboot cloud-init --config c.yaml --install-packages --download-url URL --download-sha256 SUM",

@@ -11,6 +11,7 @@ from kubeboot.cli.runtime import current_runtime
 @click.command(
     cls=Command,
     help="print a completion script for your shell",
+    outputs=(),
     examples=(
         "kubeboot completion bash | sudo tee /etc/bash_completion.d/kubeboot",
         'kubeboot completion zsh > "${fpath[1]}/_kubeboot"',

@@ -112,7 +112,6 @@ def _print_document(runtime: Runtime, document: dict[str, Any]) -> None:
         "kubeboot config validate cluster.yaml",
         "kubectl get ... -o yaml | kubeboot config validate -",
     ),
-    outputs=("text", "json"),
 )
 @click.argument("files", metavar="FILE...", nargs=-1)
 @options.config_option
@@ -132,6 +131,7 @@ def validate(ctx: click.Context, files: tuple[str, ...], config: tuple[str, ...]
 
 @config.command(
     help="print the JSON Schema of the configuration, for editors",
+    outputs=(),
     examples=(
         "kubeboot config schema > kubeboot.schema.json",
         "kubeboot config schema --markdown               # as Markdown, for reading",

@@ -16,7 +16,6 @@ from kubeboot.cli.output import command_output
 @click.command(
     cls=Command,
     help="diagnose problems with a cluster and its machines",
-    outputs=("text", "json"),
     examples=(
         "kubeboot doctor --config cluster.yaml   # all machines, over SSH",
         "kubeboot doctor --config cluster.yaml --limit node-2",

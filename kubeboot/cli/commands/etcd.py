@@ -49,7 +49,6 @@ def etcd() -> None:
 
 @etcd.command(
     help="show every etcd member and how many failures etcd can tolerate; exit code 1 if any is unhealthy",
-    outputs=("text", "json"),
     examples=("sudo kubeboot etcd status", "sudo kubeboot etcd status -o json | jq .survivesLossOf"),
 )
 @click.pass_context
@@ -77,7 +76,6 @@ def snapshot() -> None:
 
 @snapshot.command(
     help="save an etcd snapshot to FILE, or with the scheduled snapshots; it contains the cluster's Secrets",
-    outputs=("text", "json"),
     examples=(
         "sudo kubeboot etcd snapshot save /backup/etcd-$(date +%F).db",
         "sudo kubeboot etcd snapshot save /backup/latest.db --force",
@@ -92,14 +90,15 @@ def save(ctx: click.Context, file: str | None, force: bool, dry_run: bool) -> in
     """Save the snapshot, and print its details."""
     from kubeboot.actions.etcd import scheduled
     from kubeboot.actions.etcd import snapshot as etcd_snapshot
-    from kubeboot.actions.options import EtcdSnapshotSaveOptions
 
-    to_file = None if file is None else EtcdSnapshotSaveOptions(file, force)
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
         if dry_run:
-            changes = etcd_snapshot.preview(to_file, emit) if to_file else scheduled.preview()
+            changes = scheduled.preview() if file is None else etcd_snapshot.preview(file, emit, force=force)
             return command_output.print_preview(current_runtime(ctx), changes)
-        saved = etcd_snapshot.save(to_file, emit) if to_file else etcd_snapshot.status(scheduled.save_now())
+        if file is None:
+            saved = etcd_snapshot.status(scheduled.save_now())
+        else:
+            saved = etcd_snapshot.save(file, emit, force=force)
     command_output.print_output(
         current_runtime(ctx), "EtcdSnapshot", _snapshot_data(saved), lambda: _snapshot_text(saved)
     )
@@ -109,7 +108,6 @@ def save(ctx: click.Context, file: str | None, force: bool, dry_run: bool) -> in
 @snapshot.command(
     name="list",
     help="list the scheduled snapshots on this machine, newest first",
-    outputs=("text", "json"),
     examples=(
         "sudo kubeboot etcd snapshot list",
         "sudo kubeboot etcd snapshot list -o json | jq -r .snapshots[0].path",
@@ -129,7 +127,6 @@ def snapshot_list(ctx: click.Context) -> int:
 @snapshot.command(
     name="status",
     help="check a snapshot, and show its revision, its size and the members it was taken from",
-    outputs=("text", "json"),
     examples=(
         "kubeboot etcd snapshot status /backup/etcd.db",
         "sudo kubeboot etcd snapshot status latest   # or a name from `snapshot list`",
@@ -153,7 +150,6 @@ def snapshot_status(ctx: click.Context, file: str) -> int:
 
 @snapshot.command(
     help="restore the cluster from a snapshot; etcd then runs only on this machine, and others must rejoin",
-    outputs=("text", "json"),
     examples=(
         "sudo kubeboot etcd snapshot restore /backup/etcd.db --dry-run",
         "sudo kubeboot etcd snapshot restore /backup/etcd.db",
@@ -168,13 +164,11 @@ def snapshot_status(ctx: click.Context, file: str) -> int:
 def restore(ctx: click.Context, /, file: str, yes: bool, dry_run: bool, **_: float) -> int:
     """Print the plan, ask for confirmation, restore, and print what to do on the other machines."""
     from kubeboot.actions.etcd import restore as etcd_restore
-    from kubeboot.actions.options import EtcdRestoreOptions
 
-    preview = EtcdRestoreOptions(file, dry_run=True)
     if not (dry_run or yes):
-        _confirm(ctx, _RESTORE_LOSES, lambda emit: etcd_restore.restore(preview, emit))
+        _confirm(ctx, _RESTORE_LOSES, lambda emit: etcd_restore.restore(file, emit, dry=True))
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
-        result = etcd_restore.restore(EtcdRestoreOptions(file, dry_run), emit)
+        result = etcd_restore.restore(file, emit, dry=dry_run)
     if not dry_run:
         command_output.print_result(
             current_runtime(ctx), "EtcdRestore", _repair_data(result), _restored_text(result)
@@ -184,7 +178,6 @@ def restore(ctx: click.Context, /, file: str, yes: bool, dry_run: bool, **_: flo
 
 @etcd.command(
     help="recover from a permanent loss of quorum with this machine's data; the other machines must rejoin",
-    outputs=("text", "json"),
     examples=("sudo kubeboot etcd recover --dry-run", "sudo kubeboot etcd recover"),
 )
 @_yes_option
@@ -194,13 +187,11 @@ def restore(ctx: click.Context, /, file: str, yes: bool, dry_run: bool, **_: flo
 def recover(ctx: click.Context, /, yes: bool, dry_run: bool, **_: float) -> int:
     """Print the plan, ask for confirmation, recover, and print what to do with the other machines."""
     from kubeboot.actions.etcd import repair
-    from kubeboot.actions.options import EtcdRecoverOptions
 
-    preview = EtcdRecoverOptions(dry_run=True)
     if not (dry_run or yes):
-        _confirm(ctx, _RECOVER_LOSES, lambda emit: repair.recover(preview, emit))
+        _confirm(ctx, _RECOVER_LOSES, lambda emit: repair.recover(emit, dry=True))
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
-        result = repair.recover(EtcdRecoverOptions(dry_run), emit)
+        result = repair.recover(emit, dry=dry_run)
     if not dry_run:
         command_output.print_result(
             current_runtime(ctx), "EtcdRecovery", _repair_data(result), _recovered_text(result)

@@ -41,7 +41,6 @@ _member_options = options.combine(
 @click.command(
     cls=Command,
     help="make this machine the first member of a dedicated etcd cluster",
-    outputs=("text", "json"),
     examples=(
         "sudo kubeboot etcd init                     # on the first machine",
         "sudo kubeboot etcd export --for members etcd.join",
@@ -60,7 +59,6 @@ def init(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 @click.command(
     cls=Command,
     help="add this machine to a dedicated etcd cluster; FILE comes from `kubeboot etcd export --for members`",
-    outputs=("text", "json"),
     examples=(
         "sudo kubeboot etcd join etcd.join",
         "sudo kubeboot etcd join - < etcd.join",
@@ -129,6 +127,7 @@ def _next_steps(runtime: Runtime, result: EtcdMachineResult) -> str:
 @click.command(
     cls=Command,
     help="write the file that control planes or new members need to join; it contains a private key",
+    outputs=(),
     examples=(
         "sudo kubeboot etcd export etcd.access                  # for `kubeboot init --external-etcd`",
         "sudo kubeboot etcd export --for members etcd.join      # for `kubeboot etcd join`",
@@ -185,7 +184,6 @@ def _write(path: str, data: bytes, *, dry_run: bool) -> None:
 @click.command(
     cls=Command,
     help="remove the etcd member of a machine that no longer exists; run this on any remaining etcd machine",
-    outputs=("text", "json"),
     examples=("sudo kubeboot etcd remove etcd-1", "sudo kubeboot etcd remove etcd-1 --dry-run"),
 )
 @click.argument("name", metavar="NAME|ADDRESS")
@@ -195,14 +193,13 @@ def _write(path: str, data: bytes, *, dry_run: bool) -> None:
 def remove(ctx: click.Context, name: str, yes: bool, dry_run: bool) -> int:
     """Remove the member, and print how many are left."""
     from kubeboot.actions.etcd import member
-    from kubeboot.actions.options import EtcdRemoveOptions
     from kubeboot.actions.removal import reset
 
     action = f"remove the member {name} from {reset.describe_cluster()}"
     if not dry_run:
         prompt.confirm_at_terminal(current_runtime(ctx), action, yes=yes)
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
-        result = member.remove(EtcdRemoveOptions(name, dry_run), emit)
+        result = member.remove(name, emit, dry=dry_run)
     if not dry_run:
         text = f"{name} is no longer a member of etcd, which has {result.voters} members"
         command_output.print_result(current_runtime(ctx), "EtcdMachine", _data(result), text)

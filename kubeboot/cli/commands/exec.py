@@ -17,6 +17,7 @@ from kubeboot.cli.output import command_output
     cls=Command,
     name="exec",
     help="run a command on the machines of a cluster",
+    outputs=(),
     examples=(
         "kubeboot exec --config cluster.yaml -- uptime",
         "kubeboot exec --config cluster.yaml --limit worker --sudo -- journalctl -u kubelet -n 5",

@@ -42,7 +42,6 @@ def _key_algorithm(ctx: click.Context, _param: click.Parameter, text: str | None
 @click.command(
     cls=Command,
     help="make this machine the first control plane of a new cluster",
-    outputs=("text", "json"),
     examples=(
         "sudo kubeboot init                                       # all defaults",
         "sudo kubeboot init --single                              # one machine that also runs workloads",

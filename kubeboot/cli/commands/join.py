@@ -25,7 +25,6 @@ _HINT = "on a control plane, `kubeboot token create --print-join-command` prints
 @click.command(
     cls=Command,
     help="make this machine a node of an existing cluster",
-    outputs=("text", "json"),
     examples=(
         "sudo kubeboot join 10.0.0.11:8443 --token-file token --discovery-token-ca-cert-hash sha256:1f2e...",
         "sudo kubeboot join 10.0.0.11:8443 --token TOKEN --discovery-token-ca-cert-hash sha256:1f2e...",

@@ -16,6 +16,7 @@ from kubeboot.cli.output import command_output
 @click.command(
     cls=Command,
     help="print the administrator's kubeconfig, or add it to your own",
+    outputs=(),
     examples=(
         "kubeboot kubeconfig --merge --config cluster.yaml   # into ~/.kube/config, over SSH",
         "mkdir -p ~/.kube && sudo kubeboot kubeconfig > ~/.kube/config",

@@ -23,7 +23,6 @@ def node() -> None:
 
 @node.command(
     help="remove a machine from the cluster: drain it if it is running, then delete its etcd member and Node",
-    outputs=("text", "json"),
     examples=(
         "sudo kubeboot node remove cp-1",
         "sudo kubeboot node remove worker-7 --dry-run",

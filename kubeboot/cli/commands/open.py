@@ -17,6 +17,7 @@ from kubeboot.cli.runtime import current_runtime
     cls=Command,
     name="open",
     help="open an addon's web page in the browser, until you press Ctrl-C",
+    outputs=(),
     examples=(
         "kubeboot open monitoring --config cluster.yaml",
         "kubeboot open logs --config cluster.yaml --no-browser   # only print the address",

@@ -67,7 +67,6 @@ def operating_system() -> None:
 
 @operating_system.command(
     help="update packages and reboot where needed; after an interruption, run it again to resume",
-    outputs=("text", "json"),
     examples=(
         "kubeboot os upgrade --config cluster.yaml --dry-run   # only show updates, reboots and problems",
         "kubeboot os upgrade --config cluster.yaml",
@@ -90,7 +89,6 @@ def upgrade(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - clic
 
 @operating_system.command(
     help="reboot machines; run the same command again to resume after an interruption",
-    outputs=("text", "json"),
     examples=(
         "kubeboot os reboot --config cluster.yaml --limit worker",
         "kubeboot os reboot --config cluster.yaml --if-needed --dry-run   # show which machines need it",

@@ -16,7 +16,6 @@ _EXIT_CODE = 3
 @click.command(
     cls=Command,
     help="check whether this machine can become a node",
-    outputs=("text", "json"),
     examples=("sudo kubeboot preflight", "sudo kubeboot preflight --config cluster.yaml -o json"),
 )
 @options.advertise_address_option

@@ -13,7 +13,6 @@ from kubeboot.cli.runtime import current_runtime
 @click.command(
     cls=Command,
     help="undo everything that kubeboot did to this machine",
-    outputs=("text", "json"),
     examples=(
         "sudo kubeboot reset --dry-run            # show what would be removed and restored",
         "sudo kubeboot reset                      # show the plan, ask for confirmation, then reset",

@@ -22,7 +22,6 @@ if TYPE_CHECKING:
 @click.command(
     cls=Command,
     help="restore a cluster from a backup onto empty control plane machines",
-    outputs=("text", "json"),
     examples=(
         "kubeboot restore prod.backup --config cluster.yaml   # all control planes; workers reconnect",
         "kubeboot restore prod.backup --config cluster.yaml --identity key.txt --dry-run",

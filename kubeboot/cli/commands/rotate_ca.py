@@ -24,7 +24,6 @@ SUBJECTS = ("sa", "encryption", "front-proxy-ca", "ca", "etcd-ca")
     cls=Command,
     name="rotate-ca",
     help="rotate a CA or a cluster key in stages; run the same command again to resume",
-    outputs=("text", "json"),
     examples=(
         "kubeboot certs rotate-ca sa --config cluster.yaml --dry-run   # show the stages and restarts",
         "kubeboot certs rotate-ca sa --config cluster.yaml             # the key that signs tokens",

@@ -28,6 +28,7 @@ _REMOTE_PATH = re.compile(r"(\[[^/\]]+\]|[^/:]+):(?:~(?:/+|\Z))?(.*)", re.DOTALL
 @click.command(
     cls=Command,
     help="open a shell on a machine of a cluster, or run a command there",
+    outputs=(),
     examples=(
         "kubeboot ssh --config cluster.yaml node-1",
         "kubeboot ssh --config cluster.yaml --sudo node-2 -- journalctl -fu kubelet",
@@ -69,6 +70,7 @@ def ssh(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's 
 @click.command(
     cls=Command,
     help="copy files to or from a machine of a cluster",
+    outputs=(),
     examples=(
         "kubeboot cp --config cluster.yaml site.bundle node-2:/var/tmp/",
         "kubeboot cp --config cluster.yaml --sudo -r node-1:/etc/kubernetes/manifests .",

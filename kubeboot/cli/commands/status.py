@@ -27,7 +27,6 @@ _Rows = Sequence[Sequence[str]]
 @click.command(
     cls=Command,
     help="show nodes, components, versions and certificates",
-    outputs=("text", "json"),
     examples=(
         "kubeboot status --config cluster.yaml",
         "kubeboot status --config cluster.yaml -o json | jq .nodes",

@@ -16,6 +16,7 @@ from kubeboot.cli.output import command_output
 @click.command(
     cls=Command,
     help="collect logs, versions and state in a support archive, without secrets",
+    outputs=(),
     examples=(
         "kubeboot support --config cluster.yaml   # all machines, over SSH",
         "sudo kubeboot support                    # kubeboot-support-<machine>-<time>.tar.gz",

@@ -34,7 +34,6 @@ def token() -> None:
 
 @token.command(
     help="create a token, and wait until machines can join with it",
-    outputs=("text", "json"),
     examples=(
         "kubeboot token create --config cluster.yaml --print-join-command",
         "kubeboot token create --config cluster.yaml --ttl 2h --description 'for rack 7'",
@@ -149,7 +148,6 @@ def _check(params: dict[str, Any]) -> None:
 @token.command(
     "list",
     help="list all tokens, without their secrets",
-    outputs=("text", "json"),
     examples=(
         "kubeboot token list --config cluster.yaml",
         "kubeboot token list --config cluster.yaml -o json | jq -r .tokens[].id",
@@ -198,7 +196,6 @@ def _time_left(token: StoredToken, now: datetime.datetime) -> str:
 @token.command(
     help="delete tokens, given in full or by id",
     examples=("kubeboot token delete abcdef --config cluster.yaml",),
-    outputs=("text", "json"),
 )
 @click.argument("ids", metavar="ID...", nargs=-1, required=True)
 @cluster_options
@@ -248,6 +245,7 @@ def _id(ctx: click.Context, text: str) -> str:
 
 @token.command(
     help="print a random token without creating it in a cluster",
+    outputs=(),
     examples=("kubeboot token generate > token",),
 )
 @click.pass_context

@@ -38,7 +38,6 @@ _shared_options = options.combine(
 @click.command(
     cls=AddressCommand,
     help="create or update a whole cluster over SSH",
-    outputs=("text", "json"),
     examples=(
         "kubeboot up --control-plane ops@10.0.0.11 --worker ops@10.0.0.12 --worker ops@10.0.0.13",
         "kubeboot up --config cluster.yaml             # apply the file that the first run has saved",
@@ -84,7 +83,6 @@ def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's p
 @click.command(
     cls=AddressCommand,
     help="show what `up` would do on each machine, without changing anything",
-    outputs=("text", "json"),
     examples=(
         "kubeboot plan --config cluster.yaml      # exit code 0: no changes, 10: changes pending",
         "kubeboot plan --config cluster.yaml -v   # also show diffs and unchanged steps",
@@ -122,7 +120,6 @@ def _print_plan(ctx: click.Context, fleet: Fleet, *, if_changes: int) -> int:
 @click.command(
     cls=Command,
     help="remove a whole cluster from its machines",
-    outputs=("text", "json"),
     examples=(
         "kubeboot down --config cluster.yaml   # asks for confirmation",
         "kubeboot down --config cluster.yaml --yes",

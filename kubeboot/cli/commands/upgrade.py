@@ -93,7 +93,6 @@ def upgrade() -> None:
 
 @upgrade.command(
     help="show the current and target versions, the stages and any problems, without changing anything",
-    outputs=("text", "json"),
     examples=(
         "kubeboot upgrade plan --config cluster.yaml       # exit code 0: up to date, 10: changes pending",
         "kubeboot upgrade plan 1.37 --from ops@10.0.0.11   # use the machines stored in the cluster",
@@ -116,7 +115,6 @@ def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 
 @upgrade.command(
     help="upgrade the cluster to this version; run the same command again to resume after an interruption",
-    outputs=("text", "json"),
     examples=(
         "kubeboot upgrade apply 1.37 --config cluster.yaml   # all machines",
         "kubeboot upgrade apply v1.37.3 --config cluster.yaml --bundle site.bundle --max-unavailable 3",
@@ -149,7 +147,6 @@ def _apply(ctx: click.Context, params: dict[str, Any]) -> int:
 
 @upgrade.command(
     help="roll back to the version that the cluster ran before the last upgrade",
-    outputs=("text", "json"),
     examples=(
         "kubeboot upgrade abort --config cluster.yaml --dry-run",
         "kubeboot upgrade abort --config cluster.yaml",
@@ -175,7 +172,6 @@ def abort(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
 
 @upgrade.command(
     help="upgrade this machine, which was joined manually, to the version of its cluster",
-    outputs=("text", "json"),
     examples=("sudo kubeboot upgrade node",),
 )
 @options.config_option

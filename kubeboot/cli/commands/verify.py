@@ -20,7 +20,6 @@ from kubeboot.cli.output import command_output
 @click.command(
     cls=Command,
     help="test the network, DNS, policies and storage from pods on every Node",
-    outputs=("text", "json"),
     examples=(
         "kubeboot verify --config cluster.yaml",
         "kubeboot verify --config cluster.yaml -o json | jq .failures",

@@ -15,7 +15,6 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.actions.etcd import local, snapshot
-from kubeboot.actions.options import EtcdSnapshotSaveOptions
 from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.host import files
 from kubeboot.host.open_file import open_file
@@ -148,7 +147,7 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
 
 def save(path: Path, *, force: bool = False) -> list[object]:
     said: list[object] = []
-    found = snapshot.save(EtcdSnapshotSaveOptions(str(path), force), said.append)
+    found = snapshot.save(str(path), said.append, force=force)
     assert (found.revision, found.path) == (402, str(path))
     return said
 

@@ -123,9 +123,9 @@ def test_a_repair_requires_confirmation(command: tuple[str, ...]) -> None:
         no = run("etcd", *command, stdin="no\n", tty=True)
         assert (refused.code, no.code) == (2, 1) and "no terminal to confirm this on" in refused.err
         assert "is lost" in no.err or "are lost" in no.err
-        assert all(call.args[0].dry_run for call in action.call_args_list)
+        assert all(call.kwargs["dry"] for call in action.call_args_list)
         yes = run("etcd", *command, "--yes")
-        assert not action.call_args.args[0].dry_run
+        assert not action.call_args.kwargs["dry"]
         data = run("etcd", *command, "--yes", "-o", "json")
     assert "/var/lib/etcd/before-x" in yes.err and "--certificate-key-file" in yes.err
     assert json.loads(data.out.splitlines()[-1])["others"] == ["cp-2"]
@@ -133,14 +133,14 @@ def test_a_repair_requires_confirmation(command: tuple[str, ...]) -> None:
 
 def test_a_restore_on_a_dedicated_etcd_machine_prints_how_other_members_rejoin() -> None:
     done = EtcdRepairResult(5, 1, 2.0, "", ("etcd-2",), control_plane=False)
-    with replaced("etcd restore", lambda options, emit: done):
+    with replaced("etcd restore", lambda path, emit, dry: done):
         said = run("etcd", "snapshot", "restore", "f.db", "--yes").err
     assert "etcd export --for members" in said and "token create" not in said
 
 
 def test_the_snapshot_commands_print_the_details_of_the_snapshot(tmp_path: Path) -> None:
     made = EtcdSnapshot("/b/e.db", "ab" * 32, 402, 155648, ("cp-1",), "https://192.0.2.11:2379")
-    with replaced("etcd snapshot save", lambda options, emit: made):
+    with replaced("etcd snapshot save", lambda file, emit, force: made):
         assert "revision  402" in run("etcd", "snapshot", "save", "/b/e.db").out
     with replaced("etcd snapshot status", lambda path: made):
         said = json.loads(run("etcd", "snapshot", "status", "/b/e.db", "-o", "json").out)
