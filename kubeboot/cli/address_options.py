@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 from click.core import ParameterSource
@@ -14,8 +14,6 @@ from kubeboot import errors
 from kubeboot.cli import options
 from kubeboot.cli.command import Command
 from kubeboot.cli.commands.init import init
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 _SETTINGS_OF_INIT = (
     "kubernetes_version",
@@ -30,7 +28,7 @@ _SETTINGS_OF_INIT = (
 )
 
 
-def _machines_option(name: str, what: str) -> Callable[[F], F]:
+def _machines_option(name: str, what: str) -> Callable[[options.F], options.F]:
     return click.option(
         name,
         multiple=True,

@@ -110,8 +110,7 @@ def _key_file(text: str) -> str:
 def _report_unsaved(runtime: Runtime, path: Path, saved: ClusterSpec, spec: ClusterSpec) -> None:
     before, after = saved_files.document(saved), saved_files.document(spec)
     if fields := ", ".join(name for name, value in after.items() if before.get(name) != value):
-        warning = runtime.stderr.paint("warn", "warning:")
-        runtime.say(f"{warning} {path} is not overwritten; to keep this run's settings, edit {fields} there")
+        runtime.warn(f"{path} is not overwritten; to keep this run's settings, edit {fields} there")
 
 
 def finish(ctx: click.Context, fleet: Fleet, result: FleetResult) -> int:

@@ -128,9 +128,6 @@ def read_credentials(runtime: Runtime, params: Mapping[str, Any]) -> Credentials
         unlocked.append(path)
         return given or _ask(runtime, f"the passphrase of {path}")
 
-    def warn(message: str) -> None:
-        runtime.say(f"{runtime.stderr.paint('warn', 'warning:')} {message}")
-
     identities: list[age.Identity] = []
     for path in params["identity"]:
         try:
@@ -147,5 +144,5 @@ def read_credentials(runtime: Runtime, params: Mapping[str, Any]) -> Credentials
         tuple(identities),
         functools.partial(passphrase_of, params["file"]),
         "" if unlocked else given,
-        warn,
+        runtime.warn,
     )

@@ -452,10 +452,10 @@ class Resolver:
 
     def _use_removal(self, file: ClusterFile) -> None:
         self._uses_removal = True
-        self._runtime.say(
-            f"{self._runtime.stderr.paint('warn', 'warning:')} the machines are empty, and `down` on this "
-            f"computer has removed the cluster of {file.path}, so `up` creates a new, empty one; if another "
-            "was created from this file since and is lost, use `kubeboot restore` instead"
+        self._runtime.warn(
+            f"the machines are empty, and `down` on this computer has removed the cluster of {file.path}, so "
+            "`up` creates a new, empty one; if another was created from this file since and is lost, use "
+            "`kubeboot restore` instead"
         )
 
     def _place(self, inventory: Inventory) -> Place:

@@ -53,7 +53,7 @@ def load_config(
     )
     loaded = loader.load(sources, purpose)
     for warning in loaded.warnings:
-        runtime.say(f"{runtime.stderr.paint('warn', 'warning:')} {warning}")
+        runtime.warn(warning)
     if loaded.implies_flannel and purpose.cluster_may_exist:
         runtime.say(f"note: {combine.FLANNEL_NOTE}")
     if purpose.local_artifacts and (loaded.spec.artifacts.is_offline or loaded.spec.artifacts.locked):

@@ -145,7 +145,7 @@ def _report_without_role(runtime: Runtime, inventory: Inventory) -> None:
     if has_workers and inventory.without_role.keys().isdisjoint(inventory.groups.get("k8s_cluster", ())):
         runtime.say(f"note: {text}")
     else:
-        runtime.say(f"{runtime.stderr.paint('warn', 'warning:')} {text}; {model.role_advice(inventory)}")
+        runtime.warn(f"{text}; {model.role_advice(inventory)}")
 
 
 def _report_kubespray(runtime: Runtime, inventory: Inventory, loaded: LoadedConfig) -> None:

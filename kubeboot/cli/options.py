@@ -397,8 +397,7 @@ def progress_printer(runtime: Runtime, done: str = "downloaded") -> ProgressCall
     """Return callbacks that print resolved artifacts and periodic download progress."""
     from kubeboot.artifacts import download
 
-    label = runtime.stderr.paint("warn", "warning:")
-    return download.text_progress(runtime.say, done, warn=lambda text: runtime.say(f"{label} {text}"))
+    return download.text_progress(runtime.say, done, warn=runtime.warn)
 
 
 def with_network_images(

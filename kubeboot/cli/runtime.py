@@ -94,6 +94,10 @@ class Runtime:
         if not self.settings.quiet:
             self.console.say(self.summarize(text))
 
+    def warn(self, text: str) -> None:
+        """Like `say`, after a coloured label."""
+        self.say(f"{self.stderr.paint('warn', 'warning:')} {text}")
+
     @property
     def summarizes(self) -> bool:
         """Whether text may leave out the details of many machines."""

@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from kubeboot.kube.clients.api import ApiView
 
 T = TypeVar("T")
-F = TypeVar("F", bound=Callable[..., Any])
 
 _templates_option = options.spec_option(
     "--templates",
@@ -268,12 +267,9 @@ _SET_FLAGS = {
     "--set-file": "like --set, but the value is read from a file",
     "--set-literal": "like --set, but the value is used literally",
 }
-
-
-def _set_options(command: F) -> F:
-    for flag, text in reversed(_SET_FLAGS.items()):
-        command = click.option(flag, multiple=True, metavar="PATH=VALUE", help=text)(command)
-    return command
+_set_options = options.combine(
+    *(click.option(flag, multiple=True, metavar="PATH=VALUE", help=text) for flag, text in _SET_FLAGS.items())
+)
 
 
 @addon.command(

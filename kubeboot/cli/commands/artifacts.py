@@ -52,10 +52,9 @@ def list_(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
     arch = options.resolve_architecture(params["arch"] or ("amd64" if is_any_arch else None))
     listing = commands.list_artifacts(spec, arch)
     if (addon := spec.networking.traits.addon) and listing.origins:  # a bundle's listing is complete
-        runtime = current_runtime(ctx)
-        runtime.say(
-            f"{runtime.stderr.paint('warn', 'warning:')} the images of {addon} are not listed, because only"
-            " its chart names them; `kubeboot bundle show` lists them once they are in a bundle"
+        current_runtime(ctx).warn(
+            f"the images of {addon} are not listed, because only its chart names them;"
+            " `kubeboot bundle show` lists them once they are in a bundle"
         )
     if params["images"]:
         names = [image.name for image in listing.catalog.images]

@@ -87,7 +87,7 @@ def cloud_init(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - c
     download = _download(params["download_url"], params["download_sha256"])
     loaded = config_flags.load_config(ctx, params["config"], layers.USER_DATA, default_file=False)
     for warning in _warnings(loaded):
-        runtime.say(f"{runtime.stderr.paint('warn', 'warning:')} {warning}")
+        runtime.warn(warning)
     request, dry_run = _request(params, loaded, download), params["dry_run"] or loaded.run.dry_run
     created = create.create(request, directory, dry_run=dry_run)
     if dry_run:

@@ -88,7 +88,7 @@ def migrate(ctx: click.Context, files: tuple[str, ...], config: tuple[str, ...])
     run = combine.without_disabled_parts(loaded.run)
     ttl = None if run.token_ttl == timeouts.TOKEN_LIFETIME else run.token_ttl
     for line in config_schema.suggest_flags(dataclasses.replace(run, token=None, token_ttl=ttl)):
-        runtime.say(f"{runtime.stderr.paint('warn', 'warning:')} {line}")
+        runtime.warn(line)
     # kubeadm writes a random token into every file that it converts, so this is only a note.
     for line in config_schema.suggest_flags(layers.RunSettings(token=run.token)):
         runtime.say(f"note: {line}")

@@ -366,9 +366,7 @@ def _list_text(found: SnapshotList) -> str:
 def _repair_data(result: EtcdRepairResult) -> dict[str, Any]:
     """Return the result of a restore or a recovery as JSON data."""
     return {
-        "changed": result.changed,
-        "ok": result.ok,
-        "seconds": round(result.seconds, 3),
+        **results.run_data(result),
         "kept": result.backup,
         "others": list(result.removed_members),
         "lost": list(result.lost),

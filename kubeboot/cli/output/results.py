@@ -13,7 +13,7 @@ from kubeboot.cli.console import Terminal
 from kubeboot.cli.output import summaries
 
 if TYPE_CHECKING:
-    from kubeboot.actions.options import InitResult, JoinResult, ResetResult
+    from kubeboot.actions.options import InitResult, JoinResult, ResetResult, RunResult
     from kubeboot.actions.status.status import CertificateStatus
     from kubeboot.kube.objects.serving_requests import ServingRequest
     from kubeboot.preflight.model import Finding
@@ -82,12 +82,15 @@ def format_time(when: datetime.datetime) -> str:
     return f"{when.astimezone(datetime.UTC):%Y-%m-%d %H:%M} UTC"
 
 
+def run_data(result: RunResult) -> dict[str, Any]:
+    """Return the JSON fields that the results of all plans share."""
+    return {"changed": result.changed, "ok": result.ok, "seconds": round(result.seconds, 3)}
+
+
 def init_data(result: InitResult) -> dict[str, Any]:
     """Return the result of init as JSON data."""
     return {
-        "changed": result.changed,
-        "ok": result.ok,
-        "seconds": round(result.seconds, 3),
+        **run_data(result),
         "kubeconfig": result.kubeconfig,
         "endpoint": result.endpoint,
         "joinCommand": result.join_command.reveal() if result.join_command else None,
@@ -142,9 +145,7 @@ def format_join_result(result: JoinResult, terminal: Terminal) -> str:
 def join_data(result: JoinResult) -> dict[str, Any]:
     """Return the result of join as JSON data."""
     return {
-        "changed": result.changed,
-        "ok": result.ok,
-        "seconds": round(result.seconds, 3),
+        **run_data(result),
         "node": result.node,
         "role": result.role,
         "cluster": result.cluster,
@@ -172,9 +173,7 @@ def format_reset_result(result: ResetResult, terminal: Terminal) -> str:
 def reset_data(result: ResetResult) -> dict[str, Any]:
     """Return the result of reset as JSON data."""
     return {
-        "changed": result.changed,
-        "ok": result.ok,
-        "seconds": round(result.seconds, 3),
+        **run_data(result),
         "left": list(result.failures),
         "kept": list(result.kept),
     }
