@@ -77,12 +77,7 @@ class Pause:
 
     def start_kubelet(self, *after: StepRef) -> Step:
         """Start the kubelet. This also runs after a failed step, in which case the old kubelet starts."""
-        return api_server_pause.StartKubelet(
-            id=f"{self.phase}/kubelet",
-            title="Start the kubelet again",
-            on=self.node.name,
-            after=frozenset(after),
-        )
+        return kubelet_start(self.phase, self.node.name, *after)
 
     def etcd_runs(self, *requires: StepRef, restores: bool = True) -> Step:
         """Wait for etcd. With `restores`, the old manifest is restored if etcd is unhealthy."""
@@ -104,6 +99,12 @@ class Pause:
             on=self.node.name,
             after=frozenset(after),
         )
+
+
+def kubelet_start(phase: str, host: str, *after: StepRef) -> Step:
+    """Return the step that starts a stopped kubelet again."""
+    title = "Start the kubelet again"
+    return api_server_pause.StartKubelet(id=f"{phase}/kubelet", title=title, on=host, after=frozenset(after))
 
 
 def static_pod(plan: Plan, step_id: StepRef) -> EnsureStaticPod:
@@ -132,7 +133,7 @@ def restored_on_failure(steps: Iterable[Step]) -> tuple[Step, ...]:
 
 def plan_resumption(host: str, command: str) -> Plan:
     """Start what an interrupted run left stopped. The API server is last: its manifest marks the pause."""
-    kubelet = api_server_pause.StartKubelet(id="resume/kubelet", title="Start the kubelet again", on=host)
+    kubelet = kubelet_start("resume", host)
     api_server = api_server_pause.ResumeApiServer(
         id="resume/api-server", title="Start the API server again", on=host, after=frozenset({kubelet.id})
     )

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from concurrent.futures import ThreadPoolExecutor
 
-from kubeboot.actions.doctor import peers, probes, tunnel
+from kubeboot.actions.doctor import peers, tunnel
 from kubeboot.actions.doctor.context import DoctorContext
-from kubeboot.components.kubelet import serving
 from kubeboot.components.network import providers
 from kubeboot.engine import cause_checks
 from kubeboot.kube.clients.api import get_if_allowed
@@ -58,13 +56,6 @@ def other_nodes(context: DoctorContext) -> Iterable[Finding]:
         if (object_status.is_ready(nodes[name]) if name in nodes else not knows_all)
         for address in addresses
     )
-    tested = sorted(known, key=lambda peer: (peer.name < context.name, peer.name))[
-        : tunnel.MAX_PEERS_OVER_SSH
-    ]
-    with ThreadPoolExecutor(tunnel.MAX_PEERS_OVER_SSH) as pool:
-        errors = pool.map(
-            lambda peer: probes.connection_error(context.host, peer.address, serving.PORT), tested
-        )
-    failed = (each for each in zip(tested, errors, strict=True) if each[1])
+    failed = ((peer, error) for peer, error in tunnel.connect_to_next(context, known).items() if error)
     if silent := [peer for peer, error in failed if not isinstance(error, ConnectionRefusedError)]:
         yield peers.unreachable(context, silent)

@@ -117,18 +117,22 @@ def _restart_flannel(context: DoctorContext) -> str:
     return f"kubectl -n kube-flannel delete pod -l app=flannel --field-selector spec.nodeName={context.name}"
 
 
-def _check_connections(context: DoctorContext) -> Iterator[Finding]:
+def connect_to_next(context: DoctorContext, known: Iterable[peers.Peer]) -> dict[peers.Peer, OSError | None]:
     """Connect to the kubelets of the Nodes whose names follow this one's, so that every Node is tested."""
-    others = sorted(peers.find_peers(context), key=lambda peer: (peer.name < context.name, peer.name))
+    others = sorted(known, key=lambda peer: (peer.name < context.name, peer.name))
     tested = others[:MAX_PEERS_OVER_SSH]
     with ThreadPoolExecutor(MAX_PEERS_OVER_SSH) as pool:
         found = pool.map(
             lambda peer: probes.connection_error(context.host, peer.address, serving.PORT), tested
         )
-    errors = dict(zip(tested, found, strict=True))
+    return dict(zip(tested, found, strict=True))
+
+
+def _check_connections(context: DoctorContext) -> Iterator[Finding]:
+    errors = connect_to_next(context, peers.find_peers(context))
     # sshd reports a closed port and a Node that WireGuard does not know as the same error.
-    refused = [peer for peer in tested if isinstance(errors[peer], ConnectionRefusedError)]
-    if silent := [peer for peer in tested if errors[peer] and peer not in refused]:
+    refused = [peer for peer in errors if isinstance(errors[peer], ConnectionRefusedError)]
+    if silent := [peer for peer in errors if errors[peer] and peer not in refused]:
         yield peers.unreachable(context, silent)
     if refused:
         yield Finding(

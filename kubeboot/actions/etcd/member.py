@@ -62,7 +62,7 @@ def set_up_member(options: EtcdMachineOptions, emit: Emit) -> EtcdMachineResult:
     context = PreflightContext(spec, node, facts, host, environ=os.environ, cluster=surroundings)
     installation = preflight.require_ready(context, options, emit)
     plan = etcd_plans.plan(spec, node, source, invited).without(options.skip, strict=True)
-    cluster = ClusterAccess(etcd=_invited_members(invited))
+    cluster = connect_invited(invited)
     if existing is not None and invited is None:
         plan = init.with_member(plan, node, member_wait.READY)
         cluster = ClusterAccess(etcd=connect(host, read_authority(host)))
@@ -182,7 +182,7 @@ def connect(
 ) -> etcd_client.Client:
     """Return an etcd client that connects through the local member."""
     return cluster_access.connect_etcd(
-        shared_authority_files(signer), machine_addresses(host.facts()), dialler=dialler
+        _authority_files(signer), machine_addresses(host.facts()), dialler=dialler
     )
 
 
@@ -234,14 +234,17 @@ def remove(name: str, emit: Emit, *, dry: bool) -> EtcdMachineResult:
     return EtcdMachineResult(outcome.changed, outcome.ok, outcome.seconds, name, voters)
 
 
-def _invited_members(invited: EtcdInvitation | None) -> etcd_api.Etcd:
+def connect_invited(
+    invited: EtcdInvitation | None, dialler: http.Dialler = http.dial_directly
+) -> ClusterAccess:
+    """Return access to the members that an invitation lists; to none without an invitation."""
     if invited is None:
-        return etcd_api.NoEtcd()
-    signer = build.KeyPair(invited.authority, invited.key)
-    return cluster_access.connect_etcd(shared_authority_files(signer), member_hosts(invited))
+        return ClusterAccess()
+    files = _authority_files(build.KeyPair(invited.authority, invited.key))
+    return ClusterAccess(etcd=cluster_access.connect_etcd(files, member_hosts(invited), dialler=dialler))
 
 
-def shared_authority_files(signer: build.KeyPair) -> Mapping[str, bytes]:
+def _authority_files(signer: build.KeyPair) -> Mapping[str, bytes]:
     """Return the certificate and key of the etcd CA under their shared file names."""
     return {"etcd/ca.crt": signer.certificate, "etcd/ca.key": signer.key}
 

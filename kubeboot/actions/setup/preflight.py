@@ -80,13 +80,13 @@ def require_ready(context: PreflightContext, options: RunOptions, emit: Emit) ->
     if dry or installation.is_blocked or _is_managed(context):
         raise_for_findings(installation.remaining, emit, dry=dry)
         return installation.step
-    _install_here(installation.step, options, emit)
+    _install_here(installation.step, emit)
     context = dataclasses.replace(context, facts=context.host.facts())
     raise_for_findings(run_checks(context, ignored), emit, installed=True)
     return None
 
 
-def _install_here(step: Step, options: RunOptions, emit: Emit) -> None:
+def _install_here(step: Step, emit: Emit) -> None:
     emit(Notice("info", "installing missing packages; `kubeboot reset` leaves them installed"))
     with interruptible(emit) as stop:
         packages.lock_and_install(step, LocalHost(step.on), emit, stop)
@@ -141,7 +141,7 @@ def require_ip(
     may_install = options.install_packages and not options.dry_run
     ignored, offer = options.ignore_preflight, options.offer_packages
     step = check_without_ip(spec, role, facts, host, ignored, emit, may_install=may_install, offer=offer)
-    _install_here(step, options, emit)
+    _install_here(step, emit)
     return host.facts()
 
 

@@ -6,7 +6,8 @@ The machine runs the same version of Kubernetes before and after it, so no conta
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Iterable
+import functools
+from collections.abc import Container, Iterable, Iterator
 
 from kubeboot.artifacts.api import Source
 from kubeboot.components.control_plane import control_plane_pods, static_pod
@@ -313,8 +314,7 @@ def plan_return(host: str, node: NodeSettings, port: int, undo_list: tuple[tuple
         requires=frozenset({"undo/", *(step.id for step in (*restarted, *resumed))}),
         condition=waits.NodeReady(node.name),
     )
-    opened: tuple[Step, ...] = (_open_ports(host),) if restricted_ports.SERVICE_STEP in changed else ()
-    opened += (_remove_labels(host),) if packet_rules.SERVICE_STEP in changed else ()
+    opened = tuple(_delete_tables(host, changed))
     remove_journal = _remove_journal(host, ready, *opened)
     steps = (*ended, *changes, *opened, *restarted, *resumed, ready, remove_journal)
     return Plan("reset", title, steps, {host: node.role})
@@ -335,24 +335,15 @@ def _remove_journal(host: str, *before: Step) -> Step:
     )
 
 
-def _open_ports(host: str) -> Step:
-    return cleanup.DeleteNftTables(
-        id=f"{PHASE}/ports",
-        title="Stop restricting internal ports",
-        on=host,
-        requires=frozenset({"undo/"}),
-        names=(restricted_ports.TABLE[1],),
-    )
-
-
-def _remove_labels(host: str) -> Step:
-    return cleanup.DeleteNftTables(
-        id=f"{PHASE}/policy-labels",
-        title="Stop labelling accepted connections",
-        on=host,
-        requires=frozenset({"undo/"}),
-        names=(policy_labels.TABLE[1],),
-    )
+def _delete_tables(host: str, changed: Container[str]) -> Iterator[Step]:
+    """Yield a step for each nftables table whose service the adoption has installed."""
+    delete = functools.partial(cleanup.DeleteNftTables, on=host, requires=frozenset({"undo/"}))
+    if restricted_ports.SERVICE_STEP in changed:
+        title = "Stop restricting internal ports"
+        yield delete(id=f"{PHASE}/ports", title=title, names=(restricted_ports.TABLE[1],))
+    if packet_rules.SERVICE_STEP in changed:
+        title = "Stop labelling accepted connections"
+        yield delete(id=f"{PHASE}/policy-labels", title=title, names=(policy_labels.TABLE[1],))
 
 
 def _restart(host: str, unit: str, after: Iterable[Step]) -> Step:

@@ -33,7 +33,6 @@ from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up.packages import RequireIp
 from kubeboot.inventory.model import Inventory, Machine
-from kubeboot.kube.clients.cached import ClusterReadCache
 from kubeboot.kube.objects import names
 
 _COMMAND = "restore --drill"
@@ -130,8 +129,7 @@ def _require_spare(machine: ConnectedMachine, backup: Backup) -> None:
 
 
 def _preview(run: FleetRun, task: Task) -> None:
-    with ClusterReadCache() as answers:
-        planned = execute.preview(machine_preflight.with_missing_packages(run, task), answers).steps
+    planned = execute.preview_alone(machine_preflight.with_missing_packages(run, task)).steps
     title = "Decrypt every Secret, and read all other objects"
     steps = (*planned, StepFinished("drill/objects", task.on, title, "later", 0.0, 0.0))
     run.results.add(report_steps(task.name, steps, run.runner.emit))

@@ -162,9 +162,7 @@ class RestoredCluster(NewCluster):
         others = {
             n: m for n, m in self._machines.items() if m is not self._control_plane and m.role != "etcd"
         }
-        tasks = run.results.on_each(
-            run.results.without_failed(others), lambda each: run.join_task(each, cluster)
-        )
+        tasks = run.join_tasks(others, cluster)
         for name in self._survivors:
             task = tasks.pop(name)
             if not self._factory.survivors[name].is_replacing:

@@ -15,7 +15,6 @@ from kubeboot.engine.step import Impact
 from kubeboot.fleet.backup.tasks import RestoreTasks
 from kubeboot.fleet.runs import execute
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.kube.clients.cached import ClusterReadCache
 from kubeboot.kube.objects.names import shortened
 from kubeboot.plans import upgrade
 
@@ -35,8 +34,7 @@ def compare(factory: RestoreTasks, redirection: Task, *, drains: bool) -> Compar
     """Compare a worker or load balancer with the cluster that is to be restored."""
     task = factory.describe_survivor(redirection.machine)
     reconnection = factory.plan_reconnection(task)
-    with ClusterReadCache() as answers:
-        checked = execute.preview(task, answers).steps
+    checked = execute.preview_alone(task).steps
     changes = {step.step: step for step in checked if step.state == "drift"}
     steps = [changes[step.id] for step in reconnection.steps if step.id in changes]
     warnings = list(_describe_restarts(factory, task, changes))

@@ -7,7 +7,7 @@ from kubeboot.actions.machine import affiliation
 from kubeboot.engine.events import Notice
 from kubeboot.fleet.ipv6 import begin, checks
 from kubeboot.fleet.ipv6.stages import ClusterIpv6
-from kubeboot.fleet.runs import network_change
+from kubeboot.fleet.runs import network_change, staged_run
 from kubeboot.fleet.runs.locking import locking
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
@@ -22,7 +22,7 @@ def add(run: FleetRun) -> bool:
     """
     record, is_new = begin.find_record(run), not begin.has_begun(run)
     spec = network_change.with_only(run, "pod_subnet", "service_subnet")
-    tasks = network_change.members(network_change.plan_tasks(run, spec))
+    tasks = staged_run.members(network_change.plan_tasks(run, spec))
     checks.require_ready(run, tasks)
     if is_new:
         _warn(run)
@@ -39,7 +39,7 @@ def add(run: FleetRun) -> bool:
 def preview(run: FleetRun) -> dict[str, Task]:
     """List the stages and return the tasks of all machines for a dry run. Raises like `add`."""
     tasks = network_change.plan_tasks(run, run.factory.spec)
-    members = network_change.members(tasks)
+    members = staged_run.members(tasks)
     checks.require_ready(run, members)
     _warn(run)
     addition = ClusterIpv6(run, members, begin.find_record(run))

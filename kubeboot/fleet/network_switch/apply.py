@@ -9,7 +9,7 @@ from kubeboot.actions.options import NO_WAIT
 from kubeboot.engine.events import Notice
 from kubeboot.fleet.network_switch import checks, plans
 from kubeboot.fleet.network_switch.stages import ClusterSwitch
-from kubeboot.fleet.runs import network_change
+from kubeboot.fleet.runs import network_change, staged_run
 from kubeboot.fleet.runs.locking import locking
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
@@ -58,7 +58,7 @@ def preview(run: FleetRun) -> dict[str, Task]:
 
 
 def _prepare(run: FleetRun, tasks: Mapping[str, Task]) -> ClusterSwitch:
-    nodes, record = network_change.nodes(network_change.members(tasks)), _find_record(run)
+    nodes, record = network_change.nodes(staged_run.members(tasks)), _find_record(run)
     earlier = _unfinished(run)
     is_new = earlier is None
     checks.require_ready(run, nodes, is_new=is_new)

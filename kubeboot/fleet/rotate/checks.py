@@ -40,21 +40,12 @@ def server_problem(cluster: Cluster, server: str, subject: str, pairs: Pairs, us
         return _front_proxy_problem(cluster, server, pairs, use, insecure=False)
     if subject == rotation_steps.CA:
         return _client_problem(server, use.signer.certificate, cluster.dialler.dial, pairs, use)
-    with _connected(cluster, server) as api:
+    api = cluster_access.connect_with_ca_key(cluster.shared_files, server, dialler=cluster.dialler.dial)
+    with contextlib.closing(api):
         if subject == rotation_steps.SA:
             return _key_problem(api, use)
         api.list("v1", "Secret", KUBE_SYSTEM)  # fails if the server lacks a key
     return None
-
-
-@contextlib.contextmanager
-def _connected(cluster: Cluster, server: str) -> Iterator[Client]:
-    """Yield an administrator's client for one API server."""
-    api = cluster_access.connect_with_ca_key(cluster.shared_files, server, dialler=cluster.dialler.dial)
-    try:
-        yield api
-    finally:
-        api.close()
 
 
 def _key_problem(api: Client, use: Use) -> str | None:
@@ -114,11 +105,8 @@ def _status(
     endpoint = dataclasses.replace(
         endpoint, certificate=certificate, key=pem.encode_key(key), tls_server_name=profiles.SERVER_NAME
     )
-    session = Session(endpoint, dialler)
-    try:
+    with contextlib.closing(Session(endpoint, dialler)) as session:
         return session.request("GET", path).status
-    finally:
-        session.close()
 
 
 # The Kubernetes CA: requests are sent as an administrator.

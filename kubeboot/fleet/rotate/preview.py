@@ -9,7 +9,7 @@ from kubeboot.engine.events import Emit
 from kubeboot.fleet.access import login
 from kubeboot.fleet.options import RotateOptions
 from kubeboot.fleet.rotate import begin, checks
-from kubeboot.fleet.rotate.stages import stages_left
+from kubeboot.fleet.rotate.stages import REREAD, stages_left
 from kubeboot.fleet.runs import outages, purpose, staged_run
 from kubeboot.kube.records.rotation_record import STAGES, Rotation
 
@@ -18,7 +18,6 @@ _RESTART = 45.0
 _FILES = 10.0
 _TOKENS = 15.0
 """Seconds until all pods of a machine have new tokens."""
-_REREAD = 75.0
 _CREDENTIALS = 30.0
 
 
@@ -80,10 +79,10 @@ def describe(
         rotation_steps.SA: (
             "pods get new tokens",
             "kube-apiserver, kube-controller-manager, kubelet",
-            _TOKENS * (len(planes) + min(others, 2)) + _REREAD,
+            _TOKENS * (len(planes) + min(others, 2)) + REREAD,
         ),
         rotation_steps.ENCRYPTION: ("all Secrets are re-encrypted", restart, 10.0),
-        rotation_steps.FRONT_PROXY: ("the API servers get new certificates", "", _REREAD * has_aggregated),
+        rotation_steps.FRONT_PROXY: ("the API servers get new certificates", "", REREAD * has_aggregated),
         rotation_steps.CA: (
             "all machines get new credentials",
             "kubelet, kube-controller-manager, kube-scheduler, haproxy; system and addon pods",

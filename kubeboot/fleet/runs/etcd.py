@@ -7,7 +7,6 @@ from collections.abc import Iterable, Mapping
 
 from kubeboot import errors, retries, unknown
 from kubeboot.actions.etcd import member
-from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.components.etcd import etcd_machine, local_member
 from kubeboot.config.etcd_access import EtcdInvitation
@@ -20,7 +19,7 @@ from kubeboot.fleet.discovery.moved_together import moved_addresses
 from kubeboot.host import model
 from kubeboot.inventory.model import Inventory
 from kubeboot.kube.etcd import etcd_api
-from kubeboot.pki import addresses, build, sealed
+from kubeboot.pki import addresses, sealed
 
 
 @dataclasses.dataclass(frozen=True)
@@ -39,13 +38,7 @@ class EtcdMachines:
     @property
     def access(self) -> ClusterAccess:
         """An etcd client that uses any member that responds."""
-        if self.invitation is None:
-            return ClusterAccess()
-        authority = member.shared_authority_files(
-            build.KeyPair(self.invitation.authority, self.invitation.key)
-        )
-        hosts = member.member_hosts(self.invitation)
-        return ClusterAccess(etcd=cluster_access.connect_etcd(authority, hosts, dialler=self.dialler.dial))
+        return member.connect_invited(self.invitation, self.dialler.dial)
 
     @property
     def client_files(self) -> Mapping[str, bytes]:

@@ -87,6 +87,12 @@ def preview(task: Task, answers: ClusterReadCache) -> Preview:
     return Preview(task, tuple(event for event in events if isinstance(event, StepFinished)))
 
 
+def preview_alone(task: Task) -> Preview:
+    """Like `preview`, for a task that shares its reads with no other."""
+    with ClusterReadCache() as answers:
+        return preview(task, answers)
+
+
 @dataclasses.dataclass(frozen=True)
 class TaskRunner:
     """Runs the tasks of one `kubeboot up` or `down`."""

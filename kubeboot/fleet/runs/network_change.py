@@ -17,7 +17,6 @@ from kubeboot.fleet.runs.staged_run import node_of
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects.names import shortened
-from kubeboot.plans import etcd_plans
 from kubeboot.preflight import checks
 from kubeboot.preflight.model import Check, Finding, PreflightContext
 
@@ -40,15 +39,6 @@ def plan_tasks(run: FleetRun, spec: ClusterSpec) -> dict[str, Task]:
     staged_run.use_spec(run, spec)
     cluster = staged_run.require_cluster(run)
     return run.plan_machines(cluster, run.plan_etcd_machines(cluster))
-
-
-def members(tasks: Mapping[str, Task]) -> dict[str, Task]:
-    """Return the tasks of existing members. New machines join after the change."""
-    return {
-        name: dataclasses.replace(task, plan=etcd_plans.of_member(task.plan))
-        for name, task in tasks.items()
-        if task.is_member
-    }
 
 
 def nodes(tasks: Mapping[str, Task]) -> dict[str, Task]:

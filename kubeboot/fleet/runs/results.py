@@ -107,9 +107,7 @@ class MachineResults:
 
     def is_good(self, name: str) -> bool:
         """Return whether nothing has failed on the machine so far."""
-        with self._lock:
-            result = self._results.get(name)
-        return result is None or result.state in GOOD
+        return self.failure_reason(name) is None
 
     def is_unreachable(self, name: str) -> bool:
         """Return whether the machine could not be reached."""

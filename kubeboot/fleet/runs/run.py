@@ -210,6 +210,11 @@ class FleetRun:
             self._note_node(task)
         return dataclasses.replace(task, is_down=task.is_member and machine.name in self.verdict.down)
 
+    def join_tasks(self, machines: Mapping[str, ConnectedMachine], cluster: Cluster) -> dict[str, Task]:
+        """Return the `join_task` of each machine that has not failed."""
+        usable = self.results.without_failed(machines)
+        return self.results.on_each(usable, lambda machine: self.join_task(machine, cluster))
+
     def _with_checkpoint_rule(self, task: Task) -> Task:
         """Only `up` drains for the kubelet's checkpoints. An adoption keeps the kubelet's settings."""
         if self.purpose.read_foreign:
@@ -227,9 +232,8 @@ class FleetRun:
 
     def plan_etcd_machines(self, cluster: Cluster) -> dict[str, Task]:
         """Return a task for each dedicated etcd machine."""
-        machines = self.results.without_failed(self.selected)
-        etcd = {name: machine for name, machine in machines.items() if machine.role == "etcd"}
-        return self.results.on_each(etcd, lambda machine: self.join_task(machine, cluster))
+        etcd = {name: machine for name, machine in self.selected.items() if machine.role == "etcd"}
+        return self.join_tasks(etcd, cluster)
 
     def plan_machines(
         self, cluster: Cluster, members: Mapping[str, Task], removed: tuple[Machine, ...] = ()
@@ -239,9 +243,8 @@ class FleetRun:
             joining = [task.node.address for task in members.values() if task.node and task.joins_etcd]
             leaving = [machine.name for machine in removed]
             self.factory = self.factory.with_etcd_members(self.etcd, cluster.facts.spec, joining, leaving)
-        machines = self.results.without_failed(self.selected)
-        others = {name: machine for name, machine in machines.items() if machine.role != "etcd"}
-        return {**members, **self.results.on_each(others, lambda machine: self.join_task(machine, cluster))}
+        others = {name: machine for name, machine in self.selected.items() if machine.role != "etcd"}
+        return {**members, **self.join_tasks(others, cluster)}
 
     def run_tasks(self, tasks: Mapping[str, Task], stage: Stage, last: Collection[str] | None = None) -> None:
         """Run all tasks at once. `last`: machines that are finished afterwards; all by default."""

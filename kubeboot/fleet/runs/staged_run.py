@@ -368,6 +368,13 @@ def plan_tasks(run: FleetRun, reason: str) -> dict[str, Task]:
             hint="run `kubeboot up` first, or take them out of the inventory",
             reason=reason,
         )
+    return members(tasks)
+
+
+def members(tasks: Mapping[str, Task]) -> dict[str, Task]:
+    """Return the tasks of existing members. New machines join after the change."""
     return {
-        name: dataclasses.replace(task, plan=etcd_plans.of_member(task.plan)) for name, task in tasks.items()
+        name: dataclasses.replace(task, plan=etcd_plans.of_member(task.plan))
+        for name, task in tasks.items()
+        if task.is_member
     }

@@ -14,13 +14,11 @@ from kubeboot.fleet.runs import execute, last_task
 from kubeboot.fleet.runs.results import GOOD
 from kubeboot.fleet.runs.run import FleetRun
 from kubeboot.fleet.runs.tasks import Task
-from kubeboot.kube.clients.cached import ClusterReadCache
 
 
 def preview_inventory(run: FleetRun, cluster: Cluster) -> execute.Preview:
     """Return what would change in the inventory that the cluster stores."""
-    with ClusterReadCache() as answers:
-        return execute.preview(_record_task(run, cluster, run.members), answers)
+    return execute.preview_alone(_record_task(run, cluster, run.members))
 
 
 def save_inventory(run: FleetRun, cluster: Cluster) -> None:

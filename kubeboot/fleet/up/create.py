@@ -132,11 +132,7 @@ class NewCluster:
         if run.moved:
             cluster = run.cluster = cluster.with_moved(run.moved)
         machines = {n: m for n, m in self._machines.items() if n != first and m.role != "etcd"}
-        run.join_all(
-            run.results.on_each(
-                run.results.without_failed(machines), lambda machine: run.join_task(machine, cluster)
-            )
-        )
+        run.join_all(run.join_tasks(machines, cluster))
 
     def save_inventory(self) -> None:
         """Store the inventory in the cluster, for later runs and other workstations."""

@@ -12,6 +12,7 @@ from kubeboot.components.etcd.moved_members import Translation
 from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import Step
 from kubeboot.pki import profiles
+from kubeboot.plans.pause import kubelet_start
 from kubeboot.steps import waits
 
 _COMMAND = "up"
@@ -36,9 +37,7 @@ def plan_start(
         former=member.address,
         current=address,
     )
-    kubelet = api_server_pause.StartKubelet(
-        id="moved/kubelet", title="Start the kubelet again", on=host, after=frozenset({manifest.id})
-    )
+    kubelet = kubelet_start("moved", host, manifest.id)
     steps: tuple[Step, ...] = (
         *(
             moved_members.EnsureAddresses(
@@ -103,9 +102,7 @@ def plan_client(host: str, urls: Iterable[str]) -> Plan:
         replaced=manifest,
         names=frozenset({api_server_pause.NAME}),
     )
-    kubelet = api_server_pause.StartKubelet(
-        id="moved/kubelet", title="Start the kubelet again", on=host, after=frozenset({manifest.id})
-    )
+    kubelet = kubelet_start("moved", host, manifest.id)
     return _plan(host, (stopped, manifest, kubelet))
 
 

@@ -24,7 +24,7 @@ from kubeboot.fleet.runs import execute, machine_changes, stored_inventory, work
 from kubeboot.fleet.runs.execute import Preview, TaskRunner
 from kubeboot.fleet.runs.purpose import PLAN
 from kubeboot.fleet.runs.request import check_request
-from kubeboot.fleet.runs.results import run_finished, run_started
+from kubeboot.fleet.runs.results import report_steps, run_finished, run_started
 from kubeboot.fleet.runs.run import FleetRun, Revival
 from kubeboot.fleet.runs.start import discover_cluster
 from kubeboot.fleet.runs.tasks import Task
@@ -205,11 +205,9 @@ def _report(run: FleetRun, preview: Preview) -> None:
         if _is_preparation(preview.task)
         else ()
     )
-    for step in (*preview.steps, *later):
-        run.runner.emit(step)
-    changes = sum(step.state != "ok" for step in preview.steps) + len(later)
-    ok = len(preview.steps) + len(later) - changes
-    result = HostFinished(preview.task.name, "drift" if changes else "ok", ok, changes)
+    result = report_steps(preview.task.name, (*preview.steps, *later), run.runner.emit)
+    if not result.changed:
+        result = dataclasses.replace(result, state="ok")
     if (error := preview.refusal) is not None:
         run.runner.emit(Notice("warning", f"{_REFUSED}; {error.hint}", result.host))
         result = dataclasses.replace(result, message=_REFUSED, hint=error.hint, reason=error.reason)

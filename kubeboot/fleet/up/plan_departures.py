@@ -16,7 +16,6 @@ from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up import leaving
 from kubeboot.fleet.up.departures import Clients
 from kubeboot.fleet.up.leaving import Departure
-from kubeboot.kube.clients.cached import ClusterReadCache
 from kubeboot.pki import addresses
 
 _REMOVED = "would be removed from the cluster"
@@ -47,8 +46,7 @@ def _leave(clients: Clients, departure: Departure) -> Iterator[StepFinished]:
     run, checked = clients.run, clients.release(departure, None)
     dead = [d.name for d in clients.departures if d.role == departure.role and not d.is_working]
     for task in leaving.leave_tasks(run, clients.cluster, departure, checked):
-        with ClusterReadCache() as answers:
-            steps = execute.preview(_with_other_departures(task, clients), answers).steps
+        steps = execute.preview_alone(_with_other_departures(task, clients)).steps
         for step in steps:
             if step.reason == "KB_ETCD_QUORUM" and dead and departure.is_working:
                 summary = f"after the removal of {', '.join(dead)}"

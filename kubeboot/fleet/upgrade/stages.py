@@ -35,7 +35,6 @@ from kubeboot.fleet.upgrade.begin import NextUpgrade
 from kubeboot.fleet.upgrade.next_commands import OthersFirst, other_api_servers
 from kubeboot.fleet.upgrade.snapshot_place import SnapshotPlace
 from kubeboot.kube.clients.api import Object
-from kubeboot.kube.clients.cached import ClusterReadCache
 from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.cluster import kubelet_version
 from kubeboot.kube.objects.names import shortened
@@ -501,5 +500,4 @@ def _images(node: Object) -> set[str]:
 
 
 def _has_changes(task: Task, plan: Plan) -> bool:
-    with ClusterReadCache() as answers:
-        return not execute.preview(dataclasses.replace(task, plan=plan), answers).clean
+    return not execute.preview_alone(dataclasses.replace(task, plan=plan)).clean

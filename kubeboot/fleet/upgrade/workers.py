@@ -5,6 +5,7 @@ A worker has another version if it was down during an upgrade, or if the cluster
 
 from __future__ import annotations
 
+import dataclasses
 from collections.abc import Mapping, Set
 
 from kubeboot import errors
@@ -22,7 +23,6 @@ from kubeboot.kube.clients.api import Object
 from kubeboot.kube.records.upgrade_record import CORDONED, Upgrade
 from kubeboot.preflight import upgrade as checks
 from kubeboot.preflight.checks import with_level
-from kubeboot.preflight.upgrade_context import UpgradeContext
 
 
 def find_changing(run: FleetRun, tasks: Mapping[str, Task]) -> dict[str, Task]:
@@ -70,17 +70,8 @@ class _WorkerUpgrade(ClusterUpgrade):
     def check_drains(self, warnings: Set[str]) -> None:
         """Check the drains. A budget only warns, as it may not count the pods of reconnected Nodes yet."""
         version = self._record.target
-        nodes = frozenset(task.on for task in self._tasks.values() if self._options.drains)
-        api, seconds = self._cluster.api, self._run.options.drain_seconds
-        context = UpgradeContext(
-            api,
-            version,
-            version,
-            None,
-            machines=nodes,
-            drain_seconds=seconds,
-            view=self._run.disruptions.guard.view,
-        )
+        nodes = self._read_nodes(self._tasks.values(), version)
+        context = dataclasses.replace(nodes, drain_seconds=self._run.options.drain_seconds)
         ignored = self._run.factory.ignored | warnings
         found = (with_level(finding, ignored) for finding in checks.find_drain_problems(context))
         try:

@@ -18,9 +18,9 @@ from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import FIELD_MANAGER, ApiView, Object, describe_object
 from kubeboot.kube.objects.edited_fields import entries_of_others, split_fields
-from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.migrations import formats
 from kubeboot.pki.tokens import SIGNATURE_PREFIX
+from kubeboot.steps.change_record import RecordChange
 from kubeboot.steps.objects import comparable, object_key
 
 SECRET = "kubeboot-adoption"  # noqa: S105 - its name
@@ -91,24 +91,18 @@ def _without_controllers(obj: Object) -> dict[str, Any]:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class RecordAdoption(Step):
+class RecordAdoption(RecordChange):
     """Creates the ConfigMap kubeboot-config with the adoption record and the format already in it."""
 
     description: Object = dataclasses.field(repr=False)
-    record: Adoption
-
-    def check(self, view: View, values: Values) -> Check:
-        is_there = self.record.read(view.api) == self.record
-        return Ok() if is_there else Drift(f"record {self.record.sentence}")
 
     def apply(self, target: Target, values: Values) -> None:
-        annotations = {self.record.ANNOTATION: self.record.encode()}
-        metadata = {**self.description["metadata"], "annotations": {**annotations, **formats.ANNOTATIONS}}
         if target.api.get(*object_key(self.description)) is None:
+            annotations = {self.record.ANNOTATION: self.record.encode(), **formats.ANNOTATIONS}
+            metadata = {**self.description["metadata"], "annotations": annotations}
             target.api.create({**self.description, "metadata": metadata})
         else:
-            patch = {"metadata": {"annotations": annotations}}
-            target.api.patch_merge("v1", "ConfigMap", metadata["name"], patch, KUBE_SYSTEM)
+            super().apply(target, values)
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

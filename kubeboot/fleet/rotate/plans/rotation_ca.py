@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import functools
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 
 from kubeboot.components.cluster import addons
 from kubeboot.components.control_plane import api_server_pause, control_plane_pods, signing_certificate
@@ -30,7 +30,7 @@ from kubeboot.engine.step import CLUSTER, Step
 from kubeboot.engine.values import Secret
 from kubeboot.fleet.rotate.plans.rotation import COMMAND, CONTROLLER_MANAGER, INSTALL, node_ready
 from kubeboot.pki import build, profiles
-from kubeboot.plans.pause import Pause
+from kubeboot.plans.pause import Pause, with_order
 from kubeboot.steps import files, waits
 
 _MANIFESTS = {
@@ -156,16 +156,12 @@ def plan_credentials(plan: Plan, node: NodeSettings, signer: build.KeyPair, spec
     )
 
 
-def _after_restart(steps: Iterable[Step], ready: Step) -> Iterator[Step]:
+def _after_restart(steps: Sequence[Step], ready: Step) -> tuple[Step, ...]:
     """Change static pods only after the restarted kubelet has seen the old ones.
 
     A kubelet that has just started may wait two minutes for the volumes of a pod that is replaced meanwhile.
     """
-    for step in steps:
-        if isinstance(step, EnsureStaticPod):
-            yield dataclasses.replace(step, requires=step.requires | {ready.id})
-        else:
-            yield step
+    return with_order(steps, {step.id: (ready,) for step in steps if isinstance(step, EnsureStaticPod)})
 
 
 def _serving_certificate(node: NodeSettings, signer: build.KeyPair) -> Step:
