@@ -12,7 +12,9 @@ import pytest
 from kubeboot.actions.machine import affiliation, endpoint_check
 from kubeboot.artifacts.cache import Cache
 from kubeboot.artifacts.http import HttpClient
+from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.host import SshHost
+from kubeboot.host.ssh.login import Login
 from tests.cli.actions import Actions, replaced
 from tests.fakes import downloads, fleet
 from tests.fakes import sshd as servers
@@ -34,7 +36,7 @@ def sshd(tmp_path: Path) -> Iterator[Sshd]:
 def remote(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SshHost]:
     """Provide a host behind a real sshd, shared by all tests of a module."""
     with servers.running(tmp_path_factory.mktemp("sshd")) as sshd:
-        host = SshHost.from_ssh_config(sshd.ssh_config, sshd.name)
+        host = SshHost(Connection(Login(sshd.name, sshd.ssh_config)))
         yield host
         host.close()
 

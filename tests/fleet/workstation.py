@@ -14,7 +14,9 @@ from kubeboot.engine import journal
 from kubeboot.fleet.access import locks
 from kubeboot.fleet.access.connected import ConnectedMachine
 from kubeboot.host.model import Facts
+from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.host import SshHost
+from kubeboot.host.ssh.login import Login
 from kubeboot.inventory.model import Machine
 
 
@@ -22,7 +24,7 @@ def main(config: str, name: str, wrong_by: str, lock: str) -> None:
     real = time.time
     time.time = lambda: real() + float(wrong_by)
     journal.LOCK = lock  # the machine is this host, whose real lock a test must not touch
-    host = SshHost.from_ssh_config(Path(config).read_text(), name)
+    host = SshHost(Connection(Login(name, Path(config).read_text())))
     lead = ConnectedMachine(Machine(name, frozenset({"control_plane"})), host, Facts(name))
     for _ in sys.stdin:
         try:

@@ -17,7 +17,9 @@ from kubeboot.host.commands import sh
 from kubeboot.host.local import LocalHost
 from kubeboot.host.shell import read
 from kubeboot.host.ssh.batch import BatchView
+from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.host import SshHost
+from kubeboot.host.ssh.login import Login
 from tests.fakes import sshd as servers
 
 pytestmark = pytest.mark.ssh
@@ -37,7 +39,7 @@ def host(
         yield LocalHost("machine")
         return
     with servers.running(tmp_path / "sshd") as server:
-        ssh = SshHost.from_ssh_config(server.ssh_config, server.name)
+        ssh = SshHost(Connection(Login(server.name, server.ssh_config)))
         yield ssh
         ssh.close()
 

@@ -11,8 +11,9 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from kubeboot import errors
+from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.host import SshHost
-from kubeboot.host.ssh.login import Deadlines
+from kubeboot.host.ssh.login import Deadlines, Login
 from lablib import tools
 from lablib.machine_state import PLAIN, Lab
 from lablib.progress import say
@@ -45,8 +46,9 @@ def connect(lab: Lab, machine: str) -> SshHost:
     if not lab.ssh_config.exists():
         hint = f"vagrant/lab up --name {lab.name}"
         raise errors.Unreachable(f"the lab `{lab.name}` has never been started", hint=hint)
-    patience = PATIENT if lab.provider == "qemu" or lab.emulated else None
-    return SshHost.from_ssh_config(lab.ssh_config, machine, deadlines=patience)
+    patience = PATIENT if lab.provider == "qemu" or lab.emulated else Deadlines()
+    config = lab.ssh_config.read_text(encoding="utf-8")
+    return SshHost(Connection(Login(machine, config, deadlines=patience)))
 
 
 def vagrant(lab: Lab, *argv: str) -> str:

@@ -9,7 +9,6 @@ import secrets
 import socket
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from pathlib import Path
 from typing import Any, TypeVar
 
 import paramiko
@@ -34,8 +33,6 @@ from kubeboot.host.ssh import directories, many
 from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.directories import Directories
 from kubeboot.host.ssh.exec import RemoteProcess
-from kubeboot.host.ssh.host_keys import HostKeys
-from kubeboot.host.ssh.login import Deadlines, Login
 from kubeboot.host.ssh.transport import CONNECTION_ERRORS
 from kubeboot.host.transfer import AssembledOnMachine, DownloadedFile, partial_name
 
@@ -137,19 +134,6 @@ class SshHost(SshView, CommandTarget):
         self._locks: dict[str, RemoteLock] = {}
         self._mark = secrets.token_hex(8)
         self._file_fallback = FileFallback()
-
-    @classmethod
-    def from_ssh_config(
-        cls,
-        config: Path | str,
-        name: str,
-        host_keys: HostKeys | None = None,
-        deadlines: Deadlines | None = None,
-    ) -> SshHost:
-        """From an ssh_config (a file or its text) that describes `name`, as `vagrant ssh-config` does."""
-        text = config.read_text(encoding="utf-8") if isinstance(config, Path) else config
-        login = Login(name, text, host_keys=host_keys, deadlines=deadlines or Deadlines())
-        return cls(Connection(login))
 
     def close(self) -> None:
         """Close the connection."""

@@ -13,7 +13,9 @@ from pathlib import Path
 
 from lablib import machine_egress, machine_labs, machine_state
 
+from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.host import SshHost
+from kubeboot.host.ssh.login import Login
 from tests.e2e.support.harness import LAB, Done, Lab, Machine, eventually
 from tests.e2e.support.kube import configmaps, kubectl
 from tests.e2e.support.power import answers, container
@@ -105,7 +107,7 @@ class Site:
     def _reconnect(self, name: str, address: str) -> None:
         self[name].host.close()
         config = machine_state.require(self.lab.name).ssh_config.read_text()
-        host = SshHost.from_ssh_config(f"Host {name}\n  HostName {address}\n{config}", name)
+        host = SshHost(Connection(Login(name, f"Host {name}\n  HostName {address}\n{config}")))
         moved = dataclasses.replace(self[name], address=address, host=host)
         self.lab = Lab(self.lab.name, tuple(moved if m.name == name else m for m in self.lab.machines))
         eventually(f"SSH at {address}", 120, lambda: answers(moved))
