@@ -289,6 +289,14 @@ class Step:
         raise NotImplementedError(f"{self.id} does not implement read() for {key.name}")
 
 
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class CheckOnly(Step):
+    """A step whose check either passes, or keeps the steps that require it from running."""
+
+    def apply(self, target: Target, values: Values) -> None:
+        """Do nothing: the check never reports a drift."""
+
+
 def effective_impact(step: Step, drift: Drift | None) -> str:
     """Return how running a step disrupts its machine. A change that no process notices has no impact."""
     if drift is None:

@@ -9,7 +9,7 @@ import dataclasses
 import re
 from collections.abc import Iterable, Mapping, Sequence
 
-from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.step import Blocked, Check, CheckOnly, Drift, Ok, Step, Target, View
 from kubeboot.engine.undo import RemovePath, RemoveTree, RestoreSysctl, Undo, Unmount
 from kubeboot.engine.values import Values
 from kubeboot.host import distributions
@@ -39,7 +39,7 @@ _RULES = ((9, _TO_PROXY_TABLE), (10, 2005), (_LOCAL_PRIORITY, _LOCAL_TABLE))
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class RecordState(Step):
+class RecordState(CheckOnly):
     """The journal has what the agent will change. It also tells a reset that the machine runs Cilium."""
 
     def check(self, view: View, values: Values) -> Check:
@@ -54,9 +54,6 @@ class RecordState(Step):
             *(() if view.host.stat(_IPTABLES_LOCK) else (RemovePath(_IPTABLES_LOCK),)),
             RemoveTree(_RUN_DIR),
         )
-
-    def apply(self, target: Target, values: Values) -> None:
-        """Do nothing: the check always passes."""
 
 
 def record_step(host: str) -> Step:

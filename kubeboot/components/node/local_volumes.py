@@ -8,14 +8,14 @@ from collections.abc import Sequence
 from kubeboot.components.node import placement
 from kubeboot.components.node.drain import kubelet_reports
 from kubeboot.components.workloads.places import read_volume_terms
-from kubeboot.engine.step import Blocked, Check, Ok, Step, Target, View
+from kubeboot.engine.step import Blocked, Check, CheckOnly, Ok, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects.names import shortened
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class RequireNoLocalVolumes(Step):
+class RequireNoLocalVolumes(CheckOnly):
     """No claim is bound to a volume that only this Node can mount. An unreachable Node is not checked."""
 
     node: str
@@ -33,9 +33,6 @@ class RequireNoLocalVolumes(Step):
             "the drain",
             "KB_LOCAL_VOLUMES",
         )
-
-    def apply(self, target: Target, values: Values) -> None:
-        """Do nothing: the check either blocks or passes."""
 
 
 def claims_on(api: ApiView, node: str) -> Sequence[str]:

@@ -12,7 +12,7 @@ from kubeboot.components.optional_addons.dependencies import Kind
 from kubeboot.components.optional_addons.handover import Handover
 from kubeboot.components.optional_addons.objects import WORKLOADS
 from kubeboot.components.optional_addons.ownership import has_label
-from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.step import Blocked, Check, CheckOnly, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients import built_in_kinds, kinds
@@ -31,7 +31,7 @@ _DRY_RUN_NAME = "kubeboot-trial"
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class RequireApplicable(ApiStep):
+class RequireApplicable(ApiStep, CheckOnly):
     """Checks that the addon replaces no user-managed object, and that the API server accepts its objects."""
 
     addon: str
@@ -114,9 +114,6 @@ class RequireApplicable(ApiStep):
             )
         reason = _reason(obj, error.message)
         return Blocked(f"{key} of {self.addon} cannot be applied: {reason}", hint, "KB_ADDON")
-
-    def apply(self, target: Target, values: Values) -> None:
-        """Do nothing. This step is only a check that keeps the addon's other steps from running."""
 
 
 def _find_resource(api: ApiView, kind: Kind) -> Object | None:

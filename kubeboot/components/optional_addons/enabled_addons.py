@@ -33,7 +33,7 @@ from kubeboot.components.upgrade.held_pods import ReplaceHeldPods
 from kubeboot.config import addons, url_credentials
 from kubeboot.config.addons import ENABLED, Addon
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.step import CLUSTER, Blocked, Check, Drift, Ok, Step, StepRef, Target, View
+from kubeboot.engine.step import CLUSTER, Blocked, Check, CheckOnly, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiError, ApiView, Object
 from kubeboot.kube.objects import object_status
@@ -450,7 +450,7 @@ def _with_objects(record: Record, more: Iterable[ObjectKey]) -> Record:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class RequireImages(ApiStep):
+class RequireImages(ApiStep, CheckOnly):
     """Checks that every Node of an offline cluster has the addon's images, or gets them in this run.
 
     `given`: the images of the run's source. `receivers`: the Nodes that get them; None means all Nodes.
@@ -486,6 +486,3 @@ class RequireImages(ApiStep):
             if object_status.is_ready(node) and 0 < len(reported) < _MAX_REPORTED_IMAGES:
                 present = {alias for image in reported for alias in image.get("names") or ()}
                 yield name, tuple(image for image in needed if image not in present)
-
-    def apply(self, target: Target, values: Values) -> None:
-        """Do nothing. This step is only a check that keeps the addon's other steps from running."""

@@ -12,7 +12,7 @@ from typing import ClassVar
 
 from kubeboot.config.addons import MANAGED, Addon, removal_hint
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.step import CLUSTER, Blocked, Check, Drift, Ok, Step, StepRef, Target, View
+from kubeboot.engine.step import CLUSTER, Blocked, Check, CheckOnly, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.records import addon_records
@@ -50,7 +50,7 @@ def removal_guard(spec: ClusterSpec, addon: str, group: str, requires: Iterable[
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class _RequireManaged(ApiStep):
+class _RequireManaged(ApiStep, CheckOnly):
     addon: str
 
     def _check(self, view: View) -> Check:
@@ -58,9 +58,6 @@ class _RequireManaged(ApiStep):
             return Ok()
         message = f"{self.addon} is handed over, so kubeboot does not remove it"
         return Blocked(message, removal_hint(self.addon), "KB_ADDON")
-
-    def apply(self, target: Target, values: Values) -> None:
-        """Do nothing. This step is only a check that keeps the removal from running."""
 
 
 def _is_installed(api: ApiView, addon: str) -> bool:

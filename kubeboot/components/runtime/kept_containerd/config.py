@@ -11,7 +11,7 @@ from typing import Any
 
 from kubeboot.components.runtime.kept_containerd import unit
 from kubeboot.config import derived
-from kubeboot.engine.step import Blocked, Check, Ok, Step, Target, View
+from kubeboot.engine.step import Blocked, Check, CheckOnly, Ok, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed, HostView
 
@@ -84,7 +84,7 @@ def _runtimes(settings: Settings) -> set[str]:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class RequireReadableConfig(Step):
+class RequireReadableConfig(CheckOnly):
     """The new containerd, of which `executable` is a copy, reads the file and finds the same runtimes."""
 
     executable: str
@@ -110,6 +110,3 @@ class RequireReadableConfig(Step):
                 f"the new containerd ignores these runtimes in {found.config}: {lost}", hint, "KB_UPGRADE"
             )
         return Ok()
-
-    def apply(self, target: Target, values: Values) -> None:
-        """There is nothing to change."""
