@@ -278,9 +278,7 @@ def _chunks(answer: httpcore2.Response) -> Iterator[bytes]:
             raise DownloadError("stopped responding", retryable=True, may_last=True) from None
 
 
-def _require_rate(
-    chunks: Iterator[bytes], seconds: float, clock: Callable[[], float] = time.monotonic
-) -> Iterator[bytes]:
+def _require_rate(chunks: Iterator[bytes], seconds: float) -> Iterator[bytes]:
     """Fail when the rate stays below MIN_RATE for `seconds`. Time spent by the consumer does not count."""
     waited, received = 0.0, 0
     while True:
@@ -288,11 +286,11 @@ def _require_rate(
             if received < MIN_RATE * waited:
                 raise TooSlow(f"sent {received} bytes in {waited:.0f} s", retryable=True)
             waited, received = 0.0, 0
-        began = clock()
+        began = time.monotonic()
         chunk = next(chunks, None)
         if chunk is None:
             return
-        waited, received = waited + clock() - began, received + len(chunk)
+        waited, received = waited + time.monotonic() - began, received + len(chunk)
         yield chunk
 
 

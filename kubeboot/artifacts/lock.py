@@ -23,7 +23,7 @@ HEADER = """\
 """
 LOCK_TIMEOUT = 3.0
 """Seconds to wait for another run that writes the file."""
-_HEX = re.compile(r"^[0-9a-f]{64}\Z")
+SHA256 = re.compile(r"^[0-9a-f]{64}\Z")
 _UNREADABLE = (KeyError, TypeError, ValueError, AttributeError)
 
 
@@ -120,7 +120,7 @@ def parse(data: Mapping[str, Any]) -> LockData:
 
 def _parse_entry(data: Mapping[str, Any], key: str) -> Entry:
     sha256, size = data[key].removeprefix("sha256:"), data.get("size", 0)
-    if not _HEX.match(sha256) or not isinstance(size, int) or size < 0:
+    if not SHA256.match(sha256) or not isinstance(size, int) or size < 0:
         raise ValueError(f"{data} has no valid {key} and size")
     members, reported = (
         {name: _parse_entry(member, "sha256") for name, member in data.get(section, {}).items()}

@@ -5,7 +5,6 @@ from __future__ import annotations
 import dataclasses
 import functools
 import posixpath
-import re
 import threading
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -25,7 +24,7 @@ from kubeboot.artifacts.download import (
     unavailable,
 )
 from kubeboot.artifacts.http import DownloadError, HttpClient, invalid_artifact
-from kubeboot.artifacts.lock import INDEX, Entry, LockData, UserLock
+from kubeboot.artifacts.lock import INDEX, SHA256, Entry, LockData, UserLock
 from kubeboot.artifacts.mirrors import Mirrors
 from kubeboot.artifacts.registry import Credentials, Registries
 from kubeboot.artifacts.releases import Release
@@ -344,8 +343,6 @@ def _is_incomplete(entry: Entry | None, members: Sequence[str]) -> bool:
 
 # Published checksum files, in several formats.
 
-_HEX = re.compile(r"^[0-9a-f]{64}\Z")
-
 
 def published_sum(text: str, url: str) -> str | None:
     """A file's checksum: the only word of the text, or the word before the file's name; None without one."""
@@ -355,7 +352,7 @@ def published_sum(text: str, url: str) -> str | None:
     pairs = (words for words in lines if len(words) == 2)
     matching = (words[0] for words in pairs if posixpath.basename(words[1].lstrip("*")) == name)
     checksum = lines[0][0] if is_single_word else next(matching, "")
-    return checksum.lower() if _HEX.match(checksum.lower()) else None
+    return checksum.lower() if SHA256.match(checksum.lower()) else None
 
 
 def chart_sum(index: bytes, url: str) -> str:
@@ -373,7 +370,7 @@ def chart_sum(index: bytes, url: str) -> str:
         raise DownloadError("is not the index of a chart repository")
     if (digest := digests.get(posixpath.basename(url))) is None:
         raise http.NotPublished("does not list this version")
-    if not _HEX.match(digest):
+    if not SHA256.match(digest):
         raise DownloadError("does not list a checksum for the file")
     return digest
 

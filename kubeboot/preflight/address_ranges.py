@@ -9,7 +9,7 @@ from collections.abc import Iterable
 
 from kubeboot.components.network import coredns, flannel_backends, providers
 from kubeboot.components.node import kernel
-from kubeboot.config import node_cidrs
+from kubeboot.config import node_cidrs, syntax
 from kubeboot.config.existing_cluster import RECREATE
 from kubeboot.config.rules.networking import MAX_NODE_BITS
 from kubeboot.host.routes import read_routes
@@ -187,10 +187,8 @@ def _subnets(context: PreflightContext) -> list[tuple[str, Network]]:
 
 
 def _contains(subnet: Network, address: str) -> bool:
-    try:
-        return ipaddress.ip_address(address.split("%")[0]) in subnet
-    except ValueError:
-        return False
+    ip = syntax.parse_ip(address.split("%")[0])
+    return ip is not None and ip in subnet
 
 
 def _has_fixed_subnets(context: PreflightContext) -> bool:

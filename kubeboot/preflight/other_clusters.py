@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 from kubeboot import render
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.network import docker_forwarding, other_pod_network, providers
+from kubeboot.components.network.cni_config import SUBNET_FILE
 from kubeboot.components.node.cleanup import NFT_TABLES
 from kubeboot.components.rotation import rotation_steps
 from kubeboot.config import containerd, cri
@@ -223,7 +224,6 @@ FILES = (
 _LINKS = re.compile(rf"cni0|flannel[.-].+|kube-ipvs0|nodelocaldns|tunl0|{other_pod_network.LINKS.pattern}")
 CNI_DIR = "/etc/cni/net.d"
 CNI_STATES = ("/var/lib/cni/networks", "/var/lib/cni/flannel", "/var/lib/cni/results", "/var/lib/cni/cache")
-SUBNET_FILE = "/run/flannel/subnet.env"
 COMPONENT_CHAINS = ("KUBE-", "KUBE_")
 """The chain prefixes of kube-proxy and the kubelet."""
 CHAINS = ("KUBE-", "CNI-", "FLANNEL-", *other_pod_network.CHAINS, "KUBE_", "FLANNEL_")

@@ -94,7 +94,7 @@ class EnsureKeyPair(Step):
         key = load_key(private)
         if key is None:
             return self._no_key(private, public)
-        if public is None or not _can_read(pem.public_keys, public):
+        if public is None or not can_read(pem.public_keys, public):
             return Drift(f"create {self.files.certificate}")
         if not pem.has_public_key(public, key):
             return blocked_until_restored(f"{self.files.certificate} is not the public key of sa.key")
@@ -108,13 +108,13 @@ class EnsureKeyPair(Step):
         return Drift(f"create {self.files.key} and {self.files.certificate}")
 
     def undo(self, view: View) -> Sequence[Undo]:
-        if _can_read(pem.public_keys, view.host.read(self.files.certificate)):
+        if can_read(pem.public_keys, view.host.read(self.files.certificate)):
             return self.files.undo_modes(view)
         return (*self.files.undo_key(view), *files.undo_path(view, self.files.certificate))
 
     def apply(self, target: Target, values: Values) -> None:
         key = ensure_key(target, self.files.key, self.algorithm)
-        if not _can_read(pem.public_keys, target.host.read(self.files.certificate)):
+        if not can_read(pem.public_keys, target.host.read(self.files.certificate)):
             target.host.write(self.files.certificate, pem.encode_public_key(key.public_key()), KEY_MODE)
         self.files.fix_permissions(target)
 
@@ -263,12 +263,12 @@ class PairFiles:
         return undo_mode(view, self.key, KEY_MODE)
 
 
-def pair_files(file: str, directory: str = PKI_DIR) -> PairFiles:
+def pair_files(file: str) -> PairFiles:
     """Return the paths for a row of pki.profiles."""
-    return PairFiles(f"{directory}/{file}.crt", f"{directory}/{file}.key")
+    return PairFiles(f"{PKI_DIR}/{file}.crt", f"{PKI_DIR}/{file}.key")
 
 
-def _can_read(parse: Callable[[bytes], Sequence[object]], data: bytes | None) -> bool:
+def can_read(parse: Callable[[bytes], object], data: bytes | None) -> bool:
     """Return whether a file has valid content. A power loss can leave it empty."""
     try:
         return bool(parse(data or b""))
@@ -388,7 +388,7 @@ class EnsureAuthority(Step):
         renewed = self._sign(usable_private_key) if usable_private_key else b""
         for leaf in self.leaves:
             signed = view.host.read(leaf.certificate)
-            if _can_read(pem.certificates, signed) and not inspect.is_issued_by(signed or b"", renewed):
+            if can_read(pem.certificates, signed) and not inspect.is_issued_by(signed or b"", renewed):
                 return blocked_until_restored(
                     f"{self.files.certificate}, which signed {leaf.name}, is missing or damaged"
                 )
@@ -397,7 +397,7 @@ class EnsureAuthority(Step):
     def _certificate(self, view: View) -> bytes | None:
         """Return the CA certificate, or None if the file is missing or damaged."""
         data = view.host.read(self.files.certificate)
-        return data if _can_read(pem.certificates, data) else None
+        return data if can_read(pem.certificates, data) else None
 
     def undo(self, view: View) -> Sequence[Undo]:
         certificate = self._certificate(view)
@@ -442,7 +442,7 @@ class EnsureCaCertificate(files.FileStep):
     def check(self, view: View, values: Values) -> Check:
         data = view.host.read(self.path)
         name = posixpath.basename(self.path)
-        if data is None or not _can_read(pem.certificates, data):
+        if data is None or not can_read(pem.certificates, data):
             return Drift(f"create {self.path}")
         present, expected = set(pem.certificates(data)), set(pem.certificates(self.data))
         if present.isdisjoint(expected):

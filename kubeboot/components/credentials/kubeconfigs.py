@@ -180,17 +180,15 @@ def init_steps(
     return (*clients, kubelet, _kubelet_certificate(spec, node, clock))
 
 
-def join_steps(
-    spec: ClusterSpec, node: NodeSettings, control_plane: str, clock: build.Clock = build.utc_now
-) -> tuple[Step, ...]:
+def join_steps(spec: ClusterSpec, node: NodeSettings, control_plane: str) -> tuple[Step, ...]:
     """Return the kubeconfig steps for a joining control plane, which gets no super-admin.conf.
 
     The kubelet starts long before this machine's API server, so it connects through haproxy to the others.
     """
-    all_steps = _client_steps(spec, node, control_plane, clock)
+    all_steps = _client_steps(spec, node, control_plane, build.utc_now)
     clients = (step for step in all_steps if step.id != "kubeconfig/super-admin")
     kubelet = kubelet_kubeconfig.step(spec, node, _kubelet_servers(spec, node)[::-1])
-    return (*clients, kubelet, _kubelet_certificate(spec, node, clock))
+    return (*clients, kubelet, _kubelet_certificate(spec, node, build.utc_now))
 
 
 def super_admin_step(spec: ClusterSpec, node: NodeSettings, control_plane: str) -> Step:

@@ -5,11 +5,11 @@ from __future__ import annotations
 import base64
 import dataclasses
 import secrets
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from kubeboot import errors, render
 from kubeboot.components.credentials import certificates
-from kubeboot.components.credentials.certificates import PairFiles
+from kubeboot.components.credentials.certificates import PairFiles, can_read
 from kubeboot.config import derived
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -120,7 +120,7 @@ def is_pair(public: bytes, key: bytes) -> bool:
 
 
 def _has_public_key(public: bytes, key: bytes) -> bool:
-    is_readable = _readable(pem.public_keys, public) and _readable(pem.private_key, key)
+    is_readable = can_read(pem.public_keys, public) and can_read(pem.private_key, key)
     return is_readable and pem.has_public_key(public, pem.private_key(key))
 
 
@@ -133,17 +133,9 @@ def _matches(certificate: bytes, key: bytes) -> bool:
 
 def unreadable_half(pair: build.KeyPair) -> str | None:
     """Return the extension of the damaged file of a pair (`crt` or `key`), or None if both are readable."""
-    if not _readable(pem.certificates, pair.certificate):
+    if not can_read(pem.certificates, pair.certificate):
         return "crt"
-    return None if _readable(pem.private_key, pair.key) else "key"
-
-
-def _readable(read: Callable[[bytes], object], data: bytes) -> bool:
-    try:
-        read(data)
-    except ValueError:
-        return False
-    return True
+    return None if can_read(pem.private_key, pair.key) else "key"
 
 
 # The key with which API servers encrypt Secrets in etcd. It is created once, for all control planes.

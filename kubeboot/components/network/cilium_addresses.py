@@ -22,13 +22,10 @@ _STOP_SECONDS = 30.0
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class RestartOutdated(Step):
+class RestartOutdated(objects.ApiStep):
     """The agent announces no address that the machine has lost, and gives pods those of the Node's CIDR."""
 
     impact: Impact = Impact.RESTART
-
-    def check(self, view: View, values: Values) -> Check:
-        return objects.check_api(view, lambda: self._check(view))
 
     def _check(self, view: View) -> Check:
         if address := self._foreign_router(view):

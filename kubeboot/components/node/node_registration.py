@@ -37,7 +37,7 @@ Taint = tuple[str, str, str]
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class MarkNode(Step):
+class MarkNode(objects.ApiStep):
     """A Node has these labels and taints. Other taints are kept, except an unwanted control plane taint.
 
     `keeps_taints`: once the Node has its labels, all taints stay as they are. `former_taints` are from an
@@ -52,9 +52,6 @@ class MarkNode(Step):
     former_taints: tuple[Taint, ...] = ()
     unwanted_labels: tuple[str, ...] = ()
     initial_labels: tuple[tuple[str, str], ...] = ()
-
-    def check(self, view: View, values: Values) -> Check:
-        return objects.check_api(view, lambda: self._check(view))
 
     def _check(self, view: View) -> Check:
         node = view.api.get("v1", "Node", self.node)
@@ -238,12 +235,10 @@ def restored_steps(spec: ClusterSpec, node: NodeSettings, requires: Iterable[Ste
             yield ready if step.id == ready.id else step
 
 
-def worker_steps(
-    spec: ClusterSpec, node: NodeSettings, requires: Iterable[StepRef] = ("kubelet/service",)
-) -> tuple[Step, ...]:
+def worker_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     """Return a worker's steps. Its kubelet registers the labels and taints, because a join token cannot."""
     return (
-        _wait_for_registration(spec, node, requires),
+        _wait_for_registration(spec, node, ("kubelet/service",)),
         _wait_until_ready(spec, node),
         *providers.of(spec).node_steps(node),
         *coredns_resolver.steps(spec, node),

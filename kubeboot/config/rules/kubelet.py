@@ -189,21 +189,21 @@ _RULES = (
 )  # fmt: skip
 
 
-def _is_percentage(text: str, low: float) -> bool:
+def _is_percentage(text: str) -> bool:
     try:
-        return low <= float(text.removesuffix("%")) <= 100
+        return 0 <= float(text.removesuffix("%")) <= 100
     except ValueError:
         return False
 
 
 def _is_threshold(text: str) -> bool:
     if text.endswith("%"):
-        return _is_percentage(text, 0)
+        return _is_percentage(text)
     return (syntax.parse_quantity(text) or 0) > 0
 
 
 def _is_reclaim(text: str) -> bool:
-    return _is_percentage(text, 0) and text != "0%" if text.endswith("%") else _is_amount(text)
+    return _is_percentage(text) and text != "0%" if text.endswith("%") else _is_amount(text)
 
 
 def _is_amount(text: str) -> bool:
@@ -224,7 +224,7 @@ _ENTRIES: Mapping[str, tuple[Collection[str], Callable[[str], bool], str]] = {
     "evictionSoftGracePeriod": (_SIGNALS, _is_period, "a duration like 1m30s"),
     "kubeReserved": (_RESERVABLE, _is_amount, "a quantity like 200m or 512Mi"),
     "systemReserved": (_RESERVABLE, _is_amount, "a quantity like 200m or 512Mi"),
-    "qosReserved": (("memory",), lambda text: text.endswith("%") and _is_percentage(text, 0), "a percentage"),
+    "qosReserved": (("memory",), lambda text: text.endswith("%") and _is_percentage(text), "a percentage"),
 }
 """For each mapping: its keys, the condition for a value, and the condition in words."""
 
