@@ -6,7 +6,7 @@ defaults are set when a cluster is created, and are then stored with it.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from typing import TypeVar
 
 from kubeboot import errors
@@ -17,19 +17,6 @@ from kubeboot.config.spec import ClusterSpec, Model
 M = TypeVar("M", bound=Model)
 _SIGNING_ALGORITHM = "RSA-2048"
 """Some identity providers, such as Entra ID, reject tokens with an ECDSA signature."""
-DEFAULTS: Mapping[str, object] = {
-    "ClusterSpec.profile": NEW_CLUSTER_PROFILE,
-    "ClusterSpec.saveMemory": True,
-    "ClusterSpec.tuneResources": True,
-    "ClusterSpec.compatibility": True,
-    "Networking.restrictPorts": True,
-    "Networking.restrictMetrics": True,
-    "Certificates.serviceAccountAlgorithm": _SIGNING_ALGORITHM,
-    "Artifacts.delivery": "auto",
-    "ApiServer.encryptSecrets": True,
-    "ApiServer.verifyKubelets": True,
-}
-"""The defaults for new clusters by model and field, for the reference documentation."""
 
 
 def with_defaults(spec: ClusterSpec, skipped: Collection[str] = ()) -> ClusterSpec:

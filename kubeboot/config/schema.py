@@ -92,10 +92,14 @@ def _allow_null(shape: dict[str, Any]) -> None:
 
 
 def _describe(model: str, properties: dict[str, Any]) -> None:
+    """Add each field's description, and its default in a new cluster where that is not the model's."""
+    spec = new_cluster.with_defaults(ClusterSpec())
+    sections = (each for each in (spec, *dict(spec).values()) if type(each).__name__ == model)
+    defaults = next((each.model_dump(by_alias=True, exclude_unset=True) for each in sections), {})
     for field, shape in properties.items():
         shape["description"] = describe_field(model, field)
-        if f"{model}.{field}" in new_cluster.DEFAULTS:
-            shape["default"] = new_cluster.DEFAULTS[f"{model}.{field}"]
+        if field in defaults and "$ref" not in shape:
+            shape["default"] = defaults[field]
 
 
 # Descriptions of all fields, for the JSON Schema and the reference.

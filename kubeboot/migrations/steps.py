@@ -104,6 +104,8 @@ _OF_MACHINES: tuple[tuple[int, Callable[[Plan, Machine], Plan]], ...] = (
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RecordMachineFormat(Step):
+    """The journal has the current format."""
+
     def check(self, view: View, values: Values) -> Check:
         number = journal.read_format(view.host)
         summary = f"raise the format of {journal.PATH} from {number} to {formats.CURRENT}"
@@ -115,15 +117,14 @@ class RecordMachineFormat(Step):
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class RecordClusterFormat(objects.ApiStep):
-    """Patches the format into ConfigMap kubeboot-config, where applying the settings does not remove it."""
+    """ConfigMap kubeboot-config has the current format."""
 
     def _check(self, view: View) -> Check:
         summary = f"record format {formats.CURRENT} in ConfigMap {KUBE_SYSTEM}/{configmaps.KUBEBOOT}"
         return Ok() if cluster.read_format(view.api) == formats.CURRENT else Drift(summary)
 
     def apply(self, target: Target, values: Values) -> None:
-        patch = {"metadata": {"annotations": dict(formats.ANNOTATIONS)}}
-        target.api.patch_merge("v1", "ConfigMap", configmaps.KUBEBOOT, patch, KUBE_SYSTEM)
+        configmaps.annotate_settings(target.api, formats.ANNOTATIONS)
 
 
 def add_to(plan: Plan, machine: Machine, cluster_format: int | None = formats.CURRENT) -> Plan:

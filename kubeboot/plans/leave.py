@@ -18,7 +18,7 @@ from kubeboot.components.workloads.turns import Turn
 from kubeboot.config import syntax
 from kubeboot.engine import journal
 from kubeboot.engine.plan import Plan
-from kubeboot.engine.step import CLUSTER, Blocked, Check, Ok, Step, StepRef, Target, View
+from kubeboot.engine.step import CLUSTER, Blocked, Check, CheckOnly, Ok, Step, StepRef, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.objects.machine_identity import MachineIdentity
@@ -66,7 +66,7 @@ class Draining:
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class RequireReplacements(Step):
+class RequireReplacements(CheckOnly):
     """The replacements of the pods that a drain evicts can be created and started."""
 
     node: str
@@ -85,21 +85,15 @@ class RequireReplacements(Step):
             errors.PreflightFailed.reason,
         )
 
-    def apply(self, target: Target, values: Values) -> None:
-        """Do nothing: the check either blocks or passes."""
-
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
-class CannotLeaveEtcd(Step):
+class CannotLeaveEtcd(CheckOnly):
     """Takes the place of the steps that leave a cluster whose etcd is known to accept no change."""
 
     obstacle: Blocked
 
     def check(self, view: View, values: Values) -> Check:
         return self.obstacle
-
-    def apply(self, target: Target, values: Values) -> None:
-        """Do nothing: the check always blocks."""
 
 
 def leave_steps(prefix: str, leaving: LeavingMachine) -> tuple[Step, ...]:

@@ -6,7 +6,6 @@ import dataclasses
 
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.objects import configmaps
 from kubeboot.kube.records.change_record import ChangeRecord
 
@@ -22,5 +21,4 @@ class RecordChange(Step):
         return Ok() if is_recorded else Drift(f"record {self.record.sentence}")
 
     def apply(self, target: Target, values: Values) -> None:
-        patch = {"metadata": {"annotations": {self.record.ANNOTATION: self.record.encode()}}}
-        target.api.patch_merge("v1", "ConfigMap", configmaps.KUBEBOOT, patch, KUBE_SYSTEM)
+        configmaps.annotate_settings(target.api, {self.record.ANNOTATION: self.record.encode()})

@@ -68,7 +68,7 @@ def choose(host: HostView, published: str = "", *, saved: str | None = None) -> 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class PublishIdentity(objects.ApiStep):
-    """Patches the ID into ConfigMap kubeboot-config, where applying the settings does not remove it."""
+    """ConfigMap kubeboot-config has the ID."""
 
     cluster_id: str
 
@@ -77,8 +77,7 @@ class PublishIdentity(objects.ApiStep):
         return Ok() if cluster.read_identity(view.api) == self.cluster_id else drift
 
     def apply(self, target: Target, values: Values) -> None:
-        patch = {"metadata": {"annotations": {cluster.IDENTITY_ANNOTATION: self.cluster_id}}}
-        target.api.patch_merge("v1", "ConfigMap", configmaps.KUBEBOOT, patch, KUBE_SYSTEM)
+        configmaps.annotate_settings(target.api, {cluster.IDENTITY_ANNOTATION: self.cluster_id})
 
 
 @dataclasses.dataclass(frozen=True, kw_only=True)

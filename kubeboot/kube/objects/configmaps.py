@@ -10,7 +10,7 @@ from kubeboot import render
 from kubeboot.config import derived, own_address, versions
 from kubeboot.config.spec import API_VERSION, Artifacts, ClusterSpec, Component
 from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
-from kubeboot.kube.clients.api import FIELD_MANAGER, Object
+from kubeboot.kube.clients.api import FIELD_MANAGER, Api, Object
 from kubeboot.kube.objects.environment import without_values
 from kubeboot.paths import PKI_DIR
 from kubeboot.pki import kubeconfig
@@ -112,6 +112,13 @@ def kubeboot_config(spec: ClusterSpec, control_plane: str) -> Object:
         KUBEBOOT,
         KUBE_SYSTEM,
         {KUBEBOOT_KEY: render.dump(cluster_document(without_values(spec), control_plane))},
+    )
+
+
+def annotate_settings(api: Api, annotations: Mapping[str, str]) -> None:
+    """Patch annotations into ConfigMap kubeboot-config, where applying the settings does not remove them."""
+    api.patch_merge(
+        "v1", "ConfigMap", KUBEBOOT, {"metadata": {"annotations": dict(annotations)}}, KUBE_SYSTEM
     )
 
 

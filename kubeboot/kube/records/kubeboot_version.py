@@ -12,7 +12,7 @@ import kubeboot
 from kubeboot import unknown
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import Api
-from kubeboot.kube.objects.configmaps import KUBEBOOT
+from kubeboot.kube.objects.configmaps import KUBEBOOT, annotate_settings
 
 ANNOTATION = "kubeboot.io/last-changed-by-version"
 
@@ -29,5 +29,4 @@ def record(api: Api) -> None:
 def _annotate(api: Api) -> None:
     live = None if api.readiness_problem() else api.get("v1", "ConfigMap", KUBEBOOT, KUBE_SYSTEM)
     if live and (live["metadata"].get("annotations") or {}).get(ANNOTATION) != kubeboot.__version__:
-        patch = {"metadata": {"annotations": {ANNOTATION: kubeboot.__version__}}}
-        api.patch_merge("v1", "ConfigMap", KUBEBOOT, patch, KUBE_SYSTEM)
+        annotate_settings(api, {ANNOTATION: kubeboot.__version__})
