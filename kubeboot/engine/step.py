@@ -5,7 +5,16 @@ from __future__ import annotations
 import dataclasses
 import enum
 from collections.abc import Sequence
-from typing import Any, ClassVar, Literal, Protocol, TypeGuard, TypeVar, runtime_checkable
+from typing import (
+    Any,
+    ClassVar,
+    Literal,
+    Protocol,
+    TypeGuard,
+    TypeVar,
+    dataclass_transform,
+    runtime_checkable,
+)
 
 from kubeboot import errors
 from kubeboot.engine.undo import Undo
@@ -209,11 +218,13 @@ class Operation(Protocol):
         ...
 
 
+@dataclass_transform(frozen_default=True, kw_only_default=True, field_specifiers=(dataclasses.field,))
 @dataclasses.dataclass(frozen=True, kw_only=True)
 class Step:
     """One desired state on one machine. A step is safe to print: it holds no secrets or run-time values.
 
-    Subclasses implement `check` and `apply`, and `undo` if something on the machine changes.
+    Subclasses implement `check` and `apply`, and `undo` if something on the machine changes. Each is
+    a frozen dataclass with keyword-only fields, without a decorator of its own.
     """
 
     id: str
@@ -254,6 +265,10 @@ class Step:
     is_wait: ClassVar[bool] = False
     """Whether the check observes `settle`, so that a server that is still starting is no error."""
 
+    def __init_subclass__(cls) -> None:
+        super().__init_subclass__()
+        dataclasses.dataclass(frozen=True, kw_only=True)(cls)
+
     def needed_semaphores(self) -> frozenset[Semaphore]:
         """Return the semaphores that the step holds while it runs."""
         return self.semaphores
@@ -289,7 +304,6 @@ class Step:
         raise NotImplementedError(f"{self.id} does not implement read() for {key.name}")
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class CheckOnly(Step):
     """A step whose check either passes, or keeps the steps that require it from running."""
 

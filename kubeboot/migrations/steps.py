@@ -102,7 +102,6 @@ _OF_MACHINES: tuple[tuple[int, Callable[[Plan, Machine], Plan]], ...] = (
 """The format that each migration leads to, and the function that adds its steps to a plan."""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RecordMachineFormat(Step):
     """The journal has the current format."""
 
@@ -115,7 +114,6 @@ class RecordMachineFormat(Step):
         journal.record_format(target.host)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RecordClusterFormat(objects.ApiStep):
     """ConfigMap kubeboot-config has the current format."""
 

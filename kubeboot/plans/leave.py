@@ -65,7 +65,6 @@ class Draining:
     """False if the machine is known to run no containers once its kubelet is silent."""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RequireReplacements(CheckOnly):
     """The replacements of the pods that a drain evicts can be created and started."""
 
@@ -86,7 +85,6 @@ class RequireReplacements(CheckOnly):
         )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class CannotLeaveEtcd(CheckOnly):
     """Takes the place of the steps that leave a cluster whose etcd is known to accept no change."""
 

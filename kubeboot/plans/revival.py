@@ -227,7 +227,6 @@ def _adapted(steps: Iterable[Step], damage: Damage, *, rolls_back: bool) -> Iter
             yield api_server_pause.ResumeApiServer(id=_RESUME, title=title, on=step.on, requires=after)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class _Start(units.EnsureRunning):
     """Starts a unit whose files may just have been restored."""
 

@@ -44,7 +44,6 @@ _sha256 = functools.cache(cache.file_sha256)
 """Cached, because a fleet sends the same file to many machines."""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureBinary(Step):
     """An executable with the sha256 in the catalog."""
 
@@ -103,7 +102,6 @@ def has_newer(host: HostView, binary: Binary) -> bool:
     return any(each.fingerprint == installed for each in journal.read_written(host).get(binary.path, ()))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class ListImages(Step):
     """Lists the images in containerd for later steps; it changes nothing."""
 
@@ -116,7 +114,6 @@ class ListImages(Step):
         return frozenset(view.host.images())
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureImage(Step):
     """An image in containerd with the digest in the catalog."""
 
@@ -154,7 +151,6 @@ class EnsureImage(Step):
             target.host.import_images(self.source.image(self.image), (self.image.name,), self.pinned)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class UnpackDamagedImages(Step):
     """Repairs images whose unpacked files were damaged by a power loss.
 
@@ -212,7 +208,6 @@ INSTALLING = Semaphore("host", "binaries", capacity=2)
 """Two binaries at a time, so that containerd's, which most steps wait for, are installed first."""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class VerifySource(Step):
     """The files of the source match their checksums. `reset` removes the stamp with kubeboot's directory."""
 
@@ -293,7 +288,6 @@ BUNDLE_DIR = f"{journal.STATE_DIR}/bundles"
 SEND_STEP = "artifacts/bundle"
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureBundle(Step):
     """The bundle is on the machine. `reset` removes it with kubeboot's directory.
 

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.objects import configmaps
 from kubeboot.kube.records.change_record import ChangeRecord
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RecordChange(Step):
     """Records in the cluster that a change is in progress, or has finished."""
 

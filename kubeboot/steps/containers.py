@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.model import container_log
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveContainer(Step):
     """Removes a container, even one left by a killed run. Its main process must exit on SIGTERM."""
 

@@ -33,7 +33,6 @@ from kubeboot.steps import hidden_values
 from kubeboot.steps.units import FileReader
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class FileStep(Step):
     """A step that changes only the file `path`, so that restoring that file undoes it."""
 
@@ -43,7 +42,6 @@ class FileStep(Step):
         return undo_path(view, self.path)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureFile(Step):
     """A regular file with this content, mode and owner."""
 
@@ -115,7 +113,6 @@ def unified_diff(path: str, old: bytes, new: bytes) -> str | None:
     return "".join(line if line.endswith("\n") else line + "\n" for line in lines)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureDir(Step):
     """A directory with this mode and owner."""
 
@@ -151,7 +148,6 @@ class EnsureDir(Step):
         target.host.chmod(path, self.mode, self.owner)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureUnitFile(EnsureFile):
     """The file of a systemd unit. `reset` starts and enables a unit of that name that existed before.
 
@@ -273,7 +269,6 @@ STATES = frozenset({"cpu_manager_state", "memory_manager_state"})
 """These files always belong to kubeboot's kubelet: preflight refuses a machine that already has them."""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureDataDir(Step):
     """A directory that `reset` empties, whoever has filled it. Mode and owner are left to its writer.
 
@@ -305,7 +300,6 @@ class EnsureDataDir(Step):
         target.host.mkdir(self.path)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureDirectoryModes(Step):
     """The parent directories that kubeboot has created have the right mode.
 

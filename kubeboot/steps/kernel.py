@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Sequence
 
 from kubeboot.engine.step import Blocked, Check, Drift, Later, Ok, Step, Target, View
@@ -12,7 +11,6 @@ from kubeboot.host import api
 from kubeboot.steps.packages import Requirement
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureModule(Step):
     """A kernel module, loaded or built in. `reset` does not unload it: other software may use it."""
 
@@ -33,7 +31,6 @@ class EnsureModule(Step):
             raise
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureSysctl(Step):
     """The effective value of a sysctl."""
 

@@ -27,7 +27,6 @@ _MISSING = object()
 _SERVER_METADATA = ("managedFields", "resourceVersion", "generation", "creationTimestamp", "uid")
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureObject(Step):
     """An API object that has the fields of `obj`. Fields that others own are not changed."""
 
@@ -130,7 +129,6 @@ def check_api(view: View, check: Callable[[], Check]) -> Check:
     return Later("the API server", result.error) if isinstance(result, unknown.Unknown) else result
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class ApiStep(Step):
     """A step whose whole check reads from the API, under the rule of `check_api`."""
 
@@ -224,7 +222,6 @@ IP_ADDRESS = ("networking.k8s.io/v1", "IPAddress")
 _UNPROCESSABLE_ENTITY = 422
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureService(EnsureObject):
     """A Service whose cluster IP may still be reserved by an interrupted request.
 

@@ -79,7 +79,6 @@ class Requirement:
 CONTAINER_POLICY = Requirement(distributions.CONTAINER_POLICY, "policy")
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class InstallPackages(Step):
     """The machine meets these requirements. There is no undo: other software may come to use a package."""
 

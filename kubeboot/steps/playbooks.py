@@ -20,7 +20,6 @@ Play = Callable[[], None]
 """Runs the playbook; HookFailed has the message of the task that failed."""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class MachineHook(Step):
     """A playbook has run on this machine. `reset` removes the mark with kubeboot's directory."""
 
@@ -46,7 +45,6 @@ class MachineHook(Step):
         return posixpath.join(MARKS, self.hook)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class ClusterHook(EnsureObject):
     """A playbook has run for this cluster. Its mark is a ConfigMap."""
 

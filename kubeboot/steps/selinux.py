@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import ClassVar
 
 from kubeboot.engine import journal
@@ -14,7 +13,6 @@ from kubeboot.host.api import HostView
 _SHOWN = 3
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureLabels(Step):
     """Every path in the journal, and each of `directories`, has the label of SELinux's policy.
 

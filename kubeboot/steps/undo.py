@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import hashlib
 import re
 
@@ -35,7 +34,6 @@ _KERNEL_FILES = frozenset({"maps.debug", "progs.debug"})
 _UNIT_FILE = re.compile(rf"{units.UNIT_DIRECTORY}/([\w-]+\.(?:service|timer|path))")
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class UndoChange(Step):
     """Undoes one change from the journal."""
 

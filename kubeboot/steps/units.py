@@ -18,7 +18,6 @@ INPUTS_VARIABLE = "KUBEBOOT_INPUTS"
 _SEE_JOURNAL = "see `journalctl -u {}`, then run the same command again"
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureActive(Step):
     """An enabled and active unit without a process of its own: a timer, or a oneshot service."""
 
@@ -53,7 +52,6 @@ class EnsureActive(Step):
         target.host.restart(self.unit)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureEnabled(Step):
     """A unit that starts at boot. Enabling it reloads systemd early, before other steps need that."""
 
@@ -76,7 +74,6 @@ class EnsureEnabled(Step):
         target.host.enable(self.unit, *self.new_units)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureRunning(Step):
     """An active unit whose files are not managed by kubeboot. It is never restarted."""
 
@@ -89,7 +86,6 @@ class EnsureRunning(Step):
         target.host.start(self.unit)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureDisabled(Step):
     """A unit that is stopped and disabled. Its files are kept."""
 
@@ -109,7 +105,6 @@ class EnsureDisabled(Step):
         target.host.disable(self.unit)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RestartUnit(Step):
     """Reloads systemd and restarts the unit with its current files."""
 
@@ -168,7 +163,6 @@ class UnitReader:
         return unit.active == "active" and unit.environment.get(INPUTS_VARIABLE) == self.digest
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureUnit(Step):
     """An enabled and active unit whose process was started with the current inputs."""
 

@@ -17,7 +17,6 @@ from kubeboot.kube.objects.cluster import CONTROL_PLANE_LABEL
 from kubeboot.steps import restarts
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class Await(Step):
     """Waits for a condition and changes nothing."""
 

@@ -22,7 +22,6 @@ pytestmark = pytest.mark.sim
 def test_values_flow_from_producer_to_consumer() -> None:
     seen: list[str | None] = []
 
-    @dataclasses.dataclass(frozen=True, kw_only=True)
     class Taker(Step):
         def check(self, view: View, values: Values) -> Check:
             seen.append(values.get(COLOUR))
@@ -38,7 +37,6 @@ def test_concurrent_steps_never_exceed_their_semaphores_limit(room: int) -> None
     inside: list[str] = []
     most: list[int] = []
 
-    @dataclasses.dataclass(frozen=True, kw_only=True)
     class Alone(Put):
         def apply(self, target: Target, values: Values) -> None:
             inside.append(self.id)

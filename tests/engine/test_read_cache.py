@@ -38,7 +38,6 @@ class Asked(FakeHost):
         return super().read(path)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class Restores(Put):
     """A step whose undo reads the same file as its check."""
 
@@ -52,7 +51,6 @@ def test_reads_are_cached_until_the_step_writes() -> None:
     assert [entry for entry in host.asked if entry[0] == "/etc/a"] == [("/etc/a", 0), ("/etc/a", 1)]
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class Looks(Put):
     """A step that reads its file `times` times before it writes, and may lose the connection in between."""
 

@@ -62,7 +62,6 @@ def test_a_step_that_is_only_ordered_after_a_failed_step_still_runs() -> None:
     ]
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class Hangs(Says):
     """A step whose read of its machine always times out."""
 
@@ -178,7 +177,6 @@ def test_a_timeout_reports_the_last_observation_and_the_explanation() -> None:
     assert "look 1" in error.message and error.output == "it was never looked at thrice"
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class Restorable(Put):
     """A step whose undo restores a file that already existed."""
 
@@ -259,7 +257,6 @@ def test_stopping_finishes_running_steps_and_skips_the_rest() -> None:
     stop = threading.Event()
     host = FakeHost()
 
-    @dataclasses.dataclass(frozen=True, kw_only=True)
     class Stopper(Put):
         def apply(self, target: Target, values: Values) -> None:
             super().apply(target, values)
@@ -272,7 +269,6 @@ def test_stopping_finishes_running_steps_and_skips_the_rest() -> None:
         outcome.raise_for_failure()
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class Meets(Put):
     """A step during which another run tries to acquire the lock."""
 

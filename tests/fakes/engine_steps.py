@@ -19,7 +19,6 @@ from tests.fakes.host import FakeHost
 COLOUR: Key[str] = Key("colour")
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class Put(Step):
     """A step that ensures that a file exists."""
 
@@ -39,7 +38,6 @@ class Put(Step):
         return (view.host.read(self.path) or b"").decode()
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class Says(Step):
     """A step whose check always returns `answer` and whose apply changes nothing."""
 

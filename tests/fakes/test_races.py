@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import itertools
 import random
 from collections.abc import Callable
@@ -38,7 +37,6 @@ ACTIONS: dict[str, Callable[[Target], object]] = {
 }
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class Does(Step):
     action: str
     converges: ClassVar[bool] = False

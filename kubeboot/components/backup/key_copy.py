@@ -7,7 +7,6 @@ only the recipients of the backups can decrypt it.
 from __future__ import annotations
 
 import base64
-import dataclasses
 import io
 
 from kubeboot.components.backup import archive, saved_files
@@ -32,7 +31,6 @@ def read(api: ApiView) -> bytes:
     return base64.b64decode(((api.get(*_CONFIG_MAP) or {}).get("binaryData") or {}).get(_KEYS, ""))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureKeyCopy(objects.ApiStep):
     """Keeps the ConfigMap current for the files and recipients, or deletes it if there are no recipients."""
 

@@ -47,7 +47,6 @@ def _work_dir(data_dir: str) -> str:
     return f"{data_dir}/restoring"
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class CreateData(Step):
     """Creates the etcd data from a snapshot on the workstation. Existing data is never replaced."""
 
@@ -78,7 +77,6 @@ class CreateData(Step):
         host.remove_tree(work)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class ExpireLeases(Step):
     """Deletes the leases of the lost control planes from etcd, so that their successors need not wait.
 
@@ -101,7 +99,6 @@ class ExpireLeases(Step):
         return [key for key, value in self.leases.items() if view.etcd.read_values(key).get(key) == value]
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RestoreFile(files.EnsureFile):
     """Restores a file from the backup, unless the user has already provided it."""
 
@@ -112,7 +109,6 @@ class RestoreFile(files.EnsureFile):
         return Ok() if view.host.stat(self.path) else Drift(f"create {self.path} from the backup")
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveRecord(Step):
     """Removes one of the records above."""
 
@@ -125,7 +121,6 @@ class RemoveRecord(Step):
         target.host.remove(self.path)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class ReplaceMachines(objects.ApiStep):
     """Replaces the fields of the stored inventory that describe the original cluster's machines."""
 
@@ -141,7 +136,6 @@ class ReplaceMachines(objects.ApiStep):
         target.api.patch_merge("v1", "Secret", configmaps.FLEET, {"data": dict(self.fields)}, KUBE_SYSTEM)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class ReplaceServers(haproxy.EnsureServers):
     """Points haproxy at the new API servers only, so that a former one cannot return with old data."""
 

@@ -30,7 +30,6 @@ _IDS = {
 }
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureClusterInfo(objects.EnsureObject):
     """ConfigMap cluster-info, with the CA certificate that step pki/ca produces."""
 
@@ -42,7 +41,6 @@ class EnsureClusterInfo(objects.EnsureObject):
         return configmaps.cluster_info(pair.reveal().certificate, self.control_plane) if pair else None
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureAdministrators(objects.EnsureObject):
     """The binding of admin.conf's group. An operator may have deleted it to revoke a lost admin.conf."""
 
@@ -66,7 +64,6 @@ class EnsureAdministrators(objects.EnsureObject):
         return self.obj["subjects"][0] not in (live.get("subjects") or ())
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveEnvironment(objects.ApiStep):
     """Deletes the Secret with the values of `extraEnvs` after the last variable is removed."""
 

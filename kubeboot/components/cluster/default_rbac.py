@@ -108,7 +108,6 @@ def _is_starting(view: View, pid: int) -> bool:
     return start is not None and restarts.now(view.host) - start < timeouts.extended(_START_SECONDS)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RestoreDefaults(Step):
     """Restarts this machine's API server if a default is missing. Later steps wait until it is ready."""
 

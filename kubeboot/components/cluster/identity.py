@@ -66,7 +66,6 @@ def choose(host: HostView, published: str = "", *, saved: str | None = None) -> 
     return str(uuid.uuid5(uuid.NAMESPACE_X500, certificate.hex()))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class PublishIdentity(objects.ApiStep):
     """ConfigMap kubeboot-config has the ID."""
 
@@ -80,7 +79,6 @@ class PublishIdentity(objects.ApiStep):
         configmaps.annotate_settings(target.api, {cluster.IDENTITY_ANNOTATION: self.cluster_id})
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RecordIdentity(files.EnsureFile):
     """Also ends the machine's vacancy, so that a later loss of the cluster is not taken for its removal."""
 

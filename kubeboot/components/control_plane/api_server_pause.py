@@ -6,7 +6,6 @@ next to the journal.
 
 from __future__ import annotations
 
-import dataclasses
 import re
 import signal
 from collections.abc import Callable, Sequence, Set
@@ -53,7 +52,6 @@ class Replaced(Protocol):
         ...
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class StopApiServer(Step):
     """Stops this machine's API server before anything is replaced."""
 
@@ -75,7 +73,6 @@ class StopApiServer(Step):
         target.host.remove(MANIFEST)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class ResumeApiServer(Step):
     """Restores the API server's old manifest, unless a new one was written during the pause."""
 
@@ -94,7 +91,6 @@ class ResumeApiServer(Step):
         target.host.remove(PARKED)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EndApiServer(Step):
     """Ensures that the stopped API server has exited.
 
@@ -138,7 +134,6 @@ class EndApiServer(Step):
         return connections.dial_error(host, self.address, self.port, 1.0) is not None
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EndStaticPods(Step):
     """Stops the kubelet and terminates the static pods that it would otherwise start a second time.
 
@@ -183,7 +178,6 @@ class EndStaticPods(Step):
                 wait_for_exit(host, programs, grace)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class StartKubelet(Step):
     """Ensures that the kubelet is running, regardless of its version."""
 

@@ -18,7 +18,6 @@ _STEPS = {f"pki/{name.removeprefix('kube-')}-server": name for name in _DIRECTOR
 _USER_FLAGS = ("--cert-dir=", "--tls-cert-file=", "--tls-private-key-file=")
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureServingPod(EnsureStaticPod):
     """A manifest that uses the component's serving certificate, if that exists.
 

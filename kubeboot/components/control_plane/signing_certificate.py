@@ -37,7 +37,6 @@ def with_separate_file(pod: StaticPod) -> StaticPod:
     return dataclasses.replace(pod, command=tuple(words))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureControllerManager(EnsureServingPod):
     """The controller manager's manifest, and the separate file if it needs one. A user's signer is kept."""
 

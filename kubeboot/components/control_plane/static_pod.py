@@ -235,7 +235,6 @@ _INPUTS = re.compile(rf"""^( +{INPUTS_ANNOTATION}: )(["']?)([^"'\n]*?)(?:\+(\d+)
 _STARTUP = re.compile(rb"^ +startupProbe:\n +failureThreshold: (\d+)$", re.MULTILINE)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureStaticPod(Step):
     """A static pod's manifest, with the digest of its input files in an annotation.
 

@@ -65,7 +65,6 @@ class ClusterInfoSigned:
         return pod_logs.last_log_lines(view.host, self.node, ("kube-controller-manager",))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureToken(objects.ApiStep):
     """The cluster has a valid bootstrap token."""
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Sequence
 
 from kubeboot import render
@@ -36,7 +35,6 @@ OVERDUE = 0.27
 script renews a certificate when a third remains, or up to a tenth of that later."""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureExpiryScript(files.EnsureFile):
     """Installs the script that exports expiry dates. Its undo also removes its complete or partial output."""
 

@@ -30,7 +30,6 @@ def renew_days(validity_days: int) -> int:
     return min(RENEW_DAYS, validity_days // 3)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureCertificate(Step):
     """A certificate and its key, signed by a CA on this machine."""
 
@@ -78,7 +77,6 @@ class EnsureCertificate(Step):
         )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureKeyPair(Step):
     """The ServiceAccount signing key and its public key; never replaced, because tokens depend on it."""
 
@@ -340,7 +338,6 @@ def control_plane_authorities(spec: ClusterSpec) -> tuple[profiles.Authority, ..
     return tuple(row for row in profiles.AUTHORITIES if not (external and row == ETCD_AUTHORITY))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureAuthority(Step):
     """A certificate authority, self-signed unless an administrator has provided one.
 
@@ -432,7 +429,6 @@ class EnsureAuthority(Step):
         return build.authority(self.row.common_name, key, days=self.days, at=self.clock())
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureCaCertificate(files.FileStep):
     """The cluster's CA certificate on a worker, for its kubelet and its haproxy."""
 

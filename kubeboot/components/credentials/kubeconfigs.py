@@ -37,7 +37,6 @@ def _check(
     return certificates.check_permissions(view, path)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureKubeconfig(Step):
     """A kubeconfig with a client certificate, signed by the CA on this machine."""
 
@@ -102,7 +101,6 @@ class EnsureKubeconfig(Step):
         return build.KeyPair(certificate, pem.encode_key(key))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RenewKubeconfig(EnsureKubeconfig):
     """A kubeconfig that is kept up to date only on machines that already have it."""
 
@@ -110,7 +108,6 @@ class RenewKubeconfig(EnsureKubeconfig):
         return Ok() if view.host.stat(self.identity.path) is None else super().check(view, values)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureSuperAdmin(EnsureKubeconfig):
     """super-admin.conf of a new cluster. An administrator may remove it once the cluster has started."""
 
@@ -125,7 +122,6 @@ class EnsureSuperAdmin(EnsureKubeconfig):
         return super().check(view, values)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureStandaloneKubeconfig(EnsureKubeconfig):
     """A component's kubeconfig at kubeadm's path. It contains the certificate, so pods can mount it alone."""
 
@@ -138,7 +134,6 @@ class EnsureStandaloneKubeconfig(EnsureKubeconfig):
         )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureComponentKubeconfig(files.FileStep):
     """The kubeconfig that a component mounts. It refers to files, so a renewal needs no restart."""
 

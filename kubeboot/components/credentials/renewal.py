@@ -146,7 +146,6 @@ def _days(time: datetime.timedelta) -> float:
 # `kubeboot certs renew`
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RenewCertificate(Step):
     """A successor of `certificate`, with the same key, subject and names."""
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import dataclasses
 import secrets
 from collections.abc import Mapping, Sequence
 
@@ -24,7 +23,6 @@ from kubeboot.steps.restarts import has_api_server
 SA = ("sa.pub", "sa.key")
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureSharedPair(Step):
     """A certificate (or public key) and its private key are the same as on the other control planes."""
 
@@ -146,7 +144,6 @@ KEY = 32
 """The size in bytes of a key for secretbox (XSalsa20 and Poly1305)."""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureEncryption(Step):
     """The API server's EncryptionConfiguration, never replaced. `given` comes from other control planes.
 

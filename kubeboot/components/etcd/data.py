@@ -174,7 +174,6 @@ def _recorded_mount(host: HostView) -> tuple[str, str]:
     return (words[0], words[1]) if len(words) > 1 else ("", "")
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class MarkData(Step):
     """Allows etcd to start with the contents of its data directory, by pointing the symlink there."""
 
@@ -216,7 +215,6 @@ class MarkData(Step):
         return f"{self._directory}/member" if has_run else self._directory
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class WatchData(units.EnsureActive):
     """The script runs when etcd's manifest is written and when the kubelet starts, and has run once."""
 

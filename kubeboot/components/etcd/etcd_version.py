@@ -29,7 +29,6 @@ def minor(version: str) -> tuple[int, ...]:
     return numbers(version)[:2]
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class MoveLeader(Step):
     """Moves the leadership to another member, so that restarting this one causes no election."""
 
@@ -156,7 +155,6 @@ class StorageVersion:
         return "see etcd's log on its machines: /var/log/pods/kube-system_etcd-*"
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class DowngradeStorage(Step):
     """Downgrades etcd's storage so that the previous minor version can read it."""
 

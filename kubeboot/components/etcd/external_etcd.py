@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import posixpath
 from collections.abc import Mapping
 
@@ -72,7 +71,6 @@ def certificate_files(etcd: ExternalEtcd) -> Mapping[str, str]:
     return dict(zip(sealed.EXTERNAL_ETCD_FILES, (etcd.ca_file, etcd.cert_file, etcd.key_file), strict=True))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureClientFile(file_steps.EnsureFile):
     """A correct file that the user has provided stays as it is, because etcd itself may read it too.
 
@@ -115,7 +113,6 @@ def read_manifest(view: HostView) -> ExternalEtcd | None:
     return ExternalEtcd(endpoints=servers, ca_file=ca_file, cert_file=cert_file, key_file=key_file)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureEtcdServers(file_steps.FileStep):
     """The API server connects to these URLs, at which dedicated etcd machines serve clients."""
 

@@ -39,7 +39,6 @@ JOINING = frozenset({TURN, LEARNER, COPY, COPIED, STARTED, PROMOTED, SERVES})
 _INITIAL_CLUSTER = "--initial-cluster="
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureJoiningEtcd(stacked_etcd.EnsureEtcd):
     """The etcd manifest on a joining machine.
 

@@ -99,7 +99,6 @@ class NoOtherLearner:
         )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class AddLearner(Step):
     """etcd has a member for this machine at its current address: a new learner or the existing member."""
 
@@ -293,7 +292,6 @@ def _own_member_or_problem(view: View, node: str, address: str) -> Member | str:
     return own_member(view, node, address) or "etcd no longer has a member for this machine"
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class PromoteLearner(Step):
     """This machine's member is a voter."""
 
@@ -316,7 +314,6 @@ class PromoteLearner(Step):
         return member is not None and not member.learner
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class CorrectAddress(Step):
     """etcd's member list has this machine's current address, even after the address has changed.
 

@@ -78,7 +78,6 @@ def next_urls(members: Sequence[Member], places: Places) -> dict[str, str]:
 # On each machine, before there is a quorum.
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureAddresses(Step):
     """An etcd certificate includes these addresses among its SANs, because members verify each other."""
 
@@ -116,7 +115,6 @@ class EnsureAddresses(Step):
         return [address for address in self.addresses if address not in names]
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureManifestAddress(files.FileStep):
     """etcd listens at the machine's current address."""
 
@@ -146,7 +144,6 @@ class EnsureManifestAddress(files.FileStep):
         return member is None or member.address == self.current
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class StopStaticPod(EndStaticPods):
     """The kubelet is stopped while a static pod's manifest changes.
 
@@ -160,7 +157,6 @@ class StopStaticPod(EndStaticPods):
         return Drift(f"stop the kubelet and {', '.join(sorted(self.names))}", "change")
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureTranslation(units.EnsureActive):
     """The translation rules are active, including after a reboot."""
 
@@ -172,7 +168,6 @@ class EnsureTranslation(units.EnsureActive):
         return Drift("translate etcd's former addresses again", "change") if is_lost else found
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveTranslation(Step):
     """Removes the address translation once etcd has stored the current addresses."""
 
@@ -250,7 +245,6 @@ def translation_steps(
 # Once there is a quorum.
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class SetPeerUrls(Step):
     """etcd has recorded these members at these URLs."""
 

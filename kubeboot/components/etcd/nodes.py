@@ -33,7 +33,6 @@ def kept_nodes(current: StoredCluster, restored: StoredCluster) -> dict[str, byt
     return {f"{restored.prefix}{NODES}{name}": node for name, node in kept.items()}
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class KeepNodes(Step):
     """etcd has these Nodes (see `kept_nodes`) before an API server reads them."""
 

@@ -59,7 +59,6 @@ class DataCopied:
         return "\n".join(("etcd:", *log.splitlines()[-_LOG_LINES:]))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class CopyData(Step):
     """etcd has its data or is copying it. If the kubelet is already running, the pod copies it (slower)."""
 

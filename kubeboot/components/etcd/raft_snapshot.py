@@ -7,7 +7,6 @@ API whenever a member starts, and etcd 3.7 panics when it replays one. etcd take
 
 from __future__ import annotations
 
-import dataclasses
 from concurrent.futures import ThreadPoolExecutor
 
 from kubeboot.components.etcd import data, etcd_version, local_member
@@ -27,7 +26,6 @@ UNUSED_KEY = "/kubeboot.io/unused"
 _BATCH = 200
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureRaftSnapshot(Step):
     """This machine's member replays no v2 request at its next start. etcd keeps running."""
 

@@ -77,7 +77,6 @@ def _require_end(target: Target, pids: frozenset[int]) -> None:
         target.host.start(KUBELET_UNIT)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class StopStaticPods(Step):
     """etcd and the control plane are stopped on this machine; their manifests are kept.
 
@@ -138,7 +137,6 @@ class SingleMember:
         return pod_logs.last_log_lines(view.host, self.node, (ETCD,))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class ForceSingleMember(Step):
     """etcd has run once with --force-new-cluster, which makes this machine the only member."""
 
@@ -166,7 +164,6 @@ class ForceSingleMember(Step):
         target.host.write(manifest_path(ETCD), with_force_flag(data), _MODE)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class StartStaticPods(Step):
     """Moves the manifests back into place."""
 
@@ -198,7 +195,6 @@ class StartStaticPods(Step):
         return [(name, data) for name, data in manifests if data is not None]
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class MoveEndpointHere(leave.MoveEndpoint):
     """The cluster's endpoint is this machine, once its API server is ready."""
 
@@ -206,7 +202,6 @@ class MoveEndpointHere(leave.MoveEndpoint):
         return objects.check_api(view, functools.partial(super().check, view, values))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveOtherMembers(Step):
     """Removes the other etcd members before the data is replaced, so they cannot continue with the old data.
 
@@ -238,7 +233,6 @@ _LOG_BYTES = 128 << 20
 """Bytes that etcd allocates for its log."""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class BackUpData(Step):
     """A copy of the data from before a recovery, in the same directory."""
 
@@ -280,7 +274,6 @@ def revision_bump(saved: int, last: int, now: float) -> int:
     return (by_clock if by_clock > known else known + UNSEEN_REVISIONS) - saved
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class _DataStep(Step):
     """A step that works on the new data of the restore in `note`."""
 
@@ -304,7 +297,6 @@ class _DataStep(Step):
         return f"{self._staging}/replaces-{posixpath.basename(self.note.kept)}"
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class PrepareData(_DataStep):
     """Creates the new data from the snapshot while etcd still runs, so that a failure causes no outage."""
 
@@ -328,7 +320,6 @@ class PrepareData(_DataStep):
         target.host.rename(f"{self._staging}/member", self._prepared)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RestoreData(_DataStep):
     """Moves the old data aside, and the prepared data into its place."""
 

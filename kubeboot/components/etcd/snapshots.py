@@ -158,7 +158,6 @@ def _credentials(store: ObjectStore | None, node: NodeSettings) -> tuple[Step, .
     return (step,)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureSnapshotDir(Step):
     """A directory for snapshots, which only root can read. An existing one keeps its mode.
 
@@ -191,7 +190,6 @@ class EnsureSnapshotDir(Step):
         target.host.mkdir(files.resolve_links(target.host, self.path))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class StartRecord(files.EnsureFile):
     """A new machine starts with an empty record, so that it claims no snapshot that is already there.
 
@@ -207,7 +205,6 @@ class StartRecord(files.EnsureFile):
         return Ok() if takes_over or view.host.stat(self.path) else Drift(f"create {self.path}")
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsurePrivateFile(Step):
     """A user-managed file that only root may read."""
 
@@ -231,7 +228,6 @@ class EnsurePrivateFile(Step):
         target.host.chmod(self.path, _MODE)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureTimer(units.EnsureActive):
     """The timer is active. Undoing this step also removes the record of its last run."""
 

@@ -32,7 +32,6 @@ ADVERTISED = "kubeadm.kubernetes.io/etcd.advertise-client-urls"
 """kubeadm finds the members by this annotation."""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureDataDir(files.EnsureDir):
     """etcd's data directory, readable by root only.
 
@@ -67,7 +66,6 @@ class EnsureDataDir(files.EnsureDir):
         return is_marked and host.stat(local_member.NOTE_FILE) is None
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureEtcd(EnsureStaticPod):
     """etcd's manifest. Its undo also removes the data that etcd writes.
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Sequence
 from typing import ClassVar
 
@@ -49,7 +48,6 @@ def _on_host(argument: str, mounts: Sequence[tuple[str, str, str]]) -> str:
     return argument
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class SaveData(Step):
     """Saves a snapshot of this machine's member, and deletes those that earlier upgrades have recorded."""
 

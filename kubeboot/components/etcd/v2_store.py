@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import ClassVar
 
 from kubeboot import errors
@@ -17,7 +16,6 @@ LAST_MINOR = "3.5"
 """The last minor version that can store v2 keys."""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RequireEmptyV2Store(Step):
     """`etcdutl check v2store` passes on this machine's member. It only reads, so etcd keeps running."""
 

@@ -117,7 +117,6 @@ def _target(text: str) -> str:
     return posixpath.join(KUBELET_PKI_DIR, text)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureKubeletCertificate(Step):
     """The kubelet's client certificate on a control plane, signed by the CA on the machine."""
 
@@ -256,7 +255,6 @@ class Issued:
         )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RequestCertificate(Step):
     """The kubelet has a certificate, or has requested one."""
 
@@ -293,7 +291,6 @@ class RequestCertificate(Step):
             target.api.create(signing_request(profile, key, self.days))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureKubeletCertificateByToken(Step):
     """The issued certificate and its key are in the kubelet's certificate store."""
 

@@ -68,7 +68,6 @@ class DeleteCheckpoints:
         )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class MarkCheckpoints(Step):
     """No checkpoint contradicts the settings that the kubelet has once the `planned` files are written."""
 

@@ -5,7 +5,6 @@ With a grace period, the kubelet raises systemd-logind's InhibitDelayMaxSec in a
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -20,7 +19,6 @@ LOGIND_DROP_IN = "/etc/systemd/logind.conf.d/99-kubelet.conf"
 _HEADER = b"# Kubelet logind override"
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class ClaimLogindDropIn(Step):
     """Records the drop-in in the journal before the kubelet writes it, so that `reset` removes it."""
 

@@ -21,7 +21,6 @@ from kubeboot.steps import files
 PATH = f"{KUBERNETES_DIR}/kubelet.conf"
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureKubeletKubeconfig(Step):
     """The kubelet's kubeconfig. Its certificate is in another file, so it has no secret.
 

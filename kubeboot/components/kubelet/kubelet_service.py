@@ -69,7 +69,6 @@ def effective_environment_file(texts: Mapping[str, str]) -> str | None:
     return None
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RunKubelet(units.EnsureUnit):
     """The kubelet runs with its current inputs, and has the flags of kubeadm-flags.env.
 
@@ -223,7 +222,6 @@ def steps(
     )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureManifestDir(files.EnsureDir):
     """The static pod directory exists, in any mode. Without it, the kubelet logs an error every second."""
 

@@ -6,7 +6,6 @@ the registry for every pod, even after the image was imported. Without a registr
 
 from __future__ import annotations
 
-import dataclasses
 import hashlib
 import json
 from collections.abc import Iterator, Sequence
@@ -27,7 +26,6 @@ PULLED = f"{KUBELET_DIR}/image_manager/pulled"
 """One file for each image that the kubelet has pulled, with the Secrets that allow its use."""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class ForgetPulls(Step):
     """Pods can use these images, which kubeboot has imported, without a request to their registry."""
 

@@ -76,7 +76,6 @@ class Verified:
         return "see `kubectl get certificatesigningrequests`, and kubeboot-approver.service on control planes"
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RenewServingCertificate(Step):
     """A kubelet that requests its serving certificate from the cluster has one from this CA (PEM)."""
 

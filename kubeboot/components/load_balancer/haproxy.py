@@ -277,7 +277,6 @@ def ready_steps(spec: ClusterSpec, node: NodeSettings, api_ready: StepRef) -> tu
     return (ready,) if endpoint.runs_haproxy(spec, node.role) else ()
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureBaseConfig(files.EnsureFile):
     """haproxy.base.cfg. Longer timeouts in the existing file are kept."""
 
@@ -297,7 +296,6 @@ class EnsureBaseConfig(files.EnsureFile):
         return dataclasses.replace(self, data=config(self.spec, self.node, _read_base(view.host)).encode())
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsurePod(EnsureStaticPod):
     """haproxy's manifest, with the digest of the base configuration that keeps those timeouts."""
 
@@ -318,7 +316,6 @@ def _read_base(host: HostView) -> bytes | None:
     return host.read(BASE_CONFIG) if stat and stat.kind == "file" else None
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureServers(files.FileStep):
     """haproxy.cfg with its base and servers. haproxy reloads it without closing connections."""
 
@@ -389,7 +386,6 @@ def with_all_servers(plan: Plan, nodes: Iterable[NodeInfo]) -> Plan:
     return dataclasses.replace(plan, steps=tuple(steps))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class UpdateServers(Step):
     """Changes only the servers of an existing haproxy.cfg, when control planes have joined or left."""
 

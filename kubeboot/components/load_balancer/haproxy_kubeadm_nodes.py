@@ -7,7 +7,6 @@ each other.
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Iterable, Mapping
 
 from kubeboot import render
@@ -86,7 +85,6 @@ def values(spec: ClusterSpec) -> Mapping[str, object]:
     }
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureServer(objects.ApiStep):
     """The ConfigMap has this control plane's server line; the other keys stay."""
 
@@ -107,7 +105,6 @@ class EnsureServer(objects.ApiStep):
             _patch_config_map(target, data)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveServer(Step):
     """The ConfigMap, if it exists, has no server line of this machine."""
 

@@ -25,7 +25,6 @@ TOKEN = f"{KUBERNETES_DIR}/load-balancer.token"
 MODE = 0o600
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureBalancerToken(Step):
     """A valid token. The haproxy updater renews it long before it expires."""
 

@@ -77,7 +77,6 @@ def container(image: str) -> StandaloneContainer:
     )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class StartStandIn(Step):
     """The stand-in was started, or the machine has a manifest whose image does not change.
 

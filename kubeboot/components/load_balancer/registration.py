@@ -20,7 +20,6 @@ _VALID_COPIES = (
 )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class Register(objects.ApiStep):
     """The cluster lists this machine at its address. Like a Node, it keeps the name that it joined with."""
 
@@ -43,7 +42,6 @@ class Register(objects.ApiStep):
         return Entry(self.on, self.address, machine_id)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class Deregister(Step):
     """The cluster has recorded the removal of a load balancer."""
 

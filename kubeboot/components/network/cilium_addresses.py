@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import ipaddress
 import re
 import signal
@@ -21,7 +20,6 @@ _ANNOUNCED = re.compile(r"^ cilium\.v[46]\.external\.str ([0-9a-f.:]+)$", re.MUL
 _STOP_SECONDS = 30.0
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RestartOutdated(objects.ApiStep):
     """The agent announces no address that the machine has lost, and gives pods those of the Node's CIDR."""
 

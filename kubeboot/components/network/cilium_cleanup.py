@@ -38,7 +38,6 @@ _RULES = ((9, _TO_PROXY_TABLE), (10, 2005), (_LOCAL_PRIORITY, _LOCAL_TABLE))
 """The priority and the table of each routing rule."""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RecordState(CheckOnly):
     """The journal has what the agent will change. It also tells a reset that the machine runs Cilium."""
 
@@ -90,7 +89,6 @@ def steps(host: str) -> tuple[Step, ...]:
     )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class DetachFilters(Step):
     """The machine's own interfaces have none of Cilium's tc filters, which it uses before Linux 6.6."""
 
@@ -115,7 +113,6 @@ def _filters(host: HostView) -> list[BpfFilter]:
     return [each for link in links for each in host.bpf_filters(link) if each.name.startswith("cil_")]
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemovePins(Step):
     """Nothing of Cilium is pinned. Unpinning a link detaches its program from an interface or a cgroup."""
 
@@ -136,7 +133,6 @@ def _pins(host: HostView) -> tuple[str, ...]:
     return (*((f"{_BPF}/cilium",) if "cilium" in top else ()), *maps)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class DeleteLinks(Step):
     """Cilium's interfaces do not exist, nor their routes."""
 
@@ -153,7 +149,6 @@ def _links(host: HostView) -> list[str]:
     return [link.name for link in host.links() if _LINK.fullmatch(link.name)]
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveRoutingRules(Step):
     """The rules for Cilium's proxies do not exist, and the kernel's rule for local addresses is the first."""
 
@@ -179,7 +174,6 @@ def _routing_rules(host: HostView) -> list[RoutingRule]:
     return [rule for rule in rules if rule.table != _LOCAL_TABLE or not rule.selector]
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveChains(Step):
     """Cilium's chains do not exist. Its image has iptables, but the machine may have only nft."""
 
@@ -224,7 +218,6 @@ def _empty_raw_tables(host: HostView) -> list[str]:
     return sorted({chain.family for chain in chains} - used)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class UnmountCgroups(Step):
     """Nothing is mounted below Cilium's directory, where it mounts all control groups of the machine."""
 
@@ -241,7 +234,6 @@ def _mount_points(host: HostView) -> list[str]:
     return [mount.point for mount in reversed(host.mounts()) if mount.point.startswith(f"{_RUN_DIR}/")]
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RestoreNames(Step):
     """The configurations of other CNI networks have their original names."""
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Iterable
 
 from kubeboot.config import cilium, cilium_values, derived
@@ -40,7 +39,6 @@ def departure_step(prefix: str, leaving: str) -> Step:
     )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class ScaleOperator(ApiStep):
     """Gives the operator two replicas if two control planes accept it, unless the user decides the number."""
 

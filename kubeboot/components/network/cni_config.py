@@ -6,7 +6,6 @@ postStart hook puts it back.
 
 from __future__ import annotations
 
-import dataclasses
 import hashlib
 import json
 import posixpath
@@ -63,7 +62,6 @@ def content(host: HostView) -> bytes:
     return f"{json.dumps({**own, 'plugins': [*own['plugins'], *chained]}, indent=2)}\n".encode()
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureCniConfig(Step):
     """If flannel has run since boot, its CNI configuration is a regular file with flannel's plugins."""
 

@@ -192,7 +192,6 @@ NAMESPACE, LABELS = "kube-system", "k8s-app=kube-dns"
 _CONDITION_TAINTS = (_NOT_READY, "node.kubernetes.io/unreachable", "node.kubernetes.io/unschedulable")
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class SpreadDns(Step):
     """CoreDNS's pods do not all run on one machine while another one is available.
 

@@ -88,7 +88,6 @@ def is_in_service(host: HostView, api: ApiView, name: str) -> bool:
     return pod["spec"].get("dnsPolicy") == "Default" and not has_own_servers
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class ReplaceOutdatedPods(ApiStep):
     """The CoreDNS pods on this machine have the name servers that a new pod would get."""
 

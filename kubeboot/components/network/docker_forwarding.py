@@ -5,8 +5,6 @@ Docker sets the policy of the chain FORWARD to DROP, which flannel's own table c
 
 from __future__ import annotations
 
-import dataclasses
-
 from kubeboot import render
 from kubeboot.components.network import providers
 from kubeboot.config.node import NodeSettings
@@ -20,7 +18,6 @@ UNIT = "kubeboot-docker-forwarding.service"
 CHAIN = "KUBEBOOT-PODS"
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class AllowForwarding(units.EnsureActive):
     """The unit has run, and its rules cover all these links, to which a switch to WireGuard adds some."""
 

@@ -7,7 +7,6 @@ adds the ports of addons whose pods use the machine's own network: an addon may 
 
 from __future__ import annotations
 
-import dataclasses
 import fnmatch
 import hashlib
 from collections.abc import Iterable
@@ -252,7 +251,6 @@ def find_closed(host: HostView) -> tuple[Chain, ...]:
     )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class OpenFirewalls(units.EnsureActive):
     """The unit has run with this script, and no firewall was reloaded since then."""
 
@@ -294,7 +292,6 @@ class OpenFirewalls(units.EnsureActive):
 _UNITS = (ADDONS_TIMER, ADDONS_SERVICE, REOPEN_SERVICE, UNIT)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class CloseFirewalls(Step):
     """Removes the units and their script. Stopping the service removes its rules."""
 

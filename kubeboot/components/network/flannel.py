@@ -80,7 +80,6 @@ def uses_iptables(spec: ClusterSpec) -> bool:
     return spec.networking.flannel_mode == "iptables"
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureDaemonSet(objects.EnsureObject):
     """flannel's DaemonSet. An existing one keeps its selector, which is immutable.
 
@@ -176,7 +175,6 @@ FIRST_PODS = "network/first-pods"
 FALLBACK_MTU = 1500
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class OpenPodNetwork(Step):
     """flannel's subnet file and CNI configuration exist. Files that flannel has written stay."""
 
@@ -265,7 +263,6 @@ def is_announced(node: Object) -> bool:
     return BACKEND_TYPE in (node["metadata"].get("annotations") or {})
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RestartOutdated(Step):
     """flannel uses no address that this machine has lost, and what it has written is still there."""
 
@@ -371,7 +368,6 @@ def api_kubeconfig_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, .
     return (step, restart)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RestartReaders(Step):
     """Stops the containers that mount an outdated kubeconfig. The kubelet restarts them with the new one."""
 

@@ -40,7 +40,6 @@ def ipv6_routes(host: HostView, link: str = VXLAN.ipv6.name) -> frozenset[str]:
     return frozenset(str(each.destination[0]) for each in read_routes(host) if each.device == link)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class KeepWireGuardPeers(Step):
     """Every Node with WireGuard has flannel's annotation for its IPv6 address, before any flannel needs it.
 
@@ -124,7 +123,6 @@ def read_ipv6_ranges(api: ApiView) -> dict[str, tuple[str, ...]]:
     return dict(api.list("v1", "Node", keep=keep))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class LearnIpv6Ranges(Step):
     """Restarts flannel on this machine unless it knows the IPv6 ranges of all Nodes."""
 

@@ -32,7 +32,6 @@ def _has_leftovers(view: View, backend: Backend) -> bool:
     return not isinstance(record, unknown.Unknown) and (record is None or record.finished)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class DeleteFormerDevices(Step):
     """The machine has no device of the backend that `backend` replaces."""
 
@@ -47,7 +46,6 @@ class DeleteFormerDevices(Step):
             target.host.delete_link(name)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class DeleteLeftovers(DeleteFormerDevices):
     """Deletes the devices after the backend has changed without a switch, as in a restore."""
 

@@ -98,7 +98,6 @@ def _device_address(cidr: str) -> str:
     return cidr.partition("/")[0]
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class KeepConnections(Step):
     """New connections to Services get the same source address as before, by SNAT instead of masquerading.
 
@@ -130,7 +129,6 @@ class KeepConnections(Step):
         target.host.replace_nft_table(*NFT_TABLE, chains)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class AddRules(Step):
     """The kernel looks up the routing tables for probes and for held traffic before the main table."""
 
@@ -145,7 +143,6 @@ class AddRules(Step):
             target.host.add_routing_rule(rule)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class HoldTraffic(Step):
     """Traffic that uses WireGuard stays there when flannel adds VXLAN's routes, which are more specific.
 
@@ -172,7 +169,6 @@ class HoldTraffic(Step):
         return tuple(route for route in self.handover.former_routes(host) if route.table == MAIN_TABLE)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RestoreRoutes(Step):
     """WireGuard has its routes again if a switch to VXLAN was abandoned before flannel restarted."""
 
@@ -230,7 +226,6 @@ class HasRoutes(FlannelCondition):
         return f"there is no route to {shortened(missing)}" if missing else None
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RouteProbes(Step):
     """Probes and their replies use the new backend."""
 
@@ -247,7 +242,6 @@ class RouteProbes(Step):
         return tuple(map(self.handover.probe_route, self.handover.peers))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class DeleteFormerRoutes(Step):
     """The Node sends through the new backend only. It still receives through both."""
 
@@ -261,7 +255,6 @@ class DeleteFormerRoutes(Step):
         target.host.delete_routes(self.handover.former_routes(target.host))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveRules(Step):
     """The temporary nftables table, routing rules and their routes do not exist."""
 

@@ -65,7 +65,6 @@ def _is_foreign(daemon_set: Object) -> bool:
     return (daemon_set["metadata"].get("labels") or {}).get(name) != value
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureEnforcer(objects.EnsureObject):
     """The DaemonSet. One that is not managed by kubeboot is left unchanged.
 
@@ -124,7 +123,6 @@ def machine_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveEnforcer(objects.ApiStep):
     """Removes the DaemonSet and its RBAC objects, unless they are not managed by kubeboot."""
 
@@ -162,7 +160,6 @@ class EnforcerEnded:
         return f"see `kubectl -n {KUBE_SYSTEM} get pods -l {LABELS} -o wide`"
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveRules(Step):
     """nftables has no rules that send packets to a queue which no process reads."""
 

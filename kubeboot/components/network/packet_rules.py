@@ -79,7 +79,6 @@ class RulesWritten:
         return view.host.journal_tail(UNIT)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsurePacketRules(units.EnsureUnit):
     """The service runs, and no packet rules are missing: it restores them when it starts."""
 

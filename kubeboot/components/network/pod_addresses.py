@@ -5,8 +5,6 @@ An address leaks if its sandbox disappears without a call of the plugin, as when
 
 from __future__ import annotations
 
-import dataclasses
-
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
@@ -27,7 +25,6 @@ def leaked(host: HostView) -> tuple[str, ...]:
     return host.leaked_addresses(DIRECTORY) if reserved(host) else ()
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class FreeLeakedAddresses(Step):
     """Every reserved address belongs to a sandbox."""
 

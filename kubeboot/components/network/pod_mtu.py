@@ -39,7 +39,6 @@ class _Changes:
     subnet_file: bytes | None = None
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsurePodMtu(Step):
     """flannel's subnet file, its devices, the bridge and all pods have the MTU of the pod network."""
 

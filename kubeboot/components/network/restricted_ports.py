@@ -9,7 +9,6 @@ Otherwise the service watches them in the API, which costs a kubectl process and
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Iterable
 
 from kubeboot import render
@@ -164,7 +163,6 @@ def _watches_nodes(spec: ClusterSpec) -> bool:
     return providers.of(spec).backend() is not VXLAN
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureRestriction(units.EnsureUnit):
     """The service runs, and its table exists."""
 
@@ -183,7 +181,6 @@ class EnsureRestriction(units.EnsureUnit):
             raise
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveRestriction(Step):
     """The service, its files and its table do not exist."""
 
@@ -203,7 +200,6 @@ class RemoveRestriction(Step):
         host.remove_tree(STATE_DIR)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveRole(objects.ApiStep):
     """The ClusterRole with which kubelets watch Nodes does not exist, and neither does its binding."""
 

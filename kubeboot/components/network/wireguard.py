@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
-
 from kubeboot import render
 from kubeboot.components.network import flannel_backends
 from kubeboot.config.node import NodeSettings
@@ -25,7 +23,6 @@ def is_used(spec: ClusterSpec) -> bool:
     return flannel_backends.is_used(spec) and flannel_backends.of(spec) is flannel_backends.WIREGUARD
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureBlackhole(units.EnsureActive):
     """The unit has run, and its routes still exist."""
 
@@ -39,7 +36,6 @@ class EnsureBlackhole(units.EnsureActive):
         return Drift(f"add the blackhole route for {lost} again", "change") if lost else Ok()
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveWireGuard(Step):
     """The key and the unit with its routes do not exist."""
 

@@ -27,7 +27,6 @@ from kubeboot.paths import KUBELET_DIR
 from kubeboot.steps import files
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureStopped(Step):
     """A unit is stopped."""
 
@@ -41,7 +40,6 @@ class EnsureStopped(Step):
         target.host.stop(self.unit)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureAbsent(Step):
     """A kubeboot directory does not exist or, if it is a mount point, is empty."""
 
@@ -147,7 +145,6 @@ NFT_TABLES = (*_COMPONENT_TABLES, "cni_hostport", "cni_plugins_masquerade")
 """The last two tables are created by the CNI plugins on machines without iptables."""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class ReleaseVirtualAddress(Step):
     """Stops keepalived and removes the virtual IP, so that another machine takes it over immediately."""
 
@@ -179,7 +176,6 @@ class KeepalivedEnded:
         return ""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class DeleteLinks(Step):
     """flannel's and the bridge plugin's interfaces do not exist, nor their routes and addresses."""
 
@@ -196,7 +192,6 @@ def _links(view: View) -> tuple[str, ...]:
     return tuple(link.name for link in view.host.links() if link.name in LINKS)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class DeleteNftTables(Step):
     """The nftables tables of the cluster's components and the CNI plugins do not exist; all others stay."""
 
@@ -229,7 +224,6 @@ CGROUPS = "/sys/fs/cgroup"
 ATTEMPTS = 3
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemovePods(Step):
     """Removes all pod containers, and any container left by an interrupted run of kubeboot."""
 
@@ -282,7 +276,6 @@ def _pods(view: View) -> tuple[Container, ...]:
     return tuple(c for c in view.host.containers() if c.pod or c.sandbox or c.id.startswith(CONTAINER_PREFIX))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveImages(Step):
     """Removes the images in the kubelet's namespace from a containerd whose data directory is kept."""
 
@@ -296,7 +289,6 @@ class RemoveImages(Step):
                 target.host.remove_image(reference)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class UnmountPods(Step):
     """Nothing is mounted below the kubelet's and containerd's directories, which may be mounts themselves."""
 
@@ -317,7 +309,6 @@ def _mounts(view: View, roots: tuple[str, ...]) -> Sequence[Mount]:
     return [m for m in view.host.mounts() if m.point.startswith(roots)]
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EndShims(Step):
     """No containerd shim runs, not even one whose container a killed run has removed."""
 
@@ -355,7 +346,6 @@ def _shims(view: View, sandbox: str | None = None) -> tuple[int, ...]:
     )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class StopInnerSlices(Step):
     """No slice inside kubepods.slice is active."""
 
@@ -372,7 +362,6 @@ def _inner_slices(view: View) -> list[str]:
     return [name for name in view.host.active_units() if re.fullmatch(r"kubepods-[^-]+\.slice", name)]
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveCgroups(Step):
     """The pods' control groups do not exist, nor those of cgroup v1, which systemd does not remove."""
 
@@ -402,7 +391,6 @@ _NETWORK = re.compile(r'name: \\?"([^"\\]+)')
 _TARGET = re.compile(r" -[jg] (\S+)")
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveIptablesRules(Step):
     """iptables has no chains or rules of the cluster; all others stay.
 

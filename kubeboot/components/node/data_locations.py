@@ -147,7 +147,6 @@ _LOCATIONS: Mapping[str, _Location] = {
 }
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class KeepDataLocations(Step):
     """Changes nothing, and blocks all steps of the machine if one of the `writers` would orphan something."""
 

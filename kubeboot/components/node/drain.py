@@ -58,7 +58,6 @@ def steps(
     )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class Cordon(Step):
     """No new pods are scheduled to the Node. An annotation records that kubeboot cordoned it."""
 
@@ -76,7 +75,6 @@ class Cordon(Step):
         cordon(target.api, self.node, self.mark)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class Uncordon(Step):
     """The Node has no cordon with this mark. Any other cordon stays."""
 
@@ -104,7 +102,6 @@ def uncordon(api: Api, node: str, mark: str) -> None:
     api.patch_merge("v1", "Node", node, patch)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class Drain(Step):
     """Evicts the Node's pods, except static and DaemonSet pods, and waits until they have terminated.
 
@@ -287,7 +284,6 @@ class Drain(Step):
         )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class DeletePods(Step):
     """No pod is bound to the deleted Node. Kubernetes' own garbage collection takes a minute.
 

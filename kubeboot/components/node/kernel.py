@@ -219,7 +219,6 @@ def service_route_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ..
     )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureServiceRoute(units.EnsureActive):
     """The unit has run, and its routes still exist: they are lost when their link goes down.
 

@@ -24,7 +24,6 @@ _REMOVAL_HINT = (
 )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class LeaveEtcd(Step):
     """Removes this machine's etcd member, unless it is the last member."""
 
@@ -87,7 +86,6 @@ class ApiReady:
         return ""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RefuseKubelet(Step):
     """The machine's kubelet can neither register its Node again nor renew its certificate."""
 
@@ -105,7 +103,6 @@ class RefuseKubelet(Step):
             target.api.apply(obj)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class DeleteNode(Step):
     """The machine has no Node. Kubernetes deletes its pods with it."""
 
@@ -128,7 +125,6 @@ def endpoint_outage(former: str) -> str:
     return f"kubeconfigs and join commands that name {former} stop working; see `kubeboot kubeconfig`"
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class MoveEndpoint(Step):
     """Moves the cluster's endpoint to a remaining control plane, if it was an address of this machine.
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Sequence
 
 from kubeboot.components.node import placement
@@ -14,7 +13,6 @@ from kubeboot.kube.clients.api import ApiView
 from kubeboot.kube.objects.names import shortened
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RequireNoLocalVolumes(CheckOnly):
     """No claim is bound to a volume that only this Node can mount. An unreachable Node is not checked."""
 

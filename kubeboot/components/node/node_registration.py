@@ -36,7 +36,6 @@ Taint = tuple[str, str, str]
 """(key, value, effect)."""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class MarkNode(objects.ApiStep):
     """A Node has these labels and taints. Other taints are kept, except an unwanted control plane taint.
 
@@ -113,7 +112,6 @@ class MarkNode(objects.ApiStep):
         }
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureRegistered(waits.Await):
     """The machine has a Node, and its pods have addresses of the Node's range.
 
@@ -176,7 +174,6 @@ class EnsureRegistered(waits.Await):
         )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class AwaitRestoredNode(waits.Await):
     """Waits for a Node whose status is from a snapshot. A kubelet that is newer than that status restarts.
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import posixpath
 from collections.abc import Sequence
 
@@ -24,7 +23,6 @@ _OPTIONAL_STEPS = (
 _MACHINE_WORKS = ("node/ready", "load-balancer/serves", "etcd/ready")
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveUnusedFiles(Step):
     """Undoes optional steps that are no longer `planned`. The journal records which files they wrote."""
 

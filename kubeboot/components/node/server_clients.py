@@ -141,7 +141,6 @@ class ClientsCanSwitch:
         return [node for node in workers if _name(node) not in {self.node, *self.checked.nodes}]
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class ReleaseApiServer(Step):
     """Checks that the clients of a control plane can use another one, and waits for those that will."""
 

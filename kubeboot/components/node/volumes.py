@@ -23,7 +23,6 @@ _TAINT = "{key}={value}:{effect}".format_map(OUT_OF_SERVICE)
 _PORTS = (22, serving.PORT)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class DetachVolumes(Step):
     """No volume is attached to the machine, except those of pods that stay on it.
 

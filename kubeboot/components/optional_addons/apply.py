@@ -30,7 +30,6 @@ _DRY_RUN_NAME = "kubeboot-trial"
 """The name used in dry runs of Jobs, and of objects whose namespace does not exist yet."""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RequireApplicable(ApiStep, CheckOnly):
     """Checks that the addon replaces no user-managed object, and that the API server accepts its objects."""
 
@@ -172,7 +171,6 @@ def _refusal(api: ApiView, obj: Object) -> errors.KubebootError | None:
     return None
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureNamespace(EnsureObject):
     """Creates the addon's namespace. An existing user-managed namespace is left unchanged."""
 
@@ -181,7 +179,6 @@ class EnsureNamespace(EnsureObject):
         return Ok() if live is not None and not has_label(live) else super()._compare(view, obj)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureDefinition(EnsureObject):
     """Applies a CustomResourceDefinition. A user-managed Gateway API definition is left unchanged."""
 
@@ -190,7 +187,6 @@ class EnsureDefinition(EnsureObject):
         return Ok() if is_provided else super()._compare(view, obj)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureStorageClass(EnsureObject):
     """Applies a StorageClass. It does not become the default if a user-managed class is the default."""
 
@@ -218,7 +214,6 @@ class EnsureStorageClass(EnsureObject):
         target.api.apply(self._effective(target.api))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureJob(EnsureObject):
     """Applies a Job, which runs once. A changed Job is replaced, because its pod template is immutable."""
 
@@ -239,7 +234,6 @@ class EnsureJob(EnsureObject):
             super().apply(target, values)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureWorkload(EnsureObject):
     """Applies a workload, and warns if its controller will not update all pods to the changed template."""
 

@@ -5,7 +5,6 @@ A kubelet can request the token of every pod on its Node, but it cannot give its
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Iterable, Iterator
 
 from kubeboot.config import addons
@@ -91,7 +90,6 @@ def _is_added(toleration: Object) -> bool:
     return has_form and not toleration["key"].startswith(_OF_CONTROLLERS)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class TolerateTaints(ApiStep):
     """The existing controllers tolerate a control plane's taints, which the addons' steps may not know."""
 

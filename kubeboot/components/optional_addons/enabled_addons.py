@@ -395,7 +395,6 @@ class Accepted:
         return "the addon's controller may not be running yet: see `kubectl get pods -A -o wide`"
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureRecord(ApiStep):
     """Adds an addon's objects to its record. With `exact`, also sets its options and drops other objects.
 
@@ -449,7 +448,6 @@ def _with_objects(record: Record, more: Iterable[ObjectKey]) -> Record:
     return dataclasses.replace(record, objects=tuple(sorted({*record.objects, *more}, key=str)))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RequireImages(ApiStep, CheckOnly):
     """Checks that every Node of an offline cluster has the addon's images, or gets them in this run.
 

@@ -194,7 +194,6 @@ def _is_unschedulable_controller(pod: Object) -> bool:
     return is_refused and controllers.selects_control_planes(pod)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class _Wait(ApiStep):
     """A wait that never fails, because the old pods keep working."""
 
@@ -217,7 +216,6 @@ class _Wait(ApiStep):
         raise NotImplementedError
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class AwaitControllers(_Wait):
     """Waits for the controllers that take over the work of other workloads' old pods."""
 
@@ -234,7 +232,6 @@ class AwaitControllers(_Wait):
         self._wait(target.api)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EndOldPods(_Wait):
     """Waits until the old pods are replaced, and deletes those that have ended: their tokens still work."""
 

@@ -6,7 +6,6 @@ remove a field that the other one still owns.
 
 from __future__ import annotations
 
-import dataclasses
 import functools
 from collections.abc import Iterable, Iterator
 
@@ -35,7 +34,6 @@ def step(addon: str, group: str, requires: Iterable[StepRef], *, is_managed: boo
     )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class PassFields(ApiStep):
     """While the addon's record is handed over, `giver` manages no field of its objects."""
 

@@ -6,7 +6,6 @@ They need no renewal. Their CA's key is not stored, so nobody can issue a third 
 from __future__ import annotations
 
 import base64
-import dataclasses
 import datetime
 from collections.abc import Iterable, Iterator
 
@@ -35,7 +34,6 @@ def requests(objects: Iterable[Object]) -> Iterator[tuple[ObjectKey, Profile]]:
                 yield ObjectKey.of(secret), Profile(name, usages=_USAGES[annotation], names=(name,))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureCertificates(ApiStep):
     """The Secrets have valid certificates of one CA. If one does not, all get new ones."""
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import dataclasses
 from typing import Any
 
 from kubeboot.components.optional_addons.apply import EnsureWorkload
@@ -20,7 +19,6 @@ def keep(step: Step) -> Step:
     return step
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureWithoutDowngrade(EnsureWorkload):
     """Applies a workload with the higher version of an image, if it already has that version."""
 

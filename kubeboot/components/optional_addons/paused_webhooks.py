@@ -46,7 +46,6 @@ class _UnlessPaused(waits.Relaxed):
         return None if reason and _is_paused(view.api, reason) and view.api.get(*self.key) else reason
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class _EnsureUnlessPaused(EnsureObject):
     def _compare(self, view: View, obj: Object) -> Check:
         try:

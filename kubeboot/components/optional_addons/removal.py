@@ -49,7 +49,6 @@ def stage(key: ObjectKey) -> int:
     return CUSTOM if built_in_kinds.is_custom(key.api_version) else ORDINARY
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class DeleteObjects(ApiStep):
     """Deletes the addon's objects that belong to these stages, except for those in `keep`.
 
@@ -102,7 +101,6 @@ class DeleteObjects(ApiStep):
             api.patch_merge(*CLAIM, claim["metadata"]["name"], patch, claim["metadata"]["namespace"])
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class DeleteObsolete(DeleteObjects):
     """Deletes the objects that an addon no longer has. Old pods that still run keep their rights."""
 
@@ -188,7 +186,6 @@ def _released_volumes(api: ApiView, record: Record | None) -> tuple[str, ...]:
     return tuple(found)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class Forget(ApiStep):
     """Deletes the addon's record, or reduces it to what is kept: volumes, and objects that others use."""
 
@@ -242,7 +239,6 @@ def count_volumes(api: ApiView, record: Record) -> int:
     return len(own) + sum(_claim_uid(volume) not in own for volume in volumes(api, record))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class DeleteVolumes(ApiStep):
     """Deletes the volumes of the addon's storage classes, while the addon still runs to delete their data."""
 

@@ -49,7 +49,6 @@ def removal_guard(spec: ClusterSpec, addon: str, group: str, requires: Iterable[
     return (_RequireManaged(id=f"{group}/managed", title=title, on=CLUSTER, requires=needs, addon=addon),)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class _RequireManaged(ApiStep, CheckOnly):
     addon: str
 
@@ -72,7 +71,6 @@ def unless_installed(step: Step, addon: str) -> Step:
     return (_WaitUnlessInstalled if step.is_wait else UnlessInstalled)(**fields, step=step, addon=addon)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class UnlessInstalled(Step):
     """A step of an addon's first installation."""
 
@@ -89,7 +87,6 @@ class UnlessInstalled(Step):
         self.step.apply(target, values)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class _WaitUnlessInstalled(UnlessInstalled):
     is_wait: ClassVar[bool] = True
 
@@ -102,7 +99,6 @@ class _OrInstalled(waits.Relaxed):
         return None if _is_installed(view.api, self.addon) else self.condition.unmet_reason(view, values)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RecordUnmanaged(ApiStep):
     """Completes the record, and marks it as handed over.
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import posixpath
 from collections.abc import Collection, Iterator, Sequence
 
@@ -125,7 +124,6 @@ def _owned_paths(host: HostView, file: PackagedFile, undos: Sequence[Undo]) -> I
         yield file.path
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class InstallDeclined(Step):
     """Replaces kubeboot's version of a file with the package's version."""
 

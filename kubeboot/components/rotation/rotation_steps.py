@@ -193,7 +193,6 @@ def shared_content(subject: str, use: Use) -> dict[str, bytes]:
 # The steps on a control plane.
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class InstallShared(Step):
     """Installs this stage's files for a CA or key. Their content is never copied to the journal.
 
@@ -243,7 +242,6 @@ class InstallShared(Step):
         return Secret(self.use.reveal().signer) if self.check(view, Values()) == Ok() else None
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class Reissue(certificates.EnsureCertificate):
     """Reissues a certificate with this stage's signing CA, with a new key if another CA had signed it."""
 
@@ -255,7 +253,6 @@ class Reissue(certificates.EnsureCertificate):
         super().apply(target, values)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class ReissueWithChain(Reissue):
     """Reissues the API server's certificate, followed by the signing CA cross-signed by the previous CA.
 
@@ -283,7 +280,6 @@ class ReissueWithChain(Reissue):
         target.host.write(self.files.certificate, leaf + bridge, certificates.CERTIFICATE_MODE)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RestoreWithChain(certificates.EnsureCertificate):
     """Replaces a lost API server certificate. During a rotation, some clients trust only the other CA."""
 
@@ -302,7 +298,6 @@ class RestoreWithChain(certificates.EnsureCertificate):
             target.host.write(self.files.certificate, leaf + bridge, certificates.CERTIFICATE_MODE)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class KnownAuthority(Step):
     """Provides the signing CA to later steps without storing it on the machine."""
 
@@ -344,7 +339,6 @@ def read_pairs(host: HostView, record: Rotation) -> Pairs | None:
     return pairs if known and pairs.old.key and pairs.new.key else None
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class KeepPairs(Step):
     """Stores both pairs on the machine, so that any workstation can resume or roll back the rotation."""
 
@@ -364,7 +358,6 @@ class KeepPairs(Step):
             target.host.write(path, data, certificates.KEY_MODE)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class ForgetPairs(Step):
     """Removes both pairs. `kept_key` is where the old encryption key is kept for older snapshots."""
 
@@ -386,7 +379,6 @@ class ForgetPairs(Step):
             target.host.remove(f"{DIRECTORY}/{name}")
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class ForgetUploads(Step):
     """Deletes the uploaded certificates, because a joining control plane would get outdated ones."""
 

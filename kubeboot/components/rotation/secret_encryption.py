@@ -55,7 +55,6 @@ def find_hidden_object(api: ApiView, etcd: EtcdView, prefix: str, resources: tup
     return None
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EncryptAgain(Step):
     """Ensures that every object of these resources is encrypted with this key, by reading etcd directly."""
 

@@ -88,7 +88,6 @@ class PodTokensSigned:
         return view.host.journal_tail(restarts.KUBELET_UNIT)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RenewPodTokens(Step):
     """Restarts the kubelet, which then requests new tokens for all pods. The pods keep running."""
 
@@ -103,7 +102,6 @@ class RenewPodTokens(Step):
         target.host.restart(restarts.KUBELET_UNIT)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RenewBalancerToken(haproxy_machine.EnsureBalancerToken):
     """Ensures that the token of a load balancer machine is signed with this key."""
 
@@ -143,7 +141,6 @@ class SecretTokensSigned:
         return "kube-controller-manager signs these tokens; check its log"
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RenewSecretTokens(Step):
     """Ensures that the tokens in Secrets are signed with this key."""
 

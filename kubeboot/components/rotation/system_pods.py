@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Collection, Iterator, Mapping
 
 from kubeboot.components.network import other_pod_network
@@ -20,7 +19,6 @@ ANNOTATION = "kubeboot.io/authority"
 _KINDS = ("DaemonSet", "Deployment")
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RestartSystemPods(ApiStep):
     """Restarts the pods of system namespaces and addons that started before this CA was published.
 

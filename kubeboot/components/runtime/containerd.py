@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -243,7 +242,6 @@ def _api(url: str) -> str:
     return mirrors.registry_api_url(url).rstrip("/")
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureCredentials(file_steps.FileStep):
     """The kubelet's file of registry credentials, whose content is never shown."""
 
@@ -276,7 +274,6 @@ def _as_utf_8(data: bytes) -> bytes:
     return user_files.decode(data).encode()
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureHostsWithLogins(file_steps.FileStep):
     """A registry's hosts.toml, with the logins that the machine's credentials file has for its servers."""
 
@@ -306,7 +303,6 @@ class EnsureHostsWithLogins(file_steps.FileStep):
         )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureHosts(file_steps.EnsureFile):
     """A registry's hosts.toml. There is no diff if its former or its new content has a login."""
 

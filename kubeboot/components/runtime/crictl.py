@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 import posixpath
 
 from kubeboot import render
@@ -39,7 +38,6 @@ def is_user_managed(host: HostView, path: str) -> bool:
     return all(undo != RemovePath(path) for _, undo in journal.read_undos(host))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureCrictl(artifacts.EnsureBinary):
     """The crictl of the catalog, unless the machine has its own."""
 
@@ -51,7 +49,6 @@ class EnsureCrictl(artifacts.EnsureBinary):
         return Ok() if result == Ok() or is_user_managed(view.host, self.binary.path) else result
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureCrictlConfig(files.EnsureFile):
     """A configuration with the kubelet's runtime endpoint, unless the machine has its own."""
 

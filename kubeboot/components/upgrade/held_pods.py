@@ -32,7 +32,6 @@ class _Pod:
     is_ready: bool
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class ReplaceHeldPods(ApiStep):
     """Updates these DaemonSets' pods on Ready Nodes to the current template while other machines are down.
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from typing import ClassVar
 
 from kubeboot.components.control_plane import api_server_pause
@@ -13,7 +12,6 @@ from kubeboot.steps import restarts
 _EXIT_SECONDS = 5.0
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RestartKubelet(Step):
     """Restarts the kubelet if it has not yet reported the static pods whose manifests were replaced.
 

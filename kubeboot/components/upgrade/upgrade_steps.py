@@ -33,7 +33,6 @@ CATALOGS = "kubeboot-upgrade"
 """The ConfigMap with one key for each architecture."""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class KeepCatalogs(Step):
     """Stores the catalogs of what the machines had installed before the upgrade in the cluster."""
 
@@ -101,7 +100,6 @@ def read_installed(host: HostView, version: str, wanted: Catalog) -> Catalog:
 # Staged executables: new ones are copied before a machine is upgraded, and old ones are kept for rollback.
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class StageBinaries(Step):
     """Stages copies of the executables that will be installed, and of the ones that they replace.
 
@@ -140,7 +138,6 @@ class StageBinaries(Step):
                 yield binary, current
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveStagedBinaries(Step):
     """Removes the staged executables that a rollback does not need."""
 
@@ -159,7 +156,6 @@ class RemoveStagedBinaries(Step):
         return tuple(name for name in host.listdir(STAGED_DIR) if name not in self.kept)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class UnpinImages(Step):
     """Unpins the images of other versions, so that the kubelet can remove them when it needs the space."""
 
@@ -193,7 +189,6 @@ def _repository(image: str) -> str:
 # An upgrade uncordons only the Nodes that it cordoned itself.
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class HoldPods(Step):
     """Cordons the Node until its machine has this version.
 
@@ -215,7 +210,6 @@ class HoldPods(Step):
         drain.cordon(target.api, self.node, CORDONED, self.version)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class Uncordon(Step):
     """Uncordons the Node if the upgrade cordoned it."""
 

@@ -129,7 +129,6 @@ def _annotations(obj: Object) -> Mapping[str, str]:
     return obj["metadata"].get("annotations") or {}
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class AddRange(ApiStep):
     """Gives a Node pod CIDRs of both IP families. Its IPv4 range and all its other fields are kept.
 

@@ -55,7 +55,6 @@ def _build_pod(view: View, node: str) -> Object | str:
     return pod
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class StartPod(Step):
     """Creates the test pod on the step's Node, or warns if that is not possible."""
 
@@ -105,7 +104,6 @@ def _rejection(pod: Object) -> str:
     return str(status.get("message", "the test pod was rejected")) if status.get("phase") == "Failed" else ""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class DeletePod(Step):
     """The step's Node has no test pod."""
 

@@ -27,7 +27,6 @@ from kubeboot.steps import packages, pod_logs, waits
 REQUESTED = "a reboot was requested"
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class UpgradePackages(Step):
     """Installs all package updates. It always runs, because an earlier update may be unfinished."""
 
@@ -63,7 +62,6 @@ def package_error(what: str, error: CommandFailed) -> errors.KubebootError:
     )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RequestReboot(Step):
     """Marks the machine as needing a reboot. The mark disappears with the next boot."""
 
@@ -74,7 +72,6 @@ class RequestReboot(Step):
         target.host.write(REBOOT_REQUEST, f"{REQUESTED}\n".encode())
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class Reboot(Step):
     """The requested reboot has begun. The caller waits for the machine."""
 
@@ -109,7 +106,6 @@ class AddressReleased:
         return pod_logs.last_log_lines(view.host, self.node, ("keepalived",))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class ReleaseVirtualIp(waits.Await):
     """Hands the virtual IP to another machine: keepalived announces its exit and restarts as a backup."""
 
@@ -143,7 +139,6 @@ def _container_ids(pod: Object) -> list[str]:
     return [str(container.get("containerID", "")).rpartition("/")[2] for container in containers]
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class ReturnToService(Step):
     """Uncordons the Node if the maintenance cordoned it, and records whether it needs a reboot."""
 

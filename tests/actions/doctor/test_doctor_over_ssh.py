@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from pathlib import Path
 
 import pytest
@@ -19,7 +18,6 @@ from kubeboot.kube.clients.api import NoApi
 pytestmark = pytest.mark.ssh
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class FileExists(Step):
     path: Path
 

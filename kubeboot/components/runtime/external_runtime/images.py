@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
 from collections.abc import Sequence
 
 from kubeboot import errors
@@ -17,7 +16,6 @@ RUNTIME = "the container runtime"
 """What an image step waits for while the runtime is not responding."""
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureExternalImage(EnsureImage):
     """The runtime has an image of this name. It is never replaced or removed, as others may use it too."""
 

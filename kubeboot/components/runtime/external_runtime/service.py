@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import dataclasses
 from collections.abc import Iterator
 
 from kubeboot.components.runtime.external_runtime import advice
@@ -18,7 +17,6 @@ from kubeboot.steps.restarts import KUBELET_UNIT
 _KUBELET_STOPPED = f"{journal.STATE_DIR}/kubelet-stopped"
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class UseRuntime(Step):
     """The runtime responds, and its endpoint is recorded.
 

@@ -83,7 +83,6 @@ def _runtimes(settings: Settings) -> set[str]:
     return {keys[-2] for keys in settings if keys[-3::2] == ("runtimes", "runtime_type")}
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RequireReadableConfig(CheckOnly):
     """The new containerd, of which `executable` is a copy, reads the file and finds the same runtimes."""
 

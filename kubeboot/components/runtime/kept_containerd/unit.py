@@ -98,7 +98,6 @@ def read_replacement(host: HostView, unit: bytes) -> Replacement | None:
     return Replacement(before, after) if before.command else None
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class KeepUnitSettings(Step):
     """The drop-in keeps the settings of the user-managed unit file. `unit` is the file that replaces it."""
 

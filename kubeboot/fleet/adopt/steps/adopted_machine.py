@@ -107,7 +107,6 @@ def worker_steps(spec: ClusterSpec, node: NodeSettings, authority: build.KeyPair
     return (*((certificate,) if is_signed else ()), *((port,) if node.runs_haproxy else ()))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class EnsureServingCertificate(Step):
     """Ensures that the kubelet has a serving certificate, so it can respond before its CSR is approved."""
 
@@ -136,7 +135,6 @@ def has_haproxy_pod(api: ApiView, node: str) -> bool:
     return bool(api.list("v1", "Pod", haproxy_kubeadm_nodes.NAMESPACE, labels, f"spec.nodeName={node}"))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class StopHaproxyPod(Step):
     """Stops the haproxy DaemonSet's pod before the kubelet needs the static pod, which has the same ports."""
 

@@ -53,7 +53,6 @@ def read_former(api: ApiView) -> FormerObjects | None:
     return FormerObjects(existing, (*missing, *added))
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class KeepObjects(Step):
     """Saves the original state of the objects that an adoption will change in a Secret."""
 
@@ -90,7 +89,6 @@ def _without_controllers(obj: Object) -> dict[str, Any]:
     return {**kept, "metadata": {**others, **({"annotations": own} if own else {})}}
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RecordAdoption(RecordChange):
     """Creates the ConfigMap kubeboot-config with the adoption record and the format already in it."""
 
@@ -105,7 +103,6 @@ class RecordAdoption(RecordChange):
             super().apply(target, values)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class OwnFields(Step):
     """Takes over the fields of `obj` that kubeadm and kubectl wrote, and a workload's whole spec.
 
@@ -159,7 +156,6 @@ def _others(obj: Object) -> list[Mapping[str, Any]]:
     return [entry for entry in entries_of_others(obj) if not entry.get("subresource")]
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class DeleteNewObject(Step):
     """Deletes an object that the adoption created."""
 
@@ -173,7 +169,6 @@ class DeleteNewObject(Step):
         target.api.delete(*self.key)
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class RemoveOwnLabels(Step):
     """Removes kubeboot's labels from a rolled-back Node, because they indicate that it runs haproxy."""
 

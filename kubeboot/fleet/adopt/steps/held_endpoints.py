@@ -77,7 +77,6 @@ def _locality(service: Object) -> tuple[str, bool | None]:
     )
 
 
-@dataclasses.dataclass(frozen=True, kw_only=True)
 class HoldEndpoints(Step):
     """Ensures that exactly these Services are labelled and publish addresses that are not ready."""
 
