@@ -28,6 +28,7 @@ from kubeboot.host.api import HostView
 from kubeboot.host.routes import read_routes
 from kubeboot.kube.objects.cluster import node_addresses, pod_ranges
 from kubeboot.kube.objects.names import shortened
+from kubeboot.kube.objects.object_status import has_ended
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.preflight.model import Finding
@@ -95,9 +96,9 @@ def _findings(kind: str, problems: Mapping[str, str], sentence: str) -> Iterable
 
 
 def across(context: DoctorContext) -> Iterable[Finding]:
-    """Check that CoreDNS pods on other Nodes respond through the pod network."""
+    """Check that CoreDNS pods on other Nodes respond through the pod network. An ended pod keeps its IP."""
     pods = context.list_objects("Pod", "kube-system", "k8s-app=kube-dns")
-    for pod in pods:
+    for pod in (each for each in pods if not (has_ended(each) or "deletionTimestamp" in each["metadata"])):
         node, ip = pod.get("spec", {}).get("nodeName", ""), pod.get("status", {}).get("podIP", "")
         if ip and node not in ("", context.name) and (error := probes.connection_error(context.host, ip, 53)):
             yield Finding(

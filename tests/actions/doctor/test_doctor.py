@@ -169,6 +169,18 @@ def test_each_fault_causes_exactly_one_finding(
     assert host_of(patient).changes == [] and api_of(patient).changes == [], "looking changes nothing"
 
 
+@pytest.mark.parametrize(
+    ("phase", "deletion", "is_probed"),
+    [("Running", None, True), ("Running", "2026-11-21T03:00:00Z", False), ("Succeeded", None, False),
+     ("Failed", None, False)],
+)  # fmt: skip
+def test_only_a_running_pod_must_respond(phase: str, deletion: str | None, is_probed: bool) -> None:
+    patient, pod = well(), a_pod("coredns-2", "worker-1", "10.244.1.8", "k8s-app", "kube-dns")
+    metadata = {**pod["metadata"], **({"deletionTimestamp": deletion} if deletion else {})}
+    api_of(patient).put({**pod, "metadata": metadata, "status": {**pod["status"], "phase": phase}})
+    assert found(patient, (network.across,)) == ["error:PodUnreachable-worker-1"] * is_probed
+
+
 def test_a_machine_without_routes_to_a_thousand_others_has_one_finding() -> None:
     patient, numbers = well(), range(1, 1001)
     for number in numbers:
