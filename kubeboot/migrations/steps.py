@@ -1,7 +1,7 @@
 """The one-time changes to a cluster or a machine, which are planned only for an older format.
 
 Whatever version 1.4 could undo is no migration, because that version ignores the format numbers. It belongs
-into the ordinary plans, which every run checks.
+in the ordinary plans, which every run checks.
 """
 
 from __future__ import annotations
