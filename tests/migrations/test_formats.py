@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 import pytest
 from hypothesis import given
@@ -20,6 +20,7 @@ from tests.fakes.datacentre.centre import PASSPHRASE, DataCentre
 from tests.fakes.host import FakeHost
 from tests.faults.scenes import SCENES
 from tests.migrations.unnumbered import JOURNAL, SETTINGS
+from tests.variants import long
 
 NEWER = formats.CURRENT + 1
 
@@ -49,6 +50,8 @@ WITHOUT_MACHINES = {
     "access revoke", "verify", "certs upload",
 }  # fmt: skip
 """These change only objects, or only a new machine."""
+SAMPLE = {"up changes nothing", "up creates", "init again", "join", "down", "token create", "status"}
+"""One scene for each way to the state. The others are long tests."""
 
 
 def advance_cluster(centre: DataCentre) -> None:
@@ -71,11 +74,8 @@ def advance_machines(centre: DataCentre) -> None:
         advance_machine(machine)
 
 
-def cases() -> list[tuple[str, Callable[[DataCentre], None]]]:
-    return [
-        *((name, advance_cluster) for name in sorted(CHANGING - WITHOUT_STATE - WITHOUT_API)),
-        *((name, advance_machines) for name in sorted(CHANGING - WITHOUT_STATE - WITHOUT_MACHINES)),
-    ]
+def sampled(names: Iterable[str]) -> list[object]:
+    return [name if name in SAMPLE else long(name) for name in sorted(names)]
 
 
 def test_every_changing_command_has_a_scene() -> None:
@@ -83,10 +83,7 @@ def test_every_changing_command_has_a_scene() -> None:
     assert changing <= set(map(command_of, CHANGING))
 
 
-@pytest.mark.sim
-@pytest.mark.slow
-@pytest.mark.parametrize(("name", "advance"), cases())
-def test_newer_state_is_not_changed(name: str, advance: Callable[[DataCentre], None]) -> None:
+def require_refusal(name: str, advance: Callable[[DataCentre], None]) -> None:
     cluster, line = SCENES[name].start
     centre = cluster.centre.fork()
     advance(centre)
@@ -98,7 +95,21 @@ def test_newer_state_is_not_changed(name: str, advance: Callable[[DataCentre], N
 
 @pytest.mark.sim
 @pytest.mark.slow
-@pytest.mark.parametrize("name", sorted(SCENES.keys() - CHANGING))
+@pytest.mark.parametrize("name", sampled(CHANGING - WITHOUT_STATE - WITHOUT_API))
+def test_a_newer_cluster_is_not_changed(name: str) -> None:
+    require_refusal(name, advance_cluster)
+
+
+@pytest.mark.sim
+@pytest.mark.slow
+@pytest.mark.parametrize("name", sampled(CHANGING - WITHOUT_STATE - WITHOUT_MACHINES))
+def test_newer_machines_are_not_changed(name: str) -> None:
+    require_refusal(name, advance_machines)
+
+
+@pytest.mark.sim
+@pytest.mark.slow
+@pytest.mark.parametrize("name", sampled(SCENES.keys() - CHANGING))
 def test_newer_state_can_be_read(name: str) -> None:
     cluster, line = SCENES[name].start
     centre = cluster.centre.fork()
@@ -111,7 +122,7 @@ def test_newer_state_can_be_read(name: str) -> None:
 
 @pytest.mark.sim
 @pytest.mark.slow
-@pytest.mark.parametrize("line", ["up", "os reboot --yes", "down --yes"])
+@pytest.mark.parametrize("line", ["up", long("os reboot --yes"), long("down --yes")])
 def test_a_newer_worker_is_left_alone(line: str) -> None:
     cluster = clusters.created("cp-1 w-1 w-2")
     advance_machine(cluster["w-1"])
@@ -136,7 +147,7 @@ def test_a_backup_or_snapshot_of_a_newer_cluster_is_not_restored() -> None:
 
 @pytest.mark.sim
 @pytest.mark.slow
-@pytest.mark.parametrize("name", sorted(WITHOUT_STATE | {"join", "up adds"}))
+@pytest.mark.parametrize("name", sampled(WITHOUT_STATE | {"join", "up adds"}))
 def test_new_state_has_the_current_format_without_a_migration(name: str) -> None:
     cluster, line = SCENES[name].start
     centre = cluster.centre.fork()
