@@ -57,9 +57,10 @@ def suggest_flags(run: RunSettings) -> list[str]:
 def json_schema() -> dict[str, Any]:
     """Return the JSON Schema of the values in a configuration file."""
     inner = ClusterSpec.model_json_schema(by_alias=True)
-    _describe("ClusterSpec", inner["properties"])
+    new = new_cluster.with_defaults(ClusterSpec())
+    _describe("ClusterSpec", inner["properties"], new)
     for name, model in inner["$defs"].items():
-        _describe(name, model["properties"])
+        _describe(name, model["properties"], new)
     head = {name: {"const": value, "title": name} for name, value in _HEAD.items()}
     return {
         "$schema": "https://json-schema.org/draft/2020-12/schema",
@@ -91,10 +92,9 @@ def _allow_null(shape: dict[str, Any]) -> None:
             shape[key].append(null)
 
 
-def _describe(model: str, properties: dict[str, Any]) -> None:
+def _describe(model: str, properties: dict[str, Any], new: ClusterSpec) -> None:
     """Add each field's description, and its default in a new cluster where that is not the model's."""
-    spec = new_cluster.with_defaults(ClusterSpec())
-    sections = (each for each in (spec, *dict(spec).values()) if type(each).__name__ == model)
+    sections = (each for each in (new, *dict(new).values()) if type(each).__name__ == model)
     defaults = next((each.model_dump(by_alias=True, exclude_unset=True) for each in sections), {})
     for field, shape in properties.items():
         shape["description"] = describe_field(model, field)

@@ -6,6 +6,8 @@ import re
 from collections.abc import Collection, Mapping
 from typing import Any
 
+from kubeboot.config.addon_stores import RESTRICTED, STORES
+
 _UNSTORED_SETTINGS: Mapping[str, Any] = {
     "profile": "kubeadm",
     "saveMemory": False,
@@ -16,7 +18,6 @@ _UNSTORED_SETTINGS: Mapping[str, Any] = {
 }
 """What a cluster has that was created before a setting existed, or by a version that left it out."""
 _STATE = "clusterState"
-_STORES = ("victoria-logs", "victoria-metrics")
 _LOGGED_DIFF = re.compile(
     r"(StepFinished\(step='(?:addons/|kubelet/config'|cluster/kube\w+-config'|(?=.*/manifests/))"
     r".*?, diff=).*(?=, reason=)"
@@ -42,8 +43,8 @@ def cluster_file(document: Mapping[str, Any]) -> tuple[dict[str, Any], str]:
 
 def addon_options(name: str, options: Mapping[str, Any], kinds: Collection[str]) -> Mapping[str, Any]:
     """Keep a store open that has no NetworkPolicy, as before version 1.4: it may have the user's clients."""
-    is_open = name in _STORES and options.get("enabled") is not False and "NetworkPolicy" not in kinds
-    return {**options, "restricted": False} if is_open else options
+    is_open = name in STORES and options.get("enabled") is not False and "NetworkPolicy" not in kinds
+    return {**options, RESTRICTED: False} if is_open else options
 
 
 def log(text: str) -> str:

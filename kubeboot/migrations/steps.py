@@ -7,7 +7,7 @@ in the ordinary plans, which every run checks.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import NamedTuple
 
 from kubeboot.components.network import cni_config, firewall, flannel, flannel_backends, pod_network
@@ -24,6 +24,7 @@ from kubeboot.host.api import HostView
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.objects import cluster, configmaps
 from kubeboot.migrations import formats, leftovers
+from kubeboot.plans.step_order import ids
 from kubeboot.steps import objects
 
 _GROUP = "migrate/"
@@ -131,7 +132,7 @@ def add_to(plan: Plan, machine: Machine, cluster_format: int | None = formats.CU
     `cluster_format` is None for a new cluster. Skipped phases must already have been removed from the plan.
     """
     plan = batch_reads.fetch_and_read(machine.host, lambda: _for_machine(plan, machine))
-    if cluster_format == formats.CURRENT or _SETTINGS not in _ids(plan.steps):
+    if cluster_format == formats.CURRENT or _SETTINGS not in ids(plan.steps):
         return plan
     step = RecordClusterFormat(
         id="cluster/format" if cluster_format is None else "migrate/cluster-format",
@@ -157,16 +158,12 @@ def _for_machine(plan: Plan, machine: Machine) -> Plan:
         return plan
     for leads_to, add_steps in _OF_MACHINES:
         plan = add_steps(plan, machine) if leads_to > stored else plan
-    own = frozenset(name for name in _ids(plan.steps) if name.startswith(_GROUP))
+    own = frozenset(name for name in ids(plan.steps) if name.startswith(_GROUP))
     step = RecordMachineFormat(
         id="migrate/machine-format",
         title="Record the format of the machine's state",
         on=machine.node.name,
         requires=own,
-        after=_ids(plan.steps) - own,  # No other step may append to the journal at the same time.
+        after=ids(plan.steps) - own,  # No other step may append to the journal at the same time.
     )
     return _with_steps(plan, step)
-
-
-def _ids(steps: Iterable[Step]) -> frozenset[str]:
-    return frozenset(step.id for step in steps)
