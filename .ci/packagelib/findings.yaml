@@ -244,7 +244,7 @@
       Hung-…: A signal has stopped this network program, or kube-proxy does not answer its health check.
       Addon-…: This addon is unhealthy. It is a warning if kubeboot lacks the files to check it.
       AddonCertificate-…: A certificate in this Secret of a user-defined addon or of Cilium has expired, or expires within 30 days.
-      Unprotected-…: flannel, this addon or the machine's lock lacks [a protection](security.md#missing-protections) against workers, pods or local users.
+      Unprotected-…: flannel, this addon or the machine's lock lacks [a protection](security.md#missing-protections) against workers, pods or local users, or this step [needs your decision](changing.md#decisions).
     Your workloads:
       Webhook-…: A required admission webhook of this configuration cannot be called. It is an error if that prevents pods.
       WorkloadRefused-…: This workload lacks pods, because a quota, Pod Security or another rule refuses them.

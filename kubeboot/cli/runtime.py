@@ -17,6 +17,7 @@ from kubeboot.cli.console import ColorChoice, Console, Terminal
 
 if TYPE_CHECKING:
     from kubeboot.config.spec import ClusterSpec
+    from kubeboot.engine.events import Decision
     from kubeboot.fleet.access.login import LoginPrompter
     from kubeboot.inventory.model import Inventory
     from kubeboot.kube.clients.client import Client
@@ -63,6 +64,8 @@ class Runtime:
         self.command = "kubeboot"
         self.advice = Advice()
         self.examined: Callable[[], Examined] | None = None
+        self.decisions: list[Decision] = []
+        self.is_dry_run = False
         self.log: Log | None = None
         self.pause_output: Callable[[], AbstractContextManager[None]] = contextlib.nullcontext
         self._redactor: Redactor | None = None

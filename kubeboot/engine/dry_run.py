@@ -10,6 +10,7 @@ from kubeboot import errors, unknown
 from kubeboot.engine import journal
 from kubeboot.engine.edits import detect
 from kubeboot.engine.events import Emit, RunFinished, RunStarted, State, StepFinished
+from kubeboot.engine.execute import report_undecided
 from kubeboot.engine.plan import Plan, StepKey, predecessors, require_known_hosts, step_key, topological_order
 from kubeboot.engine.step import (
     CLUSTER,
@@ -52,6 +53,7 @@ def preview(
     for event in checks.events():
         counts[event.state] = counts.get(event.state, 0) + 1
         emit(event)
+    checks.report_decisions(emit)
     count = counts.get
     changes = count("drift", 0) + count("later", 0)
     emit(RunFinished(count("ok", 0), changes, count("blocked", 0), 0, time.monotonic() - began))
@@ -68,6 +70,7 @@ class _Checks:
         self._began = began
         self._values = Values()
         self._results: dict[StepKey, StepFinished] = {}
+        self._checked: dict[StepKey, Check] = {}
         self._pending = set(self._order)
         self._triggers: set[StepKey] = set()
         self._written: dict[str, journal.Written] = {}
@@ -88,7 +91,7 @@ class _Checks:
                 result = _assess(step, self._views[key[0]], self._with_edits(step, result))
         except NotFetchedYet:
             return False
-        self._results[key] = _event(step, result, start, self._began)
+        self._checked[key], self._results[key] = result, _event(step, result, start, self._began)
         if isinstance(result, Drift) and not result.no_impact:
             self._triggers.add(key)
         if not isinstance(result, Later) and all(
@@ -130,6 +133,11 @@ class _Checks:
     def events(self) -> list[StepFinished]:
         """Return the results in execution order."""
         return [self._with_trigger(key) for key in self._order]
+
+    def report_decisions(self, emit: Emit) -> None:
+        """Emit what the checks have left to the user."""
+        for key in self._order:
+            report_undecided(self._steps[key], self._checked[key], emit)
 
     def _with_trigger(self, key: StepKey) -> StepFinished:
         """Return a step's result. A step that is Ok still acts if one of its triggers makes a change."""

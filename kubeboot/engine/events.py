@@ -86,6 +86,14 @@ class UndoneProtection(Notice):
     settings: Mapping[str, object] = dataclasses.field(hash=False, repr=False)
 
 
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Decision(Notice):
+    """What the user must decide before a protection can be added. See `engine.step.Undecided`."""
+
+    step: str
+    hint: str
+
+
 CHECKING_STAGES = CONNECTING, CHECKING, INSTALLING_PACKAGES, PREFLIGHT = (
     "connecting", "checking", "installing packages", "preflight",
 )  # fmt: skip

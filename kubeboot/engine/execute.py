@@ -10,7 +10,7 @@ from typing import Any, Protocol, cast
 
 from kubeboot import errors, unknown, waiting
 from kubeboot.engine.edits.guard import EditGuard
-from kubeboot.engine.events import Event, Notice, StepWaiting
+from kubeboot.engine.events import Decision, Emit, Event, Notice, StepWaiting
 from kubeboot.engine.failpoints import NO_FAILPOINTS, FailpointHook
 from kubeboot.engine.journal import Journal
 from kubeboot.engine.last_working import LastWorkingConfig
@@ -28,6 +28,7 @@ from kubeboot.engine.step import (
     Operation,
     Step,
     Target,
+    Undecided,
     View,
     disrupts,
 )
@@ -106,6 +107,7 @@ def execute_step(step: Step, target: Target, journal: StepJournal, run: RunConte
     guard = edit_guard(step, target, journal, run)
     if guard and isinstance(result, Ok) and (path := step.exact_file()):
         guard.record_unchanged(view.host, path)
+    report_undecided(step, result, run.emit)
     if isinstance(result, Ok) and result.warning:
         _warn(step, run, result.warning)
     if isinstance(result, Drift):
@@ -149,6 +151,13 @@ def edit_guard(step: Step, target: Target, journal: StepJournal, run: RunContext
     return EditGuard(target.host, journal, lambda message: _warn(step, run, message))
 
 
+def report_undecided(step: Step, result: Check, emit: Emit) -> None:
+    """Emit the decision that a check has left to the user, if there is one."""
+    if isinstance(result, Undecided):
+        host = "" if step.on == CLUSTER else step.on
+        emit(Decision("error", result.message, host, step=step.id, hint=result.hint))
+
+
 def _warn(step: Step, run: RunContext, message: str) -> None:
     run.emit(Notice("warning", message, "" if step.on == CLUSTER else step.on))
 
@@ -177,6 +186,7 @@ def _apply(
 
 def _verify(step: Step, target: Target, run: RunContext) -> None:
     result = step.check(target.view, run.values)
+    report_undecided(step, result, run.emit)
     if isinstance(result, Drift):
         if result.if_persistent is not None:
             raise _cannot_apply(step, result.if_persistent)

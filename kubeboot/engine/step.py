@@ -72,6 +72,19 @@ class Ok:
     """What the step must leave for a later run. The run prints it as a warning."""
 
 
+@dataclasses.dataclass(frozen=True, kw_only=True)
+class Undecided(Ok):
+    """A protection is missing, and adding it could stop a workload or lock someone out.
+
+    Nothing changes, and dependent steps run. `up`, `init` and `join` fail last, and `doctor` reports it.
+    """
+
+    message: str
+    """The harm, without the name of the step's machine."""
+    hint: str
+    """The commands or settings with which the user decides."""
+
+
 @dataclasses.dataclass(frozen=True)
 class Drift:
     """The machine differs from the desired state."""

@@ -14,7 +14,7 @@ from kubeboot.components.runtime.external_runtime.images import RUNTIME
 from kubeboot.engine import journal
 from kubeboot.engine.dry_run import TRIGGERED
 from kubeboot.engine.edits import detect, fingerprints
-from kubeboot.engine.events import Event, StepFinished
+from kubeboot.engine.events import Decision, Event, StepFinished
 from kubeboot.engine.plan import Plan
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiUnavailable, ApiView
@@ -52,6 +52,8 @@ def by_plan(
         hint = error.hint or f"to see which step fails: {rerun}"
         yield Finding("Drift", f"drift cannot be checked: {error.message}", hint, "warning")
         yield from by_journal(host, rerun)
+    for each in (event for event in events if isinstance(event, Decision)):
+        yield Finding(f"Unprotected-{each.step}", each.message, each.hint)
     steps = (event for event in events if isinstance(event, StepFinished) and event.state != "ok")
     unread = None
     for step in (step for step in steps if not step.step.startswith(_IGNORED_STEPS)):

@@ -10,6 +10,7 @@ import click
 from kubeboot import errors, printable, timeouts
 from kubeboot.cli import config_flags, options, secret_options
 from kubeboot.cli.command import Command
+from kubeboot.cli.decisions import fails_last
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import Runtime, current_runtime
 from kubeboot.config import layers
@@ -134,6 +135,7 @@ def _key_algorithm(ctx: click.Context, _param: click.Parameter, text: str | None
 )
 @options.run_options
 @click.pass_context
+@fails_last
 def init(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Create the cluster, and print the join commands."""
     init_options = _init_options(ctx, params)

@@ -10,6 +10,7 @@ import click
 from kubeboot import errors, timeouts
 from kubeboot.cli import config_flags, options, secret_options
 from kubeboot.cli.command import Command
+from kubeboot.cli.decisions import fails_last
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
 from kubeboot.config import layers
@@ -61,6 +62,7 @@ _HINT = "on a control plane, `kubeboot token create --print-join-command` prints
 @options.open_firewall_option
 @options.run_options
 @click.pass_context
+@fails_last
 def join(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Join the cluster, and print the machine's new role."""
     join_options = _join_options(ctx, params)

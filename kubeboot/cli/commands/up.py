@@ -10,6 +10,7 @@ from kubeboot import errors
 from kubeboot.cli import fleet_options, options, prompt
 from kubeboot.cli.address_options import AddressCommand, address_options
 from kubeboot.cli.command import Command
+from kubeboot.cli.decisions import fails_last
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
 
@@ -60,6 +61,7 @@ _shared_options = options.combine(
 @options.dry_run_option
 @options.timeout_scale_option
 @click.pass_context
+@fails_last
 def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Create or update the cluster. The exit code is 1 if any machine did not finish."""
     fleet = _select(ctx)
@@ -93,6 +95,7 @@ def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's p
 @_shared_options
 @options.timeout_scale_option
 @click.pass_context
+@fails_last
 def plan(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print the plan. The exit code is 10 for changes, and 1 if a machine could not be examined."""
     return _print_plan(ctx, _select(ctx), if_changes=errors.EXIT_WOULD_CHANGE)

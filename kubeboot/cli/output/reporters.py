@@ -13,7 +13,7 @@ from kubeboot.cli.output import summaries, text
 from kubeboot.cli.output.api import Reporter
 from kubeboot.cli.output.shared_warnings import WarningGrouper
 from kubeboot.cli.runtime import Runtime
-from kubeboot.engine.events import Event, HostFinished, Notice, StepFinished, UndoneProtection
+from kubeboot.engine.events import Decision, Event, HostFinished, Notice, StepFinished, UndoneProtection
 
 _log = logging.getLogger("kubeboot.events")
 
@@ -53,12 +53,18 @@ def _for_reading(runtime: Runtime, reporter: Reporter, *, is_plan: bool) -> Repo
 class EventFeed:
     """Receives the engine's events from any thread, logs them and passes them to a reporter.
 
-    `clean` is applied to the text of each event before it is shown, and `adapt` to its advice.
+    `clean` is applied to the text of each event before it is shown, and `adapt` to its advice. Decisions are
+    only passed to `keep`, for the end of the command.
     """
 
     def __init__(
-        self, reporter: Reporter, clean: Callable[[str], str] = str, adapt: Callable[[str], str] = str
+        self,
+        reporter: Reporter,
+        clean: Callable[[str], str] = str,
+        adapt: Callable[[str], str] = str,
+        keep: Callable[[Decision], None] = lambda _: None,
     ) -> None:
+        self._keep = keep
         self._reporter = reporter
         self._clean = clean
         self._adapt = adapt
@@ -67,6 +73,9 @@ class EventFeed:
     def __call__(self, event: Event) -> None:
         with self._lock:
             _log.debug("%s", event)
+            if isinstance(event, Decision):
+                self._keep(event)
+                return
             self._reporter.show(text.map_sentences(self._with_adapted_advice(event), self._clean))
 
     def _with_adapted_advice(self, event: Event) -> Event:
@@ -90,8 +99,8 @@ def open_feed(runtime: Runtime, *, dry_run: bool = False) -> Iterator[EventFeed]
     reporter = choose_reporter(runtime, dry_run=dry_run)
     if not runtime.settings.json:
         reporter = _for_reading(runtime, reporter, is_plan=dry_run)
-    opened = EventFeed(reporter, _cleaner(runtime), runtime.advice.adapt)
-    runtime.pause_output = opened.pause
+    opened = EventFeed(reporter, _cleaner(runtime), runtime.advice.adapt, runtime.decisions.append)
+    runtime.pause_output, runtime.is_dry_run = opened.pause, dry_run
     # The output of a dry run is its plan, so a progress line stays out of it.
     print_progress = runtime.say_safely if dry_run else lambda line: opened(Notice("info", line))
     try:

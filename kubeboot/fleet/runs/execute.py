@@ -14,6 +14,7 @@ from kubeboot.components.kubelet import checkpoint_change, kubelet_service
 from kubeboot.components.runtime import containerd
 from kubeboot.engine import failpoints, journal
 from kubeboot.engine.events import (
+    Decision,
     Emit,
     Event,
     HostFinished,
@@ -44,6 +45,7 @@ class Preview:
     steps: tuple[StepFinished, ...]
     refusal: errors.PreflightFailed | None = None
     """The reason why the task may not run."""
+    decisions: tuple[Decision, ...] = ()
 
     @property
     def clean(self) -> bool:
@@ -84,7 +86,8 @@ def preview(task: Task, answers: ClusterReadCache) -> Preview:
     events: list[Event] = []
     with task.machine.keep_connected():
         dry_run_in_batches(task.plan, task.on, view, task.access.api or task.api, events.append, answers)
-    return Preview(task, tuple(event for event in events if isinstance(event, StepFinished)))
+    steps = tuple(event for event in events if isinstance(event, StepFinished))
+    return Preview(task, steps, decisions=tuple(event for event in events if isinstance(event, Decision)))
 
 
 def preview_alone(task: Task) -> Preview:

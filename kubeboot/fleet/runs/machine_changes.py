@@ -42,6 +42,8 @@ def find_change(run: FleetRun, task: Task, answers: ClusterReadCache, cluster: C
             disrupts_pods=preview.disrupts_pods,
             needs_drain=preview.needs_drain,
         )
+    for decision in preview.decisions:
+        run.runner.emit(decision)
     run.results.add(HostFinished(task.name, "ok", ok=len(preview.steps)))
     return None
 

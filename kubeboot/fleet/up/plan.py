@@ -206,6 +206,8 @@ def _report(run: FleetRun, preview: Preview) -> None:
         else ()
     )
     result = report_steps(preview.task.name, (*preview.steps, *later), run.runner.emit)
+    for decision in preview.decisions:
+        run.runner.emit(decision)
     if not result.changed:
         result = dataclasses.replace(result, state="ok")
     if (error := preview.refusal) is not None:
