@@ -15,7 +15,6 @@ from kubeboot.config import (
     included_files,
     layers,
     removals,
-    secret_settings,
     syntax,
     versions,
     yaml_document,
@@ -118,7 +117,6 @@ def load(sources: Sources, purpose: Purpose = INSPECT) -> LoadedConfig:
         spec = spec.naming_minor_only()
     candidate = versions.candidate_warning(spec.kubernetes_version)
     warnings = (*base.warnings, *named.warnings, *notes, *filter(None, [candidate]))
-    warnings += tuple(secret_settings.warnings(spec))
     names = (*base.sources, *named.sources)
     return LoadedConfig(
         spec.removing(removed),

@@ -5,6 +5,7 @@ They are still readable in the cluster, in mirror pods and in ConfigMap kubeboot
 
 from __future__ import annotations
 
+import dataclasses
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any
@@ -86,21 +87,29 @@ def _named_strings(data: object, name: str) -> Iterator[tuple[str, str]]:
         yield from _ASSIGNMENT.findall(data)
 
 
-def warnings(spec: ClusterSpec) -> Iterator[str]:
-    """Yield one warning that names the variables and patches that seem to contain a password."""
-    places = [
-        f"{variable.name} in {section}.extraEnvs"
+@dataclasses.dataclass(frozen=True)
+class Password:
+    """A value that seems to be a password, and the setting that has it."""
+
+    place: str
+    value: str = dataclasses.field(repr=False)
+
+
+def passwords(spec: ClusterSpec) -> tuple[Password, ...]:
+    """Return what seems to be a password in the variables and patches."""
+    variables = (
+        Password(f"{variable.name} in {section}.extraEnvs", variable.value)
         for section, attribute in _SECTIONS.items()
         for variable in getattr(spec, attribute).extra_envs
         if _seems_password(variable.name, variable.value)
-    ]
-    places += [f"{patch.target} in patches" for patch in spec.patches.inline if _sets_password(patch.patch)]
-    if places:
-        yield (
-            f"there seems to be a password for {', '.join(dict.fromkeys(places))}; extraEnvs and patches are"
-            " readable in the cluster by viewers and workers, so keep passwords in files that extraVolumes"
-            " mounts"
-        )
+    )
+    patched = (
+        Password(f"{patch.target} in patches", value)
+        for patch in spec.patches.inline
+        for name, value in patch_values(patch.patch)
+        if _seems_password(name, value)
+    )
+    return (*variables, *patched)
 
 
 def has_password(document: object) -> bool:

@@ -28,7 +28,7 @@ from tests.fakes.world import State
 CREDENTIALS = "/etc/kubeboot/s3-credentials"
 SETTINGS = {
     "clusterName": "shop",
-    "apiServer": {"extraEnvs": [{"name": "TOKEN", "value": "value-of-a-variable"}]},
+    "apiServer": {"extraEnvs": [{"name": "REGION", "value": "value-of-a-variable"}]},
     "etcd": {
         "snapshots": {"s3": {"endpoint": "https://s3.invalid", "bucket": "etcd", "caFile": "/etc/s3.crt"}}
     },

@@ -106,7 +106,7 @@ def test_a_diff_without_patches_shows_the_old_and_the_new_values() -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "value", "warns"),
+    ("name", "value", "is_found"),
     [
         ("DB_PASSWORD", "horse", True),
         ("AWS_SECRET_ACCESS_KEY", "horse", True),
@@ -117,7 +117,7 @@ def test_a_diff_without_patches_shows_the_old_and_the_new_values() -> None:
         ("GOGC", "50", False),
     ],
 )
-def test_only_a_value_that_seems_to_be_a_password_gets_a_warning(name: str, value: str, warns: bool) -> None:
+def test_only_a_value_that_seems_to_be_a_password_is_found(name: str, value: str, is_found: bool) -> None:
     variable = {"name": name, "value": value}
     patches = ({"env": [variable]}, {"command": [f"--{name}={value}"]}, {"annotations": {name: value}})
     documents = (
@@ -125,6 +125,6 @@ def test_only_a_value_that_seems_to_be_a_password_gets_a_warning(name: str, valu
         *({"patches": {"inline": [{"target": "etcd", "patch": json.dumps(each)}]}} for each in patches),
     )
     for document in documents:
-        said = "".join(secret_settings.warnings(ClusterSpec.model_validate_json(json.dumps(document))))
-        assert ("keep passwords in files" in said) == warns and "horse" not in said
-        assert secret_settings.has_password(document) == (warns and "patches" in document)
+        found = secret_settings.passwords(ClusterSpec.model_validate_json(json.dumps(document)))
+        assert bool(found) == is_found and "horse" not in repr(found)
+        assert secret_settings.has_password(document) == (is_found and "patches" in document)

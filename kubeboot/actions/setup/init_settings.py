@@ -18,6 +18,7 @@ from kubeboot.actions.setup import (
     kubelet_verification,
     moved_machine,
     preflight,
+    readable_passwords,
 )
 from kubeboot.actions.state import empty_etcd
 from kubeboot.config.node import NodeSettings
@@ -87,6 +88,7 @@ def resolve(
         spec = kubelet_verification.decide(spec, host, own_node, nodes, emit)
     else:
         spec = settings.resolve_cluster(request, settings.NoCluster(existing_settings.has_authority(host)))
+    readable_passwords.check(spec, existing, options.ignore_preflight, emit, dry=options.dry_run)
     membership.require_same_name(member, options.spec.node.name)
     node = existing_settings.read_node(host, member, nodes)
     address = endpoint_network.find_address(spec, host, facts)

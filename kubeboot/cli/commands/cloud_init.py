@@ -126,12 +126,15 @@ def _download(url: str | None, checksum: str | None) -> Download | None:
 
 def _request(params: dict[str, Any], loaded: LoadedConfig, download: Download | None) -> Request:
     from kubeboot.actions.cloud_init.user_data import Request
+    from kubeboot.actions.setup import readable_passwords
 
     if params["ca_key_command"] is not None and not params["ca_key_command"].strip():
         raise errors.UsageProblem("--ca-key-command is empty", hint="omit it to put the key in the user data")
     run, scale = loaded.run, timeouts.factor()
     ttl = run.token_ttl if params["token_ttl"] is None else params["token_ttl"]
     ignored = (*params["ignore_preflight_errors"], *run.ignore_preflight_errors)
+    # Otherwise only the first machine's journal would show why its `init` keeps failing.
+    readable_passwords.refuse_new(loaded.spec, None, frozenset(ignored), lambda _: None, dry=False)
     return Request(
         loaded.spec,
         token_ttl=timeouts.TOKEN_LIFETIME if ttl is None else ttl,

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 from kubeboot import errors, unknown
 from kubeboot.actions.machine import affiliation, stored_version
+from kubeboot.actions.setup import readable_passwords
 from kubeboot.actions.state import advice
 from kubeboot.actions.state.verdict import State
 from kubeboot.components.cluster import identity
@@ -81,6 +82,9 @@ def discover_cluster(
         revival = Revival(run_settings.read_stored(options, found), serving, refusal)
         options, given = _restrict_for_revival(options, given, revival)
     spec = run_settings.resolve(options, given, found, runner.emit, has_stages=purpose.changes_settings)
+    if purpose.changes_settings:
+        stored = serving.facts.spec if serving else revival.spec if revival else None
+        readable_passwords.check(spec, stored, options.ignore_preflight, runner.emit, dry=dry_run)
     if purpose.changes_settings and revival is None:
         spec = run_settings.with_pod_network(spec, options.inventory, found, runner.emit, dry_run=dry_run)
     if purpose.changes_settings and found.cluster is not None:
