@@ -42,6 +42,16 @@ def are_in(value: object) -> bool:
     return bool(hide(value) != value)
 
 
+def find(value: object) -> frozenset[str]:
+    """Return the credentials in the URLs of a value, at any depth."""
+    if isinstance(value, dict | list):
+        return frozenset[str]().union(*map(find, value.values() if isinstance(value, dict) else value))
+    text = value if isinstance(value, str) and "://" in value else ""
+    return frozenset(
+        each[0].removeprefix(each[1]) for pattern in _CREDENTIALS for each in pattern.finditer(text)
+    )
+
+
 def have_white_space(value: object) -> bool:
     """Return whether the credentials in a URL have white space, at which other programs end the URL."""
     if isinstance(value, dict | list):

@@ -33,11 +33,6 @@ def record_warning(live: Record, options: Mapping[str, Any]) -> str:
     return ""
 
 
-def template_warning(addon: Addon) -> str:
-    """Warn if the import of a chart has put its options into the annotations of its pods."""
-    if _OPTIONS_IN_ANNOTATIONS not in addon.template:
-        return ""
-    return (
-        f"{addon.name} was imported by an earlier kubeboot, so pod annotations expose its options: if an "
-        "option is secret, run `kubeboot addon import --replace`"
-    )
+def annotates_options(addon: Addon) -> bool:
+    """Return whether an import before version 1.2 has put the options into the annotations of the pods."""
+    return _OPTIONS_IN_ANNOTATIONS in addon.template

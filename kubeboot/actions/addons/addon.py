@@ -34,7 +34,6 @@ from kubeboot.kube.clients.api import Api, ApiView
 from kubeboot.kube.objects import cluster, service_addresses
 from kubeboot.kube.records import addon_records, kubeboot_version
 from kubeboot.kube.records.addon_records import Record
-from kubeboot.migrations.addons import template_warning
 from kubeboot.paths import ADMIN_CONF
 
 
@@ -96,8 +95,6 @@ def enable(options: AddonOptions, emit: Emit) -> AddonResult:
     plan = _plan_enable(addon, spec, View(host, api), emit, dry=options.dry_run, wait=wait)
     for remark in apply.remarks(plan.steps, api):
         emit(Notice("info", remark))
-    if warning := template_warning(addon):
-        emit(Notice("warning", warning))
     result = _run(plan, options, host, api, emit)
     if options.dry_run:
         return result

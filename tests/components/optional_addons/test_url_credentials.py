@@ -128,12 +128,13 @@ def test_the_pods_of_an_earlier_version_run_until_the_password_changes() -> None
 
 @pytest.mark.sim
 @pytest.mark.slow
-def test_a_template_that_exposes_the_password_gets_a_warning() -> None:
+def test_a_template_that_exposes_the_password_is_refused() -> None:
     scene = Scene()
     rule = f'{{alert: A, expr: up, annotations: {{runbook: "{URL}"}}}}'
-    text = scene.local(f"{ENABLE}http://alerts --set 'rules=[{rule}]'").text
-    assert "whoever may read Deployment monitoring/own-rules" in text and "hunter2" not in text
-    assert "configmaps" not in showing(scene, "hunter2")
+    result = scene.centre.run(f"{ENABLE}http://alerts --set 'rules=[{rule}]'", on="cp-1")
+    assert result.code == 1 and "KB_ADDON" in result.text
+    assert "whoever may read Deployment monitoring/own-rules" in result.text and "hunter2" not in result.text
+    assert not showing(scene, "hunter2")
 
 
 @pytest.mark.sim

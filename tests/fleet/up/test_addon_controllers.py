@@ -97,9 +97,16 @@ def require_moved(cluster: Cluster) -> None:
 def test_one_up_takes_the_token_from_the_workers(version: str) -> None:
     cluster = enabled(version)
     assert exposures(cluster)
+    assert "would exit with 1" not in cluster.run("plan").text
     assert cluster.run("up").require_success().warnings == []
     require_moved(cluster)
     assert not cluster.run("up").require_success().changed
+
+
+def require_decision(cluster: Cluster, command: str) -> None:
+    result = cluster.run(command)
+    assert (result.code, result.last["reason"]) == (1, "KB_DECISION")
+    assert "gateway keeps its old pods" in result.text and " on w-1" in result.text
 
 
 def cordon(cluster: Cluster, is_on: bool) -> None:
@@ -111,9 +118,8 @@ def test_without_room_the_old_pods_stay(version: str) -> None:
     cluster = enabled(version)
     cordon(cluster, True)
     before = gateway_pods(cluster)
-    warning, other = cluster.run("addon enable gateway").require_success().warnings
-    assert warning.startswith("gateway keeps its old pods") and " on w-1" in warning
-    assert "has no address yet" in other
+    for command in ("addon enable gateway", "up"):
+        require_decision(cluster, command)
     assert gateway_pods(cluster) == before
     assert bool(cluster.store.get("serviceaccounts", OLD_ACCOUNT)) == (version == "per Node")
     assert exposures(cluster)
@@ -127,9 +133,8 @@ def test_the_old_pods_stay_if_only_the_scheduler_sees_that_there_is_no_room() ->
     cluster = enabled("per Node")
     before, start = gateway_pods(cluster), cluster.centre.now
     with mock.patch.object(scheduler, "_obstacle", return_value="Too many pods"):
-        warning, other = cluster.run("addon enable gateway").require_success().warnings
-    assert "has no address yet" in other
-    assert "keeps its old pods" in warning and cluster.centre.now - start < 30
+        require_decision(cluster, "addon enable gateway")
+    assert cluster.centre.now - start < 30
     assert before.items() <= gateway_pods(cluster).items()
     assert cluster.store.get("clusterrolebindings", "contour")
 
