@@ -5,13 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 LATER_IMAGES = frozenset({"kube-network-policies"})
-"""Components whose images are missing from bundles before version 1.0; a cluster works without them."""
+"""Components whose images are missing from bundles before version 1.0."""
 LATER_BINARIES = frozenset({"crictl"})
 """Binaries that older bundles, locks and mirrors lack; a cluster works without them."""
-NO_LATER_IMAGE = (
-    "the bundle or directory is from an earlier kubeboot and lacks the image;"
-    " create a new bundle with `kubeboot bundle create`"
-)
 
 # Version 1.2 lowered these pins. Whatever has the higher version keeps it, until the pin is raised.
 LOWERED_BINARIES = frozenset({("cni-flannel", "v1.9.1-flannel1")})

@@ -14,7 +14,6 @@ from kubeboot.config.node import Role
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import DownloadProgress, Emit, Notice
 from kubeboot.host.transfer import AssembledOnMachine, FileSlice
-from kubeboot.migrations.artifacts import NO_LATER_IMAGE
 
 
 @dataclasses.dataclass(frozen=True)
@@ -78,7 +77,4 @@ def open_source(
     )
     if spec.artifacts.bundle_key_file is not None and not isinstance(selected, Bundle):
         emit(Notice("warning", "a bundle key is configured but no bundle is used, so the key has no effect"))
-    missing = sources.missing_images(spec, selected.catalog()) if spec.artifacts.is_offline else ()
-    for name in sorted(missing):
-        emit(Notice("warning", f"{name} is not installed: {NO_LATER_IMAGE}"))
     return selected

@@ -15,7 +15,14 @@ from kubeboot.artifacts.api import Catalog
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.control_plane.control_plane_pods import READY, SCHEDULER
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
-from kubeboot.components.network import coredns, flannel, flannel_backends, kube_proxy, network_policies
+from kubeboot.components.network import (
+    coredns,
+    flannel,
+    flannel_backends,
+    kube_proxy,
+    missing_enforcer,
+    network_policies,
+)
 from kubeboot.components.upgrade.held_pods import ReplaceHeldPods
 from kubeboot.config import memory
 from kubeboot.config.node import NodeSettings
@@ -165,7 +172,7 @@ def addon_steps(addon: Addon, spec: ClusterSpec, node: NodeSettings, catalog: Ca
     if not addon.is_used(spec):
         return addon.unused(spec, node)
     if addon.image in LATER_IMAGES and not catalog.has_image(addon.image):
-        return ()
+        return (missing_enforcer.step(),)
     if not spec.dns.managed:
         addon = dataclasses.replace(addon, after=tuple(ref for ref in addon.after if ref != coredns.ANSWERS))
     applied = addon.objects(spec, catalog.image(addon.image).name)
