@@ -132,7 +132,7 @@ def data(context: PreflightContext) -> Iterable[Finding]:
             "ExternalEtcdUnseen",
             "the data in etcd cannot be read, so kubeboot cannot tell whether another cluster uses this etcd",
             f"check it: etcdctl get {prefix(context.spec)} --prefix --keys-only --limit 3",
-            "warning",
+            "warning" if context.is_diagnosis or external_etcd.read_manifest(context.host) else "error",
         )
     elif not content.empty and (content.authority != ca if content.authority else not uses_this_etcd):
         yield Finding(

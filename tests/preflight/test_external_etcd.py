@@ -155,11 +155,11 @@ def test_etcd_may_contain_only_this_clusters_data(server: Server) -> None:
     assert "error:ExternalEtcdData" in findings(server.url)
 
 
-def test_an_etcd_whose_data_cannot_be_inspected_gives_a_warning(server: Server) -> None:
+def test_an_etcd_whose_data_cannot_be_inspected_gets_no_new_cluster(server: Server) -> None:
     """This happens if the gRPC gateway is disabled or etcd authentication is enabled."""
     answers = well()
     server.answer = lambda r: tls.Reply(404) if r.path.startswith("/v3") else answering(answers)(r)
-    assert list(findings(server.url)) == ["warning:ExternalEtcdUnseen"]
+    assert list(findings(server.url)) == ["error:ExternalEtcdUnseen"]
 
 
 def with_api_server(spec: ClusterSpec) -> Host:
