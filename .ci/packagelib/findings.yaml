@@ -4,7 +4,7 @@
   text: >-
     `preflight`, `up`, `init`, `join` and `restore` run [these checks](preflight.md) on each machine. `doctor` and `adopt`
     run those that apply to a machine that has joined, and `addon enable` checks the addon's addresses and ports.
-  sources: [preflight/, actions/addons/]
+  sources: [preflight/, actions/addons/, actions/setup/readable_passwords.py]
   tables:
     Machine:
       IsPrivilegedUser: The command does not run as root.
@@ -74,6 +74,7 @@
       AuthorityIssuer: Your `ca.crt` has an intermediate CA without its issuer's certificate.
       OIDCIssuer: A control plane cannot reach or verify an OIDC issuer, so logins may fail.
       OIDCFlags: The API server has `oidc-*` flags, which lack the protections of the field `oidc`.
+      ReadablePassword: A variable in `extraEnvs` or a patch seems to contain a password, which viewers and workers could read.
     Addresses and ranges:
       Port-…: Something else uses this port, which a component or the gateway needs.
       NodeAddress: No interface has the Node's address.
@@ -170,7 +171,7 @@
       ExternalEtcdVersion: A member is older than 3.5.24.
       ExternalEtcdCluster: The endpoints belong to different etcd clusters.
       ExternalEtcdData: etcd holds another cluster's data under this cluster's prefix.
-      ExternalEtcdUnseen: etcd's data cannot be read, so another cluster may be using it.
+      ExternalEtcdUnseen: etcd's data cannot be read, so another cluster may be using it. It is a warning once this machine's API server uses an external etcd.
 
 - title: Doctor
   text: "[`doctor`](doctor.md) reports these in addition to the [preflight findings](#preflight)."

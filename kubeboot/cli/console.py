@@ -8,12 +8,13 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import os
+import stat
 import sys
 import threading
 from collections.abc import Mapping
 from typing import Literal, TextIO
 
-from kubeboot import printable
+from kubeboot import errors, printable
 from kubeboot.cli.sudo_paths import SudoPaths
 
 
@@ -41,6 +42,16 @@ class Stream:
             except ValueError:
                 self._raw = None
 
+    def make_private(self) -> None:
+        """Close the stream's file to other users, if it is a regular one. Raise OSError if that fails."""
+        try:
+            descriptor = self._raw.fileno() if self._raw else -1
+            mode = os.fstat(descriptor).st_mode
+        except (OSError, ValueError):  # closed, or not a file
+            return
+        if stat.S_ISREG(mode) and mode & 0o077:
+            os.fchmod(descriptor, mode & 0o700)
+
     def _abandon(self) -> None:
         """Point the descriptor to /dev/null, so that the interpreter's last flush does not fail."""
         with contextlib.suppress(OSError, ValueError):
@@ -64,6 +75,17 @@ class Console:
         self.out = Stream(sys.stdout)
         self.err = Stream(sys.stderr)
         self.sudo_paths = SudoPaths(environ)
+
+    def prepare_for_secret(self) -> None:
+        """Protect the file to which stdout is redirected, which a shell creates readable by all users."""
+        try:
+            self.out.make_private()
+        except OSError as error:
+            raise errors.KubebootError(
+                f"the output would have a secret, but other users can read its file: {error.strerror}",
+                hint="redirect it to a new file of your own, after `umask 077`",
+                reason="KB_OUTPUT",
+            ) from None
 
     def print_data(self, text: str) -> None:
         """Write results to stdout, as whole lines."""

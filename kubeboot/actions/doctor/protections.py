@@ -52,7 +52,7 @@ def _addons(context: DoctorContext) -> Iterator[Finding]:
             continue
         if exposed := handover.exposures(context.api, addon):
             message = f"a worker can obtain the token of {name}'s controller through {shortened(exposed)}"
-            hint = f"{_UPDATE}; if it warns that no control plane has room, uncordon one or make room on it"
+            hint = f"{_UPDATE}; if it says that no control plane has room, uncordon one or make room on it"
             yield _unprotected(name, message, hint)
         elif name == "metallb" and protections.speaker_changes_services(context.api):
             message = "every worker can change the addresses of all Services with a speaker's token"

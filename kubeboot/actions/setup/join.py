@@ -23,7 +23,14 @@ from kubeboot.actions.machine import (
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import JoinOptions, JoinResult
 from kubeboot.actions.pod_traffic.check import TrafficCheck
-from kubeboot.actions.setup import existing_settings, moved_machine, packages, preflight, rejoining_worker
+from kubeboot.actions.setup import (
+    existing_settings,
+    moved_machine,
+    packages,
+    preflight,
+    readable_passwords,
+    rejoining_worker,
+)
 from kubeboot.actions.setup.cluster_wait import ClusterWait
 from kubeboot.actions.setup.open_firewalls import open_firewalls_if_blocked
 from kubeboot.artifacts import sources
@@ -77,6 +84,9 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
     machine = _read_machine(options, api, cluster, emit)
     moved_machine.require_original(machine.host, machine.node.name, machine.former_addresses, authority)
     if options.role == "control_plane":
+        readable_passwords.refuse_new(
+            machine.spec, cluster.spec, options.ignore_preflight, emit, dry=options.dry_run
+        )
         machine = wait.until(functools.partial(_fetch_shared_files, machine))
     source = artifact_source.select(
         machine.spec, machine.facts.arch, emit, role=options.role, dry=options.dry_run

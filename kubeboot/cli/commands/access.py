@@ -85,6 +85,7 @@ def issue(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
         lifetime = f"valid for up to {syntax.format_duration(request.ttl)}"
         change = f"issue a kubeconfig for {name} at {server}, {lifetime}, with {draft.grant.rights}"
         return command_output.print_preview(runtime, [change])
+    runtime.console.prepare_for_secret()
     grant, config = issuing.issue(api, draft, warn)
     runtime.say(f"{grant.holder.id} has {grant.rights} until {_expiry(grant)}")
     data = {**_data(grant), "server": server, "warnings": warnings, "kubeconfig": config.reveal()}

@@ -11,6 +11,7 @@ from kubeboot import errors, printable
 from kubeboot.cli import options, prompt
 from kubeboot.cli.cluster_options import cluster_options
 from kubeboot.cli.command import Group
+from kubeboot.cli.decisions import fails_last
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import current_runtime
 
@@ -104,6 +105,7 @@ def _print_values(ctx: click.Context, name: str) -> int:
     data = {"name": name, "version": rendering.version, "values": rendering.values}
     head = f"# For version {rendering.version} of the chart."
     text = printable.lines(head, *render.dump(rendering.values).splitlines())
+    current_runtime(ctx).console.prepare_for_secret()
     command_output.print_output(current_runtime(ctx), "AddonValues", data, lambda: text)
     return 0
 
@@ -192,6 +194,7 @@ _change_options = options.combine(cluster_options, options.dry_run_option, optio
 @options.make_bundle_option("load the addon's images from this bundle")
 @_change_options
 @click.pass_context
+@fails_last
 def enable(ctx: click.Context, /, name: str, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Enable the addon, and wait until it works."""
     from kubeboot.actions.addons import addon as action

@@ -55,6 +55,8 @@ def upload(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
     key = key or Secret(sealed.new_key())
     runtime = command_output.open_log(ctx, dry_run=params["dry_run"])
     runtime.redactor.add_secret(key.reveal())
+    if not params["dry_run"]:
+        runtime.console.prepare_for_secret()
     api = cluster_access.connect_with_kubeconfig(params["kubeconfig"])
     named_cluster.require_own_api(LocalView(), api, params["kubeconfig"])
     names = cluster_access.upload_shared_files(api, LocalView(), key.reveal(), dry_run=params["dry_run"])
@@ -80,7 +82,9 @@ def certificate_key(ctx: click.Context) -> int:
     """Print a key; no cluster is contacted."""
     from kubeboot.pki import sealed
 
-    current_runtime(ctx).console.print_data(sealed.new_key())
+    console = current_runtime(ctx).console
+    console.prepare_for_secret()
+    console.print_data(sealed.new_key())
     return 0
 
 

@@ -163,6 +163,7 @@ def export(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
         change = "print the file" if file == "-" else user_files.describe_write(file)
         return command_output.print_preview(runtime, [f"{change} {purpose}"])
     if file == "-":
+        runtime.console.prepare_for_secret()
         runtime.console.print_verbatim(data.decode())
     else:
         runtime.say(f"wrote {file} {purpose}")

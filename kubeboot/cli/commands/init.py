@@ -141,6 +141,8 @@ def init(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
     init_options = _init_options(ctx, params)
     from kubeboot.actions.setup import init as init_action
 
+    if not init_options.dry_run:
+        current_runtime(ctx).console.prepare_for_secret()
     with command_output.open_output(ctx, dry_run=init_options.dry_run) as emit:
         result = init_action.init(init_options, emit)
     if not init_options.dry_run:

@@ -52,6 +52,8 @@ def kubeconfig(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - c
     def warn(text: str) -> None:
         runtime.say("warning: " + text)
 
+    if not params["merge"]:
+        runtime.console.prepare_for_secret()
     if params["merge"]:
         context = fleet_kubeconfig.merge(wanted, fleet.prompter, dry_run=params["dry_run"], warn=warn)
         if params["dry_run"]:

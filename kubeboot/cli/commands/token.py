@@ -90,6 +90,7 @@ def create(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click
     api = remote.api if remote else selection.connect_locally()
     if params["dry_run"]:
         return command_output.print_preview(runtime, [_preview_creation(api, token_options)])
+    runtime.console.prepare_for_secret()
     result = cluster_access.create_token(api, token_options)
     if result.join_command:
         endpoint_check.check_join_command(
@@ -253,5 +254,7 @@ def generate(ctx: click.Context) -> int:
     """Print a token; no cluster is contacted."""
     from kubeboot.pki import tokens
 
-    current_runtime(ctx).console.print_data(tokens.generate().text)
+    console = current_runtime(ctx).console
+    console.prepare_for_secret()
+    console.print_data(tokens.generate().text)
     return 0

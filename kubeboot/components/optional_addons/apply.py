@@ -259,7 +259,7 @@ class EnsureWorkload(EnsureObject):
         if not isinstance(check, Drift):
             return check
         if self.handover and self.handover.must_stay(view.api, obj):
-            return Ok()  # the step that deletes obsolete objects warns
+            return Ok()  # the step that deletes obsolete objects reports this
         if not check.objects:
             return dataclasses.replace(check, warning=self._lack_of_room(view.api))
         live = check.objects[0]

@@ -19,6 +19,7 @@ from kubeboot.components.optional_addons import (
     mutual_tls,
     newer_images,
     paused_webhooks,
+    readable_credentials,
     removal,
     unmanaged,
 )
@@ -30,7 +31,7 @@ from kubeboot.components.optional_addons.objects import WORKLOADS, load
 from kubeboot.components.optional_addons.ownership import Leftovers
 from kubeboot.components.optional_addons.removal import CUSTOM, ENTRANCES, DeleteObsolete, Gone, stage
 from kubeboot.components.upgrade.held_pods import ReplaceHeldPods
-from kubeboot.config import addons, url_credentials
+from kubeboot.config import addons
 from kubeboot.config.addons import ENABLED, Addon
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import CLUSTER, Blocked, Check, CheckOnly, Drift, Ok, Step, StepRef, Target, View
@@ -110,7 +111,8 @@ def _steps(
         hint = "split its objects into several addons"
         raise errors.ConfigInvalid(f"{addon.name} is too large: {problem}", hint=hint, reason="KB_ADDON")
     images = (_require_images(addon, spec, names, requires, receivers),) if spec.artifacts.is_offline else ()
-    applicable = _require_applicable(addon, objects_by_addon, (*requires, *(step.id for step in images)))
+    guards = (*images, *readable_credentials.steps(addon, record, objects, group, requires))
+    applicable = _require_applicable(addon, objects_by_addon, (*requires, *(step.id for step in guards)))
     begin = EnsureRecord(
         id=f"{group}/record",
         title=f"Record the objects of {addon.name}",
@@ -136,11 +138,10 @@ def _steps(
         requires=frozenset({pruned.id}),
         record=record,
         exact=True,
-        exposing=_exposing(options, objects),
         keeps_rights=handover is not None,
     )
     deleted = dataclasses.replace(pruned, settle=Gone(pruned))
-    found = (*images, applicable, begin, *applied, deleted, end, *_replace_held_pods(addon, end))
+    found = (*guards, applicable, begin, *applied, deleted, end, *_replace_held_pods(addon, end))
     return found if addons.is_managed(spec, addon.name) else _as_unmanaged(found, addon, end)
 
 
@@ -343,14 +344,6 @@ def _after(step: Step, earlier: Step) -> Step:
     return dataclasses.replace(step, requires=step.requires | {earlier.id})
 
 
-def _exposing(options: Mapping[str, object], objects: Iterable[Object]) -> tuple[str, ...]:
-    """Return the objects, other than Secrets, into which the template has put a URL with credentials."""
-    if not url_credentials.are_in(options):
-        return ()
-    readable = (obj for obj in objects if obj["kind"] not in ("Secret", "CustomResourceDefinition"))
-    return tuple(str(ObjectKey.of(obj)) for obj in readable if url_credentials.are_in(obj))
-
-
 _NAMESPACE, _SETTING, _WORKLOAD, _ENTRANCE, _CUSTOM = range(5)
 
 
@@ -404,8 +397,6 @@ class EnsureRecord(ApiStep):
 
     record: Record = dataclasses.field(repr=False)
     exact: bool = False
-    exposing: tuple[str, ...] = ()
-    """The objects that show the credentials of an option."""
     keeps_rights: bool = False
     """With `exact`, the rights that old pods still need stay recorded, so that a later run deletes them."""
 
@@ -419,13 +410,9 @@ class EnsureRecord(ApiStep):
         summary = "change the recorded options" if is_new else "change the recorded objects"
         if self.exact and not live.is_managed:
             summary = f"take {live.name} back: kubeboot manages it again"
-        return Drift(summary, "change", warning=self._warning(live) if self.exact else "")
-
-    def _warning(self, live: Record) -> str:
-        name, options = self.record.name, self.record.options
-        if self.exposing:
-            return f"whoever may read {', '.join(self.exposing)} can see the credentials in a URL of {name}"
-        return record_warning(live, options)
+        return Drift(
+            summary, "change", warning=record_warning(live, self.record.options) if self.exact else ""
+        )
 
     def _wanted(self, api: ApiView, live: Record | None) -> Record:
         known = live or Record(self.record.name, {ENABLED: False}, ())

@@ -124,6 +124,11 @@ class Handover:
         """Return whether the scheduler has found no control plane for a controller's pod."""
         return any(api.list("v1", "Pod", labels=f"{LABEL}={self.addon}", keep=_is_unschedulable_controller))
 
+    def is_stuck(self, api: ApiView) -> bool:
+        """Return whether a controller has no room or does not start. A dry run sees old pods in any case."""
+        has_no_room = any(self.must_stay(api, each) for each in self.controllers)
+        return has_no_room or self.is_unschedulable(api) or any(self.starting(api))
+
     def advice(self) -> str:
         """Return what completes the handover."""
         return (

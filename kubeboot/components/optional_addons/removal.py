@@ -13,7 +13,7 @@ from kubeboot.components.optional_addons.handover import RIGHTS, Handover
 from kubeboot.components.optional_addons.objects import WORKLOADS
 from kubeboot.components.optional_addons.ownership import CLAIM, CRD, Leftovers
 from kubeboot.config.addons import ENABLED
-from kubeboot.engine.step import CLUSTER, Blocked, Check, Drift, Ok, Step, StepRef, Target, View
+from kubeboot.engine.step import CLUSTER, Blocked, Check, Drift, Ok, Step, StepRef, Target, Undecided, View
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients import built_in_kinds
 from kubeboot.kube.clients.api import Api, ApiView, Object
@@ -108,14 +108,16 @@ class DeleteObsolete(DeleteObjects):
 
     def _check(self, view: View) -> Check:
         check = super()._check(view)
-        if not self.handover or not isinstance(check, Ok | Drift):
+        if not self.handover or not isinstance(check, Ok):
             return check
         old = list(map(str, self.handover.running(view.api) or self.handover.outdated(view.api)))
-        warning = (
+        harm = (
             f"{self.addon} keeps its old pods, whose tokens give a worker power over the cluster, because"
-            f" their replacements have no room or are not Ready: {shortened(old)}; {self.handover.advice()}"
+            f" their replacements have no room or are not Ready: {shortened(old)}"
         )
-        return dataclasses.replace(check, warning=warning) if old else check
+        if old and self.handover.is_stuck(view.api):
+            return Undecided(message=harm, hint=self.handover.advice())
+        return check
 
     def _objects_to_delete(self, api: ApiView) -> tuple[Object, ...]:
         found = super()._objects_to_delete(api)

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 from kubeboot import errors
 from kubeboot.actions.machine import affiliation
+from kubeboot.actions.setup import readable_passwords
 from kubeboot.components.cluster import identity
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit, Notice
@@ -73,6 +74,7 @@ def begin(
     if is_new and not running.shared:
         backup = _decide_uploads(backup, runner.emit, is_copy=bool(running.servers))
     fleet = dataclasses.replace(request.options, spec=settings.resolve(request, backup, data.api_servers))
+    readable_passwords.refuse_new(fleet.spec, backup.spec, fleet.ignore_preflight, runner.emit, dry=dry_run)
     saved = record.read_record(backup.api)
     absent = () if running.servers else _absent_workers(saved.machines, inventory.machines, backup)
     keys = {each.name: saved.host_keys.get(each.name, ()) for each in absent}

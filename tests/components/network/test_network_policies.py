@@ -118,7 +118,8 @@ def test_disabling_enforcement_removes_rules_whose_queue_has_no_listener(role: R
 def test_the_addon_is_skipped_with_an_older_bundle_that_lacks_its_image() -> None:
     catalog = FakeSource().catalog()
     older = dataclasses.replace(catalog, images=tuple(i for i in catalog.images if i.component != NAME))
-    assert addons.addon_steps(ADDONS[NAME], ClusterSpec(), NODE, older) == ()
+    steps = addons.addon_steps(ADDONS[NAME], ClusterSpec(), NODE, older)
+    assert [step.id for step in steps] == ["network-policies/image"]
     assert NAME not in {i.component for i in containerd.required_images(ClusterSpec(), "worker", older)}
     assert NAME in {i.component for i in containerd.required_images(ClusterSpec(), "worker", catalog)}
     assert NAME not in {i.component for i in containerd.required_images(OFF, "worker", catalog)}
