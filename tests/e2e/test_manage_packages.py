@@ -31,6 +31,17 @@ HOLD = {
     "dnf": "echo excludepkgs=held >>/etc/dnf/dnf.conf",
     "zypper": "zypper addlock held",
 }
+SPLIT = {
+    "apt": r"""
+cp -a /srv/base /srv/gone
+cd /srv/base
+sed -i '/^Package: other$/,/^$/d' Packages
+sed -i '$d' Release
+printf ' %.64s %s Packages\n' "$(sha256sum Packages)" "$(wc -c <Packages)" >>Release
+""",
+    "rpm": "cp -a /srv/base /srv/gone; rm /srv/base/noarch/other-*; createrepo_c --quiet /srv/base",
+}
+"""Copies the repository `base`, and takes the package `other` out of the original."""
 
 
 @pytest.fixture(params=NAMES)
@@ -107,23 +118,31 @@ def test_an_update_that_needs_a_removal_is_reported_but_a_phased_one_is_not(syst
 def test_one_dead_repository_is_reported_and_hides_no_other(system: System) -> None:
     system.prepare(("tool",), Package("tool"), Package("extra"))
     system.add_repository("dead", f"{DEAD}/dead")
-    if system.name in DNF:
-        assert "dead" in cause(system.list_updates)
-        system.write("/etc/dnf/dnf.conf", FEDORA)
     updates = system.list_updates()
     assert updates.names == ("tool",) and "dead" in updates.problem
     system.upgrade()
+    system.write("/etc/dnf/dnf.conf", FEDORA)
     system.install("extra")
     assert system.versions() == {"tool": 2, "extra": 2}
+
+
+def test_the_cached_updates_of_a_repository_that_has_died_stop_no_other(system: System) -> None:
+    system.prepare(("tool", "other"), Package("tool"), Package("other"))
+    system.sh(SPLIT["apt" if system.name == "apt" else "rpm"])
+    system.add_repository("gone", "copy:///srv/gone" if system.name == "apt" else "file:///srv/gone")
+    assert system.list_updates() == PackageUpdates(("other", "tool"))
+    system.sh(f"{'apt-get update;' * (system.name == 'apt')} rm -r /srv/gone")
+    updates = system.list_updates()
+    assert updates.names == ("tool",) and "gone" in updates.problem
+    system.upgrade()
+    assert system.versions() == {"tool": 2, "other": 1}
 
 
 def test_a_machine_without_a_reachable_repository_does_not_count_as_up_to_date(system: System) -> None:
     system.prepare(())
     system.add_repository("base", f"{DEAD}/base")
-    assert "base" in cause(system.list_updates) and "base" in cause(system.install, "tool")
-    if system.name in DNF:
-        system.write("/etc/dnf/dnf.conf", FEDORA)
-        assert "base" in system.list_updates().problem
+    updates = system.list_updates()
+    assert not updates.names and "base" in updates.problem and "base" in cause(system.install, "tool")
 
 
 def test_a_failed_script_is_named_although_much_output_follows(system: System) -> None:

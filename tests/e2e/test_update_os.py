@@ -127,6 +127,16 @@ def test_a_canary_that_cannot_start_a_container_stops_the_run(lab: Lab, cp: Mach
     assert "kubeboot-test" not in kubectl(cp, "get", "pods", "-n", "kube-system")
 
 
+def test_a_dead_repository_fails_the_run_after_the_other_updates(lab: Lab, cp: Machine) -> None:
+    worker, source = lab["worker-1"], "/etc/apt/sources.list.d/dead.list"
+    worker.run("sh", "-euc", f"{REPOSITORY}package image 4 /opt/image")
+    worker.put(source, b"deb [trusted=yes] http://127.0.0.1:9/dead ./\n")
+    failed = kubeboot(lab, "os", "upgrade", "--limit", "worker-1", "--reboot", "never", code=1).err
+    assert "updates may be missing" in failed and worker.run("cat", "/opt/image").out.strip() == "4"
+    assert cordoned(cp) == ["node/cp-2"]
+    worker.run("rm", source)
+
+
 def test_status_shows_a_needed_reboot_and_a_lost_machine_stops_the_run(lab: Lab, cp: Machine) -> None:
     worker, reboot = lab["worker-2"], ("os", "reboot", "--if-needed")
     kubeboot(lab, "cp", "--sudo", __file__, "worker-2:/run/reboot-required")

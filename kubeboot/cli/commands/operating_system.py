@@ -122,7 +122,7 @@ def _run(ctx: click.Context, params: dict[str, Any], *, updates_packages: bool) 
         with command_output.open_output(ctx, dry_run=True) as emit:
             plan = apply.preview(chosen, emit, fleet.prompter)
         _print_plan(runtime, plan, with_findings=True)
-        return 1 if plan.failures else 0
+        return 0 if plan.is_complete and not plan.failures else 1
 
     def confirm(plan: MaintenancePlan) -> None:
         with runtime.pause_output():
@@ -157,7 +157,7 @@ def _print_plan(runtime: Runtime, plan: MaintenancePlan, *, with_findings: bool)
     if stages:
         lines = (f"  {n}. {stage.title}: {', '.join(stage.machines)}" for n, stage in enumerate(stages, 1))
         blocks.append(printable.lines("stages:", *lines))
-    elif not plan.failures:
+    elif plan.is_complete and not plan.failures:
         blocks.append("nothing to do")
     if plan.drained:
         blocks.append(f"Nodes to drain: {', '.join(plan.drained)}")

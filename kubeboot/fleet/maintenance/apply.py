@@ -31,6 +31,8 @@ class MaintenancePlan:
     failures: tuple[HostFinished, ...]
     obstacles: tuple[str, ...] = ()
     """The failed machines that prevent the run. It continues without an unreachable worker."""
+    is_complete: bool = True
+    """False if a repository could not be refreshed, so that the run would end with an error."""
 
     @property
     def drained(self) -> tuple[str, ...]:
@@ -85,4 +87,6 @@ def _plan(run: FleetRun, options: MaintenanceOptions) -> tuple[ClusterMaintenanc
     # A worker that an interrupted run has changed may be down because of that, and others would follow it.
     spare = {machine.name for machine in run.options.inventory.with_role("worker")} - {*record.current}
     obstacles = tuple(each.host for each in failures if each.state != "unreachable" or each.host not in spare)
-    return maintenance, MaintenancePlan(name, needs, maintenance.stages(), findings, failures, obstacles)
+    is_complete = not any(survey.repository_error(run, each.updates.problem) for each in needs.values())
+    stages = maintenance.stages()
+    return maintenance, MaintenancePlan(name, needs, stages, findings, failures, obstacles, is_complete)

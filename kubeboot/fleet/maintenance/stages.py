@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from kubeboot import errors
 from kubeboot.components.workloads.turns import Turn
 from kubeboot.config.node import Role
+from kubeboot.engine.events import HostFinished
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.maintenance import plans, reboots, survey, unmanaged_etcd
@@ -30,6 +31,8 @@ class ClusterMaintenance(StagedRun):
         super().__init__(run, {name: each.task for name, each in needs.items()}, options.purpose.name)
         self._needs, self._record, self._options = needs, record, options
         self._view = run.disruptions.guard.view
+        self._missed = {name: each.updates.problem for name, each in needs.items()}
+        """Why each machine may lack updates, if it may."""
 
     def stages(self) -> tuple[Stage, ...]:
         """Return the stages in order, or none if there is no work and no unfinished earlier run."""
@@ -81,6 +84,14 @@ class ClusterMaintenance(StagedRun):
         if any(each.drains for each in self._needs.values()):
             self._spread_dns()
         self._save(self._record.only({*self._record.machines} - self._tasks.keys()))
+
+    def report_finished(self) -> None:
+        """Report the machines that may lack updates as failed. They have not stopped the others."""
+        for name, missed in self._missed.items():
+            if error := survey.repository_error(self._run, missed):
+                self._run.results.fail({name: error})
+            else:
+                self._run.results.add(HostFinished(name, "ok"))
 
     def _save(self, record: Maintenance) -> None:
         self._run_on_lead(plans.plan_record(self._lead, record), "recording")
@@ -140,6 +151,7 @@ class ClusterMaintenance(StagedRun):
             yield from drain
         if needs.manager and (updates or needs.is_interrupted):
             yield "updating packages", plans.plan_packages(node, needs.manager, updates, survey.proxy_of(run))
+            self._missed[machine.name] = survey.find_missed(run, needs, needs.manager)
         if options.reboot != "never" and machine.host.reboot_reasons():
             if not drains_first:
                 yield from drain

@@ -6,7 +6,7 @@ import dataclasses
 import functools
 from collections.abc import Iterable, Iterator, Mapping
 
-from kubeboot import errors
+from kubeboot import errors, unknown
 from kubeboot.actions.machine import affiliation, cluster_access, membership
 from kubeboot.components.etcd import local_member
 from kubeboot.components.node import placement
@@ -221,6 +221,36 @@ def _list_updates(
     return updates
 
 
+def find_missed(run: FleetRun, needs: Needs, manager: PackageManager) -> str:
+    """Return why a machine may lack updates after their installation, which skips a failing repository."""
+    if needs.updates.problem:
+        return needs.updates.problem
+    left = unknown.attempt(lambda: _list_updates(needs.task.machine, manager, proxy_of(run)))
+    if isinstance(left, unknown.Unknown):
+        return left.why
+    names = shortened(name for name in left.names if name in needs.updates.names)
+    return left.problem or (names and f"{manager.program} has not installed the updates of {names}")
+
+
+def repository_error(run: FleetRun, problem: str) -> errors.KubebootError | None:
+    """Return the error of a machine that may lack updates, unless the user ignores it."""
+    finding = with_level(dataclasses.replace(_repository(problem), level="error"), run.factory.ignored)
+    if not problem or finding.level != "error":
+        return None
+    hint = (
+        f"{finding.hint}, and run the same command again; or accept that with "
+        f"--ignore-preflight-errors={finding.name}"
+    )
+    return errors.KubebootError(finding.message, hint=hint, reason="KB_PACKAGES")
+
+
+def _repository(problem: str) -> Finding:
+    """It is only a warning in the plan, because the run first installs what is available."""
+    return Finding(
+        "Repository", f"updates may be missing: {problem}", "fix the package repository", "warning"
+    )
+
+
 class _DrainContext(UpgradeContext):
     """A check context in which Nodes are drained although their version does not change."""
 
@@ -278,8 +308,7 @@ def _find_lockouts(work: list[Needs]) -> Iterator[Finding]:
 def _find_package_problems(needs: Mapping[str, Needs]) -> Iterator[Finding]:
     for name, each in needs.items():
         if each.updates.problem:
-            message = f"updates may be missing: {each.updates.problem}"
-            yield Finding("Repository", message, "fix the package repository", "warning", host=name)
+            yield dataclasses.replace(_repository(each.updates.problem), host=name)
         if each.manager and each.updates.kept_back:
             yield Finding(
                 "KeptBack",

@@ -11,13 +11,24 @@ printf 'Package: %s\nPin: version *\nPin-Priority: -1\n\n' "$protected" >"$work/
 eval "$(apt-config shell preferences Dir::Etc::Preferences/f lists Dir::State::Lists/d)"
 cat "$preferences" >>"$work/preferences" 2>/dev/null
 set -- apt-get -o "Dir::Etc::Preferences=$work/preferences"
+is_stale() { printed '^(E: |W: Failed to fetch)'; }
 """
-_LIST = r"""
+_COPY_LISTS = """
 cp -a "${lists:?}" "$work/lists" 2>/dev/null || mkdir "$work/lists"
 set -- "$@" -o "Dir::State::Lists=$work/lists" -o Dir::Cache::pkgcache= -o Dir::Cache::srcpkgcache=
+"""
+_DROP_STALE = """
+rm -f "$work"/lists/*_Packages*
 unlocked "$@" update
-! printed '^(E: |W: Failed to fetch)' || printed '^(Hit:|Get:.* \[)' || fail
+"""
+"""The old list of a failing repository offers packages that cannot be fetched, which would stop all updates.
+
+The Release files stay, because apt compares the new ones with them.
+"""
+_LIST = f"""{_COPY_LISTS}
+unlocked "$@" update
 section refresh
+if is_stale; then {_DROP_STALE} fi
 set -- "$@" --simulate --with-new-pkgs upgrade
 unlocked "$@" || fail
 section solution
@@ -27,15 +38,16 @@ unlocked "$@" -o "Dir::Etc::Preferences=$preferences"
 section unprotected
 unlocked apt-mark showhold
 section held
-"""
+"""  # noqa: S608 - no SQL
 """Refreshes a copy of the package lists. apt-get's exit status is 0 even if no repository responds.
 
 Older versions also describe phased updates as kept back.
 """
-_UPGRADE = """
+_UPGRADE = f"""
 export UCF_FORCE_CONFFOLD=1
 unlocked dpkg --force-confdef --force-confold --configure --pending
 unlocked "$@" update
+if is_stale; then {_COPY_LISTS}{_DROP_STALE} fi
 unlocked "$@" --yes --with-new-pkgs upgrade \\
     -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold
 """

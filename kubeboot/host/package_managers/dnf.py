@@ -8,14 +8,16 @@ from kubeboot.host.package_managers.listing import Listing, Scripts, find, inden
 
 _PROTECT = """
 exclude="--exclude=$(echo "$protected" | tr ' ' ,)"
+skip='--setopt=*.skip_if_unavailable=True'
 """
 _LIST = """
 check() { unlocked "$program" --assumeyes --quiet "$@" check-update || [ "$status" = 100 ]; }
-solve() { unlocked "$program" --assumeno "$@" upgrade || printed '^Transaction Summary'; }
+solve() { unlocked "$program" --assumeno "$skip" "$@" upgrade || printed '^Transaction Summary'; }
 unlocked "$program" --assumeyes clean expire-cache
 if ! check '--setopt=*.skip_if_unavailable=False'; then
     section unavailable
-    check || fail
+    unlocked "$program" --assumeyes clean metadata
+    check "$skip" || fail
 fi
 section available
 solve "$exclude" || { solve && solve "$exclude" --setopt=best=False; } || fail
@@ -23,10 +25,13 @@ section solution
 """
 """dnf 5 does not say that it has skipped a repository, so the first check forbids that.
 
+All other commands skip it, although RHEL's settings do not, so that the remaining updates are installed.
+dnf 4 would go on offering its cached packages.
+
 With `best=True`, an update that cannot be installed is an error, unless only kubeboot's exclusions cause it.
 """
 _UPGRADE = """
-unlocked "$program" --assumeyes "$exclude" --setopt=best=False upgrade
+unlocked "$program" --assumeyes "$skip" "$exclude" --setopt=best=False upgrade
 """
 
 

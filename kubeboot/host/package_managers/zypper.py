@@ -18,16 +18,22 @@ set -- unshare --mount --propagation slave sh -c 'mount --bind "$0" /etc/zypp/lo
 
 The mount point stays: an empty file means no locks, and removing it would unmount those of a concurrent run.
 """
-_LIST = """
-unlocked zypper --non-interactive refresh || printed '^Some of the repositories' || fail
+_LIST = r"""
+unlocked zypper --non-interactive refresh || printed 'Skipping repository' || fail
 section refresh
+printf '%s\n' "$output" | sed -n "s/.*Skipping repository '\(.*\)'.*/\1/p" | while IFS= read -r name; do
+    unlocked zypper --non-interactive clean --metadata --raw-metadata -- "$name"
+done
 accepted "$@" --no-refresh --xmlout update --auto-agree-with-licenses --dry-run
 solved=$?
 section solution
 accepted "$@" --no-refresh update --auto-agree-with-licenses --dry-run && [ "$solved" = 0 ] || fail
 section summary
 """
-"""Only the XML has exact names, and only the text lists the updates that are left out."""
+"""Only the XML has exact names, and only the text lists the updates that are left out.
+
+The cache of a failing repository offers packages that cannot be fetched, which would stop all updates.
+"""
 _UPGRADE = """
 accepted "$@" update --auto-agree-with-licenses
 """

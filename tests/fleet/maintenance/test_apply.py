@@ -13,6 +13,7 @@ import pytest
 
 from kubeboot.host.model import Listener, Nic, PackageUpdates
 from kubeboot.kube.records.maintenance_record import Maintenance
+from tests.fakes.datacentre import earlier
 from tests.fakes.datacentre.applications import budget
 from tests.fakes.datacentre.centre import KILLED
 from tests.fakes.datacentre.clusters import (
@@ -148,6 +149,36 @@ def test_updates_that_are_left_out_are_reported_and_drain_no_node() -> None:
         plan = cluster.run(f"{UPDATE_OS} --dry-run")
     assert {"Repository", "ProtectedPackages", "KeptBack"} <= plan.findings.keys()
     assert plan.last["drained"] == ["cp-1", "w-2", "w-3"]
+
+
+@pytest.mark.parametrize("since", ["the plan", "the installation", "never"])
+def test_a_failing_repository_fails_its_machine_after_all_others_are_updated(since: str) -> None:
+    cluster = outdated()
+    machine, names = cluster["w-1"], cluster["w-1"].outdated
+
+    def list_updates(*_: object) -> PackageUpdates:
+        if since == "never":  # It has failed only during the installation, which has skipped it.
+            return PackageUpdates(names)
+        has_failed = since == "the plan" or not machine.outdated
+        return PackageUpdates(machine.outdated, "no mirror" * has_failed)
+
+    with mock.patch.object(machine, "package_updates", list_updates):
+        report = cluster.run(UPDATE_OS)
+    assert (report.code, report.failures) == (1, {"w-1": "KB_PACKAGES"})
+    assert not cluster.cordoned and not any(cluster[name].outdated for name in cluster.names)
+
+
+@pytest.mark.parametrize("is_old", [False, True], ids=["new", "1.4"])
+def test_a_machine_without_its_repositories_is_not_up_to_date(is_old: bool) -> None:
+    cluster = earlier.revived(earlier.V1_4) if is_old else created("cp-1 w-1")
+    line = f"os upgrade --config {'cluster.yaml' if is_old else cluster.centre.config(cluster.machines)}"
+    with mock.patch.object(
+        cluster["w-1"], "package_updates", return_value=PackageUpdates(problem="no mirror")
+    ):
+        for options in ("", "--dry-run"):
+            result = cluster.centre.run(f"{line} {options}")
+            assert result.code == 1 and "no mirror" in result.text and "nothing to do" not in result.text
+        cluster.centre.run(f"{line} --ignore-preflight-errors Repository").require_success()
 
 
 def test_nothing_changes_if_the_container_runtime_would_be_replaced() -> None:
