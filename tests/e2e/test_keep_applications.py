@@ -214,6 +214,9 @@ def test_a_replica_keeps_serving_until_hidden_obstacles_are_repaired(
             kept = [pod for pod in applications.pods(cp, *running) if pod["metadata"]["name"] in old]
             assert ready_pods.count(kept) == {each.name: 1 for each in running}
             cp.run("curl", "-sf", "--fail-early", "-m5", *(pod["status"]["podIP"] for pod in kept))
+        removal = ("kubeboot", "node", "remove", kept[0]["spec"]["nodeName"], "--workload-timeout", "20s")
+        refused = cp.run(*removal, check=False)  # Another command must not take the last replica either.
+        assert refused.code == 6 and "KB_WORKLOAD" in refused.err, refused
         applications.set_hidden_obstacles(cp, workers, present=False)
         kubectl(cp, "delete", "pods", *(places(cp, *running).keys() - old))  # they have read the old setting
         kubeboot(lab, *reboot, inventory=later_hosts)

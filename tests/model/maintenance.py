@@ -219,7 +219,24 @@ class Maintenance:
         require_none(f"{name} stays cordoned" for name in self.cluster.cordoned if report.code == 0)
         self.counts += referee.counts
 
-    def _attempt(self, referee: Referee, events: int = 0, *, is_killed: bool = False) -> Report:
+    def switch_commands(self) -> None:
+        """Let an application stop the command, and run another one instead of repairing it."""
+        referee = Referee(self.cluster, self.max_unavailable)
+        for app in self.dice.sample(self._changing, min(len(self._changing), 1)):
+            self._happen(self.spoil_image, app)
+        if self._attempt(referee).code:
+            is_os = self.operation.line.startswith("os") and self.chance(0.5)
+            other = Operation(f"node remove {self.dice.choice(self.workers[1:])}")
+            other = scenes.UPGRADE if is_os else scenes.REBOOT if self.operation is scenes.REMOVE else other
+            self.operation, self.options = other, "" if other.is_local else self.options
+            self.log.append(f"{other} follows")
+            self._attempt(referee, is_other=True)
+            self.counts["switched"] += 1
+
+    def _attempt(
+        self, referee: Referee, events: int = 0, *, is_killed: bool = False, is_other: bool = False
+    ) -> Report:
+        """Another command than the unfinished one may end in any way, but is bound by the same rule."""
         dice, timeline = self.dice, Timeline(self.cluster)
         kinds = (self.roll_out, self.scale, self.scale, self.edit, self.lose_pod, self.lose_pod)
         kinds += (self.crash_pod, self.spoil_image, self.deny_pods, self.restart_api_server)
@@ -240,7 +257,7 @@ class Maintenance:
             report = self.operation.run(self.cluster, self.options)
         self.log.append(f"{self.cluster.centre.now:.0f}: exit code {report.code}")
         self.counts[{0: "succeeded", KILLED: "killed"}.get(report.code, "stopped")] += 1
-        require_none(referee.verdict(report))
+        require_none(referee.violations if is_other else referee.verdict(report))
         return report
 
 
@@ -248,12 +265,12 @@ def _kill() -> None:
     Threads.active.is_killed = True
 
 
-def run(seed: int) -> Maintenance:
+def run(seed: int, course: Callable[[Maintenance], None] = Maintenance.run) -> Maintenance:
     """Run a maintenance. An exception has its course as notes."""
     maintenance = Maintenance(seed)
     try:
         maintenance.prepare()
-        maintenance.run()
+        course(maintenance)
     except Exception as error:
         error.__notes__ = [
             *maintenance.log,

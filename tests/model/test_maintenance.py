@@ -31,6 +31,12 @@ def test_generated_runs_obey_the_rule(seeds: Sequence[int]) -> None:
     assert counts["disruption"] > 3 * len(seeds) and counts["succeeded"] > len(seeds) / 2
 
 
+@pytest.mark.long
+def test_another_command_obeys_the_rule_for_what_a_stopped_one_has_taken() -> None:
+    runs = [maintenance.run(seed, maintenance.Maintenance.switch_commands) for seed in range(12)]
+    assert sum(each.counts["switched"] for each in runs) > 3
+
+
 @pytest.mark.chaos
 def test_many_generated_runs_obey_the_rule() -> None:
     first, count = int(os.environ.get("KUBEBOOT_SEED", 0)), int(os.environ.get("KUBEBOOT_SEQUENCES", 1000))

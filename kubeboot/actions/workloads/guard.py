@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
 from kubeboot import errors, unknown
@@ -30,6 +31,7 @@ class WorkloadGuard:
 
     Work on Nodes that are not Ready is a repair, and waits for nothing. What an earlier run has left is
     awaited only after the Nodes at which it stopped, because those may still be cordoned or broken.
+    What another command has left is awaited only before this run disrupts the same workloads.
     """
 
     def __init__(self, api: Api, command: str, options: WorkloadOptions, emit: Emit) -> None:
@@ -43,6 +45,10 @@ class WorkloadGuard:
         """Whether the record of an earlier run has been read, which happens only once."""
         self._is_recorded = False
         """Whether the cluster may hold a record, of this run or an earlier one, which `finish` deletes."""
+        self._others: dict[str, record.Awaited] = {}
+        """The records of other commands, until the first disruption moves them to `_inherited`."""
+        self._inherited: dict[str, Sequence[Workload]] = {}
+        """The workloads for which each of those commands is waiting."""
         self._drained: Collection[str] = ()
         """The announced Nodes whose pods are evicted, instead of being restarted in place."""
         self._disrupted: set[str] = set()
@@ -80,9 +86,11 @@ class WorkloadGuard:
         self._unfinished |= self._disrupted.intersection(upcoming)
 
     def _read_record(self) -> record.Awaited | None:
-        self._has_begun, earlier = True, record.read(self._api, self._command)
+        records = record.read_all(self._api)
+        self._has_begun, earlier = True, records.pop(self._command, None)
         self._is_recorded = earlier is not None
         if self._options.waits and self._options.stops:
+            self._others = records
             return earlier
         self._forget()
         return None
@@ -93,6 +101,17 @@ class WorkloadGuard:
         self._disrupted, self._awaited = {*earlier.disrupted}, dict.fromkeys(self._ledger.workloads)
         self._attendance.expect(earlier.ready)
         self._attendance.dismiss([*filter(self._attendance.is_down, self._disrupted.difference(upcoming))])
+
+    def _inherit(self) -> None:
+        """Count the replicas that other commands have taken as missing, instead of as failing before."""
+        if not self._others:
+            return
+        with self._ledger.current():
+            for command, left in self._others.items():
+                self._inherited[command] = self._ledger.inherit(left.workloads)
+                self._attendance.inherit(left.ready)
+        runs, self._others = " and ".join(map(record.describe, self._others)), {}
+        self._tell(f"this run also protects the workloads that an unfinished {runs} has disrupted")
 
     def is_unfinished(self, node: str) -> bool:
         """Return whether an earlier run has stopped at this Node, which must therefore come first."""
@@ -121,6 +140,7 @@ class WorkloadGuard:
             self._attendance.dismiss(nodes)
         if nodes and not any(node and node.problem is None for node in map(self._read_node, nodes)):
             return
+        self._inherit()
         self._attendance.expect(self._attendance.expected.intersection(nodes))
         batch = Batch(self._ledger, self._tell, nodes, resumed, leaves=leaves)
         # The other Nodes of an interrupted batch may hold a share. Evictions and reboots still wait.
@@ -146,9 +166,11 @@ class WorkloadGuard:
         drained = batch.turns if batch.leaves else self._drained
         earlier = () if is_resumed or self._unfinished else self._awaited
         away = {*batch.turns, *self._unfinished}
+        inherited = set() if is_resumed else {each for left in self._inherited.values() for each in left}
 
         def find_lacking() -> Sequence[Standing]:
-            return self._find_owing(earlier) or (batch.find_conflicts(drained) if is_gated else ())
+            owing = self._find_owing(earlier) or self._find_owing(batch.find_serving(inherited))
+            return owing or (batch.find_conflicts(drained) if is_gated else ())
 
         self._wait(find_lacking, lambda: () if is_resumed else self._attendance.describe_failed(away))
 
@@ -194,9 +216,19 @@ class WorkloadGuard:
         self.begin(())
         if self._is_recorded or self._ledger.workloads:
             self._wait(lambda: self._find_owing(self._ledger.workloads), self._attendance.describe_failed)
-            self._ledger.clear()
             self._awaited, self._disrupted = {}, set()
             self._forget()
+        self._forget_recovered()
+        self._ledger.clear()
+
+    def _forget_recovered(self) -> None:
+        """Delete other commands' records that are settled, so that they do not explain a later failure."""
+        inherited, self._inherited = self._inherited, {}
+        if inherited:
+            with self._ledger.current():
+                settled = [command for command, left in inherited.items() if not self._find_owing(left)]
+            for command in settled:
+                self._write("deleted", functools.partial(record.delete, self._api, command))
 
     def _find_owing(self, workloads: Iterable[Workload]) -> list[Standing]:
         return [each for each in self._ledger.standings(workloads) if each.owed]

@@ -17,6 +17,8 @@ class Attendance:
         """The Nodes that were not lost before the run, even if their Leases have not changed since."""
         self._lost: set[str] = set()
         """The Nodes that only looked Ready when the run began."""
+        self._inherited: set[str] = set()
+        """The Nodes that unfinished runs of other commands count on."""
 
     @property
     def expected(self) -> frozenset[str]:
@@ -27,10 +29,15 @@ class Attendance:
         self._confirmed.update(nodes)
         self._expected |= self._confirmed
 
+    def inherit(self, nodes: Iterable[str]) -> None:
+        """Do not give up the pods of these Nodes. The run does not wait for the Nodes themselves."""
+        self._inherited.update(nodes)
+
     def dismiss(self, nodes: Collection[str]) -> None:
         """Stop counting on these Nodes, unless they are Ready again later."""
         self._expected.difference_update(nodes)
         self._confirmed.difference_update(nodes)
+        self._inherited.difference_update(nodes)
 
     def update(self) -> None:
         view = self._view
@@ -48,13 +55,13 @@ class Attendance:
 
     def is_given_up(self, name: str) -> bool:
         """Return whether the Node is down, and the run does not wait for its return."""
-        node = self._view.nodes.get(name)
-        return node is None or (self.is_down(name) and (node.is_exempt or name not in self._expected))
+        node, is_awaited = self._view.nodes.get(name), name in self._expected or name in self._inherited
+        return node is None or (self.is_down(name) and (node.is_exempt or not is_awaited))
 
     def describe_failed(self, except_for: Collection[str] = ()) -> list[str]:
         """Describe the Nodes that the run counts on, and that are not Ready."""
         return [
             f"Node {name} is no longer Ready: {node.problem}"
             for name, node in self._view.nodes.items()
-            if node.problem and name not in except_for and not self.is_given_up(name)
+            if node.problem and name in self._expected and name not in except_for and not node.is_exempt
         ]

@@ -63,6 +63,8 @@ class Ledger:
         self.view, self.seconds, self.max_unavailable = view, seconds, max_unavailable
         self.attendance = Attendance(view)
         self._expectations: dict[Workload, _Expectation] = {}
+        self._inherited: dict[Workload, _Expectation] = {}
+        """What unfinished runs of other commands expect. This run adopts it when it disrupts the workload."""
         self._taken: set[str] = set()
         """The UIDs of the pods that are being evicted, which the view may not show yet."""
         self._doubted: dict[str, tuple[int, float]] = {}
@@ -93,7 +95,8 @@ class Ledger:
         """Note that these serving pods are about to be disrupted."""
         for workload, group in replicas.by_workload(pods).items():
             if workload not in self._expectations and (standing := self._standing(workload)):
-                self._expectations[workload] = _Expectation(0, standing.controller.generation)
+                new = _Expectation(0, standing.controller.generation)
+                self._expectations[workload] = self._inherited.get(workload, new)
                 del self._standings[workload]
                 self._standing(workload)  # This sets the floor.
             if workload.is_daemon_set and workload in self._expectations:
@@ -135,18 +138,29 @@ class Ledger:
                 yield Row(workload, "", max(each.floor - len(lost.get(workload, ())), 0), each.generation)
 
     def restore(self, rows: Iterable[Row]) -> None:
+        self._expectations |= self._read(rows)
+
+    def inherit(self, rows: Iterable[Row]) -> list[Workload]:
+        """Expect at least what another command's record does, and return its workloads."""
+        recorded, self._standings = self._read(rows), {}
+        for workload, each in recorded.items():
+            known = self._expectations.get(workload) or self._inherited.setdefault(workload, each)
+            known.floor, known.nodes = max(known.floor, each.floor), known.nodes | each.nodes
+        return list(recorded)
+
+    def _read(self, rows: Iterable[Row]) -> dict[Workload, _Expectation]:
+        found: dict[Workload, _Expectation] = {}
         for row in rows:
             owner = self.view.owner_of(row.workload) if row.workload.kind == "ReplicaSet" else None
-            expectation = self._expectations.setdefault(
-                owner or row.workload, _Expectation(0, row.generation)
-            )
+            expectation = found.setdefault(owner or row.workload, _Expectation(0, row.generation))
             if not row.workload.is_daemon_set:
                 expectation.floor += row.ready  # The ReplicaSets of a custom kind may have a row each.
             elif row.ready:
                 expectation.nodes.add(row.node)
+        return found
 
     def clear(self) -> None:
-        self._expectations, self._standings = {}, {}
+        self._expectations, self._inherited, self._standings = {}, {}, {}
 
     # How pods and workloads stand.
 
@@ -183,7 +197,8 @@ class Ledger:
         for pod in pods:
             groups[self._judge(pod, controller)].append(pod)
         self._note_flaps(workload, groups)
-        expectation = self._expectations.get(workload) or _Expectation(0, controller.generation)
+        known = self._expectations.get(workload) or self._inherited.get(workload)
+        expectation = known or _Expectation(0, controller.generation)
         count = self._count_daemons if workload.is_daemon_set else self._count_replicas
         expected, owed, has_crashed = count(controller, groups, expectation)
         return Standing(

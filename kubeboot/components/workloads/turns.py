@@ -55,6 +55,12 @@ class Batch:
         )
         return [each for each in found if not (self.leaves and each.workload.is_daemon_set)]
 
+    def find_serving(self, workloads: Collection[Workload]) -> Collection[Workload]:
+        """Return those of these workloads that the work would disrupt. Call it while the view is read."""
+        pods = (pod for node in self.turns for pod in self.ledger.view.on(node) if pod.workload in workloads)
+        found = replicas.by_workload(self.ledger.serving(pods))
+        return [each for each in found if not (self.leaves and each.is_daemon_set)]
+
     def begin(self) -> Sequence[Replica]:
         """Expect the serving pods again, and return those that will have no place. The view is being read."""
         pods = [pod for turn in self.turns.values() for pod in turn.note_pods()]
