@@ -366,7 +366,7 @@
       PodOutage: Some pods are down until their Node returns, because no other Node can take them, or it reboots without a drain.
       AttachedVolumes: A Node reboots without a drain while volumes are attached to it.
       PodsStay: No other Node can run a Node's pods, so its kubelet changes its minor version without a drain.
-      LocalVolumes: Pods with local volumes are down while their Node is drained. The data is kept.
+      LocalVolumes: Pods with local volumes are down while their Node is drained. The data is kept. A removal refuses unless this name is ignored.
       LocalData: Evicted pods lose the data in their emptyDir volumes.
       SlowPods: A pod's termination grace period is longer than the drain timeout.
       ApiOutage: The API is unavailable for a time, because it depends on one API server, etcd member or load balancer.
@@ -379,7 +379,7 @@
       ClusterUnhealthy: The cluster is unhealthy, and no further machine is changed until it recovers.
       NodeNotReady: A kubelet does not report its status, so its Node cannot be drained.
       SshServer: sshd would not start again after an update or a reboot.
-      Repository: A package repository has a problem, so updates may be missing.
+      Repository: A package repository has a problem, so updates may be missing. The run installs the others, and exits with 1.
       KeptBack: The package manager leaves out some updates.
       ProtectedPackages: kubeboot leaves out updates of packages that the cluster runs on, such as your own runtime or etcd.
       EtcdUnhealthy: A member of your own etcd is unhealthy, so a reboot could break its quorum.

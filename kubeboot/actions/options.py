@@ -125,6 +125,8 @@ class ResetOptions:
     force: bool = False
     precedes_question: bool = False
     """Whether this dry run is shown for a confirmation, which is pointless if the reset will refuse."""
+    force_unmount: bool = False
+    ignore_preflight: frozenset[str] = frozenset()
 
 
 @dataclasses.dataclass(frozen=True)

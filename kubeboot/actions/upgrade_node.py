@@ -11,7 +11,7 @@ from kubeboot.actions.machine.run_plan import dry_run, run_plan, without_frame
 from kubeboot.actions.options import NO_WAIT, WorkloadOptions
 from kubeboot.actions.pod_traffic.check import TrafficCheck
 from kubeboot.actions.setup import existing_settings
-from kubeboot.actions.workloads import health_check
+from kubeboot.actions.workloads import health_check, own_drain
 from kubeboot.components.kubelet.kubeconfig import PATH
 from kubeboot.components.network import providers
 from kubeboot.components.upgrade import upgrade_steps
@@ -69,6 +69,7 @@ def upgrade_worker(
     *,
     drain_seconds: float | None,
     workloads: WorkloadOptions = NO_WAIT,
+    ignored: frozenset[str] = frozenset(),
     dry: bool = False,
 ) -> NodeUpgradeResult:
     """Upgrade this worker with the kubelet's credentials. It is not drained if `drain_seconds` is None."""
@@ -80,7 +81,8 @@ def upgrade_worker(
     drain, uncordon = None, plans.plan_uncordon(node.name, node.name, version)
     running = host.kubelet_version() or kube_cluster.kubelet_version(api.get("v1", "Node", node.name) or {})
     if drain_seconds is not None and versions.is_other_minor(running, version):
-        drain = plans.plan_drain(node.name, node.name, drain_seconds)
+        own_drain.require_allowed(api, node.name, ignored, waits=workloads.waits)
+        drain = plans.plan_drain(node.name, node.name, drain_seconds, ignored=ignored)
     if workloads.waits and running != version:
         emit(Notice("warning", _CANNOT_WAIT))
     if dry:

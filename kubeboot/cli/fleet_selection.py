@@ -132,6 +132,7 @@ def options_for(ctx: click.Context, inventory: Inventory, loaded: LoadedConfig) 
         install_packages=params.get("install_packages", False),
         offer_packages=package_offer.create(ctx, dry_run=only_reads, machines=len(inventory.machines)),
         ignore_preflight=frozenset(params.get("ignore_preflight_errors", ())),
+        force_unmount=params.get("force_unmount", False),
     )
     return _with_limits(options, params)
 

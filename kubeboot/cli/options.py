@@ -140,6 +140,11 @@ skip_phases_option = list_option("--skip-phases", help="skip these phases", meta
 ignore_preflight_errors_option = list_option(
     "--ignore-preflight-errors", help="ignore these preflight errors, or `all`", metavar="NAME"
 )
+force_unmount_option = click.option(
+    "--force-unmount",
+    is_flag=True,
+    help="force off a network or block volume that cannot be unmounted; its unsent writes are lost",
+)
 install_packages_option = click.option(
     "--install-packages",
     is_flag=True,

@@ -54,6 +54,8 @@ class FleetOptions:
     drain_seconds: float = timeouts.DRAIN_SECONDS
     """How long budgets may block the drain of one Node."""
     workloads: WorkloadOptions = dataclasses.field(default_factory=WorkloadOptions)
+    force_unmount: bool = False
+    """Whether a reset gives up the unsent writes of a volume that cannot be unmounted."""
 
 
 @dataclasses.dataclass(frozen=True)

@@ -451,6 +451,13 @@ class CommandTarget(CommandView):
         if isinstance(unknown.attempt(attempt, errors.TimedOut, CommandFailed), unknown.Unknown):
             self._execute(commands.force_unmount(point))
 
+    def unmount_cleanly(self, point: str) -> None:
+        """Write back and unmount. Raise if that fails or hangs, or if the file system is busy."""
+        # umount alone removes the mount from the table before it writes back, so a later run would miss it.
+        # An error here is left to umount, which succeeds if, for example, a FUSE daemon has ended.
+        self._runner(commands.flush(point).argv, (), 60.0)
+        self._execute(dataclasses.replace(commands.unmount(point, lazily=False), deadline=60.0))
+
     def set_mtu(self, link: str, mtu: int) -> None:
         """Set the MTU of a network interface; of a pod's veth pair, at both ends."""
         self._execute(commands.set_mtu(link, mtu))

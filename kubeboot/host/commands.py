@@ -126,6 +126,10 @@ def load_module(name: str) -> Command:
     return Command(("modprobe", "--", name))
 
 
+def flush(point: str) -> Command:
+    return Command(("sync", "-f", "--", point))
+
+
 def unmount(point: str, lazily: bool) -> Command:
     flags = ("-l",) if lazily else ()
     return Command(("umount", *flags, "--", point), _NOT_MOUNTED)

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import dataclasses
+from collections.abc import Iterator, Sequence
 
 from kubeboot import errors
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes, registration
 from kubeboot.components.network import providers
 from kubeboot.components.network.interface import PodNetwork
-from kubeboot.components.node import cleanup, server_clients, volumes
+from kubeboot.components.node import cleanup, pod_mounts, server_clients, unmanaged_pods, volumes
 from kubeboot.components.node import drain as drain_component
 from kubeboot.components.node import leave as leave_component
 from kubeboot.components.node.local_volumes import RequireNoLocalVolumes
+from kubeboot.components.node.presence import Presence
 from kubeboot.components.other_software.packages import InstallDeclined
 from kubeboot.components.other_software.scope import ResetScope
 from kubeboot.components.workloads.turns import Turn
@@ -29,6 +31,8 @@ from kubeboot.steps import undo
 
 LOCAL_VOLUMES = "remove/local-volumes"
 _REMOVAL_GUARDS = (LOCAL_VOLUMES, "remove/workloads", "remove/volumes", "remove/clients", "remove/etcd")
+RELEASE = frozenset({"remove/access", "remove/node", "remove/pods"})
+"""The last steps of a removal, after which other Nodes may use the volumes of the machine's pods."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -63,17 +67,24 @@ class Draining:
     turn: Turn | None = None
     may_be_running: bool = True
     """False if the machine is known to run no containers once its kubelet is silent."""
+    is_reached: bool = False
+    """Whether the command has logged in to the machine."""
 
 
 class RequireReplacements(CheckOnly):
-    """The replacements of the pods that a drain evicts can be created and started."""
+    """The Node's pods have controllers, and the replacements of those that a drain evicts can start."""
 
     node: str
     ignored: frozenset[str]
+    presence: Presence = Presence()
 
     def check(self, view: View, values: Values) -> Check:
-        is_drained = drain_component.kubelet_reports(view.api, self.node)
-        pods = drain_component.evictable(view.api, self.node) if is_drained else ()
+        pods = drain_component.evictable(view.api, self.node)
+        refusal = unmanaged_pods.refusal(self.node, pods, self.ignored)
+        if refusal and self.presence.is_reachable(view, self.node):
+            return refusal
+        if not drain_component.kubelet_reports(view.api, self.node):
+            return Ok()
         found = (with_level(each, self.ignored) for each in replacements.find_obstacles(view.api, pods))
         if not (failed := [each for each in found if each.level == "error"]):
             return Ok()
@@ -209,39 +220,50 @@ def _refuse_kubelet(node: str, requires: frozenset[StepRef]) -> tuple[Step, ...]
 
 def _drain(leaving: LeavingMachine, draining: Draining) -> tuple[Step, ...]:
     """Cordon the node, evict its pods and detach its volumes, unless its pods could not start elsewhere."""
-    node = leaving.node
+    node, ignored = leaving.node, draining.ignored
+    presence = Presence(leaving.identity.addresses if draining.may_be_running else (), draining.is_reached)
     guards = (
-        RequireNoLocalVolumes(
-            id=LOCAL_VOLUMES, title=f"Check for local volumes on {node}", on=CLUSTER, node=node
-        ),
+        _local_volumes(LOCAL_VOLUMES, node, presence, ignored),
         RequireReplacements(
             id="remove/workloads",
             title=f"Check that the pods of {node} can start again",
             on=CLUSTER,
             node=node,
-            ignored=draining.ignored,
+            ignored=ignored,
+            presence=presence,
         ),
     )
     checked = frozenset(step.id for step in guards)
     return (
         *guards,
-        *drain_component.steps("remove", node, draining.seconds, requires=checked, turn=draining.turn),
+        *drain_component.steps(
+            "remove", node, draining.seconds, ignored=ignored, requires=checked, turn=draining.turn
+        ),
         volumes.DetachVolumes(
             id="remove/volumes",
             title=f"Detach the volumes of {node}",
             on=CLUSTER,
             requires=frozenset({"remove/drain"}),
             node=node,
-            addresses=leaving.identity.addresses if draining.may_be_running else (),
+            addresses=presence.addresses,
             settle=volumes.VolumesDetached(node),
         ),
     )
 
 
-def plan_stop(host: str, cri_socket: str) -> Plan:
+def _local_volumes(id: str, node: str, presence: Presence, ignored: frozenset[str]) -> RequireNoLocalVolumes:
+    title = f"Check for local volumes on {node}"
+    return RequireNoLocalVolumes(
+        id=id, title=title, on=CLUSTER, node=node, presence=presence, ignored=ignored
+    )
+
+
+def plan_stop(host: str, cri_socket: str, *, force_unmount: bool = False) -> Plan:
     """Stop the kubelet and the pods of a machine, and unmount their volumes, as a reset does first."""
-    wanted = ("sweep/kubelet", "sweep/pods", "sweep/slice", "sweep/mounts")
-    sweep = cleanup.steps(host, cri_socket=cri_socket, keeps_containerd=True, keeps_slice=True)
+    wanted = ("sweep/kubelet", "sweep/virtual-ip", "sweep/pods", "sweep/slice", pod_mounts.STEP)
+    sweep = cleanup.steps(
+        host, cri_socket=cri_socket, keeps_containerd=True, keeps_slice=True, force_unmount=force_unmount
+    )
     steps = [step for step in sweep if step.id in wanted]
     ordered = (
         dataclasses.replace(step, after=frozenset(), requires=frozenset(wanted[:index]))
@@ -253,8 +275,19 @@ def plan_stop(host: str, cri_socket: str) -> Plan:
 # `kubeboot reset`
 
 ETCD = "leave/etcd"
-RESET_GUARDS = ("leave/clients", ETCD)
+_OWN_VOLUMES, _OWN_NODE = "leave/local-volumes", "leave/node"
+RESET_GUARDS = (_OWN_VOLUMES, "leave/clients", ETCD)
 """The steps without which a reset changes nothing, unless it is forced."""
+
+
+def with_volume_check(leave: tuple[Step, ...], ignored: frozenset[str]) -> tuple[Step, ...]:
+    """Return the steps by which a machine leaves, after a check of its volumes if they delete its Node."""
+    node = next((step.node for step in leave if isinstance(step, leave_component.DeleteNode)), None)
+    if node is None:
+        return leave
+    guard = _local_volumes(_OWN_VOLUMES, node, Presence(is_reached=True), ignored)
+    guarded = (dataclasses.replace(step, requires=step.requires | {guard.id}) for step in leave)
+    return (dataclasses.replace(guard, needs_api=False), *guarded)
 
 
 def blocked_leave(name: str, obstacle: Blocked) -> Step:
@@ -273,18 +306,22 @@ def plan_reset(
     has_leftovers: bool = False,
     leave: tuple[Step, ...] = (),
     force: bool = False,
+    *,
+    force_unmount: bool = False,
+    has_volumes: bool = False,
 ) -> Plan:
     """Plan `kubeboot reset`: leave the cluster, clean up, undo all changes, and remove the journal.
 
     `leave` has the steps by which the machine leaves its cluster. If etcd would lose quorum, nothing is
     changed unless `force` is set. `has_leftovers`: the journal is empty, but a killed reset has left files.
+    `has_volumes`: the pods have writable network or block volumes.
     """
     title = f"{host}: remove kubeboot from this machine"
     undo_list = (*scope.undo_list, *scope.user_data_undos)
     if not undo_list and not has_leftovers:
         return Plan("reset", title, (), {host: "worker"})
     # Without a journal, nothing that runs here is managed by kubeboot.
-    clean_up = _clean_up(host, scope) if scope.undo_list else ()
+    clean_up = _clean_up(host, scope, force_unmount) if scope.undo_list else ()
     undo_changes = undo.undo_steps(host, undo_list, frozenset({step.id for step in clean_up[-1:]}))
     remove_journal = cleanup.EnsureAbsent(
         id="reset/journal",
@@ -301,11 +338,31 @@ def plan_reset(
         path=journal.LOCK,
     )
     local = (*clean_up, *undo_changes, remove_journal, remove_lock)
-    steps = (*leave, *(_after_leaving(step, leave, force) for step in local))
-    return Plan("reset", title, steps, {host: "worker"})
+    steps = [*leave, *(_after_leaving(step, leave, force) for step in local)]
+    if has_volumes and clean_up:
+        steps = [*_unmounting_first(steps, host)]
+    return Plan("reset", title, tuple(steps), {host: "worker"})
 
 
-def _clean_up(host: str, scope: ResetScope) -> tuple[Step, ...]:
+def _unmounting_first(steps: Sequence[Step], host: str) -> Iterator[Step]:
+    """Keep the Node and the machine's network until the volumes are unmounted, even if that fails.
+
+    Deleting the Node would give them to other Nodes, and the storage may be reached through a Service.
+    """
+    unmounted, is_before = f"{host}:{pod_mounts.STEP}", True
+    for step in steps:
+        if step.id == _OWN_NODE or not is_before:
+            yield dataclasses.replace(step, requires=step.requires | {unmounted})
+        else:
+            # A container that still runs would keep a volume mounted in its own namespace.
+            requires = step.requires | (
+                {"sweep/pods", "sweep/slice"} if step.id == pod_mounts.STEP else set()
+            )
+            yield dataclasses.replace(step, requires=requires, after=step.after - {f"{CLUSTER}:{_OWN_NODE}"})
+        is_before &= step.id != pod_mounts.STEP
+
+
+def _clean_up(host: str, scope: ResetScope, force_unmount: bool) -> tuple[Step, ...]:
     steps = list(
         cleanup.steps(
             host,
@@ -314,6 +371,7 @@ def _clean_up(host: str, scope: ResetScope) -> tuple[Step, ...]:
             cri_socket=scope.cri_socket,
             keeps_slice=scope.keeps_slice,
             network=providers.cleanup_steps(host, scope.undo_list),
+            force_unmount=force_unmount,
         )
     )
     for path, source in scope.declined_files.items():

@@ -225,10 +225,20 @@ def plan_etcd_machine(plan: Plan, node: NodeSettings, *, restarts_pods: bool = T
     return _upgrade(plan, (*before, *restored_on_failure(steps), *after))
 
 
-def plan_drain(host: str, node: str, seconds: float, turn: Turn | None = None, *, warns: bool = True) -> Plan:
-    """Cordon the Node, and move its pods."""
+def plan_drain(
+    host: str,
+    node: str,
+    seconds: float,
+    turn: Turn | None = None,
+    *,
+    warns: bool = True,
+    ignored: frozenset[str] = frozenset(),
+) -> Plan:
+    """Cordon the Node, and move its pods. `ignored` are the preflight errors that the user ignores."""
     bypass = "run `kubeboot upgrade apply` or `upgrade node` with --no-drain to keep the pods in place"
-    steps = drain.steps(PHASE, node, seconds, mark=CORDONED, bypass=bypass, turn=turn, warns=warns)
+    steps = drain.steps(
+        PHASE, node, seconds, ignored=ignored, mark=CORDONED, bypass=bypass, turn=turn, warns=warns
+    )
     return Plan("upgrade", f"{node}: drain it", steps, {host: "control_plane"})
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
+from kubeboot.components.node import unmanaged_pods as unmanaged
 from kubeboot.components.workloads import replicas
 from kubeboot.components.workloads.replicas import Replica
 from kubeboot.kube.clients.api import Object
@@ -128,11 +129,8 @@ def staying_pods(context: UpgradeContext) -> Iterator[Finding]:
 
 def unmanaged_pods(context: UpgradeContext) -> Iterator[Finding]:
     """Check for pods that no controller would recreate."""
-    if pods := [pod for pod in context.moving if pod.is_unmanaged]:
-        yield Finding(
-            "UnmanagedPods", f"no controller would recreate these pods after their eviction: {_names(pods)}",
-            "delete these pods, or manage them with a Deployment",
-        )  # fmt: skip
+    if problem := unmanaged.describe(context.moving):
+        yield Finding("UnmanagedPods", problem, unmanaged.FIX)
 
 
 def slow_pods(context: UpgradeContext) -> Iterator[Finding]:

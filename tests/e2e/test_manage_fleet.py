@@ -25,10 +25,10 @@ from tests.e2e.support.harness import (
     members,
     snapshot,
 )
-from tests.e2e.support.kube import kubectl, nodes, ready
+from tests.e2e.support.kube import cordoned, kubectl, nodes, ready
 from tests.e2e.support.on_machine import NAMES, journal
 from tests.e2e.support.restoring import write_inventory
-from tests.e2e.support.workloads import reviewed_user
+from tests.e2e.support.workloads import reviewed_user, run_pod
 from tests.e2e.support.workstation import kubeboot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.machines(control_planes=3, workers=1)]
@@ -76,6 +76,14 @@ def test_adding_a_worker_leaves_the_other_machines_unchanged(lab: Lab, place: Pa
     kubeboot(lab, "up", inventory=write_inventory(lab, place / "larger.json", *FIRST, "worker-2"))
     assert set(nodes(lab)) == {*FIRST, "worker-2"}
     assert {name: journal(lab, name) for name in before} == before
+
+
+def test_a_pod_without_a_controller_keeps_its_worker(lab: Lab, cp: Machine, hosts: Path) -> None:
+    assert "created" in run_pod(cp, "notes", nodeName="worker-2")
+    refused = kubeboot(lab, "up", "--yes", inventory=hosts, code=1).err
+    assert "default/notes" in refused and "UnmanagedPods" in refused
+    assert "worker-2" in nodes(lab) and cordoned(cp) == []
+    kubectl(cp, "delete", "pod", "notes", "--grace-period=1")
 
 
 def test_one_run_changes_a_setting_and_removes_that_worker(lab: Lab, hosts: Path, place: Path) -> None:

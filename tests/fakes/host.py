@@ -58,6 +58,8 @@ class FakeHost(FakeView):
         self.faults: dict[int | str, Fault] = {}
         self.repository: dict[str, Callable[[FakeHost], None]] = {}
         """The packages that can be installed, and what each does to the machine."""
+        self.stuck_mounts: set[str] = set()
+        """The mount points that only force unmounts."""
         self.package_proxy: Mapping[str, str] = {}
         self._mutex = threading.RLock()
 
@@ -344,6 +346,11 @@ class FakeHost(FakeView):
     def unmount(self, point: str) -> None:
         with self._change("unmount", point):
             self.mount_table = [mount for mount in self.mount_table if mount.point != point]
+
+    def unmount_cleanly(self, point: str) -> None:
+        if point in self.stuck_mounts:
+            raise errors.TimedOut(f"`sync -f -- {point}` did not finish within 60 s", host=self._name)
+        self.unmount(point)
 
     def set_mtu(self, link: str, mtu: int) -> None:
         with self._change("set_mtu", link):

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from kubeboot import errors
 from kubeboot.host.api import CommandFailed
 from kubeboot.host.command import Result, timeout_error
 from kubeboot.host.local import LocalHost
@@ -16,6 +17,7 @@ from kubeboot.host.local import LocalHost
 FORCED = "umount -f -l -c -i -- /v"
 WITH_SILENT_SERVER = """
 import ctypes, os, sys
+from kubeboot import errors
 from kubeboot.host import local
 
 point, device = sys.argv[1], os.open("/dev/fuse", os.O_RDWR)
@@ -23,13 +25,18 @@ options = f"fd={device},rootmode=40000,user_id=0,group_id=0".encode()
 assert ctypes.CDLL(None).mount(b"silent", point.encode(), b"fuse", 0, options) == 0
 host = local.LocalHost()
 host._runner = lambda argv, stdin, _: local.run(argv, stdin, 2.0)
+try:
+    host.unmount_cleanly(point)
+except errors.TimedOut:
+    pass
+assert point in open("/proc/self/mounts").read()
 host.unmount(point)
 assert point not in open("/proc/self/mounts").read()
 """
 """Nobody reads the device, so every access to the mount hangs."""
 
 
-def unmount(*answers: bytes | None) -> list[str]:
+def unmount(*answers: bytes | None, cleanly: bool = False) -> list[str]:
     """Return the commands that run. Each answer is an error message, or None for a command that hangs."""
     commands: list[str] = []
 
@@ -41,7 +48,7 @@ def unmount(*answers: bytes | None) -> list[str]:
 
     host = LocalHost()
     host._runner = run
-    host.unmount("/v")
+    (host.unmount_cleanly if cleanly else host.unmount)("/v")
     return commands
 
 
@@ -66,9 +73,28 @@ def test_a_mount_that_resists_force_is_an_error() -> None:
         unmount(None, b"umount: /v: must be superuser to unmount.")
 
 
+@pytest.mark.parametrize("flushed", [b"", b"sync: error opening '/v': Transport endpoint is not connected"])
+def test_a_volume_is_written_back_while_it_is_still_in_the_mount_table(flushed: bytes) -> None:
+    assert unmount(flushed, b"", cleanly=True) == ["sync -f -- /v", "umount -- /v"]
+
+
+@pytest.mark.parametrize(
+    "answers",
+    [
+        (None,),
+        (b"", None),
+        (b"", b"umount: /v: target is busy."),
+        (b"", b"umount.nfs4: /v: Stale file handle"),
+    ],
+)
+def test_a_volume_is_neither_forced_off_nor_detached(answers: tuple[bytes | None, ...]) -> None:
+    with pytest.raises((CommandFailed, errors.TimedOut), match="/v"):
+        unmount(*answers, cleanly=True)
+
+
 @pytest.mark.slow
 @pytest.mark.needs("linux", "root")
-def test_a_file_system_that_never_responds_is_unmounted(tmp_path: Path) -> None:
+def test_a_file_system_that_never_responds_is_unmounted_only_by_force(tmp_path: Path) -> None:
     private = ("unshare", "--mount", "--propagation=private")
     if subprocess.run((*private, "test", "-c", "/dev/fuse"), check=False).returncode:
         pytest.skip("needs FUSE and a mount namespace")

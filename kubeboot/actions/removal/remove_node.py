@@ -9,14 +9,14 @@ from kubeboot import errors, retries
 from kubeboot.actions.etcd import member
 from kubeboot.actions.machine import affiliation, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
-from kubeboot.actions.options import NO_WAIT, NodeRemoveOptions, NodeRemoveResult
+from kubeboot.actions.options import NodeRemoveOptions, NodeRemoveResult
 from kubeboot.actions.removal import load_balancer, own_cluster, quorum
 from kubeboot.actions.setup import existing_settings
 from kubeboot.actions.workloads.guard import WorkloadGuard
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.etcd import external_etcd, local_member
 from kubeboot.components.network import providers
-from kubeboot.components.node.local_volumes import claims_on
+from kubeboot.components.node.local_volumes import claims_on, describe_stranded
 from kubeboot.components.node.server_clients import CheckedClients
 from kubeboot.components.workloads.turns import Turn
 from kubeboot.engine.events import Emit, Notice
@@ -31,7 +31,6 @@ from kubeboot.kube.etcd.etcd_api import Etcd, Member, NoEtcd
 from kubeboot.kube.objects import cluster, machine_identity, object_status
 from kubeboot.kube.objects.cluster import cluster_spec
 from kubeboot.kube.objects.machine_identity import MachineIdentity
-from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records import kubeboot_version
 from kubeboot.migrations.load_balancers import unregistered
 from kubeboot.paths import ADMIN_CONF
@@ -54,20 +53,19 @@ def remove(options: NodeRemoveOptions, emit: Emit) -> NodeRemoveResult:
         return NodeRemoveResult(0, 0, 0.0, 0)
     leave.require_possible(plan, View(host, api, etcd))
     lost = claims_on(api, removed.name)
-    guard = WorkloadGuard(api, "remove", NO_WAIT if options.force else options.workloads, emit)
-    if removed.node is not None:
+    guard = WorkloadGuard(api, "remove", options.workloads, emit)
+    if removed.node is not None and not options.force:
         guard.begin({removed.name})
         guard.before({removed.name: removed.name}, leaves=True)
     with guard.turn(removed.name) as turn:
         plan = _plan(options, cluster, removed, turn) if removed.node is not None else plan
         outcome = run_plan(plan, LocalHost(host.name), api, emit, cluster=access)
-    is_repair = removed.exists and turn is None
+    is_repair = options.force or (removed.exists and turn is None)
     if outcome.changed:
         kubeboot_version.record(api)
     voters = member.warn_if_even(etcd, emit) if cluster.stacked else 0
     if lost:
-        message = f"the volumes of {shortened(lost)} existed only on {removed.name}: their pods stay Pending"
-        emit(Notice("warning", f"{message} until you delete these claims or the machine joins again"))
+        emit(Notice("warning", describe_stranded(removed.name, lost)))
     if removed.node is not None and object_status.is_ready(removed.node):
         emit(Notice("info", f"`kubeboot reset` on {removed.name} removes kubeboot from that machine"))
     guard.after()

@@ -17,6 +17,7 @@ from kubeboot.components.etcd import etcd_machine, saved_snapshots
 from kubeboot.components.kubelet import kubeconfig as kubelet_kubeconfig
 from kubeboot.components.load_balancer import haproxy, haproxy_machine
 from kubeboot.components.network import other_pod_network
+from kubeboot.components.node import pod_mounts
 from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.engine.events import Emit, Notice
 from kubeboot.engine.step import CLUSTER
@@ -57,7 +58,15 @@ def _reset(options: ResetOptions, emit: Emit) -> ResetResult:
         emit(Notice("info", remaining))
     for kept in scope.kept:
         emit(Notice("info", kept))
-    plan = leave.plan_reset(host.name, scope, leave.has_kubeboot_files(host), leaving.steps, options.force)
+    plan = leave.plan_reset(
+        host.name,
+        scope,
+        leave.has_kubeboot_files(host),
+        leaving.steps if options.force else leave.with_volume_check(leaving.steps, options.ignore_preflight),
+        options.force,
+        force_unmount=options.force_unmount,
+        has_volumes=pod_mounts.has_writable_volumes(host),
+    )
     if options.dry_run:
         dry_run(plan, host.name, host, NoApi(), emit, cluster=leaving.access)
         return ResetResult(0, 0, 0.0)
@@ -70,11 +79,12 @@ def _reset(options: ResetOptions, emit: Emit) -> ResetResult:
         emit(Notice("info", text))
     target = LocalHost(host.name)
     outcome = run_and_report(plan, target, NoApi(), emit, cluster=leaving.access)
+    for failure in outcome.failures:
+        is_guard = failure.step in leave.RESET_GUARDS and not options.force
+        if is_guard or failure.reason == pod_mounts.REASON:
+            raise failure
     if undo_list and (left := other_pod_network.describe_leftovers(host)):
         emit(Notice("info", left))
-    for failure in outcome.failures:
-        if failure.step in leave.RESET_GUARDS and not options.force:
-            raise failure
     if outcome.interrupted:
         outcome.raise_for_failure()
     problems = tuple(failure.message for failure in outcome.failures)

@@ -105,7 +105,8 @@ def join(options: JoinOptions, emit: Emit) -> JoinResult:
         dry_run(plan, name, machine.host, local_api, emit, cluster=access)
         return JoinResult(0, 0, 0.0, name, cluster_name, role=options.role)
     target, version = LocalHost(name), machine.spec.kubernetes_version
-    with rejoining_worker.drained(plan, target, local_api, version, emit) as permitted:
+    ignored = options.ignore_preflight
+    with rejoining_worker.drained(plan, target, local_api, version, ignored, emit) as permitted:
         outcome = run_plan(permitted, target, local_api, emit, cluster=access)
     if outcome.changed and options.role == "control_plane":
         kubeboot_version.record(local_api)

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import dataclasses
+from typing import Any
+
 import click
 
 from kubeboot.cli import options, prompt
@@ -24,28 +27,34 @@ from kubeboot.cli.runtime import current_runtime
     "-f",
     "--force",
     is_flag=True,
-    help="do not ask for confirmation, and continue even if the cluster is unreachable or would lose quorum",
+    help="do not ask for confirmation, and continue even if the cluster is unreachable, or would lose quorum "
+    "or local volumes",
 )
+@options.force_unmount_option
+@options.ignore_preflight_errors_option
 @options.dry_run_option
 @options.timeout_scale_option
 @click.pass_context
-def reset(ctx: click.Context, /, yes: bool, force: bool, dry_run: bool, **_: float) -> int:
+def reset(ctx: click.Context, /, yes: bool, force: bool, dry_run: bool, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Print the plan, ask for confirmation, and reset. The exit code is 1 if anything was not removed."""
     from kubeboot.actions.options import ResetOptions
     from kubeboot.actions.removal import reset as reset_action
     from kubeboot.cli.output import results
 
     runtime = current_runtime(ctx)
+    ignored = frozenset(params["ignore_preflight_errors"])
+    chosen = ResetOptions(dry_run, force, force_unmount=params["force_unmount"], ignore_preflight=ignored)
     if not (dry_run or yes or force):
         cluster = reset_action.describe_cluster()
+        preview = dataclasses.replace(chosen, dry_run=True, precedes_question=True)
         prompt.confirm_data_loss(
             runtime,
             f"reset removes this machine from {cluster}",
             f"remove this machine from {cluster}, and lose its pods and its etcd data?",
-            lambda emit: reset_action.reset(ResetOptions(dry_run=True, precedes_question=True), emit),
+            lambda emit: reset_action.reset(preview, emit),
         )
     with command_output.open_output(ctx, dry_run=dry_run) as emit:
-        result = reset_action.reset(ResetOptions(dry_run, force), emit)
+        result = reset_action.reset(chosen, emit)
     if dry_run:
         return 0
     text = results.format_reset_result(result, runtime.stderr)

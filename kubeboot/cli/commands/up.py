@@ -56,6 +56,7 @@ _shared_options = options.combine(
     metavar="NAMES",
     help="start a stopped etcd although these members cannot be read, and may hold a restore",
 )
+@options.force_unmount_option
 @options.drain_timeout_option
 @options.workload_options
 @options.dry_run_option
@@ -130,6 +131,7 @@ def _print_plan(ctx: click.Context, fleet: Fleet, *, if_changes: int) -> int:
 )
 @fleet_options.fleet_options
 @click.option("-y", "--yes", is_flag=True, help="do not ask for confirmation")
+@options.force_unmount_option
 @options.dry_run_option
 @options.timeout_scale_option
 @click.pass_context

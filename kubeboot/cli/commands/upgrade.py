@@ -196,10 +196,10 @@ def node(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
     config_flags.require_own_cluster(loaded)
     spec = loaded.spec
     seconds = None if params["no_drain"] else params["drain_timeout"].total_seconds()
-    workloads = options.read_workload_options(params)
+    workloads, ignored = options.read_workload_options(params), frozenset(params["ignore_preflight_errors"])
     with command_output.open_output(ctx, dry_run=params["dry_run"]) as emit:
         done = upgrade_node.upgrade_worker(
-            spec, emit, drain_seconds=seconds, workloads=workloads, dry=params["dry_run"]
+            spec, emit, drain_seconds=seconds, workloads=workloads, ignored=ignored, dry=params["dry_run"]
         )
     if params["dry_run"]:
         return 0

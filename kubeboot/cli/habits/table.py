@@ -135,11 +135,6 @@ KUBEADM_FLAGS = (
     Flags("--cri-socket=", Ignore("kubeboot has recorded this machine's container runtime"), ("reset",)),
     Flags("--cleanup-tmp-dir", Ignore("kubeboot does not use /etc/kubernetes/tmp"), ("reset",)),
     Flags(
-        "--ignore-preflight-errors=",
-        Ignore("this command cannot ignore single checks"),
-        ("reset",),
-    ),
-    Flags(
         "--skip-phases=",
         Refuse("this command cannot be partial; --dry-run shows its steps", ("",)),
         ("reset", "upgrade"),

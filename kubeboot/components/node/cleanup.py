@@ -5,7 +5,6 @@ from __future__ import annotations
 import dataclasses
 import re
 import signal
-from collections.abc import Sequence
 
 from kubeboot import errors
 from kubeboot.components.load_balancer import keepalived
@@ -16,14 +15,14 @@ from kubeboot.components.network import (
     policy_labels,
     restricted_ports,
 )
+from kubeboot.components.node import pod_mounts
 from kubeboot.components.runtime.external_runtime import advice
 from kubeboot.config import containerd, cri
 from kubeboot.engine.step import Blocked, Check, Drift, Impact, Ok, Step, Target, View
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed, HostView
-from kubeboot.host.model import CONTAINER_PREFIX, Container, IptablesTable, Mount
+from kubeboot.host.model import CONTAINER_PREFIX, Container, IptablesTable
 from kubeboot.migrations.leftovers import FIRST_START_TABLE
-from kubeboot.paths import KUBELET_DIR
 from kubeboot.steps import files
 
 
@@ -77,6 +76,7 @@ def steps(
     keeps_slice: bool = False,
     cri_socket: str = "",
     network: tuple[Step, ...] = (),
+    force_unmount: bool = False,
 ) -> tuple[Step, ...]:
     """Return the cleanup steps in order. The kubelet stops first, because it would restart stopped pods.
 
@@ -95,7 +95,10 @@ def steps(
     if keeps_slice:
         stop_slice = StopInnerSlices(id="sweep/slice", title="Empty the pods' slice", on=host)
     cgroups = RemoveCgroups(id="sweep/cgroups", title="Remove the pods' cgroups", on=host)
-    roots = _POD_MOUNT_ROOTS if keeps_containerd or cri_socket else MOUNT_ROOTS
+    roots = pod_mounts.POD_ROOTS if keeps_containerd or cri_socket else pod_mounts.ALL_ROOTS
+    unmount = pod_mounts.UnmountPods(
+        id=pod_mounts.STEP, title="Unmount the pods' volumes", on=host, roots=roots, force=force_unmount
+    )
     shims = EndShims(id="sweep/shims", title="Stop the containerd shims", on=host, settle=ShimsEnded())
     tables = _COMPONENT_TABLES if shares_cni_plugins else NFT_TABLES
     ordered: tuple[Step, ...] = (
@@ -107,7 +110,7 @@ def steps(
         stop_slice,
         *(() if cri_socket else (runtime, shims)),
         *(() if keeps_slice else (cgroups,)),
-        UnmountPods(id="sweep/mounts", title="Unmount the pods' volumes", on=host, roots=roots),
+        unmount,
         *network,
         DeleteLinks(id="sweep/links", title="Delete the pod network's interfaces", on=host),
         EnsureStopped(
@@ -210,16 +213,8 @@ def _tables(view: View, names: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
     return tuple(table for table in view.host.nft_tables() if table[1] in names)
 
 
-# Pods: containers and their shims, control groups, mounts.
+# Pods: containers and their shims, control groups.
 
-NETNS = "/run/netns/cni-"
-MOUNT_ROOTS = (f"{KUBELET_DIR}/", f"{containerd.RUN_DIR}/", f"{containerd.DATA_DIR}/", NETNS)
-_POD_MOUNT_ROOTS = (
-    f"{KUBELET_DIR}/",
-    f"{containerd.RUN_DIR}/io.containerd.runtime.v2.task/{containerd.NAMESPACE}/",
-    f"{containerd.RUN_DIR}/io.containerd.grpc.v1.cri/",
-    NETNS,
-)
 CGROUPS = "/sys/fs/cgroup"
 ATTEMPTS = 3
 
@@ -287,26 +282,6 @@ class RemoveImages(Step):
         for image in target.host.images():
             for reference in filter(None, (image.id, image.name)):
                 target.host.remove_image(reference)
-
-
-class UnmountPods(Step):
-    """Nothing is mounted below the kubelet's and containerd's directories, which may be mounts themselves."""
-
-    roots: tuple[str, ...] = MOUNT_ROOTS
-
-    def check(self, view: View, values: Values) -> Check:
-        mounts = _mounts(view, self.roots)
-        return Drift(f"unmount {len(mounts)} mounts", "remove") if mounts else Ok()
-
-    def apply(self, target: Target, values: Values) -> None:
-        for mount in sorted(_mounts(target.view, self.roots), key=lambda m: m.point, reverse=True):
-            target.host.unmount(mount.point)
-            if mount.point.startswith(NETNS):
-                target.host.remove(mount.point)
-
-
-def _mounts(view: View, roots: tuple[str, ...]) -> Sequence[Mount]:
-    return [m for m in view.host.mounts() if m.point.startswith(roots)]
 
 
 class EndShims(Step):

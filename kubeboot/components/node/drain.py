@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import ClassVar
 
 from kubeboot import errors, unknown, waiting
-from kubeboot.components.node import evictions, placement
+from kubeboot.components.node import evictions, placement, unmanaged_pods
 from kubeboot.components.node.evictions import Evictions
 from kubeboot.components.workloads import replicas, shortfalls, wait
 from kubeboot.components.workloads.places import Places
@@ -34,6 +34,7 @@ def steps(
     node: str,
     seconds: float,
     *,
+    ignored: frozenset[str],
     mark: str = BY_REMOVAL,
     bypass: str = _FORCE,
     requires: frozenset[StepRef] = frozenset(),
@@ -51,6 +52,7 @@ def steps(
         requires=frozenset({first.id}),
         node=node,
         within=seconds,
+        ignored=ignored,
         mark=mark,
         bypass=bypass,
         turn=turn,
@@ -107,12 +109,15 @@ class Drain(Step):
 
     Pods that arrive during the drain stay if they bypass the cordon: they would return after each eviction.
     PodDisruptionBudgets apply. There is no wait if the Node's kubelet is not reporting, because nothing could
-    terminate its pods. After a failure the Node is uncordoned, if kubeboot cordoned it.
+    terminate its pods. A pod without a controller fails the drain, even if it has appeared after the
+    command's checks. After a failure the Node is uncordoned, if kubeboot cordoned it.
     """
 
     node: str
     within: float
     """Seconds within which every eviction must be allowed. Each pod then gets its own grace period."""
+    ignored: frozenset[str] = frozenset()
+    """The preflight errors that the user ignores."""
     mark: str = BY_REMOVAL
     """The annotation of the cordon."""
     bypass: str = _FORCE
@@ -134,7 +139,8 @@ class Drain(Step):
         unmanaged = _note("these have no controller to recreate them", (p for p in pods if p.is_unmanaged))
         data = _note("these lose the data in their emptyDir volumes", (p for p in pods if p.has_local_data))
         summary = _joined(f"evict {_names(pods)}", unmanaged, data, describe_slow_pods(pods, self.within))
-        warning = _joined(outage, unmanaged and f"the drain of {self.node} evicts pods for good; {unmanaged}")
+        lost = unmanaged if unmanaged_pods.is_waived(self.ignored) else ""
+        warning = _joined(outage, lost and f"the drain of {self.node} evicts pods for good; {lost}")
         return Drift(summary, "remove", warning=warning, outage=outage)
 
     @contextlib.contextmanager
@@ -195,6 +201,7 @@ class Drain(Step):
             with self._reading(api) as present:
                 observed = deadline.elapsed
                 pods = progress.follow(api, present, observed)
+                unmanaged_pods.require_none(self.node, pods, self.ignored)
                 offered = progress.offer(pods, observed)
                 chosen = self.turn.choose(offered) if self.turn else offered
                 if not pods or (self.turn and not chosen and self.turn.must_step_aside):

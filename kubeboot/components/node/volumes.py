@@ -5,22 +5,19 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Iterator, Sequence
 
-from kubeboot.components.kubelet import serving
 from kubeboot.components.node import drain, placement
+from kubeboot.components.node.presence import responding_address
 from kubeboot.components.workloads import replicas
 from kubeboot.components.workloads.view import Attachment, ClusterView, attachment_of
 from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.host.api import HostView
 from kubeboot.kube.clients.api import ApiView, Object
 from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.names import shortened
-from kubeboot.steps import connections
 
 OUT_OF_SERVICE = {"key": "node.kubernetes.io/out-of-service", "value": "removed", "effect": "NoExecute"}
 """The taint for a machine that is down, so that its volumes can be attached to other machines at once."""
 _TAINT = "{key}={value}:{effect}".format_map(OUT_OF_SERVICE)
-_PORTS = (22, serving.PORT)
 
 
 class DetachVolumes(Step):
@@ -37,7 +34,7 @@ class DetachVolumes(Step):
         count = len(attachments(view.api, self.node, read_attachments(view.api)))
         if not count:
             return Ok()
-        if needs_force(view.api, self.node) and (address := self._responding_address(view.host)):
+        if needs_force(view.api, self.node) and (address := responding_address(view.host, self.addresses)):
             return Blocked(
                 f"the kubelet of {self.node} does not report, but its machine responds at {address}, so "
                 "containers may still write to the volumes that the removal would give to other machines",
@@ -46,9 +43,6 @@ class DetachVolumes(Step):
                 "KB_VOLUMES_IN_USE",
             )
         return Drift(f"detach {count} volume{'s' if count > 1 else ''} of {self.node}", "remove")
-
-    def _responding_address(self, host: HostView) -> str | None:
-        return next((at for at in self.addresses if any(_responds(host, at, port) for port in _PORTS)), None)
 
     def apply(self, target: Target, values: Values) -> None:
         """Taint the Node if its machine is down. `settle` then waits for the cluster's controllers."""
@@ -66,12 +60,6 @@ def needs_force(api: ApiView, name: str) -> bool:
 
 def _taints(node: Object | None) -> list[Object]:
     return list((node["spec"].get("taints") if node else None) or ())
-
-
-def _responds(host: HostView, address: str, port: int) -> bool:
-    """A refusal shows a running machine too. Through SSH, only the text tells it from other failures."""
-    error = connections.dial_error(host, address, port)
-    return error is None or "connection refused" in str(error).lower()
 
 
 @dataclasses.dataclass(frozen=True)

@@ -7,7 +7,7 @@ import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from kubeboot.components.network import cilium_cleanup, cni_config, other_pod_network
-from kubeboot.components.node import cleanup
+from kubeboot.components.node import pod_mounts
 from kubeboot.components.other_software.claims import Claim, UndoList
 from kubeboot.components.other_software.runtime import DOCKER
 from kubeboot.engine.undo import EmptyTree, RemovePath, RemoveTree, RestoreSysctl, Undo, subject
@@ -92,7 +92,7 @@ def cni_claims(host: HostView, undo_list: UndoList, networks: Mapping[str, str])
 def namespace_claims(host: HostView, undos: Sequence[Undo]) -> Iterator[Claim]:
     """Claim the network namespaces of podman or `ip netns`."""
     paths = (f"{_NETNS_DIR}/{name}" for name in host.listdir(_NETNS_DIR))
-    others = [path for path in paths if not path.startswith(cleanup.NETNS)]
+    others = [path for path in paths if not path.startswith(pod_mounts.NETNS)]
     if others and _is_emptied(_NETNS_DIR, undos):
         yield Claim(f"network namespaces of other programs are kept: {shortened(others)}", frozenset(others))
 

@@ -77,7 +77,7 @@ class Replica:
     """Whether it is known that its creator has chosen its Node."""
     is_exempt: bool
     is_unmanaged: bool
-    """Whether its eviction loses it for good. A pod that belongs to its Node is meant to end with it."""
+    """Whether its eviction loses it for good. The test pods of `os upgrade` and `verify` are no loss."""
     has_custom_owner: bool
 
     reason: str
@@ -174,6 +174,7 @@ def replica_of(pod: Object) -> Replica:
     periods = (meta.get("deletionGracePeriodSeconds"), spec.get("terminationGracePeriodSeconds"), GRACE)
     grace = next(int(each) for each in periods if each is not None)
     owners = (each["kind"] for each in meta.get("ownerReferences") or ())
+    is_disposable = "Node" in owners or labels.get("app.kubernetes.io/name") == "kubeboot-verify"
     stamp = meta.get("deletionTimestamp") or meta.get("creationTimestamp")
     crashes = filter(None, map(_read_crash, (*(status.get("initContainerStatuses") or ()), *containers)))
     return Replica(
@@ -188,7 +189,7 @@ def replica_of(pod: Object) -> Replica:
         stays=is_static or controller.is_daemon_set or object_status.has_ended(pod),
         is_pinned=bool(placement.is_pinned(pod)),
         is_exempt=placement.is_exempt(pod),
-        is_unmanaged=controller.kind == "Pod" and "Node" not in owners,
+        is_unmanaged=controller.kind == "Pod" and not is_disposable,
         has_custom_owner=has_custom_owner(pod),
         reason=reason,
         details=details,

@@ -47,11 +47,18 @@ def plan_request(node: NodeSettings, drained: ClusterView | None = None) -> Plan
     return _in_order(node, "request a reboot", *((wait, step) if drained else (step,)))
 
 
-def plan_drain(node: NodeSettings, seconds: float, turn: Turn | None) -> Plan:
+def plan_drain(node: NodeSettings, seconds: float, turn: Turn | None, ignored: frozenset[str]) -> Plan:
     """Cordon the Node, and move its pods."""
     bypass = "use --no-drain to update and reboot machines without evicting their pods"
     steps = drain.steps(
-        PHASE, node.name, seconds, mark=CORDONED, bypass=bypass, turn=turn, warns=turn is not None
+        PHASE,
+        node.name,
+        seconds,
+        ignored=ignored,
+        mark=CORDONED,
+        bypass=bypass,
+        turn=turn,
+        warns=turn is not None,
     )
     return _in_order(node, "drain it", *steps)
 

@@ -143,9 +143,8 @@ class ClusterMaintenance(StagedRun):
         """Yield the plans one by one, because only the updates show whether a reboot is needed."""
         machine, node, spec = needs.task.machine, node_of(needs.task), self._cluster.facts.spec
         run, options, updates = self._run, self._options, needs.updates.names
-        drain = (
-            [("draining", plans.plan_drain(node, run.options.drain_seconds, turn))] if needs.drains else []
-        )
+        seconds, ignored = run.options.drain_seconds, run.factory.ignored
+        drain = [("draining", plans.plan_drain(node, seconds, turn, ignored))] if needs.drains else []
         drains_first = bool(updates) and needs.can_move_pods
         if drains_first:
             yield from drain

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from kubeboot import errors, retries
 from kubeboot.actions.setup import preflight
 from kubeboot.components.load_balancer import haproxy
+from kubeboot.components.node import drain, unmanaged_pods
 from kubeboot.engine.events import CHECKING, HostFinished, HostStage
 from kubeboot.fleet.discovery.discover import Cluster
 from kubeboot.fleet.runs import execute, machine_preflight, moves
@@ -67,11 +68,18 @@ def examine(run: FleetRun, task: Task, answers: ClusterReadCache, cluster: Clust
         elif not preview.clean:
             try:
                 machine_preflight.check_machine(run, task, cluster)
+                if cluster is not None and preview.needs_drain and not task.is_down:
+                    _check_drain(run, task, cluster)
             except errors.PreflightFailed as error:
                 return dataclasses.replace(preview, refusal=error)
             if run.installs_packages and not has_packages:
                 preview = _preview(machine_preflight.with_missing_packages(run, task), answers)
     return preview
+
+
+def _check_drain(run: FleetRun, task: Task, cluster: Cluster) -> None:
+    pods = drain.evictable(cluster.api, task.on) if drain.kubelet_reports(cluster.api, task.on) else ()
+    unmanaged_pods.require_none(task.on, pods, run.factory.ignored)
 
 
 def _preview(task: Task, answers: ClusterReadCache) -> execute.Preview:

@@ -58,7 +58,7 @@ def down(
             scope = leaving.read_scope(machine, emit)
             if scope.kept:
                 kept[machine.name] = scope.kept
-            return leaving.reset_task(machine, playbooks, scope)
+            return leaving.reset_task(machine, playbooks, scope, options.force_unmount)
 
         def vacate(machine: ConnectedMachine) -> None:
             try:

@@ -30,7 +30,9 @@ def apply(run: FleetRun, task: Task, turn: Turn | None, *, last: bool) -> None:
     """Drain the Node if it needs that, and change it. Its own plan uncordons it once it is Ready."""
     if task.needs_drain:
         seconds, mark = run.options.drain_seconds, checkpoint_change.CORDONED
-        steps = drain.steps("kubelet", task.on, seconds, mark=mark, bypass=_BYPASS, turn=turn)
+        steps = drain.steps(
+            "kubelet", task.on, seconds, ignored=run.factory.ignored, mark=mark, bypass=_BYPASS, turn=turn
+        )
         plan = Plan(task.plan.command, f"{task.on}: drain it", steps, task.plan.roles)
         run.run_task(dataclasses.replace(task, plan=plan), "draining", last=False)
         if not run.results.is_good(task.name):

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from kubeboot import errors
 from kubeboot.components.etcd import local_member, saved_snapshots
 from kubeboot.components.network import providers
-from kubeboot.components.node import volumes
+from kubeboot.components.node import local_volumes, pod_mounts, volumes
 from kubeboot.components.node.server_clients import CheckedClients
 from kubeboot.components.other_software import scope as reset_scope
 from kubeboot.components.other_software.scope import ResetScope
@@ -99,20 +99,22 @@ def remove_machine(
             tasks = leave_tasks(run, cluster, departure, clients)
             for task in tasks:
                 leave.require_possible(task.plan, View(task.machine.host, task.api, task.access.etcd))
+            node = departure.find_node(cluster).name if departure.role in NODE_ROLES else ""
+            stranded = local_volumes.claims_on(cluster.api, node) if node else ()
             if reached is not None:
-                node = departure.find_node(cluster).name if departure.role in NODE_ROLES else ""
                 guard.begin({node})
                 guard.before({machine.name: node}, leaves=True)
                 tasks = leave_tasks(run, cluster, departure, clients, held.enter_context(guard.turn(node)))
             stages = [(task, task.plan.title) for task in tasks]
             if reached is not None:
-                stages.append(
-                    (reset_task(reached, run.factory.hooks, read_scope(reached, emit)), "resetting")
-                )
+                scope, force = read_scope(reached, emit), run.options.force_unmount
+                stages.append((reset_task(reached, run.factory.hooks, scope, force), "resetting"))
             for task, stage in stages:
                 if results.is_good(machine.name):
                     result = dataclasses.replace(runner, emit=emit, locks=None).run(task, stage)
                     results.add(dataclasses.replace(result, host=machine.name))
+        if stranded and results.is_good(machine.name):
+            emit(Notice("warning", local_volumes.describe_stranded(node, stranded)))
         if reached is not None and results.is_good(machine.name):
             guard.after()
     except errors.KubebootError as error:
@@ -135,24 +137,31 @@ def leave_tasks(
         return (_leave_load_balancers(cluster, departure),)
     if departure.role == "etcd":
         return (_leave_etcd(run.etcd, departure.machine, departure.reached),)
-    stop = _stop_pods(cluster, departure)
-    may_be_running = departure.is_silent or (departure.reached is not None and not stop)
-    draining = leave.Draining(run.options.drain_seconds, run.factory.ignored, turn, may_be_running)
-    return (*stop, _leave_cluster(cluster, departure, clients, draining))
+    reached = departure.reached
+    stops_first = reached is not None and _must_force_volumes(cluster, departure)
+    may_be_running = departure.is_silent or (reached is not None and not stops_first)
+    draining = leave.Draining(
+        run.options.drain_seconds, run.factory.ignored, turn, may_be_running, is_reached=reached is not None
+    )
+    task = _leave_cluster(cluster, departure, clients, draining)
+    if reached is None or not (stops_first or pod_mounts.has_writable_volumes(reached.host)):
+        return (task,)
+    host = reached.host
+    plan = leave.plan_stop(host.name, host.cri_socket() or "", force_unmount=run.options.force_unmount)
+    stop = Task(reached, host.name, plan, NoApi())
+    if stops_first:
+        return stop, task
+    # The volumes must be unmounted before the deletion of the Node and its pods gives them to other Nodes.
+    before, release = task.plan.without(leave.RELEASE), task.plan.only(lambda step: step.id in leave.RELEASE)
+    return dataclasses.replace(task, plan=before), stop, dataclasses.replace(task, plan=release)
 
 
-def _stop_pods(cluster: Cluster, departure: Departure) -> tuple[Task, ...]:
-    """Stop a worker's pods if its volumes must be forced off. A control plane's etcd member has to run on."""
-    reached, node, api = departure.reached, departure.find_node(cluster), cluster.api
-    if reached is None or node.control_plane:
-        return ()
-    if not (
-        volumes.needs_force(api, node.name)
-        and volumes.attachments(api, node.name, volumes.read_attachments(api))
-    ):
-        return ()
-    plan = leave.plan_stop(reached.host.name, reached.host.cri_socket() or "")
-    return (Task(reached, reached.host.name, plan, NoApi()),)
+def _must_force_volumes(cluster: Cluster, departure: Departure) -> bool:
+    """Return whether a worker's pods must stop first. A control plane's etcd member has to run on."""
+    node, api = departure.find_node(cluster), cluster.api
+    if node.control_plane or not volumes.needs_force(api, node.name):
+        return False
+    return bool(volumes.attachments(api, node.name, volumes.read_attachments(api)))
 
 
 def _leave_load_balancers(cluster: Cluster, departure: Departure) -> Task:
@@ -218,10 +227,16 @@ def _leave_cluster(
     return Task(lead, lead.name, plan, cluster.api, cluster.access(lead.name))
 
 
-def reset_task(machine: ConnectedMachine, hooks: Hooks, scope: ResetScope) -> Task:
+def reset_task(machine: ConnectedMachine, hooks: Hooks, scope: ResetScope, force_unmount: bool) -> Task:
     """Undo all changes on a machine. The cluster must not need it any more."""
     host = machine.host
-    plan = leave.plan_reset(host.name, scope, leave.has_kubeboot_files(host))
+    plan = leave.plan_reset(
+        host.name,
+        scope,
+        leave.has_kubeboot_files(host),
+        force_unmount=force_unmount,
+        has_volumes=pod_mounts.has_writable_volumes(host),
+    )
     return Task(machine, host.name, hooks.add_to(plan, machine, host.name, before=(HOOK,)), NoApi())
 
 

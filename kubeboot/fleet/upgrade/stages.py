@@ -353,7 +353,8 @@ class ClusterUpgrade(StagedRun):
         run, name = self._run, node_of(task).name
         if drains:
             self._report_slow_pods(task, turn)
-            plan = plans.plan_drain(task.on, name, run.options.drain_seconds, turn, warns=turn is not None)
+            seconds, ignored = run.options.drain_seconds, run.factory.ignored
+            plan = plans.plan_drain(task.on, name, seconds, turn, warns=turn is not None, ignored=ignored)
             self._run_plan(task, plan, "draining")
         if has_changes and run.results.is_good(task.name):
             if turn:

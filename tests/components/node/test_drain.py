@@ -97,11 +97,29 @@ def test_only_pods_that_can_run_elsewhere_are_evicted() -> None:
     assert step.check(do.view, Values()) == Ok()
 
 
-def test_the_check_warns_about_a_pod_without_a_controller() -> None:
-    found = draining().check(clusters.on(FakeApi(clusters.a_node(), pod("lonely"))).view, Values())
-    assert isinstance(found, Drift) and found.summary.endswith(
-        "these have no controller to recreate them: here/lonely"
-    )
+@pytest.mark.parametrize("ignored", ["", "BlockedBudget", "UnmanagedPods", "unmanagedpods", "all"])
+def test_a_pod_without_a_controller_is_evicted_only_on_request(ignored: str) -> None:
+    api = FakeApi(clusters.a_node(), pod("app", **OF_SET), pod("lonely"))
+    step, do = on(Drain, within=10.0, ignored=frozenset({ignored})), clusters.on(api)
+    on(Cordon).apply(do, Values())
+    if ignored in ("", "BlockedBudget"):
+        with pytest.raises(errors.PreflightFailed, match="here/lonely"):
+            step.apply(do, Values())
+        assert not evicted(api) and not api.list("v1", "Node")[0]["spec"].get("unschedulable")
+    else:
+        step.apply(do, Values())
+        assert evicted(api) == ["Pod here/app", "Pod here/lonely"]
+
+
+@pytest.mark.parametrize(
+    "meta",
+    [{"ownerReferences": [{"apiVersion": "v1", "kind": "Node", "name": "cp-1"}]},
+     {"labels": {"app.kubernetes.io/name": "kubeboot-verify"}}],
+)  # fmt: skip
+def test_a_test_pod_that_kubeboot_has_left_stops_no_drain(meta: dict[str, Any]) -> None:
+    api = FakeApi(clusters.a_node(), pod("probe", **meta))
+    draining().apply(clusters.on(api), Values())
+    assert evicted(api) == ["Pod here/probe"]
 
 
 def test_the_drain_waits_for_a_disruption_budget() -> None:
