@@ -105,7 +105,8 @@ def public_ports(context: PreflightContext) -> Iterable[Finding]:
     public = [nic.name for nic in context.facts.nics if any(map(is_public, nic.addresses))]
     if public and _is_unrestricted(context):
         network = providers.of(context.spec)
-        has_vxlan = network.vxlan_port in network.udp_ports()
+        is_off = context.spec.networking.restrict_ports is False
+        has_vxlan = is_off and network.vxlan_port in network.udp_ports()
         example = ", including the pod network's VXLAN port," if has_vxlan else ""
         yield Finding(
             "PublicPorts",
@@ -125,7 +126,9 @@ def _is_unrestricted(context: PreflightContext) -> bool:
     if (setting := context.spec.networking.restrict_ports) is not None:
         return not setting
     has_cluster = context.is_managed or context.cluster is not None
-    return has_cluster and restricted_ports.TABLE not in context.host.nft_tables()
+    if not has_cluster or restricted_ports.TABLE not in context.host.nft_tables():
+        return has_cluster
+    return restricted_ports.TUNNEL_ONLY in context.text(restricted_ports.UNIT_FILE)
 
 
 @on_member("same")

@@ -60,10 +60,13 @@ def test_the_plan_reports_kubespray_and_the_components_that_stay_user_managed(la
     assert [name for name in ("kubespray", *NAMED) if name not in json.dumps(plan["findings"])] == []
 
 
-def test_the_cluster_is_adopted_without_a_failed_request(lab: Lab, cp: Machine, hosts: Path) -> None:
+def test_the_cluster_is_adopted_without_a_failed_request(
+    lab: Lab, cp: Machine, hosts: Path, place: Path
+) -> None:
     before = owners_parts(lab), adoption.started(cp)
     with without_failed_requests(lab["worker-1"]):
         kubeboot(lab, "adopt", inventory=hosts)
+        adoption.decide_vxlan(lab, place, is_restricted=True, inventory=hosts)
     assert (owners_parts(lab), adoption.started(cp)) == before
     require_working(lab, cp)
     adoption.require_nothing_left(lab, inventory=hosts)

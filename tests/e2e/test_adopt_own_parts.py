@@ -88,7 +88,7 @@ def test_a_partial_adoption_is_rolled_back(
 
 
 def test_the_virtual_ip_and_the_kubelets_respond_throughout_the_adoption(
-    lab: Lab, cp: Machine, hosts: Path, external: tuple[str, ...]
+    lab: Lab, cp: Machine, hosts: Path, external: tuple[str, ...], place: Path
 ) -> None:
     before, worker = (own_files(lab), adoption.started(cp)), lab["worker-1"]
     worker.put(ADMIN, cp.run("cat", ADMIN).out.encode())
@@ -101,6 +101,7 @@ def test_the_virtual_ip_and_the_kubelets_respond_throughout_the_adoption(
     worker.run("rm", ADMIN)
     assert api.gap < 5, "one API server must always be available"
     assert (own_files(lab), adoption.started(cp)) == before
+    adoption.decide_vxlan(lab, place, is_restricted=False, inventory=hosts)
     adoption.require_nothing_left(lab, *RANGES, inventory=hosts)
     require_docker(cp)
 

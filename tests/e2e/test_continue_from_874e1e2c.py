@@ -89,9 +89,10 @@ def test_up_gives_the_cluster_an_id_without_a_restart(lab: Lab, cp: Machine, pla
     assert processes(lab) == running
 
 
-def test_the_internal_ports_are_restricted_only_on_request(lab: Lab, cp: Machine, place: Path) -> None:
+def test_only_vxlan_is_restricted_without_a_request(lab: Lab, cp: Machine, place: Path) -> None:
     outsider, nodes, running = lab["cp-2"], (cp, lab["worker-1"]), processes(lab)
-    assert all(open_ports.VXLAN in open_ports.reached(outsider, node) for node in nodes)
+    for node in nodes:
+        assert open_ports.reached(outsider, node) & {open_ports.VXLAN, "10256/tcp"} == {"10256/tcp"}
     kubeboot(lab, "up", "--restrict-ports", "true", inventory=hosts(lab, place, "cp-1", "worker-1"))
     for node in nodes:
         open_ports.check_outsider(outsider, node)

@@ -126,7 +126,7 @@ def _spec_from_manifests(host: HostView) -> ClusterSpec | None:
             "podSubnet": controller_manager.get("cluster-cidr"),
             "serviceSubnet": api_server.get("service-cluster-ip-range"),
             "dnsDomain": read_fields(host.read(kubelet_service.CONFIG)).get("clusterDomain"),
-            "restrictPorts": ports is not None or None,
+            "restrictPorts": restricted_ports.shows_setting(ports) or None,
             "restrictMetrics": _METRICS_PORT.search(ports or b"") is not None,
             "restrictVxlan": (b"udp_ports { 8472 }" in (ports or b"") and not has_ranges) or None,
         },

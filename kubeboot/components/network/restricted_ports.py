@@ -5,6 +5,9 @@ Authenticated ports stay open: a joining control plane, for example, connects to
 
 A service on each Node keeps the table current. With VXLAN, the kernel already knows the other Nodes.
 Otherwise the service watches them in the API, which costs a kubectl process and needs a ClusterRole.
+
+An older or adopted cluster has not stored the setting. Its table closes only the tunnel's port, through which
+an outsider could reach every pod: a load balancer or Prometheus may depend on the other ports.
 """
 
 from __future__ import annotations
@@ -19,7 +22,19 @@ from kubeboot.components.network.flannel_backends import VXLAN
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.rules.ports import node_port_range
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.step import CLUSTER, Check, Drift, Impact, Ok, Step, StepRef, Target, View
+from kubeboot.engine.step import (
+    CLUSTER,
+    Check,
+    CheckOnly,
+    Drift,
+    Impact,
+    Ok,
+    Step,
+    StepRef,
+    Target,
+    Undecided,
+    View,
+)
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed, HostView
 from kubeboot.host.model import Unit
@@ -37,6 +52,8 @@ TABLE_EVENTS = "/run/kubeboot-ports/table-events"
 """While the service runs: its PID, and then an empty line whenever an nftables table is added or deleted."""
 SERVICE_STEP = "ports/service"
 ROLE = "kubeboot:watch-nodes"
+TUNNEL_ONLY = "# Only the port of the tunnel is restricted."
+"""This line is in the script and the unit of a cluster without `restrictPorts`."""
 
 PROXY_HEALTH_PORT, PROXY_METRICS_PORT = 10256, 10249
 EXPORTER_PORT = 9100
@@ -73,6 +90,23 @@ _ROLE_OBJECTS = rbac.cluster_role(
 )
 
 
+def _is_wanted(spec: ClusterSpec) -> bool | None:
+    """Return whether the Nodes get the table, or None if that needs the user's decision."""
+    networking = spec.networking
+    if networking.restrict_ports is not None:
+        return networking.restrict_ports
+    return networking.traits.is_managed or networking.restrict_vxlan
+
+
+def _note(spec: ClusterSpec) -> str:
+    return TUNNEL_ONLY if spec.networking.restrict_ports is None else ""
+
+
+def shows_setting(text: bytes | None) -> bool:
+    """Return whether a Node with this script or unit file has `restrictPorts: true`."""
+    return bool(text) and TUNNEL_ONLY.encode() not in (text or b"")
+
+
 def _vxlan_port(spec: ClusterSpec) -> int | None:
     """Linux's default port counts for any pod network, but only on request: its peers may not be Nodes."""
     return providers.of(spec).vxlan_port or (VXLAN.ipv4.port if spec.networking.restrict_vxlan else None)
@@ -97,10 +131,10 @@ def ports(spec: ClusterSpec, node: NodeSettings) -> tuple[tuple[str, int], ...]:
 
 
 def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
-    """Return a Node's steps. There are none in a cluster that has never had the setting."""
-    if spec.networking.restrict_ports is None or not node.is_node:
+    """Return a Node's steps. There are none until the user has decided about another pod network."""
+    if _is_wanted(spec) is None or not node.is_node:
         return ()
-    if not spec.networking.restrict_ports:
+    if not _is_wanted(spec):
         return (RemoveRestriction(id="ports/removed", title="Stop restricting internal ports", on=node.name),)
     state = files.EnsureDataDir(
         id="ports/state",
@@ -108,41 +142,62 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         on=node.name,
         path=STATE_DIR,
     )
+    note = _note(spec)
     service = _SERVICE.daemon_steps(
-        node.name, script(spec, node), {}, inputs=(), requires={state.id}, kind=EnsureRestriction
+        node.name,
+        script(spec, node, note),
+        {"note": note},
+        inputs=(),
+        requires={state.id},
+        kind=EnsureRestriction,
     )
     return (state, *service)
 
 
 def cluster_steps(spec: ClusterSpec, requires: Iterable[StepRef]) -> tuple[Step, ...]:
-    """Return the steps that let kubelets watch Nodes if the service needs it, and otherwise revoke that."""
-    if spec.networking.restrict_ports is None:
+    """Return the steps for the kubelets' right to watch Nodes, and for an open decision about VXLAN."""
+    networking, role = spec.networking, _role_steps(spec, requires)
+    if (
+        networking.traits.is_managed
+        or networking.restrict_ports is False
+        or networking.restrict_vxlan is not None
+    ):
+        return role
+    return (*role, DecideVxlan(id="cluster/vxlan", title="Check that VXLAN is restricted", on=CLUSTER))
+
+
+def _role_steps(spec: ClusterSpec, requires: Iterable[StepRef]) -> tuple[Step, ...]:
+    if _is_wanted(spec) is None:
         return ()
-    if spec.networking.restrict_ports and _watches_nodes(spec):
+    if _is_wanted(spec) and _watches_nodes(spec, _note(spec)):
         return tuple(objects.ensure_object(obj, requires=requires) for obj in _ROLE_OBJECTS)
     title = f"Remove the unused ClusterRole {ROLE}"
     return (RemoveRole(id="cluster/no-node-watch", title=title, on=CLUSTER, requires=frozenset(requires)),)
 
 
-def script(spec: ClusterSpec, node: NodeSettings) -> str:
-    """Return the script that writes the table and keeps it current."""
-    network, restricted = providers.of(spec), ports(spec, node)
+def script(spec: ClusterSpec, node: NodeSettings, note: str = "") -> str:
+    """Return the script that writes the table and keeps it current. `note` is empty, or TUNNEL_ONLY."""
+    network = providers.of(spec)
+    is_foreign = bool(spec.networking.restrict_vxlan) and not spec.networking.traits.is_managed
+    restricted = tuple(port for port in ports(spec, node) if port[0] == "udp" or not note)
     links = network.links(both_backends=True)
     pod_links = links or (*_POD_LINKS, *_OTHER_POD_LINKS)
     watches_gateway = ("tcp", PROXY_HEALTH_PORT) in restricted
-    guards_services = wireguard.is_used(spec) and spec.networking.kube_proxy
+    guards_services = wireguard.is_used(spec) and spec.networking.kube_proxy and not note
     return render.template(
         "firewall/restrict-ports.sh.j2",
         table=" ".join(TABLE),
         ports=restricted,
+        tunnel_only=note,
         trusted_ranges=spec.networking.trusted_ranges,
         pod_links=pod_links,
         pod_ranges=() if network.has_only_own_links() else spec.networking.pod_ranges,
-        vxlan_links=VXLAN.links if network.backend() else (),
+        vxlan_links=VXLAN.links if network.backend() or is_foreign else (),
+        is_foreign=is_foreign,
         vxlan_port=_vxlan_port(spec),
         from_pods=(*(f'iifname "{link}"' for link in pod_links), "ct status dnat"),
         pod_dscp=POD_DSCP,
-        watches_nodes=_watches_nodes(spec),
+        watches_nodes=_watches_nodes(spec, note),
         exporter_port=EXPORTER_PORT,
         exporter_labels=EXPORTER_LABELS,
         exporter_logs=EXPORTER_LOGS,
@@ -159,8 +214,22 @@ def script(spec: ClusterSpec, node: NodeSettings) -> str:
     )
 
 
-def _watches_nodes(spec: ClusterSpec) -> bool:
-    return providers.of(spec).backend() is not VXLAN
+def _watches_nodes(spec: ClusterSpec, note: str) -> bool:
+    """For the tunnel's port alone, flannel's peers are enough with either backend."""
+    backend = providers.of(spec).backend()
+    return backend is None or (backend is not VXLAN and not note)
+
+
+class DecideVxlan(CheckOnly):
+    """The peers of the user's own pod network may not be Nodes, so closing its port could cut them off."""
+
+    def check(self, view: View, values: Values) -> Check:
+        return Undecided(
+            message=f"UDP port {VXLAN.ipv4.port} accepts any source, so outsiders can send packets to all "
+            "pods if your pod network uses it for VXLAN",
+            hint="add `networking: {restrictVxlan: true}` to your Cluster file, with tunnel peers that are "
+            "not Nodes in `trustedRanges`, and pass that file with --config; `false` leaves the port open",
+        )
 
 
 class EnsureRestriction(units.EnsureUnit):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import fnmatch
+import re
 
 import pytest
 
@@ -16,6 +17,9 @@ from kubeboot.config.problems import ConfigProblems
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.objects import configmaps
+from kubeboot.kube.objects.cluster import parse_spec
+from tests.fakes.datacentre import earlier
+from tests.fakes.datacentre.clusters import Cluster, by_kubeadm
 from tests.fakes.kubeadm_site import KubeadmSite
 from tests.fakes.typed import read, type_init
 from tests.fakes.world import World
@@ -37,14 +41,14 @@ def test_only_the_ports_of_installed_components_are_restricted(networking: str) 
 
 def test_only_a_new_cluster_restricts_the_vxlan_port_of_the_users_network_unasked() -> None:
     requested = read("networking: {podNetwork: none}").spec
-    earlier = read("networking: {podNetwork: none, restrictPorts: true, restrictMetrics: true}").spec
+    older = read("networking: {podNetwork: none, restrictPorts: true, restrictMetrics: true}").spec
     assert ("udp", 8472) in restricted_ports.ports(new_cluster.with_defaults(requested), NODE)
-    assert ("udp", 8472) not in restricted_ports.ports(existing_cluster.merge(earlier, requested), NODE)
+    assert ("udp", 8472) not in restricted_ports.ports(existing_cluster.merge(older, requested), NODE)
 
 
 def test_flannels_vxlan_port_cannot_be_left_open_alone() -> None:
     with pytest.raises(ConfigProblems, match="1 problem") as caught:
-        read("networking: {restrictVxlan: false}")
+        read("networking: {podNetwork: flannel, restrictVxlan: false}")
     assert "trustedRanges" in str(caught.value.problems[0].fix)
 
 
@@ -63,12 +67,51 @@ def test_the_script_recognises_the_exporter_of_the_addon() -> None:
     assert f"containerPort: {restricted_ports.EXPORTER_PORT}" in exporter
 
 
-def test_a_cluster_without_the_setting_and_its_new_machines_do_not_change() -> None:
-    for resolve in (existing_cluster.apply_changes, existing_cluster.joining_spec):
-        spec = resolve(ClusterSpec(), ClusterSpec())
-        assert restricted_ports.steps(spec, NODE) == restricted_ports.cluster_steps(spec, ()) == ()
-        stored = configmaps.cluster_document(spec, "a:1")["networking"]
-        assert "restrictPorts" not in stored
+@pytest.mark.parametrize("network", ["flannel", "cilium", "none"])
+@pytest.mark.parametrize("vxlan", [None, True, False])
+@pytest.mark.parametrize("ports", [None, True, False])
+def test_vxlan_is_closed_or_chosen_or_needs_a_decision(
+    network: str, vxlan: bool | None, ports: bool | None
+) -> None:
+    fields = {"podNetwork": network, "restrictVxlan": vxlan, "restrictPorts": ports}
+    stored = configmaps.cluster_document(existing_cluster.from_data({"networking": fields}), "a:1")
+    spec = existing_cluster.apply_changes(parse_spec(render.dump(stored), "test"), ClusterSpec())
+    script = b"".join(getattr(step, "data", b"") for step in restricted_ports.steps(spec, NODE))
+    is_own = network != "none"
+    assert (b"udp_ports { 8472 }" in script) == (ports is not False and (is_own or vxlan is True))
+    assert bool(re.search(rb"tcp_ports \{ \d|check_exporter \|\|", script)) == (ports is True)
+    assert restricted_ports.shows_setting(script) == (ports is True)
+    asks = restricted_ports.DecideVxlan in map(type, restricted_ports.cluster_steps(spec, ()))
+    assert asks == (not is_own and vxlan is None and ports is not False)
+
+
+def closed_ports(cluster: Cluster) -> set[tuple[str, ...]]:
+    """Return each distinct list of the ports that the Nodes close."""
+    nodes = (cluster[name] for name in cluster.names)
+    scripts = (node.content(restricted_ports.SCRIPT) if TABLE in node.nft else b"" for node in nodes)
+    return {tuple(re.findall(r"_ports \{ (\d+)", script.decode())) for script in scripts}
+
+
+@pytest.mark.sim
+@pytest.mark.slow
+def test_up_closes_only_flannels_vxlan_in_a_cluster_without_the_setting() -> None:
+    cluster = earlier.revived(earlier.V0_1)
+    cluster.run_on("workstation", "up --config cluster.yaml").require_success()
+    assert closed_ports(cluster) == {("8472",)}
+
+
+@pytest.mark.sim
+@pytest.mark.slow
+def test_up_fails_last_until_the_vxlan_port_of_an_adopted_network_is_decided() -> None:
+    cluster = by_kubeadm("cp-1 w-1")
+    cluster.run("adopt --yes", {"networking": {"podNetwork": "none"}}).require_success()
+    undecided = cluster.run("up")
+    assert (undecided.code, undecided.last["reason"]) == (1, "KB_DECISION")
+    assert "restrictVxlan" in undecided.last["message"] and closed_ports(cluster) == {()}
+    for is_closed, expected in ((True, ("8472",)), (False, ())):
+        cluster.run("up", {"networking": {"restrictVxlan": is_closed}}).require_success()
+        assert closed_ports(cluster) == {expected}
+    cluster.run("plan").require_success()
 
 
 def test_the_fix_for_a_single_trusted_address_trusts_only_that_address() -> None:
@@ -99,9 +142,13 @@ def test_the_default_is_repaired_and_can_be_turned_off_and_on(pod_network: str) 
 @pytest.mark.sim
 @pytest.mark.slow
 @pytest.mark.parametrize("is_requested", [False, True])
-def test_an_adoption_restricts_ports_only_on_request_and_its_rollback_opens_them(is_requested: bool) -> None:
+def test_an_adoption_restricts_tcp_ports_only_on_request_and_its_rollback_opens_all(
+    is_requested: bool,
+) -> None:
     site = KubeadmSite()
     site.adopt({"networking": {"restrictPorts": True}} if is_requested else {})
-    assert {TABLE in host.nft for host in site.hosts.values()} == {is_requested}
+    for host in site.hosts.values():
+        assert TABLE in host.nft
+        assert (b"{ 10256 }" in host.files[restricted_ports.SCRIPT].data) == is_requested
     site.undo()
     assert not any(TABLE in host.nft for host in site.hosts.values())

@@ -92,14 +92,14 @@ class Site:
             ip route add default via 10.244.0.1""")
         eventually(lambda: self.admits(PEER6, 22))
 
-    def load(self, **networking: object) -> None:
+    def load(self, note: str = "", /, **networking: object) -> None:
         spec = ClusterSpec.model_validate({"networking": networking})
-        (self.directory / "script").write_text(restricted_ports.script(spec, NODE))
+        (self.directory / "script").write_text(restricted_ports.script(spec, NODE, note))
         self.node.run(f"sh {self.directory}/script load")
 
-    def follow(self, **networking: object) -> int:
+    def follow(self, note: str = "", /, **networking: object) -> int:
         """Start the service with private mounts, and return its PID."""
-        self.load(**networking)
+        self.load(note, **networking)
         command = (*self.node.enter, "unshare", "--mount", "sh", f"{self.directory}/script", "follow")
         process = self.stack.enter_context(subprocess.Popen(command, start_new_session=True))
         self.stack.callback(os.killpg, process.pid, signal.SIGKILL)
@@ -248,6 +248,28 @@ def test_the_vxlan_port_of_another_pod_network_admits_only_nodes_and_trusted_ran
     site.follow(podNetwork="none", restrictVxlan=True, trustedRanges=(f"{PEER6}/128",))
     eventually(lambda: site.admits(PEER, 8472) and not site.admits(OTHER, 8472))
     assert site.admits(PEER6, 8472) and not site.admits("10.244.0.2", 8472, site.pod)
+
+
+@pytest.mark.parametrize("encryption", ["none", "wireguard"])
+def test_a_cluster_without_the_setting_closes_only_the_tunnel_and_keeps_its_peers(
+    site: Site, encryption: str
+) -> None:
+    site.node.run(f"bridge fdb append {MAC} dev flannel.1 dst {PEER}")
+    site.follow(restricted_ports.TUNNEL_ONLY, encryption=encryption)
+    assert site.admits(PEER, 8472) and not site.admits(OTHER, 8472) and site.admits(OTHER, 10256)
+    site.node.run("nft flush ruleset")
+    eventually(lambda: not site.admits(OTHER, 8472))
+    assert not (site.directory / "asked").exists()
+
+
+def test_a_running_tunnel_of_another_network_is_closed_only_when_its_peers_are_known(site: Site) -> None:
+    site.node.run("ip link set flannel.1 up")
+    site.load(podNetwork="none", restrictVxlan=True)
+    site.node.run("ip link set flannel.1 down")
+    assert site.admits(OTHER, 8472)
+    site.node.run(f"bridge fdb append {MAC} dev flannel.1 dst {PEER}")
+    site.load(podNetwork="none", restrictVxlan=True)
+    assert site.admits(PEER, 8472) and not site.admits(OTHER, 8472)
 
 
 def test_port_9100_is_restricted_only_while_the_addon_uses_it(site: Site) -> None:

@@ -132,6 +132,13 @@ def edit(machine: Machine, path: str, old: str, new: str) -> None:
     machine.run("sh", "-c", replace, stdin=text.replace(old, new, 1).encode())
 
 
+def decide_vxlan(lab: Lab, place: Path, *, is_restricted: bool, inventory: Path = INVENTORY) -> None:
+    """Take the decision for which `up` fails last in a cluster that keeps its own pod network."""
+    assert "restrictVxlan" in kubeboot(lab, "plan", inventory=inventory, code=10).err
+    config = write_config(place / "vxlan.yaml", networking={"restrictVxlan": is_restricted})
+    kubeboot(lab, "up", "--config", config, inventory=inventory)
+
+
 def require_nothing_left(lab: Lab, *names: str, inventory: Path = INVENTORY) -> None:
     """Assert that `plan` and a second `adopt` have nothing to do, and that doctor finds no problems."""
     kubeboot(lab, "plan", inventory=inventory)
