@@ -161,11 +161,16 @@ DESCRIPTIONS: Mapping[str, str] = {
     "or 80 for WireGuard",
     "Networking.encryption": "how flannel encrypts pod traffic between Nodes; change it with `kubeboot up`",
     "Networking.restrictPorts": "accept traffic to unauthenticated internal ports only from the cluster's "
-    "Nodes and pods; an existing or adopted cluster needs it set explicitly",
+    "Nodes and pods; unless it is set, an older or adopted cluster restricts only VXLAN",
     "Networking.restrictMetrics": "let `restrictPorts` also cover the metrics of etcd and kube-proxy; an "
     "existing cluster needs it set explicitly",
-    "Networking.restrictVxlan": "let `restrictPorts` also cover UDP 8472 of a pod network that you install; "
-    "true in a new cluster with such a network, whereas an existing one needs it set explicitly",
+    "Networking.restrictVxlan": "restrict UDP 8472 of a pod network that you install, unless "
+    "`restrictPorts` is false; true in a new cluster with such a network, whereas in an older or adopted "
+    "one, `up` fails last until it is set",
+    "Networking.blockMetadata": "keep pods from the cloud's metadata service on all Nodes, or on none; by "
+    "default on those whose [user data has secrets](cloud-init.md#the-metadata-service)",
+    "Networking.metadataAddresses": "the IP addresses of the metadata service; by default those of the "
+    "common clouds",
     "Networking.trustedRanges": "further ranges that may reach the restricted ports, in CIDR notation",
     "ClusterSpec.hosts": "the cluster's machines, if there is no Ansible inventory",
     "ClusterSpec.hooks": "Ansible playbooks that `kubeboot up` runs, once on each machine",

@@ -266,6 +266,11 @@ DEFAULT_VERSION = "v1.37.3"
 
 
 DEFAULT_POD_SUBNET = "10.244.0.0/16"
+METADATA_ADDRESSES = (
+    "169.254.169.254", "169.254.42.42", "169.254.0.23", "100.100.100.200",
+    "fd00:ec2::254", "fd20:ce::254", "fd00:c1::a9fe:a9fe", "fd00:a9fe:a9fe::1", "fd00:42::42",
+)  # fmt: skip
+"""Most clouds, Scaleway, Tencent and Alibaba; with IPv6, AWS, Google, Oracle, Akamai and Scaleway."""
 CiliumPort = Literal["vxlan", "geneve", "wireguard", "health", "hubble"]
 
 
@@ -299,6 +304,8 @@ class Networking(Model):
     restrict_metrics: bool = False
     restrict_vxlan: bool | None = None
     trusted_ranges: tuple[str, ...] = ()
+    block_metadata: bool | None = None
+    metadata_addresses: tuple[str, ...] | None = None
     cilium_ports: dict[CiliumPort, Annotated[int, Field(ge=0, le=65535)]] | None = None
 
     @property

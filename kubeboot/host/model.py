@@ -88,6 +88,8 @@ class Link:
 
 
 MAIN_TABLE = 254
+UNREACHABLE = 0
+"""The table of a routing rule that makes its destination unreachable."""
 
 
 @dataclasses.dataclass(frozen=True)

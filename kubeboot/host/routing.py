@@ -8,10 +8,11 @@ import re
 from collections.abc import Iterable
 
 from kubeboot.host.command import NOT_FOUND_STATUS, Command, Query
-from kubeboot.host.model import MAIN_TABLE, DeviceRoute, RoutingRule
+from kubeboot.host.model import MAIN_TABLE, UNREACHABLE, DeviceRoute, RoutingRule
 
 _KERNEL_PROTOCOL = "2"
 _RULE = re.compile(r"^(\d+):\s+from all (.*?) ?lookup (\d+)\s*$", re.MULTILINE)
+_UNREACHABLE_RULE = re.compile(r"^(\d+):\s+from all (to \S+) (?:7|unreachable)\b", re.MULTILINE)
 
 
 def routes() -> Query[tuple[DeviceRoute, ...]]:
@@ -45,6 +46,7 @@ def rules(version: int) -> Query[tuple[RoutingRule, ...]]:
 
     def parse(out: bytes) -> tuple[RoutingRule, ...]:
         rows = _RULE.findall(out.decode())
+        rows += [(*row, UNREACHABLE) for row in _UNREACHABLE_RULE.findall(out.decode())]
         return tuple(RoutingRule(version, int(priority), int(table), text) for priority, text, table in rows)
 
     return Query(

@@ -11,7 +11,7 @@ from kubeboot.components.network import (
     providers,
     restricted_ports,
 )
-from kubeboot.components.node import kernel
+from kubeboot.components.node import kernel, user_data_protection
 from kubeboot.components.runtime import containerd, crictl
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -44,4 +44,5 @@ def steps(spec: ClusterSpec, node: NodeSettings, source: Source) -> tuple[Step, 
         *network_policies.machine_steps(spec, node),
         *packet_rules.steps(spec, node),
         *restricted_ports.steps(spec, node),
+        *user_data_protection.machine_steps(spec, node),
     )

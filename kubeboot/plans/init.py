@@ -23,7 +23,7 @@ from kubeboot.components.etcd.learner import CorrectAddress
 from kubeboot.components.kubelet import checkpoint_change, config
 from kubeboot.components.load_balancer import haproxy, keepalived
 from kubeboot.components.network import flannel, providers
-from kubeboot.components.node import node_registration
+from kubeboot.components.node import node_registration, user_data_protection
 from kubeboot.components.optional_addons import enabled_addons
 from kubeboot.config import endpoint
 from kubeboot.config.node import NodeSettings
@@ -65,6 +65,7 @@ def plan(
         *_cluster_info(spec, node),
         *node_registration.steps(spec, node),
         *token_steps,
+        *user_data_protection.node_steps(spec, node, step_order.ids(token_steps)),
     )
     title = (
         f"{spec.cluster_name}: first control plane {node.name} ({node.address}), {spec.kubernetes_version}"

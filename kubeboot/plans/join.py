@@ -33,7 +33,7 @@ from kubeboot.components.load_balancer import (
 )
 from kubeboot.components.load_balancer.haproxy import MANIFEST, Backend
 from kubeboot.components.network import coredns, flannel
-from kubeboot.components.node import node_registration
+from kubeboot.components.node import node_registration, user_data_protection
 from kubeboot.config import endpoint, existing_cluster
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -98,6 +98,7 @@ def plan_worker(spec: ClusterSpec, node: NodeSettings, source: Source, cluster: 
         *checkpoint_change.kubelet_steps(spec, node, catalog, source, cluster.kubelet_config, before_kubelet),
         *(() if MANIFEST in step_order.ids(load_balancer) else (kubelet_service.manifest_dir_step(node),)),
         *node_registration.worker_steps(spec, node),
+        *user_data_protection.node_steps(spec, node),
     )
     title = f"{spec.cluster_name}: worker {node.name} ({node.address}), {spec.kubernetes_version}"
     return Plan("join", title, step_order.with_common_order(steps), {node.name: node.role})
@@ -156,6 +157,7 @@ def plan_control_plane(
         *haproxy.ready_steps(spec, node, control_plane_pods.READY),
         *checkpoint_change.kubelet_steps(spec, node, catalog, source, cluster.kubelet_config, before_kubelet),
         *node_registration.steps(spec, node),
+        *user_data_protection.node_steps(spec, node),
         *haproxy_kubeadm_nodes.server_steps(spec, node),
         *((coredns.spread_step("node/ready"),) if spec.dns.managed else ()),
     )

@@ -6,7 +6,7 @@ import dataclasses
 from collections.abc import Iterable
 
 from kubeboot.components.cluster import cluster_description
-from kubeboot.components.node import data_locations, removed_settings
+from kubeboot.components.node import data_locations, removed_settings, user_data_protection
 from kubeboot.engine.step import CLUSTER, Step, StepRef
 from kubeboot.kube.bootstrap import rbac
 
@@ -79,6 +79,8 @@ def _before(step: Step, step_ids: set[str]) -> frozenset[str]:
     image = IMAGES.get(step.id, "")
     needs_directories = step.on != CLUSTER and not step.id.startswith("trees/")
     requirements = {image, "images/pause"} if image else set()
+    if step.id == KUBELET:
+        requirements.add(user_data_protection.STEP_ID)
     if step.id in AFTER_DESCRIPTION:
         requirements.add(cluster_description.STEP_ID)
     return frozenset({"trees/"} if needs_directories else ()) | frozenset(requirements & step_ids)

@@ -69,6 +69,23 @@ def test_the_settings_are_valid_without_the_workstations_files(tmp_path: Path) -
         assert ("name" in settings["node"]) == bool(settings["audit"]["policy"]) == (role == FIRST)
 
 
+def test_each_node_blocks_the_metadata_service_before_kubeboot_runs() -> None:
+    run(*COMMAND, config(loadBalancer={"mode": "machines"}, node={"advertiseAddress": "192.0.2.12"}))
+    for role in (FIRST, "control-plane", "worker"):
+        assert '"169.254.169.254 ' in files_of(role)["block-metadata"]
+        first, second = render.load((OUT / f"{role}.yaml").read_text())["runcmd"]
+        assert first == "systemctl enable --now kubeboot-metadata.service" and "first-boot" in second
+    assert "metadata" not in (OUT / "load-balancer.yaml").read_text()
+
+
+@pytest.mark.parametrize("fields", [{"blockMetadata": False}, {"metadataAddresses": ["192.0.2.80"]}])
+def test_the_settings_of_the_metadata_service_reach_the_user_data(fields: dict[str, object]) -> None:
+    run(*COMMAND, config(networking=fields))
+    assert render.load(files_of(FIRST)["cluster.yaml"])["networking"] == fields
+    script = files_of("worker").get("block-metadata")
+    assert script is None if "blockMetadata" in fields else '"192.0.2.80"' in str(script)
+
+
 def test_a_bundle_needs_to_exist_only_on_the_machines() -> None:
     assert "image must contain /opt/k.bundle" in run(*COMMAND, "--bundle=/opt/k.bundle").err
     assert "/opt/k.bundle" in files_of("worker")["cluster.yaml"]

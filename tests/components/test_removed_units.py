@@ -8,7 +8,7 @@ import itertools
 import pytest
 
 from kubeboot.components.etcd import moved_members
-from kubeboot.components.network import firewall, restricted_ports, wireguard
+from kubeboot.components.network import firewall, metadata_block, restricted_ports, wireguard
 from kubeboot.engine.step import Ok, Step
 from kubeboot.engine.values import Values
 from kubeboot.host.api import CommandFailed
@@ -26,6 +26,7 @@ UNITS: dict[type[Step], tuple[str, ...]] = {
         firewall.ADDONS_SERVICE,
         firewall.ADDONS_TIMER,
     ),
+    metadata_block.RemoveBlock: (metadata_block.UNIT,),
     moved_members.RemoveTranslation: (moved_members.UNIT,),
     restricted_ports.RemoveRestriction: (restricted_ports.UNIT,),
     wireguard.RemoveWireGuard: (wireguard.UNIT,),

@@ -14,9 +14,10 @@ import pytest
 
 from kubeboot import errors
 from kubeboot.components.cluster import identity
+from kubeboot.components.network import metadata_block
 from kubeboot.components.node.first_boot import DIRECTORY, UNIT, UNIT_FILE
 from kubeboot.kube.clients import client
-from tests.e2e.support import debian_packages, power
+from tests.e2e.support import adoption, debian_packages, metadata_service, power
 from tests.e2e.support.harness import Lab, Machine, await_health, eventually, members
 from tests.e2e.support.workstation import kubeboot
 
@@ -63,6 +64,10 @@ def exists(machine: Machine, path: str) -> bool:
     return machine.run("test", "-e", path, check=False).code == 0
 
 
+def has_block(machine: Machine) -> bool:
+    return f"{metadata_service.address(machine)} unreachable" in machine.run("ip", "rule").out
+
+
 def ready_nodes(kubeconfig: Path) -> set[str]:
     api = client.from_kubeconfig(kubeconfig.read_bytes())
     with contextlib.closing(api), contextlib.suppress(errors.Unreachable):
@@ -81,7 +86,9 @@ def switch_off(lab: Lab, *names: str) -> None:
 
 def test_the_user_data_is_written_before_any_machine_runs_kubeboot(lab: Lab, place: Path) -> None:
     address = ipaddress.ip_network(f"{lab['cp-1'].address}/24", strict=False)[200]
-    flags = (f"--virtual-ip={address}", f"--to={place}", "--timeout-scale=3")
+    networking = {"metadataAddresses": [metadata_service.address(lab["cp-1"])]}
+    config = adoption.write_config(place / "cluster.yml", networking=networking)
+    flags = (f"--virtual-ip={address}", f"--to={place}", f"--config={config}", "--timeout-scale=3")
     kubeboot(lab, "cloud-init", *flags, inventory=None)
     assert [path.stem for path in place.glob("*.yaml") if "PRIVATE KEY" in path.read_text()] == [
         ROLES["cp-1"]
@@ -112,6 +119,7 @@ def test_machines_that_boot_first_say_why_they_wait(lab: Lab) -> None:
     power.boot(lab, *early)
     cause = "for the cluster: cannot reach a cluster"
     eventually("all joins to wait", 180, lambda: all(cause in journal(lab[name]) for name in early), every=3)
+    assert all(has_block(lab[name]) for name in early)
 
 
 def test_a_waiting_machine_continues_after_a_power_loss(lab: Lab) -> None:
@@ -134,6 +142,21 @@ def test_the_units_finish_and_the_cluster_is_healthy(lab: Lab, cp: Machine) -> N
     await_health(cp)
 
 
+def test_pods_cannot_read_the_user_data_even_after_a_power_loss(lab: Lab, cp: Machine) -> None:
+    """worker-2 has booted a second time, and a firewall's reload removes all its nftables tables."""
+    assert all(map(has_block, lab.machines))
+    lab["worker-2"].run("nft", "flush", "ruleset")
+    metadata_service.require_block(cp, lab["worker-2"])
+
+
+def test_init_finds_the_ca_key_on_a_machine_that_booted_without_the_block(cp: Machine) -> None:
+    cp.run("systemctl", "disable", "--now", metadata_block.UNIT)
+    cp.run("rm", metadata_block.UNIT_FILE, metadata_block.SCRIPT)
+    assert not has_block(cp)
+    assert "the user data has the CA key" in cp.run("kubeboot", "init").err
+    assert has_block(cp)
+
+
 def test_no_log_contains_a_secret(lab: Lab, place: Path) -> None:
     token, key, ca_key = ((place / name).read_text() for name in ("token", "certificate-key", "ca.key"))
     secrets = (token.strip().partition(".")[2], key.strip(), ca_key.splitlines()[1])
@@ -153,6 +176,7 @@ def test_the_unit_does_not_run_again_after_success_or_reset(lab: Lab) -> None:
     worker.run("systemctl", "start", UNIT)
     assert worker.run("systemctl", "show", "--value", "-pConditionResult", UNIT).out.strip() == "no"
     worker.run("kubeboot", "reset", "--yes")
+    assert not has_block(worker) and not exists(worker, metadata_block.UNIT_FILE)
     switch_off(lab, worker.name)
     power.boot(lab, worker.name)
     worker.run("cloud-init", "status", "--wait")

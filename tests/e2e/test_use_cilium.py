@@ -26,6 +26,7 @@ from tests.e2e.support import (
     cilium,
     cilium_bundle,
     gateway,
+    metadata_service,
     worker_rights,
     workstation,
 )
@@ -155,6 +156,22 @@ def test_up_creates_the_cluster_from_a_bundle(lab: Lab, cp: Machine, operator: O
     for machine in lab.machines:
         assert not re.search("table ip kube-proxy|KUBE-SVC", machine.run("nft", "list", "ruleset").out)
         assert not re.search("kube-proxy|flannel", machine.run("crictl", "images").out)
+
+
+def test_bpf_host_routing_does_not_bypass_the_block_of_the_metadata_service(
+    lab: Lab, cp: Machine, operator: Operator
+) -> None:
+    cilium_bundle.import_images(build.build(), WEB_IMAGE, lab["worker-1"])
+    addresses = [metadata_service.address(cp)]
+    for is_on in (True, False):
+        values = cilium.lab_values()
+        values["bpf"]["masquerade"] = is_on or None
+        networking = {"blockMetadata": is_on, "metadataAddresses": addresses}
+        operator.configure(addons={"cilium": {"values": values}}, networking=networking)
+        operator.run("up")
+        assert metadata_service.has_bpf_host_routing(cp, lab["worker-1"]) == is_on
+        metadata_service.require_block(cp, lab["worker-1"], is_blocked=is_on)
+    operator.configure_cilium({})
 
 
 def test_a_second_up_needs_neither_helm_nor_the_chart(operator: Operator, tmp_path: Path) -> None:

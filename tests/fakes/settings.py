@@ -85,6 +85,8 @@ VALUES: Mapping[str, Any] = {
     "networking.restrictPorts": False,
     "networking.restrictMetrics": False,
     "networking.restrictVxlan": True,
+    "networking.blockMetadata": True,
+    "networking.metadataAddresses": ["192.0.2.80"],
     "networking.trustedRanges": ["198.51.100.0/24", "2001:db8:5::/64"],
     "addonTemplates.inline": {"own": _ADDON},
     "dns.replicas": 3,

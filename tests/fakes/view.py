@@ -40,7 +40,7 @@ from kubeboot.host.model import (
 from kubeboot.host.os_updates import REBOOT_REQUEST
 from kubeboot.host.routes import read_routes
 from kubeboot.pki.addresses import is_ip
-from tests.fakes import blackholes
+from tests.fakes import blackholes, metadata_rules
 from tests.fakes.entries import DIRS, SYSCTLS, Dir, File, below, ids
 from tests.fakes.systemd import FakeSystemd, full_name
 
@@ -243,7 +243,7 @@ class FakeView:
 
     def routing_rules(self) -> tuple[RoutingRule, ...]:
         self._reach()
-        return tuple(self.rule_table)
+        return (*self.rule_table, *metadata_rules.read(self.systemd, self.files))
 
     def nft_tables(self) -> tuple[tuple[str, str], ...]:
         self._reach()

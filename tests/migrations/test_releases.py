@@ -13,6 +13,8 @@ import pytest
 
 from kubeboot import render
 from kubeboot.components.network import firewall
+from kubeboot.config import existing_cluster, new_cluster
+from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine import failpoints, journal
 from kubeboot.migrations import leftovers
 from kubeboot.migrations.formats import CURRENT
@@ -41,7 +43,7 @@ FORMER_DEFAULTS: dict[str, dict[str, Any]] = {
         "apiServer": {"encryptSecrets": False},
         "artifacts": {"delivery": "push"},
         "certificates": {"algorithm": "ECDSA-P256"},
-        "networking": {"restrictPorts": False, "restrictMetrics": False},
+        "networking": {"restrictMetrics": False},
     },
 }
 """The settings that a release's cluster has without naming them, and that a new cluster must be given."""
@@ -50,7 +52,6 @@ TOLERATED: dict[str, tuple[Tolerated, ...]] = {
     # A new cluster stores the former defaults, which an old one has by omitting them.
     V1_3: (Tolerated(".*addon-victoria-metrics", r'[-+] *"options": "(\{\}|restricted: false)'),),
     V0_1: (
-        Tolerated(r".*kubeboot-config(\.yaml)?", r"\+ *(compatibility|restrictPorts|restrictMetrics): false"),
         # A new comment is not worth a restart of the kubelets or of kube-proxy.
         Tolerated(r".*/(kubelet\.service|10-kubeadm\.conf|kube-proxy)", r"[-+]# .*"),
         # The next Kubernetes upgrade makes these two programs use their new serving certificates.
@@ -109,7 +110,15 @@ def created_today(commit: str) -> Cluster:
     cluster, settings = earlier.unused(commit), settings_of(earlier.revived(commit))
     settings.pop("clusterID", None)
     cluster.centre.write("cluster.yaml", json.dumps(merge(settings, FORMER_DEFAULTS[commit])))
-    up(cluster)
+    usual = new_cluster.with_defaults
+
+    def as_released(*arguments: Any) -> ClusterSpec:
+        """No file can leave `restrictPorts` unset, as it is in the first release's cluster."""
+        spec = usual(*arguments)
+        return existing_cluster.with_networking(spec, restrict_ports=None) if commit == V0_1 else spec
+
+    with mock.patch.object(new_cluster, "with_defaults", as_released):
+        up(cluster)
     cluster.deploy()
     return cluster
 

@@ -161,7 +161,13 @@ def _raises_file_limit(machine: Machine) -> list[bool]:
 
 def _restricts_metrics(machine: Machine) -> list[bool]:
     script = machine.content(restricted_ports.SCRIPT)
-    return [bool(re.search(rb"\{ (10249|9962)\b", script))] if script else []
+    return [bool(re.search(rb"\{ (10249|9962)\b", script))] if _restricts_tcp_ports(machine) else []
+
+
+def _restricts_tcp_ports(machine: Machine) -> bool:
+    """An adopted cluster closes only VXLAN."""
+    has_ports = re.search(rb"tcp_ports \{ \d", machine.content(restricted_ports.SCRIPT))
+    return restricted_ports.TABLE in machine.nft and bool(has_ports)
 
 
 ISSUER = "https://login.example.org"
@@ -176,7 +182,7 @@ ENCRYPTION = _setting(
 RESTRICTED_PORTS = _setting(
     "networking.restrictPorts",
     True,
-    _on_nodes(lambda kubelet: restricted_ports.TABLE in kubelet.machine.nft),
+    _on_nodes(lambda kubelet: _restricts_tcp_ports(kubelet.machine)),
     off=(False,),
     initially=frozenset({True}),
     protection=Protection(True, "restrictPorts"),

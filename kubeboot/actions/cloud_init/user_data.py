@@ -11,6 +11,7 @@ from typing import Any
 
 from kubeboot import errors, render
 from kubeboot.actions.cloud_init.credentials import Credentials
+from kubeboot.components.network import metadata_block
 from kubeboot.components.node import first_boot
 from kubeboot.config import endpoint, removals, schema, versions
 from kubeboot.config.spec import ClusterSpec
@@ -133,10 +134,18 @@ def _cloud_config(request: Request, arguments: Sequence[str], files: Mapping[str
         {"path": f"{first_boot.DIRECTORY}/{name}", "permissions": "0600", "content": content}
         for name, content in {"run.sh": script, **files}.items()
     ]
+    # The user data has the block itself, so that it does not depend on the image's kubeboot.
+    is_blocked = request.spec.networking.block_metadata is not False and "--role" not in arguments
+    block = metadata_block.contents(metadata_block.addresses(request.spec)) if is_blocked else {}
+    public = [
+        {"path": path, "permissions": "0644", "content": content}
+        for path, content in {**block, first_boot.UNIT_FILE: unit}.items()
+    ]
+    blocking = [f"systemctl enable --now {metadata_block.UNIT}"] if block else []
     document = {
-        "write_files": [*private, {"path": first_boot.UNIT_FILE, "permissions": "0644", "content": unit}],
+        "write_files": [*private, *public],
         # cloud-init never retries a command, and copies its output to the console.
-        "runcmd": [f"systemctl enable --now --no-block {first_boot.UNIT}"],
+        "runcmd": [*blocking, f"systemctl enable --now --no-block {first_boot.UNIT}"],
     }
     return f"#cloud-config\n{render.dump(document)}"
 

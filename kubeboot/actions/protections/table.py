@@ -29,6 +29,8 @@ SETTINGS = (
             ranked(True), (True,), "kubeboot up --restrict-ports={}"),
     Setting("networking.restrictMetrics", "the metrics ports are not restricted", ranked(True)),
     Setting("networking.restrictVxlan", "UDP port 8472 is not restricted", ranked(True)),
+    Setting("networking.blockMetadata", "pods may read the user data", ranked(None, True)),
+    Setting("networking.metadataAddresses", "pods are kept only from the earlier addresses"),
     Setting("networking.trustedRanges", "these sources reach the internal ports", grants_more, _UNSET),
     Setting("openFirewall", "the machines' firewalls admit the cluster's ports", grants_more, _UNSET),
     Setting("networkPolicies.enforced", "kubeboot does not enforce NetworkPolicies",

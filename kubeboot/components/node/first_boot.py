@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import posixpath
 
+from kubeboot.components.network import metadata_block
 from kubeboot.engine.undo import RemoveDir, RemovePath, RemoveTree, RestoreUnit, Undo
 from kubeboot.host.api import HostView
 from kubeboot.paths import PKI_DIR
@@ -11,6 +12,8 @@ from kubeboot.paths import PKI_DIR
 UNIT = "kubeboot-first-boot.service"
 UNIT_FILE = f"/etc/systemd/system/{UNIT}"
 DIRECTORY = "/var/lib/kubeboot-first-boot"
+TOKEN, FINISHED = f"{DIRECTORY}/token", f"{DIRECTORY}/finished"
+"""The first file exists until the unit has finished, and the second one afterwards."""
 CA_MARKER = "ca-installed"
 """This file in DIRECTORY shows that the cluster CA came from the user data."""
 _REMOVE_CA: tuple[Undo, ...] = (
@@ -28,6 +31,7 @@ def read_undos(host: HostView) -> tuple[tuple[str, Undo], ...]:
     undos: tuple[Undo, ...] = (
         RestoreUnit(UNIT, active=False, enabled=False),
         RemovePath(UNIT_FILE),
+        *metadata_block.USER_DATA_REMOVAL,
         *(_REMOVE_CA if host.stat(f"{DIRECTORY}/{CA_MARKER}") else ()),
         RemoveTree(DIRECTORY),
     )

@@ -168,6 +168,17 @@ def _trusted_ranges(spec: ClusterSpec) -> Iterator[Problem]:
             yield Problem(("networking", "trustedRanges", index), f"{quote_value(text)} {wrong}", fix)
 
 
+def _metadata_addresses(spec: ClusterSpec) -> Iterator[Problem]:
+    given, path = spec.networking.metadata_addresses, ("networking", "metadataAddresses")
+    if given == ():
+        yield Problem(path, "is empty", "remove it, or set networking.blockMetadata to false")
+    for index, text in enumerate(given or ()):
+        address = syntax.parse_ip(text)
+        if address is None or address.is_unspecified or getattr(address, "ipv4_mapped", None):
+            message = f"{quote_value(text)} is not the IP address of a server"
+            yield Problem((*path, index), message, "write one address, without a port or a prefix length")
+
+
 def _encryption(spec: ClusterSpec) -> Iterator[Problem]:
     networking = spec.networking
     if networking.encryption != "none" and "networking.encryption" in networking.traits.refused_settings:
@@ -184,7 +195,8 @@ def _vxlan_restriction(spec: ClusterSpec) -> Iterator[Problem]:
     if spec.networking.restrict_vxlan is False and spec.networking.traits.is_managed:
         message = "can be false only for a pod network that you install yourself"
         fix = "remove it, and admit further sources with networking.trustedRanges"
-        yield Problem(("networking", "restrictVxlan"), message, fix)
+        related = (("networking", "podNetwork"),)
+        yield Problem(("networking", "restrictVxlan"), message, fix, related_paths=related)
 
 
 NETWORK_RULES: tuple[Callable[[ClusterSpec], Iterable[Problem]], ...] = (
@@ -198,4 +210,5 @@ NETWORK_RULES: tuple[Callable[[ClusterSpec], Iterable[Problem]], ...] = (
     _encryption,
     _vxlan_restriction,
     _trusted_ranges,
+    _metadata_addresses,
 )

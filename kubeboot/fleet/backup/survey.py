@@ -91,7 +91,7 @@ def read_machine(machine: ConnectedMachine, backup: Backup) -> MachineState:
         is_replacing=pending == f"kubelet {identifier}",
         was_rotated=any(entry.get("run") == rotation.COMMAND for entry in journal.read_entries(view)),
         has_wireguard=bool(wireguard_unit),
-        restricts_ports=bool(ports_unit),
+        restricts_ports=restricted_ports.shows_setting(ports_unit.encode()),
         links=frozenset(link.name for link in view.links()) if member else frozenset(),
     )
 

@@ -11,7 +11,7 @@ import contextlib
 import dataclasses
 import datetime
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 
 from kubeboot import errors, retries, timeouts, waiting
 from kubeboot.kube.bootstrap import rbac
@@ -82,6 +82,14 @@ def discover(search: Discovery) -> tuple[client.Client, bytes]:
     return client.Client(
         search.session(cluster_info.authorities, search.token.text)
     ), cluster_info.authorities
+
+
+def is_signed_with_any(address: str, authority: bytes, candidates: Collection[BootstrapToken]) -> bool:
+    """Return whether the cluster publishes a signature of one of these tokens. None of them is sent."""
+    data = _data(_read_config_map(Discovery(address, next(iter(candidates)), ()), authority))
+    text = data.get(configmaps.CLUSTER_INFO_KEY, "")
+    signed = ((data.get(tokens.SIGNATURE_PREFIX + each.id, ""), each) for each in candidates)
+    return any(tokens.verify_cluster_info(signature, text, token) for signature, token in signed)
 
 
 @dataclasses.dataclass(frozen=True)
