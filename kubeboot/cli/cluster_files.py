@@ -177,14 +177,20 @@ class SavedFiles:
         for path in self._paths():
             saved_identity.retire_kubeconfigs(path, self._cluster_id)
 
-    def renew_kubeconfigs(self, inventory: Inventory, opener: OpenHost, *, is_rotated: bool = False) -> None:
-        """Replace the kubeconfigs of a predecessor, and with `is_rotated` those that have a former CA."""
+    def renew_kubeconfigs(
+        self, inventory: Inventory, opener: OpenHost, *, is_rotated: bool = False, group: str = ""
+    ) -> None:
+        """Replace the kubeconfigs of a predecessor, and with `is_rotated` those that have a former CA.
+
+        Those that precede the administrators' `group` are replaced too.
+        """
         from kubeboot.fleet.access import kubeconfig
         from kubeboot.fleet.up import saved_files
 
         def renew(path: Path) -> None:
             has_former_ca = is_rotated and any(saved_identity.find_kubeconfigs(path))
-            if not (has_former_ca or saved_files.lacks_kubeconfig(path, self._cluster_id)):
+            is_revoked = group and saved_files.has_revoked(path, self._cluster_id, group)
+            if not (has_former_ca or is_revoked or saved_files.lacks_kubeconfig(path, self._cluster_id)):
                 return
             access = kubeconfig.fetch(inventory, opener, warn=lambda text: None)
             for renewed in saved_files.renew_kubeconfigs(path, access):
@@ -195,6 +201,13 @@ class SavedFiles:
         for path in self._paths():
             if isinstance(failed := unknown.attempt(functools.partial(renew, path)), unknown.Unknown):
                 self.warn("; ".join(filter(None, (failed.why, failed.error.hint))))
+
+    def newest_group(self, authority: bytes) -> str:
+        """Return the newest administrators' group in the kubeconfigs for the cluster with this CA."""
+        from kubeboot.fleet.up import saved_files
+        from kubeboot.kube.bootstrap import administrators
+
+        return administrators.newest(*(saved_files.newest_group(path, authority) for path in self._paths()))
 
     def warn(self, text: str) -> None:
         self._runtime.say(f"warning: {text}")

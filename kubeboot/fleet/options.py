@@ -110,6 +110,8 @@ class FleetResult:
     """Why the control plane endpoint does not work, if it was tested."""
     next_commands: tuple[NextCommand, ...] = ()
     """What a successful run without an inventory has left to do, in order."""
+    administrators: str = ""
+    """The group of admin.conf after `up`, unless it is still the first one."""
 
     @property
     def failed(self) -> tuple[HostFinished, ...]:

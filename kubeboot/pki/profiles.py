@@ -189,6 +189,11 @@ IDENTITIES = (
 )
 
 
+def administrator(group: str) -> Identity:
+    """Return the user of admin.conf as a member of this group."""
+    return dataclasses.replace(IDENTITIES[0], organizations=(group,))
+
+
 def component_kubeconfig(name: str) -> str:
     """Return the host path of the kubeconfig that the controller manager's or scheduler's pod mounts."""
     return f"{PKI_DIR}/{name}/client.conf"

@@ -9,6 +9,7 @@ from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.credentials import (
+    admin_group,
     certificate_approver,
     certificate_timer,
     certificates,
@@ -149,6 +150,7 @@ def plan_control_plane(
         ),
         cluster_description.step(spec, node, endpoint.control_plane_endpoint(spec, node.address)),
         *_control_plane_steps(spec, node, catalog, before_api_server),
+        admin_group.step(node.name, {"kubeconfig/admin", control_plane_pods.READY}),
         *certificate_approver.steps(spec, node),
         *snapshots.steps(spec, node, after={control_plane_pods.READY}),
         *defragmentation.steps(spec, node, after={control_plane_pods.READY}),

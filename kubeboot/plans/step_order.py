@@ -6,9 +6,9 @@ import dataclasses
 from collections.abc import Iterable
 
 from kubeboot.components.cluster import cluster_description
+from kubeboot.components.credentials import admin_group
 from kubeboot.components.node import data_locations, removed_settings, user_data_protection
 from kubeboot.engine.step import CLUSTER, Step, StepRef
-from kubeboot.kube.bootstrap import rbac
 
 IMAGES = {
     "etcd/manifest": "images/etcd",
@@ -38,7 +38,7 @@ BEFORE_PODS = frozenset({"packet-rules/service"})
 """Steps that precede the kubelet, because the connections of its first pods depend on them."""
 READ_FIRST = {
     "control-plane/kube-apiserver": "kubeconfig/super-admin",
-    "cluster/kubeboot-config": f"cluster/clusterrolebinding-{rbac.ADMINISTRATORS}",
+    admin_group.BINDING_STEP: admin_group.STEP,
     "load-balancer/timer": "load-balancer/servers",
 }
 """For each step, another one that must see the state before it, to tell a first run from a later one."""

@@ -93,13 +93,13 @@ def test_admin_conf_is_used_if_the_key_of_its_issuer_is_unavailable(is_rotating:
     assert rbac.ADMINISTRATORS in subject_used_by(api.resolve)
 
 
-def test_restoring_the_admin_binding_warns_and_does_not_recreate_super_admin_conf() -> None:
+def test_replacing_the_admin_group_warns_and_does_not_recreate_super_admin_conf() -> None:
     world = World("cp-1")
     assert warnings_of_init(world) == []
     world.host.remove(SUPER_ADMIN_CONF)
     world.api.delete(rbac.API_VERSION, "ClusterRoleBinding", rbac.ADMINISTRATORS)
     (warning,) = warnings_of_init(world)
-    assert "old copies of admin.conf work again" in warning
+    assert "copies of admin.conf stay invalid" in warning
     assert world.host.stat(SUPER_ADMIN_CONF) is None
 
 

@@ -21,7 +21,7 @@ from kubeboot.actions.machine import (
     stored_version,
 )
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
-from kubeboot.actions.options import JoinOptions, JoinResult
+from kubeboot.actions.options import ADMIN_KUBECONFIGS, JoinOptions, JoinResult
 from kubeboot.actions.pod_traffic.check import TrafficCheck
 from kubeboot.actions.setup import (
     existing_settings,
@@ -55,7 +55,6 @@ from kubeboot.kube.objects import environment
 from kubeboot.kube.records import kubeboot_version, unfinished_changes
 from kubeboot.migrations import steps as migrations
 from kubeboot.migrations.load_balancers import NOT_PERMITTED, read_if_permitted
-from kubeboot.paths import ADMIN_CONF
 from kubeboot.pki import addresses, tokens
 from kubeboot.plans import join as join_plan
 from kubeboot.plans import new_machine, settings
@@ -279,7 +278,7 @@ def _access(machine: _Machine, emit: Emit) -> tuple[Api, ClusterAccess]:
     spec, node = machine.spec, machine.node
     own_server = addresses.url(node.address, spec.api_server.bind_port)
     own_api, admin = (
-        cluster_access.lazy_api(machine.host, (ADMIN_CONF,), own_server),
+        cluster_access.lazy_api(machine.host, ADMIN_KUBECONFIGS, own_server),
         machine.administrator(),
     )
     if not machine.runs_etcd:

@@ -75,7 +75,7 @@ def up(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's p
     planes = {machine.name for machine in fleet.options.inventory.with_role("control_plane")}
     if any(host.host in planes and host not in result.failed for host in result.hosts):
         fleet.files.confirm()
-        fleet.files.renew_kubeconfigs(fleet.options.inventory, fleet.prompter)
+        fleet.files.renew_kubeconfigs(fleet.options.inventory, fleet.prompter, group=result.administrators)
     if fleet.options.from_addresses:
         from kubeboot.cli import address_run
 

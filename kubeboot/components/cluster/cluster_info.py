@@ -6,6 +6,7 @@ import dataclasses
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from kubeboot.components.credentials import admin_group
 from kubeboot.components.credentials.certificates import CA
 from kubeboot.components.network import restricted_ports
 from kubeboot.config.spec import ClusterSpec
@@ -39,29 +40,6 @@ class EnsureClusterInfo(objects.EnsureObject):
     def desired(self, values: Values) -> Object | None:
         pair = values.get(CA)
         return configmaps.cluster_info(pair.reveal().certificate, self.control_plane) if pair else None
-
-
-class EnsureAdministrators(objects.EnsureObject):
-    """The binding of admin.conf's group. An operator may have deleted it to revoke a lost admin.conf."""
-
-    def check(self, view: View, values: Values) -> Check:
-        result = super().check(view, values)
-        if not isinstance(result, Drift) or not self._was_revoked(view):
-            return result
-        consequence = "old copies of admin.conf work again"
-        return dataclasses.replace(
-            result,
-            summary=f"{result.summary}, so that {consequence}",
-            warning=f"ClusterRoleBinding {rbac.ADMINISTRATORS} is restored, so {consequence}; if a copy was "
-            "lost, rotate the CA with `kubeboot certs rotate-ca`",
-        )
-
-    def _was_revoked(self, view: View) -> bool:
-        """Return whether the binding was removed. A new cluster gets it before its settings are stored."""
-        if view.api.get("v1", "ConfigMap", configmaps.KUBEBOOT, rbac.KUBE_SYSTEM) is None:
-            return False
-        live = view.api.get(*objects.object_key(self.obj)) or {}
-        return self.obj["subjects"][0] not in (live.get("subjects") or ())
 
 
 class RemoveEnvironment(objects.ApiStep):
@@ -98,6 +76,8 @@ def steps(
         on=CLUSTER,
         requires=frozenset({*requires, _IDS[configmaps.KUBEBOOT]}),
     )
+    # Settings without the administrators' binding mean that it was revoked.
+    before_settings = (admin_group.BINDING_STEP, *(step.id for step in environment_steps))
     has_balancers = spec.load_balancer.mode == "machines"
     balancers = (load_balancers.CONFIG_MAP, *rbac.load_balancer_objects()) if has_balancers else ()
     return (
@@ -106,10 +86,7 @@ def steps(
         *(_object_step(obj, requires) for obj in workload_records.access_objects()),
         *restricted_ports.cluster_steps(spec, requires),
         *(environment_steps or (no_environment,)),
-        *(
-            _object_step(obj, (*requires, *proven, *(step.id for step in environment_steps)))
-            for obj in settings_objects
-        ),
+        *(_object_step(obj, (*requires, *proven, *before_settings)) for obj in settings_objects),
         EnsureClusterInfo(
             id="cluster/info",
             title=f"Apply ConfigMap {rbac.KUBE_PUBLIC}/{configmaps.CLUSTER_INFO}",
@@ -128,10 +105,11 @@ def _namespace(name: str) -> Object:
 def _object_step(obj: Object, requires: Iterable[StepRef]) -> Step:
     """Return the step for an object, which requires the step for its namespace."""
     namespace = obj["metadata"].get("namespace")
+    is_admin_binding = obj["metadata"]["name"] == rbac.ADMINISTRATORS
     step = objects.ensure_object(
         obj,
         requires=(*requires, *((f"cluster/namespace-{namespace}",) if namespace else ())),
-        step=EnsureAdministrators if obj["metadata"]["name"] == rbac.ADMINISTRATORS else objects.EnsureObject,
+        step=admin_group.EnsureBinding if is_admin_binding else objects.EnsureObject,
     )
     step_id = _IDS.get(obj["metadata"]["name"]) if obj["kind"] == "ConfigMap" else None
     return dataclasses.replace(step, id=step_id) if step_id else step

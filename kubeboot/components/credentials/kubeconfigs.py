@@ -6,15 +6,16 @@ import dataclasses
 import posixpath
 from collections.abc import Callable, Sequence
 
-from kubeboot.components.credentials import certificates
+from kubeboot.components.credentials import admin_group, certificates
 from kubeboot.components.kubelet import certificate
 from kubeboot.components.kubelet import kubeconfig as kubelet_kubeconfig
 from kubeboot.config import endpoint
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.step import Check, Drift, Later, Ok, Part, Step, Target, View
+from kubeboot.engine.step import Check, Drift, Later, Ok, Part, Step, Target, View, recast
 from kubeboot.engine.undo import Undo
 from kubeboot.engine.values import Values
+from kubeboot.kube.bootstrap import administrators
 from kubeboot.paths import KUBELET_PODS_DIR
 from kubeboot.pki import addresses, build, inspect, kubeconfig, pem, profiles
 from kubeboot.pki.kubeconfig import Kubeconfig
@@ -108,6 +109,20 @@ class RenewKubeconfig(EnsureKubeconfig):
         return Ok() if view.host.stat(self.identity.path) is None else super().check(view, values)
 
 
+class EnsureAdmin(EnsureKubeconfig):
+    """admin.conf, which keeps its group. Only `admin_group` changes that, because it needs the API."""
+
+    def check(self, view: View, values: Values) -> Check:
+        return self._with_own_group(view).check(view, values)
+
+    def apply(self, target: Target, values: Values) -> None:
+        self._with_own_group(target.view).apply(target, values)
+
+    def _with_own_group(self, view: View) -> EnsureKubeconfig:
+        identity = profiles.administrator(administrators.newest(admin_group.issued_group(view.host)))
+        return dataclasses.replace(recast(self, EnsureKubeconfig), identity=identity)
+
+
 class EnsureSuperAdmin(EnsureKubeconfig):
     """super-admin.conf of a new cluster. An administrator may remove it once the cluster has started."""
 
@@ -196,7 +211,7 @@ def super_admin_step(spec: ClusterSpec, node: NodeSettings, control_plane: str) 
 def _client_steps(
     spec: ClusterSpec, node: NodeSettings, control_plane: str, clock: build.Clock
 ) -> tuple[Step, ...]:
-    kinds = {"admin": EnsureKubeconfig, "super-admin": EnsureSuperAdmin}
+    kinds = {"admin": EnsureAdmin, "super-admin": EnsureSuperAdmin}
     server, rows = f"https://{control_plane}", profiles.IDENTITIES
     return (
         *(

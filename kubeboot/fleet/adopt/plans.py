@@ -11,6 +11,7 @@ from collections.abc import Container, Iterable, Iterator
 
 from kubeboot.artifacts.api import Source
 from kubeboot.components.control_plane import control_plane_pods, static_pod
+from kubeboot.components.credentials import admin_group
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes, haproxy_stand_in
 from kubeboot.components.network import packet_rules, policy_labels, restricted_ports
@@ -61,7 +62,7 @@ DIRECTORIES = frozenset(
     }
 )
 """The directories of a kubeadm cluster on a machine, apart from the etcd data."""
-_ADMIN = "kubeconfig/admin"
+_ADMIN = ("kubeconfig/admin", admin_group.STEP)
 _CLUSTER_INFO = ("v1", "ConfigMap", configmaps.CLUSTER_INFO, KUBE_PUBLIC)
 """The key of cluster-info, whose step builds its object only at run time. It gets haproxy's address."""
 _KUBECONFIGS = ("kubeconfig/controller-manager", "kubeconfig/scheduler")
@@ -88,7 +89,7 @@ class AdoptedMachine:
 
     def approve_kubelets(self) -> Plan:
         """Start the kubelet certificate approver, before the first kubelet requests a certificate."""
-        kept = self.plan.only(lambda step: step.id.startswith(("approver/", "pki/")) or step.id == _ADMIN)
+        kept = self.plan.only(lambda step: step.id.startswith(("approver/", "pki/")) or step.id in _ADMIN)
         return self._adopt(kept)
 
     def replace_kubelet(self) -> Plan:

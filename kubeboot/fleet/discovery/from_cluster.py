@@ -10,6 +10,7 @@ from typing import Any
 
 from kubeboot import errors
 from kubeboot.actions.machine import affiliation, cluster_access
+from kubeboot.actions.options import ADMIN_KUBECONFIGS
 from kubeboot.actions.setup import existing_settings
 from kubeboot.artifacts.api import Catalog
 from kubeboot.components.cluster import drill_machine, identity
@@ -105,10 +106,10 @@ def read_inventory(api: ApiView) -> tuple[Inventory, Mapping[str, tuple[str, ...
 def _connect(host: HostView) -> ApiView:
     """Prefer the machine's own API server: the endpoint of a restored copy may lead to the original."""
     server = existing_settings.local_api_server(host)
-    own = cluster_access.lazy_api(host, (ADMIN_CONF,), server, dialler=host.dial)
+    own = cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, server, dialler=host.dial)
     if own.readiness_problem() is None or host.stat(identity.RESTORED):
         return own
-    return cluster_access.lazy_api(host, (ADMIN_CONF,), dialler=host.dial)
+    return cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, dialler=host.dial)
 
 
 def require_listed(stored: StoredFleet, opener: login.OpenHost = login.open_host) -> None:

@@ -120,7 +120,7 @@ def kubelet_problem(dialler: http.Dialler, address: str, pairs: Pairs, use: Use)
 def _client_problem(
     server: str, trusted: bytes, dialler: http.Dialler, pairs: Pairs, use: Use, path: str = "/apis"
 ) -> str | None:
-    identity = next(identity for identity in profiles.IDENTITIES if identity.name == "admin")
+    identity = next(identity for identity in profiles.IDENTITIES if identity.name == "super-admin")
     endpoint = Endpoint(server, trusted, insecure=not trusted)
     return _problem(
         server, pairs, use, lambda signer: _status(endpoint, identity.profile, signer, dialler, path)

@@ -6,12 +6,13 @@ needs, and a machine's join plan depends on the state of the cluster at that tim
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 import time
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager
 
-from kubeboot import errors
+from kubeboot import errors, retries, unknown
 from kubeboot.actions.machine.run_plan import interruptible
 from kubeboot.engine.events import Emit, HostFinished
 from kubeboot.fleet.access import login
@@ -32,6 +33,7 @@ from kubeboot.fleet.up import address_checks, moved_members, revival, server_lis
 from kubeboot.fleet.up.create import NewCluster
 from kubeboot.fleet.up.packages import RequireIp
 from kubeboot.fleet.up.update import ClusterUpdate
+from kubeboot.kube.bootstrap import administrators
 from kubeboot.kube.objects.names import shortened
 
 
@@ -65,7 +67,19 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
                     raise found.refusal
                 run = read(moved=run.moved, may_mend=found.serving is None)
         with _admitting(repaired):
-            return _create_or_update(_continued(run, repaired), read).finish(start)
+            run = _create_or_update(_continued(run, repaired), read)
+            return dataclasses.replace(run.finish(start), administrators=_administrators(run))
+
+
+def _administrators(run: FleetRun) -> str:
+    """The group is read again only if a control plane has changed. Otherwise the next run sees a new one."""
+    if run.cluster is None:
+        return ""
+    api, planes = run.cluster.api, {each.name for each in run.machines if each.role == "control_plane"}
+    is_changed = any(each.changed and each.host in planes for each in run.final_results())
+    with retries.briefly():
+        found = unknown.attempt(lambda: administrators.read(api).latest) if is_changed else None
+    return found if isinstance(found, str) else run.cluster.facts.administrators
 
 
 def _create_or_update(run: FleetRun, read: Callable[[], FleetRun]) -> FleetRun:

@@ -23,8 +23,9 @@ from kubeboot.fleet.access import api_address
 from kubeboot.fleet.access import kubeconfig as fleet_kubeconfig
 from kubeboot.fleet.up import saved_identity
 from kubeboot.inventory import addresses
+from kubeboot.kube.bootstrap import administrators
 from kubeboot.kube.clients.api import ApiTimeout
-from kubeboot.pki import kubeconfig
+from kubeboot.pki import kubeconfig, pem
 
 _ELSEWHERE = "choose another directory with --save-to DIR"
 
@@ -126,6 +127,24 @@ def _read_entries(
             yield saved, kubeconfig.decode(render.dump({**saved.document, "current-context": saved.name}))
 
 
+def newest_group(cluster_file: Path, authority: bytes) -> str:
+    """Return the newest administrators' group in the saved kubeconfigs that trust this CA."""
+    configs = (config for _, config in _read_entries(cluster_file))
+    own = (each for each in configs if pem.share_certificate(each.authority, authority))
+    return administrators.newest(*(administrators.group_of(each.certificate) for each in own))
+
+
+def has_revoked(cluster_file: Path, cluster_id: str, group: str) -> bool:
+    """Return whether a saved kubeconfig of this cluster precedes its administrators' group."""
+    entries = _read_entries(cluster_file)
+    return any(saved.link.id == cluster_id and _is_revoked(config, group) for saved, config in entries)
+
+
+def _is_revoked(config: kubeconfig.Kubeconfig, group: str) -> bool:
+    own = administrators.group_of(config.certificate)
+    return bool(own) and administrators.newest(own, group) != own
+
+
 def renew_kubeconfigs(cluster_file: Path, access: api_address.AdminAccess) -> list[Path]:
     """Replace the outdated entries in the kubeconfigs beside the Cluster file, and return their paths."""
     renewed: dict[Path, Mapping[str, Any]] = {}
@@ -133,6 +152,7 @@ def renew_kubeconfigs(cluster_file: Path, access: api_address.AdminAccess) -> li
         config, link = access.config, saved.link
         if link.id == access.cluster_id:
             is_outdated = link.retired or former.authority != config.authority
+            is_outdated = is_outdated or _is_revoked(former, administrators.group_of(config.certificate))
             is_outdated = is_outdated or fleet_kubeconfig.ask_for_id(_at(former, config)) is None
             config = _at(config, former)
         else:  # After the restore of a copy, the entry still leads to the original.

@@ -28,7 +28,7 @@ LOAD_BALANCERS = "kubeboot-load-balancers"
 """The ConfigMap in which they register."""
 
 ADMINISTRATORS = "kubeadm:cluster-admins"
-"""The group of admin.conf's user, and the ClusterRoleBinding that gives it its permissions."""
+"""The ClusterRoleBinding for admin.conf, and its first group; see `administrators.py`."""
 
 Subject = tuple[str, str]
 Rule = Mapping[str, list[str]]

@@ -42,9 +42,9 @@ _ASK_ADMINISTRATOR = (
 )
 _ADMINISTRATOR_REFUSED = 'User "kubernetes-admin" cannot '
 _RESTORE_BINDING = (
-    f"admin.conf has no permissions, because ClusterRoleBinding {ADMINISTRATORS} or ClusterRole "
+    f"this admin.conf has no permissions, because ClusterRoleBinding {ADMINISTRATORS} or ClusterRole "
     "cluster-admin was deleted or changed; `sudo kubeboot init` on a control plane, or `kubeboot up`, "
-    "restores them, and old copies of admin.conf then work again"
+    "repairs the control plane's file, and `kubeboot kubeconfig` prints it; revoked copies stay invalid"
 )
 _CHANGE_ADMISSION = (
     "an admission rule of the cluster denies this to every user: change the rule or the object"

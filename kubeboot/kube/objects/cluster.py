@@ -13,7 +13,7 @@ import yaml
 
 from kubeboot import clocks, errors, read_only, render
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.kube.bootstrap import rbac
+from kubeboot.kube.bootstrap import administrators, rbac
 from kubeboot.kube.clients.api import ApiAccessDenied, ApiView, Object
 from kubeboot.kube.objects import configmaps, environment, object_status
 from kubeboot.kube.records import addon_records, unfinished_changes
@@ -57,6 +57,8 @@ class ClusterFacts:
     identity: str = ""
     """The published cluster ID; empty in a cluster that has none yet."""
     format: int = formats.CURRENT
+    administrators: str = ""
+    """The group of admin.conf, unless it is still the first one."""
 
     def latest(self, kind: type[R]) -> R | None:
         """Return the latest change of this kind, which may have finished."""
@@ -134,6 +136,7 @@ def read_facts(api: ApiWithVersion, authority: bytes) -> ClusterFacts:
         changes=unfinished_changes.decode_all(settings),
         identity=_annotations(settings).get(IDENTITY_ANNOTATION, ""),
         format=formats.of_cluster(_annotations(settings)).number or formats.CURRENT,
+        administrators=_annotations(settings).get(administrators.ANNOTATION, ""),
     )
 
 
