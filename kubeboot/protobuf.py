@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TypeAlias
 
 Fields: TypeAlias = Mapping[int, "int | str | Fields | Sequence[str | Fields]"]
@@ -61,6 +61,16 @@ def field(message: bytes, *path: int) -> bytes:
 def repeated_field(message: bytes, number: int) -> Iterator[bytes]:
     """Yield the items of a list, or the entries of a map."""
     return (value for found, value in _decode(message) if found == number and isinstance(value, bytes))
+
+
+def with_field(message: bytes, number: int, items: Iterable[bytes]) -> bytes:
+    """Return a message with these items as one of its fields. The others must be strings or messages."""
+    fields = [each for each in _decode(message) if each[0] != number] + [(number, item) for item in items]
+    return b"".join(
+        _varint(found << 3 | _LENGTH_DELIMITED) + _varint(len(body)) + body
+        for found, body in sorted(fields, key=lambda each: each[0])
+        if isinstance(body, bytes)
+    )
 
 
 class Message:

@@ -9,7 +9,7 @@ from types import MappingProxyType
 from kubeboot.artifacts.api import Source
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.control_plane import api_server_pause, control_plane_pods
-from kubeboot.components.credentials import certificate_timer
+from kubeboot.components.credentials import admin_group, certificate_timer
 from kubeboot.components.etcd import (
     data,
     defragmentation,
@@ -19,9 +19,19 @@ from kubeboot.components.etcd import (
     repair,
     snapshots,
     stacked_etcd,
+    withdrawals,
 )
-from kubeboot.components.etcd.local_member import ETCD, NOTE_FILE, PODS, REPAIR_DIR, LocalMember, Note
+from kubeboot.components.etcd.local_member import (
+    ETCD,
+    NOTE_FILE,
+    PARKED_MANIFESTS,
+    PODS,
+    REPAIR_DIR,
+    LocalMember,
+    Note,
+)
 from kubeboot.components.etcd.nodes import KeepNodes
+from kubeboot.components.etcd.withdrawals import Withdrawals
 from kubeboot.components.kubelet import standalone
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
 from kubeboot.components.node import cleanup, node_registration
@@ -125,6 +135,7 @@ def plan_restore(
     has_leader: bool,
     revision_bump: int,
     nodes: Mapping[str, bytes | None] = MappingProxyType({}),
+    withdrawn: Withdrawals | None = None,
     control_plane: RestoredControlPlane | None = None,
 ) -> Plan:
     """Plan all phases of `kubeboot etcd snapshot restore`, in order.
@@ -135,7 +146,9 @@ def plan_restore(
     tool = EtcdRestore(member.image, member.name, member.peer_url, token, revision_bump)
     etcd_step, *control_plane_steps = _start(host, member, note, "restore/data-marker")
     encryption, kept_nodes = _encryption(host, control_plane), _kept_nodes(host, nodes, etcd_step.id)
-    before = frozenset(step.id for step in (*encryption, *kept_nodes))
+    withdrawn = withdrawn or Withdrawals()
+    repeated = withdrawals.steps(host, withdrawn, {etcd_step.id}, PARKED_MANIFESTS)
+    before = frozenset(step.id for step in (*encryption, *kept_nodes, *repeated))
     steps: tuple[Step, ...] = (
         repair.PrepareData(
             id="restore/prepared", title="Prepare the etcd data from the snapshot", on=host,
@@ -155,9 +168,15 @@ def plan_restore(
         *encryption,
         etcd_step,
         *kept_nodes,
+        *repeated,
         *(dataclasses.replace(step, requires=step.requires | before) for step in control_plane_steps),
     )  # fmt: skip
-    steps = (*_with_cleanup(host, note, steps), *_join_cluster(host, member, control_plane))
+    group = _admin_group(host, member, note, withdrawn.administrators)
+    joining = (
+        dataclasses.replace(step, after=step.after | {f"{host}:{each.id}" for each in group})
+        for step in _join_cluster(host, member, control_plane)
+    )
+    steps = (*_with_cleanup(host, note, steps, *kept_nodes), *group, *joining)
     title = f"{host}: restore etcd from {note.source}"
     return Plan("etcd-snapshot-restore", title, steps, {host: _role(member)})
 
@@ -173,6 +192,11 @@ def _kept_nodes(host: str, nodes: Mapping[str, bytes | None], requires: str) -> 
         nodes=nodes,
     )
     return (step,)
+
+
+def _admin_group(host: str, member: LocalMember, note: Note, kept: str = "") -> tuple[Step, ...]:
+    """The data may be older or newer than admin.conf. A refusal must not leave the repair unfinished."""
+    return (admin_group.step(host, {f"{note.verb}/finished"}, kept),) if member.control_plane else ()
 
 
 def _encryption(host: str, control_plane: RestoredControlPlane | None) -> tuple[Step, ...]:
@@ -254,7 +278,8 @@ def plan_recovery(
         *(_move_endpoint(host, member, lost, authority) if member.control_plane else ()),
     )  # fmt: skip
     title = f"{host}: recover etcd with this machine as its only member"
-    return Plan("etcd-recover", title, _with_cleanup(host, note, steps), {host: _role(member)})
+    steps = (*_with_cleanup(host, note, steps), *_admin_group(host, member, note))
+    return Plan("etcd-recover", title, steps, {host: _role(member)})
 
 
 def _role(member: LocalMember) -> str:
@@ -331,14 +356,13 @@ def _start(host: str, member: LocalMember, note: Note, requires: str) -> tuple[S
     return (etcd, control_plane_steps)
 
 
-def _with_cleanup(host: str, note: Note, steps: tuple[Step, ...]) -> tuple[Step, ...]:
+def _with_cleanup(host: str, note: Note, steps: tuple[Step, ...], *also: Step) -> tuple[Step, ...]:
     """Append a final step that removes the record of this repair."""
-    last = steps[-1]
     finished = cleanup.EnsureAbsent(
         id=f"{note.verb}/finished",
         title="Remove the record of the repair",
         on=host,
-        requires=frozenset({f"{last.on}:{last.id}"}),
+        requires=frozenset(f"{step.on}:{step.id}" for step in (steps[-1], *also)),
         path=REPAIR_DIR,
     )
     return (*steps, finished)

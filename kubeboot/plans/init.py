@@ -12,6 +12,7 @@ from kubeboot.components.backup import key_copy
 from kubeboot.components.cluster import addons, cluster_description, cluster_info
 from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.credentials import (
+    admin_group,
     certificate_approver,
     certificate_timer,
     certificates,
@@ -110,6 +111,7 @@ def _control_plane(spec: ClusterSpec, node: NodeSettings, catalog: Catalog) -> t
         *stacked_etcd.steps(spec, node, catalog),
         cluster_description.step(spec, node, endpoint.control_plane_endpoint(spec, node.address)),
         *control_plane_pods.steps(spec, node, catalog),
+        admin_group.step(node.name, {"kubeconfig/admin", control_plane_pods.READY}),
         *certificate_approver.steps(spec, node),
         *snapshots.steps(spec, node, after={control_plane_pods.READY}),
         *defragmentation.steps(spec, node, after={control_plane_pods.READY}),

@@ -226,9 +226,11 @@ def test_init_on_a_joined_control_plane_restores_every_cluster_role_binding(lab:
     cp.run(
         "kubectl", "--kubeconfig", SUPER_ADMIN_CONF, "delete", "clusterrolebindings", "--all", "--wait=false"
     )
-    assert f"{rbac.ADMINISTRATORS} is restored" in joined.run("kubeboot", "init").err
+    assert f"{rbac.ADMINISTRATORS} no longer binds" in joined.run("kubeboot", "init").err
     assert set(kubectl(joined, *bindings).split()) == before
     await_health(joined, seconds=180)
+    for name in ("cp-1", "cp-4"):  # Their admin.conf has the revoked group.
+        lab[name].run("kubeboot", "init")
     joined.run("test", "!", "-e", SUPER_ADMIN_CONF)
 
 

@@ -2,7 +2,8 @@
 
 The timer first issues certificates that are valid for only eight minutes, with which the control plane
 starts. It must outlive them without a restart. Meanwhile, the operator deals with a kubelet's certificate
-requests, removes and readmits the worker, and repairs RBAC with only the CA key.
+requests, removes and readmits the worker, revokes a leaked admin.conf, and repairs RBAC with only the CA key.
+Finally, a snapshot is restored, which must not undo any revocation.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from __future__ import annotations
 import base64
 import dataclasses
 import json
+import re
 import time
 
 import pytest
@@ -19,7 +21,7 @@ from kubeboot.components.credentials.certificate_timer import SERVICE, TIMER
 from kubeboot.components.kubelet.certificate import CURRENT_LINK, SERVER_LINK
 from kubeboot.components.kubelet.config import ADDRESS
 from kubeboot.kube.bootstrap import rbac
-from kubeboot.paths import SUPER_ADMIN_CONF
+from kubeboot.paths import ADMIN_CONF, SUPER_ADMIN_CONF
 from kubeboot.pki import build, pem, profiles
 from tests.e2e.support import credentials
 from tests.e2e.support.balancers import kubeadm_join
@@ -68,6 +70,12 @@ def started(cp: Machine) -> Started:
     await_configmap(cp, "kept")
     eventually("all six programs", 180, lambda: len(credentials.processes(cp).splitlines()) == 6)
     return Started(credentials.processes(cp), expiry)
+
+
+def is_refused(cp: Machine, kubeconfig: str) -> bool:
+    done = cp.run("kubectl", "--kubeconfig", kubeconfig, "get", "namespaces", check=False)
+    assert done.code == 0 or "Forbidden" in done.err, done
+    return done.code != 0
 
 
 def test_each_kubelet_gets_a_serving_certificate_that_is_verified(cp: Machine, worker: Machine) -> None:
@@ -153,16 +161,18 @@ def test_the_timer_renews_every_certificate_before_it_expires(cp: Machine, start
 
 
 @pytest.mark.parametrize("command", ["init", "up"])
-def test_a_deleted_administrator_binding_is_reported_and_restored(
+def test_a_deleted_administrator_binding_revokes_admin_conf_for_good(
     lab: Lab, cp: Machine, command: str
 ) -> None:
     cp.run("rm", "-f", SUPER_ADMIN_CONF)
+    cp.run("cp", ADMIN_CONF, f"/root/before-{command}.conf")
     kubectl(cp, "delete", "clusterrolebinding", "kubeadm:get-nodes", rbac.ADMINISTRATORS, "--wait=false")
     for examination in ("doctor", "status"):
         done = cp.run("kubeboot", examination, check=False)
         assert done.code != 0 and rbac.ADMINISTRATORS in done.out + done.err, done
     repaired = cp.run("kubeboot", "init") if command == "init" else kubeboot(lab, "up")
-    assert "if a copy was lost" in repaired.err
+    assert "earlier copies of admin.conf stay invalid" in repaired.err
+    assert is_refused(cp, "/root/before-init.conf") and is_refused(cp, f"/root/before-{command}.conf")
     await_health(cp)
     cp.run("test", "!", "-e", SUPER_ADMIN_CONF)
 
@@ -208,3 +218,30 @@ def test_deleted_default_roles_are_restored(cp: Machine) -> None:
     kubectl(cp, "delete", *roles, "--wait=false")
     cp.run("kubeboot", "init")
     assert len(kubectl(cp, "get", *roles, "-o", "name").split()) == 2
+
+
+def test_the_restore_of_a_snapshot_undoes_no_revocation(lab: Lab, cp: Machine, worker: Machine) -> None:
+    for name in ("eve", "bob"):
+        issued = cp.run("kubeboot", "access", "issue", name, "--role", "cluster-admin")
+        cp.put(f"/root/{name}.conf", issued.out.encode())
+        cp.run("kubeboot", "token", "create", f"{name}123.0123456789abcdef")
+    (eve,) = re.findall(r"kubeboot:eve:\w+", kubectl(cp, "get", "clusterrolebindings", "-o", "name"))
+    kubectl(cp, "create", "clusterrolebinding", "team", "--clusterrole=view", f"--user={eve}", "--group=team")
+    cp.run("cp", ADMIN_CONF, "/root/leaked.conf")
+    cp.run("kubeboot", "etcd", "snapshot", "save", "/root/etcd.db")
+    cp.run("kubeboot", "access", "revoke", "eve")
+    cp.run("kubeboot", "token", "delete", "eve123")
+    remove_worker(cp, worker)
+    kubectl(cp, "delete", "clusterrolebinding", "team", rbac.ADMINISTRATORS, "--wait=false")
+    cp.run("kubeboot", "init")
+    cp.run("cp", ADMIN_CONF, "/root/new.conf")
+    cp.run("kubeboot", "etcd", "snapshot", "restore", "/root/etcd.db", "--yes")
+    assert [each["name"] for each in get(cp, "clusterrolebinding", "team")["subjects"]] == ["team"]
+    tokens = cp.run("kubeboot", "token", "list").out
+    assert "bob123" in tokens and "eve123" not in tokens
+    assert "worker-1" not in kubectl(cp, "get", "nodes,pods", "-A", "-o", "wide")
+    assert "kubeboot-removed-worker-1" in kubectl(cp, "get", "validatingadmissionpolicybindings")
+    files = {name: f"/root/{name}.conf" for name in ("eve", "bob", "leaked", "new")}
+    assert {name for name, path in files.items() if is_refused(cp, path)} == {"eve", "leaked"}
+    kubeboot(lab, "up", "--limit", "cp-1")
+    assert {name for name, path in files.items() if is_refused(cp, path)} == {"eve", "leaked"}

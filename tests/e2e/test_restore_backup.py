@@ -97,7 +97,8 @@ def test_the_latest_snapshot_is_restored_after_a_key_rotation_and_a_join(
     query = ("get", "node", "worker-1", "-o", "jsonpath={.metadata.uid} {.spec.podCIDR}")
     before = kubectl(cp, *query)
     warnings = cp.run("kubeboot", "etcd", "snapshot", "restore", "latest", "--yes").err
-    assert "leaked (no expiry)" in warnings and "`kubeboot certs rotate-ca encryption`" in warnings
+    assert "`kubeboot certs rotate-ca encryption`" in warnings
+    assert "leaked" not in cp.run("kubeboot", "token", "list").out
     assert "`kubectl -n default delete rolebindings/eve`" in warnings
     assert get(cp, "secret", "kept")["data"] == {"password": "MQ=="}
     assert "configmap/later" not in configmaps(cp)
@@ -188,6 +189,7 @@ def test_the_scheduled_backup_restores_the_cluster_on_one_machine(lab: Lab, cp: 
     killed = new.run("env", "KUBEBOOT_FAIL=restore/data:after-3:kill", *restore, check=False)
     assert killed.code not in range(8), killed
     assert "were not reconnected: worker-1" in new.run(*restore).err
+    assert "bootstrap-token-" not in kubectl(new, "-n", "kube-system", "get", "secrets")
     worker.run(*join_command(new))
     restoring.check_cluster(new, "cp-1", "worker-1")
     assert "cp-1" in kubectl(new, "get", "nodes", "-l", "example.org/rack=7")

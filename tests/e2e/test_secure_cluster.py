@@ -93,7 +93,7 @@ def test_a_personal_kubeconfig_has_its_role_until_it_is_revoked(cp: Machine) -> 
     assert not may_list(cp, old, "pods") and not may_list(cp, old, "pods", "-n", "default")
 
     preview = cp.run("kubeboot", "etcd", "snapshot", "restore", "/root/access.db", "--dry-run", "-o", "json")
-    assert f"kubeboot access revoke {listed['id']}" in preview.out
+    assert f"{name} have lost their access" in preview.out
     refused = cp.run("kubeboot", "access", "issue", "system:admin", "--role", "view", check=False)
     assert refused.code == 2 and "reserved" in refused.err
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from kubeboot.actions.machine import affiliation
-from kubeboot.actions.protections import table
+from kubeboot.actions.protections import revocations
+from kubeboot.components.etcd.withdrawals import Withdrawals
 from kubeboot.components.load_balancer import haproxy
 from tests.fakes.datacentre import scheduler
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, Disruptions
@@ -32,8 +33,8 @@ def test_the_invariants_notice_a_restore_that_silently_revives_access(
     script.local("a-cp-1", "etcd snapshot save ./saved.db").require_success()
     snapshot = script.cluster.record("./saved.db")
     script.fleet("access revoke alice", wants={alice: False}).require_success()
-    monkeypatch.setattr(table, "PROTECTIONS", ())
-    with pytest.raises(AssertionError, match="did not warn that `alice has access`"):
+    monkeypatch.setattr(revocations, "find", lambda data: Withdrawals())
+    with pytest.raises(AssertionError, match="alice has access"):
         script.local("a-cp-1", "etcd snapshot restore ./saved.db", restores=snapshot)
 
 

@@ -148,7 +148,7 @@ class Cluster:
         if backup := command.restores:
             for fact in self.wanted | backup.wanted:
                 if not (backup.is_snapshot and fact.home is Home.FILES):
-                    effects.setdefault(fact, backup.wanted[fact])
+                    effects.setdefault(fact, self._restored(fact, backup))
         for name in sorted(self.stale_nodes) if command.name == "up" else ():
             effects[facts.blocked(name)] = self.wanted[facts.blocked(name)] | {True}
         if command.members:
@@ -159,6 +159,17 @@ class Cluster:
             ):
                 effects[facts.blocked(name)] = frozenset({True})
         return effects
+
+    def _restored(self, fact: Fact, backup: Backup) -> frozenset[object]:
+        """A snapshot keeps access withdrawn. A backup has no newer data, and loses only its tokens."""
+        if fact.home is not Home.DATA or not (protection := fact.protection):
+            return backup.wanted[fact]
+        closed = frozenset[object]({protection.value})
+        if not backup.is_snapshot:
+            return closed if "bootstrap-token-" in fact.name else backup.wanted[fact]
+        if self.wanted[fact] == closed and not self.unfinished:
+            return closed
+        return backup.wanted[fact] | (self.wanted[fact] & closed)
 
     def begin(self, command: Command) -> None:
         """Until the command is finished, the old and the new state are both right."""

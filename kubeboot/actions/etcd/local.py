@@ -10,6 +10,7 @@ from typing import Any
 
 from kubeboot import errors, retries, unknown, waiting
 from kubeboot.actions.machine import cluster_access
+from kubeboot.actions.options import ADMIN_KUBECONFIGS
 from kubeboot.components.etcd import etcd_machine, external_etcd, local_member
 from kubeboot.components.etcd.local_member import LocalMember, Note
 from kubeboot.components.load_balancer import haproxy
@@ -20,7 +21,6 @@ from kubeboot.kube.etcd import etcd_snapshot, stored_objects
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, PEER_PORT, Member, knows_leader
 from kubeboot.kube.etcd.etcd_client import Client
 from kubeboot.kube.etcd.stored_objects import StoredCluster
-from kubeboot.paths import ADMIN_CONF
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
 from kubeboot.steps import connections
@@ -78,7 +78,7 @@ def local_api(host: HostView, member: LocalMember) -> LazyApi | None:
     port = (
         local_member.manifest_flags(manifest).get("secure-port", "6443") if manifest is not None else "6443"
     )
-    return cluster_access.lazy_api(host, (ADMIN_CONF,), addresses.url(member.address, int(port)))
+    return cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, addresses.url(member.address, int(port)))
 
 
 def known_members(member: LocalMember, etcd: Client) -> tuple[Member, ...]:

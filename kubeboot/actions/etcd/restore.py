@@ -17,13 +17,16 @@ from kubeboot.actions.machine import cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import EtcdRepairResult, EtcdSnapshot
 from kubeboot.actions.pod_traffic.check import TrafficCheck
-from kubeboot.actions.protections import report
+from kubeboot.actions.protections import report, revocations
+from kubeboot.actions.protections.state import Comparison
 from kubeboot.actions.removal import leave_cluster
 from kubeboot.actions.setup import existing_settings
 from kubeboot.components.cluster import foreign_cluster, identity
+from kubeboot.components.credentials import admin_group
 from kubeboot.components.credentials.shared_certs import ENCRYPTION_CONFIG
 from kubeboot.components.etcd import local_member, nodes, repair
 from kubeboot.components.etcd.local_member import LocalMember, Note
+from kubeboot.components.etcd.withdrawals import Withdrawals
 from kubeboot.components.rotation.rotation_steps import ENCRYPTION, Use, current_pair
 from kubeboot.components.runtime.external_runtime import advice
 from kubeboot.config import existing_cluster, versions
@@ -34,6 +37,7 @@ from kubeboot.engine.step import CLUSTER
 from kubeboot.host.api import HostView
 from kubeboot.host.local import LocalHost, LocalView
 from kubeboot.kube.clients.api import ApiView, NoApi
+from kubeboot.kube.etcd import etcd_snapshot as etcd_database
 from kubeboot.kube.etcd.etcd_api import Etcd, Member
 from kubeboot.kube.etcd.stored_objects import StoredCluster
 from kubeboot.kube.objects import cluster as kube_cluster
@@ -88,8 +92,9 @@ def restore(path: str, emit: Emit, *, dry: bool) -> EtcdRepairResult:
     control_plane = _control_plane(host, found)
     node = control_plane.node if control_plane else None
     name = node.name if node else leave_cluster.node_name(host)
-    plan = _plan(host, name, found, record, control_plane)
-    undone = _warn_of_losses(host, found, access.etcd, emit)
+    compared = _compare(host, found)
+    plan = _plan(host, name, found, record, control_plane, revocations.find(compared))
+    undone = _warn_of_losses(found, compared, access.etcd, emit)
     api = access.api
     if dry:
         dry_run(plan, name, host, api or NoApi(), emit, cluster=access)
@@ -145,7 +150,12 @@ def _read_situation(host: HostView, path: str) -> tuple[_Situation, ClusterAcces
 
 
 def _plan(
-    host: HostView, name: str, found: _Situation, record: Note, control_plane: RestoredControlPlane | None
+    host: HostView,
+    name: str,
+    found: _Situation,
+    record: Note,
+    control_plane: RestoredControlPlane | None,
+    withdrawn: Withdrawals,
 ) -> Plan:
     """`name` is that of the machine's Node, because the steps that register the Node are on that name."""
     bump = repair.revision_bump(found.snapshot.revision, found.revision, time.time())
@@ -153,7 +163,7 @@ def _plan(
     plan = etcd_plans.plan_restore(
         name, found.member, record, token, has_leader=found.has_leader,
         revision_bump=bump, nodes=nodes.kept_nodes(found.current, found.stored),
-        control_plane=control_plane,
+        withdrawn=withdrawn, control_plane=control_plane,
     )  # fmt: skip
     if found.member.control_plane and found.stored.settings and (cluster_id := identity.read(host)):
         # The snapshot may have no ID, or that of the cluster from which this one was restored.
@@ -163,22 +173,42 @@ def _plan(
     return plan
 
 
+def _compare(host: HostView, found: _Situation) -> Comparison:
+    stored, current = found.stored, found.current
+    # Without a leader, this member may have missed a revocation, or even be behind the snapshot.
+    is_complete = found.has_leader and found.unfinished is None
+    is_newer = current.uid == stored.uid and (is_complete or _reaches_snapshot(host, found))
+    compared = protections.compare(
+        host, stored, current if is_newer else None, is_complete=is_complete, is_new=found.is_new
+    )
+    return dataclasses.replace(compared, administrators=admin_group.issued_group(host))
+
+
+def _reaches_snapshot(host: HostView, found: _Situation) -> bool:
+    """Return whether the former data is at least as new. Data that was restored already is no evidence."""
+    note, revision = found.unfinished, found.revision
+    if note is not None and (host.stat(note.kept) or not note.had_data):
+        try:
+            revision = etcd_database.read_revision(note.kept_database)
+        except (OSError, ValueError):
+            return False
+    return revision >= found.snapshot.revision
+
+
 def _warn_of_losses(
-    host: HostView, found: _Situation, etcd: Etcd, emit: Emit
+    found: _Situation, compared: Comparison, etcd: Etcd, emit: Emit
 ) -> tuple[UndoneProtection, ...]:
     """Report what the restore undoes. Return the warnings about protections, for a reminder at the end."""
     stored, current = found.stored, found.current
     if not found.member.control_plane:
         for warning in remote_control_planes.check(stored, current, etcd if found.has_leader else None):
             emit(Notice("warning", warning))
-    # Without a leader, this member may have missed a revocation, or even be behind the snapshot.
-    is_complete = found.has_leader and found.unfinished is None
-    is_newer = current.uid == stored.uid and (is_complete or found.revision >= found.snapshot.revision)
-    compared = protections.compare(
-        host, stored, current if is_newer else None, is_complete=is_complete, is_new=found.is_new
-    )
-    undone = report.warnings(compared)
-    for notice in (*undone, *(_lost_access(stored, current) if is_newer else ())):
+    undone, is_newer = report.warnings(compared), compared.current is not None
+    for notice in (
+        *revocations.notices(compared),
+        *undone,
+        *(_lost_access(stored, current) if is_newer else ()),
+    ):
         emit(notice)
     if is_newer and stored.settings and current.settings and stored.settings != current.settings:
         emit(Notice("info", _EARLIER_SETTINGS))

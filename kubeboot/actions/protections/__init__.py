@@ -1,1 +1,1 @@
-"""The protections that a restore undoes, and the commands that reinstate them; see `table.py`."""
+"""The protections that a restore keeps (`revocations.py`), and those that it undoes (`table.py`)."""

@@ -1,11 +1,15 @@
-"""Finds the tokens, kubeconfigs, machines and keys to which a restore gives access again."""
+"""Finds the tokens, kubeconfigs, machines and keys to which a restore may give access again.
+
+What is known to have been withdrawn does not return at all; see `revocations.py`.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from kubeboot.actions.protections import revocations
 from kubeboot.actions.protections.state import Comparison, Loss, State
-from kubeboot.kube.bootstrap import removed_nodes, uploaded_certs
+from kubeboot.kube.bootstrap import administrators
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM, LOAD_BALANCER, REVOKE_LOAD_BALANCERS
 from kubeboot.kube.etcd import stored_objects
 from kubeboot.kube.objects import personal_access
@@ -15,59 +19,39 @@ from kubeboot.protobuf import field
 
 
 def bootstrap_tokens(data: Comparison) -> Iterator[Loss]:
-    """Compare the whole tokens, because a deleted token's ID can be used again."""
+    """The newer data has these tokens, but may have missed their deletion. One may own uploaded CA keys."""
 
-    def usable(state: State) -> Iterable[tuple[str, str]]:
-        tokens = state.tokens.items()
-        return ((name, each.token.secret if each else "") for name, each in tokens if not each or each.usages)
+    def secrets(state: State) -> Iterable[tuple[str, str]]:
+        return ((name, each.token.secret if each else "") for name, each in state.tokens.items())
 
-    def describe(name: str) -> str:
-        token = data.restored.tokens[name]
-        if token is None:
-            return f"{name} (unless it has expired)"
-        return f"{name} (until {token.expires:%Y-%m-%d %H:%M %Z})" if token.expires else f"{name} (no expiry)"
-
-    for tokens, is_certain in data.returning(usable):
-        ids = sorted(name for name, _ in tokens)
+    if data.current and (ids := sorted(name for name, _ in data.doubtful(secrets))):
         yield Loss(
-            f"after the restore, machines can join with these {'deleted ' if is_certain else ''}bootstrap "
-            f"tokens: {shortened(map(describe, ids), 10)}",
+            f"these bootstrap tokens stay valid, because the last known data has them: {shortened(ids, 10)}",
             (f"kubeboot token delete {' '.join(ids)}",),
-            "" if is_certain else "unless you still use them",
-        )
-
-
-def uploaded_certificates(data: Comparison) -> Iterator[Loss]:
-    """The Secret ends with the token that owns it."""
-    tokens = data.restored.tokens
-    owners = sorted(name for name, each in tokens.items() if each and not each.usages)
-    command = f"kubeboot token delete {' '.join(owners)}"
-    if None in tokens.values():
-        command = f"kubectl -n {KUBE_SYSTEM} delete secret {uploaded_certs.NAME} --ignore-not-found"
-    elif not owners:
-        return
-
-    def upload(state: State) -> Iterable[bytes]:
-        value = state.stored.protections.get(state.stored.prefix + stored_objects.UPLOAD)
-        return (value,) if value else ()
-
-    for _, is_certain in data.returning(upload):
-        yield Loss(
-            f"the restore brings back uploaded certificates (Secret {uploaded_certs.NAME}), so their "
-            "certificate key reveals the CA keys until they expire",
-            (command,),
-            "" if is_certain else "unless you still use that key",
+            "unless you still use them",
         )
 
 
 def personal_kubeconfigs(data: Comparison) -> Iterator[Loss]:
     """Name each kubeconfig by its ID, because the same person may have another."""
-    for holders, is_certain in data.returning(lambda state: state.stored.holders):
+    if holders := data.doubtful(lambda state: state.stored.holders):
         yield Loss(
-            f"the restore brings revoked access back: {personal_access.describe(holders)} get the rights "
+            f"the restore may bring revoked access back: {personal_access.describe(holders)} get the rights "
             "that they had when the data was saved",
             (f"kubeboot access revoke {' '.join(each.id for each in sorted(holders))}",),
-            "" if is_certain else "for those that you have revoked since then",
+            "for those that you have revoked since then",
+        )
+
+
+def admin_kubeconfigs(data: Comparison) -> Iterator[Loss]:
+    """No data and no kubeconfig shows a revocation, but the latest data is missing."""
+    is_bound = data.restored.value(revocations.ADMINISTRATORS)
+    if is_bound and not data.is_complete and not revocations.replaces_administrators(data):
+        yield Loss(
+            "copies of admin.conf from when the data was saved are valid; once they are revoked, "
+            "`kubeboot up` issues a new one",
+            (administrators.REVOKE,),
+            "if you have revoked them since then",
         )
 
 
@@ -78,31 +62,25 @@ def load_balancer_tokens(data: Comparison) -> Iterator[Loss]:
         account = state.objects(f"serviceaccounts/{KUBE_SYSTEM}/").get(LOAD_BALANCER)
         return (field(account, 1, 5),) if account else ()
 
-    for _, is_certain in data.returning(uid):
+    if data.doubtful(uid):
         yield Loss(
             "after the restore, the load balancers' tokens from when the data was saved are valid; once "
             "they are revoked, wait 15 seconds, and run `kubeboot up` to give the load balancers new ones",
             (REVOKE_LOAD_BALANCERS,),
-            "" if is_certain else "if you have revoked them since then",
+            "if you have revoked them since then",
         )
 
 
 def removed_machines(data: Comparison) -> Iterator[Loss]:
-    """A machine that joined after the data was saved has no Node in it, but also loses its policy."""
-
-    def blocked(state: State | None) -> set[str]:
-        return set(state.objects(stored_objects.POLICIES + removed_nodes.PREFIX) if state else ())
-
-    nodes = {is_certain: names for names, is_certain in data.returning(lambda state: state.stored.nodes)}
-    removed = nodes.get(True, set()) | blocked(data.current)
-    for found, is_certain in ((removed, True), (nodes.get(False, set()) - removed, False)):
-        if names := sorted(found - blocked(data.restored) - data.kept_nodes):
-            yield Loss(
-                f"after the restore, no policy blocks the kubelets of these "
-                f"{'removed ' if is_certain else ''}machines: {shortened(names, 10)}",
-                tuple(f"sudo kubeboot node remove {name} --force" for name in names),
-                "" if is_certain else "for those that you have removed since the data was saved",
-            )
+    """Name the Nodes that return without a policy, unless the latest data has them too."""
+    nodes = {name for names, _ in data.returning(lambda state: state.stored.nodes) for name in names}
+    blocked = revocations.blocked(data.restored) | revocations.blocked(data.current)
+    if names := sorted(nodes - blocked - data.kept_nodes):
+        yield Loss(
+            f"after the restore, no policy blocks the kubelets of these machines: {shortened(names, 10)}",
+            tuple(f"sudo kubeboot node remove {name} --force" for name in names),
+            "for those that you have removed since the data was saved",
+        )
 
 
 def retired_keys(data: Comparison) -> Iterator[Loss]:

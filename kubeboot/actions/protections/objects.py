@@ -8,13 +8,14 @@ from collections.abc import Iterator
 
 from kubeboot.actions.protections.state import Comparison, Loss, State
 from kubeboot.components.cluster import default_rbac
+from kubeboot.kube.bootstrap.rbac import ADMINISTRATORS
 from kubeboot.kube.objects import personal_access
 from kubeboot.kube.objects.names import shortened
 from kubeboot.kube.records import addon_records
 from kubeboot.protobuf import field, repeated_field
 
 _ENFORCE = "pod-security.kubernetes.io/enforce"
-_MANAGED_NAMES = ("kubeboot:", "kubeboot-", "system:", "kube-network-policies")
+_MANAGED_NAMES = ("kubeboot:", "kubeboot-", "system:", "kube-network-policies", ADMINISTRATORS)
 _MANAGED_LABELS = frozenset({addon_records.LABEL, default_rbac.LABEL})
 
 

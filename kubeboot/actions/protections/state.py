@@ -53,6 +53,14 @@ class State:
             if key.startswith(start)
         }
 
+    def value(self, key: str) -> bytes | None:
+        """Return the value as it is stored. The key lacks the prefix."""
+        return self.stored.protections.get(self.stored.prefix + key)
+
+    def message(self, key: str) -> bytes:
+        """Return the protobuf message under this key; empty if there is none, or it cannot be decrypted."""
+        return stored_objects.unwrap(self._values.get(self.stored.prefix + key, b""))
+
     @functools.cached_property
     def tokens(self) -> Mapping[str, bootstrap_tokens.StoredToken | None]:
         """The bootstrap tokens by ID, without those that have expired. An undecryptable one is None."""
@@ -86,6 +94,8 @@ class Comparison:
     authorities: bytes = b""
     """The cluster CA and the front-proxy CA, if the restore leaves them as they are."""
     reaches_workers: bool = False
+    administrators: str = ""
+    """The newest group in a surviving admin.conf or saved kubeconfig."""
 
     def returning(self, grants: Callable[[State], Iterable[T]]) -> Iterable[tuple[set[T], bool]]:
         """Yield the restored grants that were withdrawn (True), and those that may have been (False)."""
@@ -95,6 +105,10 @@ class Comparison:
             yield withdrawn, True
         if restored - withdrawn and not self.is_complete:
             yield restored - withdrawn, False
+
+    def doubtful(self, grants: Callable[[State], Iterable[T]]) -> set[T]:
+        """Return the restored grants that may have been withdrawn, although no data shows it."""
+        return next((found for found, is_certain in self.returning(grants) if not is_certain), set())
 
 
 @dataclasses.dataclass(frozen=True)

@@ -88,7 +88,6 @@ def _unknown_changes(data: Comparison) -> Iterator[Loss]:
 
 PROTECTIONS: tuple[tuple[str, Callable[[Comparison], Iterable[Loss]]], ...] = (
     ("tokens", credentials.bootstrap_tokens),
-    ("uploaded-certificates", credentials.uploaded_certificates),
     ("personal-access", credentials.personal_kubeconfigs),
     ("load-balancer-tokens", credentials.load_balancer_tokens),
     ("removed-nodes", credentials.removed_machines),
@@ -99,6 +98,7 @@ PROTECTIONS: tuple[tuple[str, Callable[[Comparison], Iterable[Loss]]], ...] = (
     *((each.path, each) for each in SETTINGS),
     ("addons", settings.disabled_addons),
     ("keys", credentials.retired_keys),
+    ("administrators", credentials.admin_kubeconfigs),
     ("unknown", _unknown_changes),
 )
 """In the order in which to reinstate them: a switch or a rotation would wait for a removed Node."""

@@ -79,10 +79,9 @@ def restore(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - clic
         command_output.open_output(ctx, dry_run=dry_run) as emit,
     ):
         complete = backup_file.with_ca_keys(backup, params["ca_keys"])
+        group = selected.files.newest_group(backup.shared_files["ca.crt"])
         result = fleet_restore.restore(
-            fleet_restore.RestoreOptions(
-                fleet, complete, dry_run, is_local, upgrade, cluster_flags=selected.flags
-            ),
+            fleet_restore.RestoreOptions(fleet, complete, dry_run, is_local, upgrade, selected.flags, group),
             emit,
             prompter,
         )

@@ -59,7 +59,14 @@ class _Data:
 
 
 def begin(
-    request: Request, backup: Backup, machines: Machines, runner: TaskRunner, *, dry_run: bool, is_local: bool
+    request: Request,
+    backup: Backup,
+    machines: Machines,
+    runner: TaskRunner,
+    *,
+    dry_run: bool,
+    is_local: bool,
+    administrators: str = "",
 ) -> tuple[FleetRun, RestoreTasks]:
     """Return the run and its tasks. Raise if the backup does not fit the surviving data."""
     discover.require_same_time(machines.control_planes)
@@ -107,6 +114,7 @@ def begin(
         rotated=tuple(m.name for m in machines.survivors if survey.has_newer_ca(m, states[m.name], backup)),
         etcd_members=etcd.access.etcd.members() if etcd and etcd.invitation else (),
         stored_machines=_encode(stored, {**keys, **machines.connector.verified_keys()}) if is_new else {},
+        administrators=administrators,
     )
     run = FleetRun(
         fleet, request.machines, factory, runner, machines.connector, machines.connected, None, first, etcd
@@ -140,7 +148,7 @@ def _find_data(
 
 def _connect_etcd(backup: Backup, first: ConnectedMachine, etcd: EtcdMachines | None) -> current.ReadValues:
     if etcd is None:
-        return current.connect_external(first.host, backup.spec, backup.shared_files)
+        return current.connect_external(first.host, backup.spec, backup.shared_files).read_values
     if etcd.invitation is None:
         raise errors.Unreachable(
             f"{etcd.first.name} is a member of an etcd cluster that does not respond; nothing was changed",

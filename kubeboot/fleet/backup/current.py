@@ -43,11 +43,11 @@ _KEYS = (
 )
 
 
-def connect_external(host: HostView, spec: ClusterSpec, files: Mapping[str, bytes]) -> ReadValues:
-    """Return a reader for an etcd that is not in the inventory, with the API server's client certificate."""
+def connect_external(host: HostView, spec: ClusterSpec, files: Mapping[str, bytes]) -> etcd_client.Client:
+    """Return a client for an etcd on other machines, with the API server's client certificate."""
     credentials = etcd_client.ClientCredentials(*(files[name] for name in sealed.EXTERNAL_ETCD_FILES))
     servers = external_etcd.servers(spec)
-    return etcd_client.Client(credentials, servers, dialler=host.dial, tls_server_name="").read_values
+    return etcd_client.Client(credentials, servers, dialler=host.dial, tls_server_name="")
 
 
 def from_etcd(backup: Backup, read: ReadValues, emit: Emit) -> Backup:

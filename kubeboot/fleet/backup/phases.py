@@ -6,6 +6,7 @@ import dataclasses
 from collections.abc import Callable, Iterable
 
 from kubeboot.actions.protections import report as undone
+from kubeboot.actions.protections import revocations
 from kubeboot.components.cluster import identity
 from kubeboot.engine.events import HostFinished, Notice, StepFinished, UndoneProtection
 from kubeboot.engine.plan import Plan
@@ -91,7 +92,7 @@ class RestoredCluster(NewCluster):
         workers = [self._factory.survivors[n] for n, m in self._survivors.items() if m.role == "worker"]
         compared = protections.compare(saved, self._factory, nodes, workers)
         self._undone = undone.warnings(compared, cluster_flags)
-        for notice in self._undone:
+        for notice in (*revocations.notices(compared), *self._undone):
             self._run.runner.emit(notice)
 
     @property

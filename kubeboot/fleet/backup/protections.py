@@ -31,7 +31,14 @@ def compare(
     if any(each.restricts_ports for each in workers):
         seen["networking.restrictPorts"] = True
     restored = State(saved.stored, (saved.encryption,), factory.spec)
-    return Comparison(restored, seen_settings=seen, kept_nodes=nodes, keys=keys, reaches_workers=True)
+    return Comparison(
+        restored,
+        seen_settings=seen,
+        kept_nodes=nodes,
+        keys=keys,
+        reaches_workers=True,
+        administrators=factory.administrators,
+    )
 
 
 def _returning_keys(

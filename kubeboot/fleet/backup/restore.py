@@ -40,6 +40,8 @@ class RestoreOptions:
     """How to replace the kubelets of another version."""
     cluster_flags: str = ""
     """The flags that name the machines, for the commands that the restore prints."""
+    administrators: str = ""
+    """The newest administrators' group in the user's saved kubeconfigs."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -69,7 +71,13 @@ def restore(options: RestoreOptions, emit: Emit, opener: login.OpenHost = login.
             emit(Notice("warning", text))
         machines = begin.Machines(connector, connected, states)
         run, factory = begin.begin(
-            request, options.backup, machines, runner, dry_run=options.dry_run, is_local=options.is_local
+            request,
+            options.backup,
+            machines,
+            runner,
+            dry_run=options.dry_run,
+            is_local=options.is_local,
+            administrators=options.administrators,
         )
         upgrade = options.upgrade or UpgradeOptions(run.options)
         with locking(run, COMMAND) as locks, RestoredCluster(run, locks, factory, upgrade) as cluster:

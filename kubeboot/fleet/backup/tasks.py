@@ -9,6 +9,8 @@ from collections.abc import Iterator, Mapping
 from kubeboot import errors
 from kubeboot.actions.machine import affiliation, cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess
+from kubeboot.actions.protections import revocations
+from kubeboot.actions.protections.state import Comparison, State
 from kubeboot.components.backup import restore_steps, saved_files
 from kubeboot.components.backup.archive import SavedFile
 from kubeboot.components.etcd import repair
@@ -20,7 +22,7 @@ from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access.connect import DISCOVERY_ROLES
 from kubeboot.fleet.access.connected import ConnectedMachine
-from kubeboot.fleet.backup import settings, survey
+from kubeboot.fleet.backup import current, settings, survey
 from kubeboot.fleet.backup.contents import Backup
 from kubeboot.fleet.backup.original import Original
 from kubeboot.fleet.backup.plans import reconnection, restore
@@ -69,6 +71,8 @@ class RestoreTasks(TaskFactory):
     """The members of the dedicated etcd, if it runs."""
     stored_machines: Mapping[str, str]
     """The fields that replace the stored inventory; empty if an earlier run has replaced it."""
+    administrators: str = ""
+    """The newest administrators' group in the user's saved kubeconfigs."""
 
     def create_cluster(self, machine: ConnectedMachine, client_files: Mapping[str, bytes] = NO_FILES) -> Task:
         shared = {**self.backup.shared_files, **client_files}
@@ -82,6 +86,13 @@ class RestoreTasks(TaskFactory):
             hosts = (addresses.loopback(node.address),)
             etcd = cluster_access.connect_etcd(shared, hosts, dialler=machine.host.dial)
             task = dataclasses.replace(task, access=ClusterAccess(etcd=etcd))
+        elif self.restores_data:
+            etcd = current.connect_external(machine.host, self.spec, shared)
+            task = dataclasses.replace(task, access=ClusterAccess(etcd=etcd))
+        if self.restores_data:
+            saved = State(self.backup.stored, (self.backup.encryption,), self.spec)
+            withdrawn = revocations.find(Comparison(saved, administrators=self.administrators))
+            plan = restore.with_withdrawals(plan, node, withdrawn)
         return self._on_new_machine(task, plan)
 
     def set_up_etcd(self, machine: ConnectedMachine, etcd: EtcdMachines) -> Task:

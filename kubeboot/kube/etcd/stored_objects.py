@@ -15,7 +15,7 @@ from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
 from kubeboot.kube.objects import configmaps, personal_access
 from kubeboot.kube.objects.personal_access import Holder
 from kubeboot.pki import build, kubeconfig, tokens
-from kubeboot.protobuf import field, repeated_field
+from kubeboot.protobuf import field, repeated_field, with_field
 
 NODES = "minions/"
 NAMESPACE = f"namespaces/{KUBE_SYSTEM}"
@@ -109,6 +109,16 @@ def _holders(key: str, value: bytes) -> Iterator[Holder]:
         yield from filter(None, map(personal_access.parse_user, subjects if binding else key.split("/")[-1:]))
 
 
+def with_subjects(binding: bytes, subjects: Iterable[bytes]) -> bytes:
+    """Return a stored binding, which must not be encrypted, with these encoded subjects."""
+    return _MARK + with_field(binding.removeprefix(_MARK), 2, [with_field(unwrap(binding), 2, subjects)])
+
+
+def node_of(pod: bytes) -> str:
+    """Return the Node to which a stored pod is bound; empty if it has none, or is encrypted."""
+    return field(unwrap(pod), 2, 10).decode()
+
+
 def encryption_key(value: bytes) -> bytes:
     """Return the provider and the name of the key that a value is encrypted with; empty if it is plain."""
     return b":".join(value.split(b":", 5)[:5]) if value.startswith(_ENCRYPTED) else b""
@@ -119,7 +129,7 @@ def static_pod(value: bytes) -> tuple[str, str] | None:
     pod = unwrap(value)
     if all(field(entry, 1) != b"kubernetes.io/config.mirror" for entry in repeated_field(field(pod, 1), 12)):
         return None
-    node = field(pod, 2, 10).decode()
+    node = node_of(value)
     return node, field(pod, 1, 1).decode().removesuffix(f"-{node}")
 
 

@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 PKI, RBAC = PKI_DIR, "rbac.authorization.k8s.io/v1"
 ALICE = "access issue alice --role view"
-RETURNS = "the restore brings revoked access back"
+RETURNS = "the restore may bring revoked access back"
 
 
 @pytest.fixture
@@ -175,18 +175,17 @@ def test_a_kubeconfig_has_the_current_ca_after_a_snapshot_from_before_a_rotation
     assert kubeconfig.decode(run(centre, ALICE)["kubeconfig"]).authority == ca_file(centre, "ca.crt")
 
 
-def test_a_snapshot_restore_prints_the_command_that_revokes_the_same_access(centre: DataCentre) -> None:
-    revoked = sorted(run(centre, ALICE + flags)["id"] for flags in ("", " -n default"))
+def test_a_snapshot_restore_revokes_the_same_access(centre: DataCentre) -> None:
+    for flags in ("", " -n default"):
+        run(centre, ALICE + flags)
     kept, store = run(centre, "access issue bob --role view")["id"], centre.cluster_of("cp-1")
     [shared] = (each for each in store.list("rolebindings") if "alice" in each["metadata"]["name"])
     store.put("rolebindings", shared | {"subjects": [*shared["subjects"], {"kind": "Group", "name": "team"}]})
     for line in ("etcd snapshot save etcd.db", "access revoke alice", "access issue carol --role view"):
         run(centre, line)
-    fix = f"access revoke {' '.join(revoked)}"
     for flag in ("--dry-run", "--yes"):
         text = centre.run(f"etcd snapshot restore etcd.db {flag}", on="cp-1").require_success().text
-        assert RETURNS in text and f"`kubeboot {fix}`" in text and "of carol that are newer" in text
-    run(centre, fix)
+        assert RETURNS not in text and "of alice have lost" in text and "of carol that are newer" in text
     assert states(centre) == {kept: "valid"}
 
 

@@ -1,4 +1,4 @@
-"""A restore names the access that it brings back, and its commands withdraw that access again."""
+"""A restore keeps access withdrawn. What it cannot know, it names with the commands that withdraw it."""
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ def test_a_token_a_person_and_a_stolen_worker_are_locked_out_again(way: str, mac
     if (way, machines) == ("backup", DEDICATED):  # etcd has survived with its data
         assert not scene.warnings
     else:
-        for protection in ("tokens", "personal-access", "removed-nodes"):
-            assert scene.warnings[protection][0]["certain"] == (way in ("snapshot", "stopped etcd"))
+        for protection in () if way in ("snapshot", "stopped etcd") else ("personal-access", "removed-nodes"):
+            assert not scene.warnings[protection][0]["certain"]
             if (way, machines, protection) != ("lost data", DEDICATED, "removed-nodes"):
                 scene.follow(protection)
             else:  # the list has every Node, and the operator chooses
@@ -83,7 +83,7 @@ def test_the_list_precedes_the_question() -> None:
     scene.save("snapshot")
     scene.local("token delete leaked")
     result = scene.centre.run("etcd snapshot restore saved", on="cp-1", answers="no\n")
-    assert result.err.index("token delete leaked") < result.err.index("continue?") and not result.changes
+    assert result.err.index("bootstrap tokens leaked") < result.err.index("continue?") and not result.changes
 
 
 def test_only_what_was_withdrawn_is_listed(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -98,7 +98,7 @@ def test_only_what_was_withdrawn_is_listed(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 @pytest.mark.long
-def test_a_replaced_token_and_a_machine_that_came_and_went_are_listed() -> None:
+def test_a_replaced_token_and_a_machine_that_came_and_went_stay_out() -> None:
     scene = Scene("cp-1 w-1")
     scene.local(f"token create {LEAKED}")
     scene.save("snapshot")
@@ -107,20 +107,17 @@ def test_a_replaced_token_and_a_machine_that_came_and_went_are_listed() -> None:
     for line in ("node remove w-2", "token delete leaked", "token create leaked.fedcba9876543210"):
         scene.local(line)
     scene.restore()
-    scene.follow("removed-nodes")
-    assert is_blocked(scene, "w-2") and "leaked" in scene.warnings["tokens"][0]["message"]
+    assert is_blocked(scene, "w-2") and not scene.store.get("secrets", "kube-system/bootstrap-token-leaked")
 
 
 @pytest.mark.parametrize("way", ["snapshot", long("backup")])
-def test_uploaded_certificates_lose_their_owner_again(way: str) -> None:
+def test_uploaded_certificates_do_not_return(way: str) -> None:
     scene = Scene()
     scene.local("certs upload")
     scene.save(way)
-    (owner,) = scene.store.get("secrets", "kube-system/kubeadm-certs")["metadata"]["ownerReferences"]
     scene.local("certs upload")
     scene.restore()
-    scene.follow("uploaded-certificates")
-    assert not scene.store.get("secrets", f"kube-system/{owner['name']}")
+    assert not scene.store.get("secrets", "kube-system/kubeadm-certs")
 
 
 KEY_FILES = {

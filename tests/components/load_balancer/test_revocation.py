@@ -46,12 +46,13 @@ def test_the_manual_and_a_removal_name_the_command() -> None:
 
 
 @pytest.mark.parametrize("is_revoked", [False, True])
-def test_a_restore_names_revoked_tokens_that_return(is_revoked: bool) -> None:
+def test_a_restore_keeps_tokens_revoked(is_revoked: bool) -> None:
     scene = Scene(MACHINES)
+    stolen = scene.centre["lb-2"].content(TOKEN)
     scene.save("snapshot")
     if is_revoked:
         revoke(scene)
         scene.fleet("up")
     scene.restore()
-    commands = [each["commands"] for each in scene.warnings.get("load-balancer-tokens", ())]
-    assert commands == ([[COMMAND]] if is_revoked else [])
+    scene.centre["lb-2"].write(TOKEN, stolen, 0o600)
+    assert has_access(scene, "lb-1") and has_access(scene, "lb-2") != is_revoked and not scene.warnings

@@ -358,7 +358,7 @@ class DataCentre:
 
     def database(self, key: str) -> bytes:
         store = self.stopped[key].state if key in self.stopped else self.stores[key]
-        self.values |= {entry.value: entry for entry in store.tables["nodes"].values()}
+        self.values |= {entry.value: entry for entry in store.entries().values()}
         return store.database()
 
     def remember(self, key: object, compute: Callable[[], Any]) -> Any:

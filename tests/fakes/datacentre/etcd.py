@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import copy
+import itertools
 import json
 import ssl
 from typing import Any
@@ -12,7 +13,7 @@ from kubeboot.kube.clients.http import Endpoint, Response
 from kubeboot.kube.etcd import etcd_log
 from tests.fakes.datacentre import trust
 from tests.fakes.datacentre.programs import Crash, Program, Request, answer, split
-from tests.fakes.datacentre.store import Stopped, Store, derive_id, locate
+from tests.fakes.datacentre.store import Entry, Stopped, Store, derive_id, locate
 from tests.fakes.entries import File
 from tests.fakes.etcd import LATER, TOO_MANY, UNHEALTHY, V2_REQUEST, log_of, raft_snapshot_of
 
@@ -222,8 +223,10 @@ class Etcd(Program):
         return {"kvs": rows, "more": len(page) < len(found), "count": str(len(found))}
 
     def _put(self, data: Any) -> None:
-        entry = self.machine.centre.values[base64.b64decode(data["value"])]
-        resource, name = locate(_key(data["key"]))
+        value, (resource, name) = base64.b64decode(data["value"]), locate(_key(data["key"]))
+        entry = self.machine.centre.values.get(value) or _with_fewer_subjects(
+            self.store.get(resource, name), value
+        )
         self.store.revision += 1
         written = entry.at(self.store.revision)
         vars(written)["value"] = entry.value  # etcd keeps the bytes that it is given
@@ -292,6 +295,14 @@ class Etcd(Program):
 
 def voters(store: Store) -> list[str]:
     return [id for id, member in store.members.items() if not member.get("isLearner")]
+
+
+def _with_fewer_subjects(binding: dict[str, Any], value: bytes) -> Entry:
+    """Decode the only kind of value that kubeboot encodes itself."""
+    subjects = binding["subjects"]
+    choices = (each for count in range(len(subjects)) for each in itertools.combinations(subjects, count))
+    entries = (Entry({**binding, "subjects": list(each)}) for each in choices)
+    return next(each for each in entries if each.value == value)
 
 
 def _text(data: bytes) -> str:

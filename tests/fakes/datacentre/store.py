@@ -257,6 +257,8 @@ def _protobuf(obj: dict[str, Any]) -> bytes:
     metadata += message(*_map(11, meta.get("labels")), *_map(12, meta.get("annotations")))
     if "subjects" in obj:
         return stored((1, metadata), *((2, _texts(each, kind=1, name=3)) for each in obj["subjects"]))
+    if obj["kind"] == "Pod":
+        return stored((1, metadata), (2, _texts(spec, nodeName=10)))
     if obj["kind"] != "Node":
         data = _map(2, obj.get("data"), is_base64=obj["kind"] == "Secret")
         return stored((1, metadata), *data, *_map(3, obj.get("binaryData"), is_base64=True))

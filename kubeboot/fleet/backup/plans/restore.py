@@ -9,8 +9,8 @@ from typing import IO
 from kubeboot.components.backup import restore_steps
 from kubeboot.components.backup.archive import SavedFile
 from kubeboot.components.control_plane import control_plane_pods
-from kubeboot.components.credentials import shared_certs
-from kubeboot.components.etcd import data, member_wait, stacked_etcd
+from kubeboot.components.credentials import admin_group, shared_certs
+from kubeboot.components.etcd import data, member_wait, stacked_etcd, withdrawals
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes
 from kubeboot.components.network import coredns, providers
 from kubeboot.components.node import drain, leave
@@ -21,6 +21,7 @@ from kubeboot.engine.plan import Plan
 from kubeboot.engine.step import CLUSTER, Step
 from kubeboot.host.model import EtcdRestore
 from kubeboot.kube.objects.cluster import NodeInfo
+from kubeboot.plans.step_order import KUBELET, ids
 from kubeboot.steps import files
 
 COMMAND = "restore"
@@ -132,6 +133,24 @@ def with_data(plan: Plan, node: NodeSettings, snapshot: Snapshot) -> Plan:
         leases={key: value for key, value in snapshot.leases.items() if not key.endswith(f"/{node.address}")},
     )
     return with_steps(plan, (member_wait.ready_step(node), expire), _LEADERS)
+
+
+def with_withdrawals(plan: Plan, node: NodeSettings, withdrawn: withdrawals.Withdrawals) -> Plan:
+    """Change the restored data before the first API server starts.
+
+    A stacked etcd needs the kubelet, which then cannot wait for the API server's manifest.
+    """
+    plan, api_server = admin_group.keeping(plan, withdrawn.administrators), control_plane_pods.API_SERVER
+    etcd = ids(plan.steps) & {member_wait.READY}
+    if not (new := withdrawals.steps(node.name, withdrawn, etcd)):
+        return plan
+    steps = (
+        dataclasses.replace(step, requires=step.requires - {api_server})
+        if etcd and step.id == KUBELET
+        else step
+        for step in plan.steps
+    )
+    return with_steps(dataclasses.replace(plan, steps=tuple(steps)), new, (api_server,))
 
 
 def with_inventory(plan: Plan, fields: Mapping[str, str]) -> Plan:
