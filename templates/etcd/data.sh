@@ -1,8 +1,8 @@
 #!/bin/sh
 # Written by kubeboot. Prevents etcd from starting with missing or outdated data. The kubelet starts etcd only if the
-# link in /etc/kubernetes/etcd-data points to a marker file in the data directory. When the data has moved to another
-# directory or disk, this script renames the marker, so that the copy at the old location can no longer be used. It runs
-# before each start of the kubelet, and when etcd's manifest is written.
+# link in /etc/kubernetes/etcd-data points to a marker file, which lies beside the write-ahead log once etcd has run.
+# When the log has moved to another directory or disk, this script renames the marker, so that the copy at the old
+# location can no longer be used. It runs before each start of the kubelet, and when etcd's manifest is written.
 set -eu
 umask 077
 
@@ -23,6 +23,17 @@ if [ ! -f "$marker" ]; then
   exit 0
 fi
 data=${marker%/*}
+
+# A marker that has outlived the log beside it would let etcd start empty.
+if [ "${data%/member/wal}" != "$data" ] || [ "$data" = "$(sed -n 2p "$etc/etcd-data/wal-dir" 2>/dev/null)" ]; then
+  set -- "$data"/*.wal
+  if [ ! -e "$1" ]; then
+    rm -f "$marker"
+    echo "etcd waits for its data: $data has no write-ahead log"
+    exit 0
+  fi
+fi
+
 for old in "$data"/kubeboot-marker*; do
   if [ "$old" != "$marker" ]; then rm -f "$old"; fi
 done

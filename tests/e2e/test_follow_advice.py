@@ -8,6 +8,7 @@ from __future__ import annotations
 import ipaddress
 import json
 import re
+import time
 from typing import Any
 
 import pytest
@@ -237,11 +238,23 @@ def test_the_pods_of_a_silent_node_are_consequences(lab: Lab, cp: Machine, worke
 
 def test_an_outage_of_etcd_does_not_make_its_renamed_marker_an_error(cp: Machine, worker: Machine) -> None:
     cp.run("sh", data.SCRIPT)  # as at the next boot
-    cp.run("test", "!", "-e", f"/var/lib/etcd/{data.MARKER}")
+    cp.run("test", "!", "-e", f"/var/lib/etcd/member/wal/{data.MARKER}")
     cp.run("rm", "/etc/kubernetes/manifests/etcd.yaml")
     eventually("etcd to stop", 120, lambda: not cp.run("pidof", "etcd", check=False).out)
     cp.run("sh", "-c", only_error(cp, "File-etc-kubernetes-manifests-etcd.yaml")["hint"])
     await_health(cp, worker, seconds=240)
+
+
+def test_etcd_without_its_log_does_not_start_empty(cp: Machine) -> None:
+    log, aside = "/var/lib/etcd/member/wal", "/var/lib/etcd/aside"
+    kubectl(cp, "create", "configmap", "logged")
+    cp.run("sh", "-c", f"mv {log} {aside}; pkill -9 -x etcd")
+    time.sleep(15)  # The kubelet restarts a container at once, or after ten seconds.
+    cp.run("test", "!", "-e", log)
+    assert f"{log} has no write-ahead log" in "\n".join(ill(cp))
+    cp.run("mv", "-T", aside, log)
+    await_health(cp, seconds=240)
+    kubectl(cp, "delete", "configmap", "logged")
 
 
 def test_expired_certificates_are_the_only_errors(cp: Machine, worker: Machine) -> None:

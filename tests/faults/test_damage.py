@@ -62,7 +62,6 @@ def check(case: Case) -> None:
     damage.inflict(cluster, case)
     holders = [name for name in damage.members(case.shape) if name not in case.dropped]
     logs = [name for name in holders if any("/member/wal/" in path for path in cluster[name].files)]
-    logs = [name for name in logs if case.damage.get(name) != f"{damage.DATA}/wal"]  # It may have a new one.
     has_keys = {key for key, _ in shared_keys(cluster.only(" ".join({*cluster.names} - case.dropped)))} == {
         key for key, _ in keys
     }
@@ -92,7 +91,7 @@ def check(case: Case) -> None:
 
 def is_repairable(case: Case, with_data: int, members: int) -> bool:
     """Return whether a majority has the data, and nothing is left that only the operator can decide."""
-    needs_decision = (OFF, f"{damage.DATA}/wal", f"{damage.DATA}/kubeboot-marker", "/etc/kubernetes")
+    needs_decision = (OFF, f"{damage.DATA}/wal", f"{damage.DATA}/wal/kubeboot-marker", "/etc/kubernetes")
     hides_history = (
         case.dropped and case.history.dropped == COLD and "/var/lib/kubeboot" in case.damage.values()
     )
@@ -116,5 +115,5 @@ def test_generated_damage(seed: int) -> None:
 
 
 @pytest.mark.long
-def test_a_first_member_that_has_started_without_its_log_is_set_aside() -> None:
+def test_the_data_of_members_without_a_log_is_set_aside() -> None:
     check(Case(damage.STACKED, damage.History(), dict.fromkeys(("cp-1", "cp-2"), f"{damage.DATA}/wal")))

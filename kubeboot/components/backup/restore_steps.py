@@ -9,6 +9,7 @@ from typing import IO, Literal
 from kubeboot import errors
 from kubeboot.components.backup import archive
 from kubeboot.components.cluster import identity
+from kubeboot.components.etcd import separate_log
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.components.runtime.external_runtime.service import without_kubelet
 from kubeboot.engine import journal
@@ -54,6 +55,7 @@ class CreateData(Step):
     snapshot: IO[bytes] = dataclasses.field(repr=False)
     sha256: str
     tool: EtcdRestore
+    log_dir: str
 
     def check(self, view: View, values: Values) -> Check:
         if view.host.stat(f"{self.data_dir}/member") is None:
@@ -62,7 +64,8 @@ class CreateData(Step):
         return Drift(f"remove {work}", "remove") if view.host.stat(work) else Ok()
 
     def undo(self, view: View) -> Sequence[Undo]:
-        return RemoveTree(_work_dir(self.data_dir)), RemoveTree(f"{self.data_dir}/member")
+        log = files.undo_tree(view, self.log_dir)
+        return *log, RemoveTree(_work_dir(self.data_dir)), RemoveTree(f"{self.data_dir}/member")
 
     def apply(self, target: Target, values: Values) -> None:
         host, work = target.host, _work_dir(self.data_dir)
@@ -73,6 +76,8 @@ class CreateData(Step):
             host.remove_tree(restored)
             with without_kubelet(host):
                 host.restore_snapshot(copy, restored, self.tool)
+            kept = f"{self.data_dir}/before-restore-wal"
+            separate_log.install(host, f"{restored}/member", self.data_dir, self.log_dir, kept)
             host.rename(f"{restored}/member", f"{self.data_dir}/member")
         host.remove_tree(work)
 

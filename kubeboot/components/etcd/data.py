@@ -2,8 +2,9 @@
 
 A symlink on the machine's own disk points to a marker file in the data directory, and the etcd pod mounts it.
 While the data disk is missing, the kubelet cannot start the pod and retries until the disk is back.
-Once etcd has run, the marker lies in the subdirectory `member`, so that it disappears with the data. Without
-its data, the first member would found an empty cluster that has the IDs of the real one.
+Once etcd has run, the marker lies beside the write-ahead log, so that it disappears with it. Without a log,
+the first member would found an empty cluster that has the IDs of the real one. The marker cannot be there any
+earlier, because etcd replaces that directory when it creates the log. Afterwards it ignores other files.
 
 Administrators may move the data to another disk without kubeboot. A script detects this and renames the
 marker, so that etcd cannot start with the leftover copy, which is often hidden below the new mount point.
@@ -12,15 +13,18 @@ marker, so that etcd cannot start with the leftover copy, which is often hidden 
 from __future__ import annotations
 
 import dataclasses
+import functools
 import posixpath
 from collections.abc import Iterable, Sequence
 
 from kubeboot import render
 from kubeboot.components.etcd import local_member, stored_members
+from kubeboot.components.etcd.local_member import SEPARATE_LOG
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.step import Check, Drift, Ok, Step, StepRef, Target, View
 from kubeboot.engine.undo import RemovePath, Undo
 from kubeboot.engine.values import Values
+from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.paths import KUBERNETES_DIR
 from kubeboot.steps import files, units
@@ -78,14 +82,17 @@ class MissingData:
     has_other_data: bool = False
     """The directory holds another member's data or an old copy."""
     lacks_log: bool = False
-    """Only a part of the data is left."""
+    """Only the database is left."""
+    lacks_database: bool = False
+    """Only a log outside of the subdirectory `member` is left."""
+    log_dir: str = ""
 
     reason = "KB_ETCD_DATA_MISSING"
 
     @property
     def is_replaceable(self) -> bool:
         """Whether a member that joins again may put new data there."""
-        return self.has_mount and not (self.has_other_data or self.lacks_log)
+        return self.has_mount and not (self.has_other_data or self.lacks_log or self.lacks_database)
 
     @property
     def message(self) -> str:
@@ -95,7 +102,9 @@ class MissingData:
         if self.has_other_data:
             return f"the data in {self.path} is not the data that etcd used when it last ran"
         if self.lacks_log:
-            return f"etcd's data is incomplete: {self.path}/member/wal has no write-ahead log"
+            return f"etcd's data is incomplete: {self.log_dir} has no write-ahead log"
+        if self.lacks_database:
+            return f"etcd's data is incomplete: {self.path} has no database for the log in {self.log_dir}"
         return f"etcd's data is missing: {self.path} is empty"
 
     @property
@@ -110,12 +119,15 @@ class MissingData:
         if self.lacks_log:
             move = f"sudo mv -T {self.path}/member {self.path}/incomplete"
             return f"put the log back, or set the rest of the data aside with `{move}`"
+        if self.lacks_database:
+            move = f"sudo mv -T {self.log_dir} {self.log_dir}.incomplete"
+            return f"put the database back, or set the log aside with `{move}`"
         return "put the data back"
 
     @property
     def hint(self) -> str:
         """The remedy, and what to do if there is none."""
-        if (self.has_other_data and not self.point) or self.lacks_log:
+        if (self.has_other_data and not self.point) or self.lacks_log or self.lacks_database:
             return self.remedy
         return f"{self.remedy}; etcd then starts automatically within two minutes; {_RESTORE}"
 
@@ -125,16 +137,24 @@ def find_missing(host: HostView) -> MissingData | None:
     link = host.stat(LINK)
     if link is None or not link.target:
         return _missing_without_link(host)
-    path, is_sealed = _marked_directory(link.target)
-    if host.stat(link.target) is not None:
-        has_log = local_member.list_raft_files(host, path, "wal")
-        lacks_log = not has_log and (is_sealed or stored_members.has_data(host, path))
-        return MissingData(path, link.target, lacks_log=True) if lacks_log else None
+    marker = link.target
+    path, is_sealed = _marked_directory(host, marker)
+    batch_reads.prefetch(
+        host,
+        lambda: host.stat(marker),
+        lambda: host.stat(f"{path}/member"),
+        lambda: local_member.list_raft_files(host, path, "wal"),
+    )
+    # An administrator may have moved the marker together with the log, and set `wal-dir` in the manifest.
+    moved = f"{local_member.find_log_directory(host, path)}/{posixpath.basename(marker)}"
+    if host.stat(marker) or (marker.startswith(f"{path}/member/wal/") and host.stat(moved)):
+        return _find_incomplete(host, path, is_sealed=is_sealed)
     has_other_data = host.stat(f"{path}/member") is not None
     source, point = _recorded_mount(host)
     mounts = {(mount.source, mount.point) for mount in host.mounts()}
     if not point or (source.partition("[")[0], point) in mounts:
-        return MissingData(path, link.target, has_other_data=has_other_data)
+        incomplete = _find_incomplete(host, path, is_sealed=is_sealed)
+        return incomplete or MissingData(path, link.target, has_other_data=has_other_data)
     fstab = (host.read("/etc/fstab") or b"").decode(errors="replace").splitlines()
     return MissingData(
         path,
@@ -150,22 +170,37 @@ def find_missing(host: HostView) -> MissingData | None:
 def marked_directory(host: HostView) -> str:
     """Return the data directory that the symlink leads to, or "" without the symlink."""
     link = host.stat(LINK)
-    return _marked_directory(link.target)[0] if link and link.target else ""
+    return _marked_directory(host, link.target)[0] if link and link.target else ""
 
 
-def _marked_directory(marker: str) -> tuple[str, bool]:
-    """Return the marker's data directory, and whether the marker lies in its subdirectory `member`."""
+def _marked_directory(host: HostView, marker: str) -> tuple[str, bool]:
+    """Return the marker's data directory, and whether the marker was put there after etcd had run."""
     directory = posixpath.dirname(marker)
-    return directory.removesuffix("/member"), directory.endswith("/member")
+    for suffix in ("/member/wal", "/member"):
+        if directory.endswith(suffix):
+            return directory.removesuffix(suffix), True
+    data_dir, log_dir = local_member.read_separate_log(host)
+    return (data_dir, True) if directory == log_dir else (directory, False)
+
+
+def _find_incomplete(host: HostView, path: str, *, is_sealed: bool) -> MissingData | None:
+    """Return None if there are both a log and a database, or if etcd has never run."""
+    log_dir, has_member = local_member.find_log_directory(host, path), host.stat(f"{path}/member") is not None
+    if local_member.list_files(host, log_dir):
+        return None if has_member else MissingData(path, lacks_database=True, log_dir=log_dir)
+    if is_sealed or (has_member and stored_members.has_data(host, path)):
+        return MissingData(path, lacks_log=has_member, log_dir=log_dir)
+    return None
 
 
 def _missing_without_link(host: HostView) -> MissingData | None:
-    """Detect missing data when the symlink was removed: a pod that mounts it must have had data."""
-    manifest = local_member.read_manifest(host, local_member.ETCD)
-    if manifest is None or LINK.encode() not in manifest:
+    """Detect missing data if there is no symlink: a pod that mounts it must have had data."""
+    manifest = local_member.read_manifest(host, local_member.ETCD) or b""
+    path = local_member.manifest_flags(manifest).get("data-dir", "").rstrip("/")
+    if not path:
         return None
-    path = local_member.manifest_flags(manifest)["data-dir"].rstrip("/")
-    return None if host.stat(f"{path}/member") else MissingData(path)
+    is_empty = LINK.encode() in manifest and host.stat(f"{path}/member") is None
+    return _find_incomplete(host, path, is_sealed=False) or (MissingData(path) if is_empty else None)
 
 
 def _recorded_mount(host: HostView) -> tuple[str, str]:
@@ -180,39 +215,57 @@ class MarkData(Step):
     data_dir: str
 
     def check(self, view: View, values: Values) -> Check:
-        link = view.host.stat(LINK)
+        host = view.host
+        batch_reads.prefetch(
+            host, lambda: host.stat(LINK), lambda: self._place(host), lambda: self._former_markers(host)
+        )
+        link, place = host.stat(LINK), self._place(host)
         marker = link.target if link and link.target else ""
-        is_marked = posixpath.dirname(marker) == self._place(view.host) and view.host.stat(marker) is not None
-        if is_marked and not self._former_markers(view.host):
+        is_marked = posixpath.dirname(marker) == place and host.stat(marker) is not None
+        is_recorded = not self._is_separate(place) or host.read(SEPARATE_LOG) == self._record(place)
+        if is_marked and is_recorded and (place == self._directory or not self._former_markers(host)):
             return Ok()
         return Drift(f"let etcd start only with the data in {self._directory}")
 
     def undo(self, view: View) -> Sequence[Undo]:
+        place = self._place(view.host)
         return (
             *files.undo_new_parents(view, DIRECTORY),
             *files.undo_tree(view, DIRECTORY),
             *files.undo_path(view, LINK),
-            RemovePath(f"{self._place(view.host)}/{MARKER}"),
+            *(files.undo_path(view, SEPARATE_LOG) if self._is_separate(place) else ()),
+            RemovePath(f"{place}/{MARKER}"),
         )
 
     def apply(self, target: Target, values: Values) -> None:
         host, place = target.host, self._place(target.host)
+        if self._is_separate(place):
+            host.write(SEPARATE_LOG, self._record(place), 0o600)
         host.write(f"{place}/{MARKER}", _TEXT, 0o600)
         host.symlink(LINK, f"{place}/{MARKER}")
-        for path in self._former_markers(host):
+        for path in self._former_markers(host) if place != self._directory else ():
             host.remove(path)
 
     def _former_markers(self, host: HostView) -> list[str]:
-        names = host.listdir(self._directory) if self._place(host) != self._directory else ()
-        return [f"{self._directory}/{name}" for name in names if name.startswith(MARKER)]
+        """Return the markers that do not lie beside the log."""
+        places = (self._directory, f"{self._directory}/member")
+        listings = batch_reads.read_together(functools.partial(host.listdir, place) for place in places)
+        found = ((place, name) for place, names in zip(places, listings, strict=True) for name in names)
+        return [f"{place}/{name}" for place, name in found if name.startswith(MARKER)]
 
     @property
     def _directory(self) -> str:
         return self.data_dir.rstrip("/")
 
     def _place(self, host: HostView) -> str:
-        has_run = local_member.list_raft_files(host, self._directory, "wal")
-        return f"{self._directory}/member" if has_run else self._directory
+        log_dir = local_member.find_log_directory(host, self._directory)
+        return log_dir if local_member.list_files(host, log_dir) else self._directory
+
+    def _is_separate(self, place: str) -> bool:
+        return place not in (self._directory, local_member.default_log_directory(self._directory))
+
+    def _record(self, log_dir: str) -> bytes:
+        return local_member.encode_separate_log(self._directory, log_dir)
 
 
 class WatchData(units.EnsureActive):
@@ -240,9 +293,10 @@ def mark_step(host: str, data_dir: str, requires: Iterable[StepRef], step_id: st
 
 
 def seal_step(host: str, data_dir: str, started: StepRef) -> Step:
-    """Return the step that moves the marker into the data, once the step `started` has seen etcd run."""
+    """Return the step that moves the marker beside the log, once the step `started` has seen etcd run."""
     step = mark_step(host, data_dir, {MARKED, started}, SEALED)
-    return dataclasses.replace(step, title="Guard etcd against starting anew", after=frozenset({WATCHED}))
+    after = frozenset({WATCHED, "etcd/manifest"})  # The manifest says where the log is.
+    return dataclasses.replace(step, title="Guard etcd against starting anew", after=after)
 
 
 def watch_steps(node: NodeSettings) -> tuple[Step, ...]:

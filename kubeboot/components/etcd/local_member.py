@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import dataclasses
 import json
+import posixpath
 import re
 from typing import Literal
 
 from kubeboot import render
 from kubeboot.components.control_plane import static_pod
 from kubeboot.engine import journal
+from kubeboot.host import batch_reads
 from kubeboot.host.api import HostView
 from kubeboot.kube.clients import client
 from kubeboot.kube.clients.http import Endpoint
 from kubeboot.kube.etcd import etcd_log
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT, PEER_PORT
 from kubeboot.kube.objects.machine_identity import MachineIdentity
-from kubeboot.paths import MANIFEST_DIR
+from kubeboot.paths import KUBERNETES_DIR, MANIFEST_DIR
 from kubeboot.pki import addresses
 from kubeboot.steps.restarts import read_api_server
 
@@ -24,6 +26,8 @@ REPAIR_DIR = f"{journal.STATE_DIR}/etcd-repair"
 """Exists while a restore or a recovery is unfinished."""
 PARKED_MANIFESTS = f"{REPAIR_DIR}/manifests"
 NOTE_FILE = f"{REPAIR_DIR}/note.json"
+SEPARATE_LOG = f"{KUBERNETES_DIR}/etcd-data/wal-dir"
+"""Two lines with the data directory and the log's, if `wal-dir` is set. It outlasts a lost manifest."""
 FORCE_FLAG = "--force-new-cluster=true"
 ETCD = "etcd"
 METRICS_PORT = 2381
@@ -125,15 +129,62 @@ def find_member(view: HostView) -> LocalMember | None:
     )
 
 
+def default_log_directory(data_dir: str) -> str:
+    """Return where etcd keeps its write-ahead log unless `wal-dir` is set."""
+    return f"{data_dir.rstrip('/')}/member/wal"
+
+
+def log_directory(manifest: bytes, data_dir: str) -> str:
+    """Return the host directory in which the etcd of this manifest keeps its write-ahead log."""
+    container = static_pod.read_container(manifest)
+    variables = {each.get("name"): each.get("value") for each in container.get("env") or ()}
+    path = manifest_flags(manifest).get("wal-dir") or variables.get("ETCD_WAL_DIR")
+    if not path:
+        return default_log_directory(data_dir)
+    path = posixpath.normpath(path)
+    mounts = {posixpath.normpath(each["mountPath"]): each for each in container.get("volumeMounts") or ()}
+    point = max((point for point in mounts if f"{path}/".startswith(f"{point}/")), key=len, default="")
+    for volume in render.load_untrusted(manifest)["spec"].get("volumes") or () if point else ():
+        if volume["name"] == mounts[point]["name"] and "hostPath" in volume:
+            parts = (volume["hostPath"]["path"], mounts[point].get("subPath", ""), path.removeprefix(point))
+            return posixpath.normpath("/".join(parts))
+    return path
+
+
+def encode_separate_log(data_dir: str, log_dir: str) -> bytes:
+    """Return the content of SEPARATE_LOG."""
+    return f"{data_dir}\n{log_dir}\n".encode()
+
+
+def read_separate_log(view: HostView) -> tuple[str, str]:
+    """Return the data directory and the log's directory from SEPARATE_LOG; both are empty without it."""
+    data_dir, _, log_dir = (view.read(SEPARATE_LOG) or b"").decode(errors="replace").partition("\n")
+    return data_dir, log_dir.rstrip("\n")
+
+
+def find_log_directory(view: HostView, data_dir: str) -> str:
+    """Return the directory of this machine's write-ahead log."""
+    default = default_log_directory(data_dir)
+    batch_reads.prefetch(
+        view,
+        lambda: view.read(parked_path(ETCD)),
+        lambda: view.read(manifest_path(ETCD)),
+        lambda: view.listdir(default),
+    )
+    if (manifest := read_manifest(view, ETCD)) and static_pod.read_container(manifest):
+        return log_directory(manifest, data_dir)
+    return read_separate_log(view)[1] or default
+
+
 def list_raft_files(view: HostView, data_dir: str, kind: Literal["wal", "snap"]) -> list[str]:
     """Return the paths of a member's write-ahead log files or raft snapshots, the oldest first."""
+    directory = find_log_directory(view, data_dir) if kind == "wal" else f"{data_dir}/member/snap"
+    return list_files(view, directory, kind)
 
-    def list_files(directory: str) -> list[str]:
-        return sorted(f"{directory}/{name}" for name in view.listdir(directory) if name.endswith(f".{kind}"))
 
-    found = list_files(f"{data_dir}/member/{kind}")
-    flags = manifest_flags(read_manifest(view, ETCD)) if kind == "wal" and not found else {}
-    return list_files(flags["wal-dir"].rstrip("/")) if flags.get("wal-dir") else found
+def list_files(view: HostView, directory: str, kind: Literal["wal", "snap"] = "wal") -> list[str]:
+    """Like `list_raft_files`, for a known directory. etcd ignores files with other names."""
+    return sorted(f"{directory}/{name}" for name in view.listdir(directory) if name.endswith(f".{kind}"))
 
 
 def read_ids(view: HostView, data_dir: str) -> etcd_log.Ids:
@@ -172,6 +223,15 @@ def with_force_flag(data: bytes) -> bytes:
     """Return etcd's manifest with --force-new-cluster, which removes all other members."""
     pod = render.load(data)
     pod["spec"]["containers"][0]["command"].append(FORCE_FLAG)
+    return render.dump(pod).encode()
+
+
+def with_local_clients(data: bytes, address: str) -> bytes:
+    """Return etcd's manifest with a client port that no other machine can reach."""
+    pod, flag = render.load(data), "--listen-client-urls="
+    container = pod["spec"]["containers"][0]
+    local = flag + addresses.url(addresses.loopback(address), CLIENT_PORT)
+    container["command"] = [local if str(word).startswith(flag) else word for word in container["command"]]
     return render.dump(pod).encode()
 
 

@@ -13,6 +13,7 @@ import signal
 from collections.abc import Container, Sequence
 
 from kubeboot import errors, unknown, waiting
+from kubeboot.components.etcd import local_member, separate_log
 from kubeboot.components.etcd.data import waiting_manifest
 from kubeboot.components.etcd.local_member import (
     ETCD,
@@ -30,7 +31,7 @@ from kubeboot.components.runtime.external_runtime.service import without_kubelet
 from kubeboot.engine.step import Blocked, Check, Drift, Impact, Later, Ok, Step, Target, View
 from kubeboot.engine.undo import RemoveTree, Undo
 from kubeboot.engine.values import Values
-from kubeboot.host.api import HostView
+from kubeboot.host.api import HostTarget, HostView
 from kubeboot.host.model import EtcdRestore
 from kubeboot.kube.etcd import etcd_api
 from kubeboot.kube.etcd.etcd_api import Member
@@ -138,7 +139,10 @@ class SingleMember:
 
 
 class ForceSingleMember(Step):
-    """etcd has run once with --force-new-cluster, which makes this machine the only member."""
+    """etcd has run once with --force-new-cluster, which makes this machine the only member.
+
+    It then serves only this machine, so that no API server elsewhere writes to data that will be replaced.
+    """
 
     condition: SingleMember
     impact: Impact = Impact.API_GAP
@@ -155,13 +159,15 @@ class ForceSingleMember(Step):
 
     def apply(self, target: Target, values: Values) -> None:
         data = target.host.read(parked_path(ETCD))
-        if data is None:
+        member = local_member.find_member(target.host)
+        if data is None or member is None:
             raise errors.KubebootError(
                 f"the saved copy of etcd's manifest, {parked_path(ETCD)}, does not exist",
                 hint="restore this machine's etcd manifest to that path, then run the same command again",
                 reason="KB_ETCD_REPAIR",
             )
-        target.host.write(manifest_path(ETCD), with_force_flag(data), _MODE)
+        forced = local_member.with_local_clients(with_force_flag(data), member.address)
+        target.host.write(manifest_path(ETCD), forced, _MODE)
 
 
 class StartStaticPods(Step):
@@ -229,7 +235,7 @@ class RemoveOtherMembers(Step):
 
 # The data directory: a backup copy, or new data from a snapshot.
 
-_LOG_BYTES = 128 << 20
+LOG_BYTES = 128 << 20
 """Bytes that etcd allocates for its log."""
 
 
@@ -242,9 +248,8 @@ class BackUpData(Step):
     def check(self, view: View, values: Values) -> Check:
         if view.host.stat(self.kept):
             return Ok()
-        return _check_space(view.host, self.data_dir, data_size(view.host, self.data_dir)) or Drift(
-            f"copy to {self.kept}"
-        )
+        needed = data_size(view.host, self.data_dir)
+        return check_space(view.host, self.data_dir, needed) or Drift(f"copy to {self.kept}")
 
     def undo(self, view: View) -> Sequence[Undo]:
         return (RemoveTree(self.kept), RemoveTree(f"{self.kept}.partial"))
@@ -255,6 +260,10 @@ class BackUpData(Step):
             return
         target.host.remove_tree(partial)
         target.host.copy_tree(f"{self.data_dir}/member", partial)
+        log_dir = local_member.find_log_directory(target.host, self.data_dir)
+        if log_dir != local_member.default_log_directory(self.data_dir):
+            target.host.remove_tree(f"{partial}/wal")
+            target.host.copy_tree(log_dir, f"{partial}/wal")
         target.host.rename(partial, self.kept)
 
 
@@ -274,7 +283,7 @@ def revision_bump(saved: int, last: int, now: float) -> int:
     return (by_clock if by_clock > known else known + UNSEEN_REVISIONS) - saved
 
 
-class _DataStep(Step):
+class DataStep(Step):
     """A step that works on the new data of the restore in `note`."""
 
     data_dir: str
@@ -287,6 +296,12 @@ class _DataStep(Step):
         moved = view.stat(self.note.kept) is not None or not self.note.had_data
         return moved and view.stat(f"{self.data_dir}/member") is not None
 
+    def _prepare(self, host: HostTarget, tool: EtcdRestore) -> None:
+        host.remove_tree(self._staging)
+        with without_kubelet(host):
+            host.restore_snapshot(self.note.source, self._staging, tool)
+        host.rename(f"{self._staging}/member", self._prepared)
+
     @property
     def _staging(self) -> str:
         return f"{self.data_dir}/restoring"
@@ -297,7 +312,7 @@ class _DataStep(Step):
         return f"{self._staging}/replaces-{posixpath.basename(self.note.kept)}"
 
 
-class PrepareData(_DataStep):
+class PrepareData(DataStep):
     """Creates the new data from the snapshot while etcd still runs, so that a failure causes no outage."""
 
     tool: EtcdRestore
@@ -309,18 +324,15 @@ class PrepareData(_DataStep):
         stat = view.host.stat(snapshot)
         if stat is None:
             return Blocked(f"{snapshot} does not exist", "specify an existing snapshot", "KB_SNAPSHOT")
-        return _check_space(view.host, self.data_dir, stat.size + _LOG_BYTES) or Drift(
+        return check_space(view.host, self.data_dir, stat.size + LOG_BYTES) or Drift(
             f"create {self._staging} from {snapshot}"
         )
 
     def apply(self, target: Target, values: Values) -> None:
-        target.host.remove_tree(self._staging)
-        with without_kubelet(target.host):
-            target.host.restore_snapshot(self.note.source, self._staging, self.tool)
-        target.host.rename(f"{self._staging}/member", self._prepared)
+        self._prepare(target.host, self.tool)
 
 
-class RestoreData(_DataStep):
+class RestoreData(DataStep):
     """Moves the old data aside, and the prepared data into its place."""
 
     def check(self, view: View, values: Values) -> Check:
@@ -333,18 +345,21 @@ class RestoreData(_DataStep):
         if not self._is_restored(target.host):
             if target.host.stat(self.note.kept) is None and self.note.had_data:
                 target.host.rename(f"{self.data_dir}/member", self.note.kept)
+            log_dir = local_member.find_log_directory(target.host, self.data_dir)
+            separate_log.install(target.host, self._prepared, self.data_dir, log_dir, f"{self.note.kept}-wal")
             target.host.rename(self._prepared, f"{self.data_dir}/member")
         target.host.remove_tree(self._staging)
 
 
 def data_size(view: HostView, data_dir: str) -> int:
     """Return the size of a member's database and write-ahead log, in bytes."""
-    folders = (f"{data_dir}/member/snap", f"{data_dir}/member/wal")
+    folders = (f"{data_dir}/member/snap", local_member.find_log_directory(view, data_dir))
     stats = (view.stat(f"{folder}/{name}") for folder in folders for name in view.listdir(folder))
     return sum(stat.size for stat in stats if stat is not None)
 
 
-def _check_space(view: HostView, path: str, needed: int) -> Blocked | None:
+def check_space(view: HostView, path: str, needed: int) -> Blocked | None:
+    """Return Blocked if the disk of etcd's data has fewer free bytes than `needed`."""
     free = view.free_bytes(path)
     if free >= needed:
         return None

@@ -35,10 +35,11 @@ ADVERTISED = "kubeadm.kubernetes.io/etcd.advertise-client-urls"
 class EnsureDataDir(files.EnsureDir):
     """etcd's data directory, readable by root only.
 
-    The step is blocked if the directory holds another etcd's data, or if this machine's own data is missing.
+    The step is blocked if the directory holds another etcd's data, or if this machine's own data is missing,
+    or if `pod` would not find its log.
     """
 
-    manifest: str
+    pod: StaticPod = dataclasses.field(repr=False)
     mode: int = 0o700
     owns_content: bool = True
     may_start_anew: bool = False
@@ -56,11 +57,23 @@ class EnsureDataDir(files.EnsureDir):
                 hint=f"run `kubeboot reset` to delete the data, or move {self.path}/member away to keep it",
                 reason="KB_ETCD_DATA",
             )
-        return super().check(view, values)
+        return self._check_log(view.host) or super().check(view, values)
+
+    def _check_log(self, host: HostView) -> Blocked | None:
+        """The marker would stay beside the former log, and so would not keep etcd from starting empty."""
+        current, wanted = local_member.find_log_directory(host, self.path), log_directory(self.pod, self.path)
+        if current == wanted or not local_member.list_files(host, current):
+            return None
+        return Blocked(
+            f"etcd would look for its write-ahead log in {wanted} instead of {current}, and so start empty",
+            hint=f"set `wal-dir` in etcd.extraArgs, and its volume, so that the log stays in {current}; to "
+            "use another disk, move the data there and mount it at the same path",
+            reason="KB_DATA_LOCATION",
+        )
 
     def _is_own(self, host: HostView) -> bool:
         """Return whether the data is this member's. The marker proves that, except during a repair."""
-        if host.stat(self.manifest) is not None:
+        if host.stat(self.pod.path) is not None:
             return True
         is_marked = data.marked_directory(host) == self.path.rstrip("/")
         return is_marked and host.stat(local_member.NOTE_FILE) is None
@@ -92,7 +105,10 @@ class EnsureEtcd(EnsureStaticPod):
 
     def undo(self, view: View) -> Sequence[Undo]:
         path = data.waiting_manifest(view.host) if self._lacks_marker(view.host) else self.pod.path
-        return (*files.undo_path(view, path), *files.undo_tree(view, self.data_dir))
+        log_dir = log_directory(self.pod, self.data_dir)
+        is_inside = log_dir.startswith(f"{self.data_dir.rstrip('/')}/")
+        trees = (self.data_dir,) if is_inside else (self.data_dir, log_dir)
+        return (*files.undo_path(view, path), *(undo for at in trees for undo in files.undo_tree(view, at)))
 
     def apply(self, target: Target, values: Values) -> None:
         path = data.waiting_manifest(target.host)
@@ -181,7 +197,7 @@ def data_dir_step(
         on=node.name,
         requires=frozenset({"trees/"}),
         path=data_dir,
-        manifest=made.path,
+        pod=made,
         may_start_anew=may_start_anew,
     )
 
@@ -207,6 +223,14 @@ def pod(spec: ClusterSpec, node: NodeSettings, image: str) -> StaticPod:
     if node.role == "control_plane":
         etcd = static_pod.with_idle_probes(etcd, spec)
     return static_pod.with_patches(static_pod.with_user_settings(etcd, component), spec, node.address)
+
+
+def log_directory(pod: StaticPod, data_dir: str) -> str:
+    """Return the host directory of the pod's write-ahead log, including the user's flags and patches."""
+    if not (pod.patches or "wal" in str((pod.command, pod.variables)).lower()):  # Rendering is slow.
+        return local_member.default_log_directory(data_dir)
+    manifest = pod.render("", tuple(volume.path for volume in pod.volumes))
+    return local_member.log_directory(manifest.encode(), data_dir)
 
 
 def peer_url(pod: StaticPod) -> str:

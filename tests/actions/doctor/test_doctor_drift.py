@@ -41,7 +41,7 @@ pytestmark = pytest.mark.sim
 NOW = datetime.datetime(2026, 11, 20, tzinfo=datetime.UTC)
 ROUNDS = 3
 IRREPLACEABLE = {f"{PKI_DIR}/{name}" for name in sealed.shared_files(False)}
-MARKERS = {"/var/lib/etcd/kubeboot-marker", "/var/lib/etcd/member/kubeboot-marker"}
+MARKERS = {"/var/lib/etcd/kubeboot-marker", "/var/lib/etcd/member/wal/kubeboot-marker"}
 NOT_BY_INIT = {*IRREPLACEABLE, *MARKERS, "/etc/kubernetes/super-admin.conf", SCHEDULED}
 """Keys and etcd's data come from a backup, super-admin.conf is optional, and the timer keeps its record."""
 

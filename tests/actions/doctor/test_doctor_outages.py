@@ -186,7 +186,7 @@ def test_longer_timeouts_are_not_expected_in_the_files_of_any_machine(machines: 
 
 
 def test_a_marker_that_the_script_has_renamed_is_not_damage() -> None:
-    machine, first = broken(SMALL)["cp-1"], f"/var/lib/etcd/member/{data.MARKER}"
+    machine, first = broken(SMALL)["cp-1"], f"/var/lib/etcd/member/wal/{data.MARKER}"
     earlier = journal.Journal(machine)
     earlier.begin("init")
     earlier.record_written(first, journal.Version("0" * 64, 0o600))

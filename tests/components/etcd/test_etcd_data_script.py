@@ -95,6 +95,21 @@ def test_an_empty_directory_is_not_marked(machine: Machine) -> None:
     assert list(machine.data.iterdir()) == []
 
 
+@pytest.mark.parametrize("directory", ["data/member/wal", "another disk/log"])
+def test_a_marker_does_not_outlive_the_log_beside_it(machine: Machine, directory: str) -> None:
+    log_dir = machine.place / directory
+    log_dir.mkdir(parents=True)
+    if not log_dir.is_relative_to(machine.data):
+        machine.link.with_name("wal-dir").write_text(f"{machine.data}\n{log_dir}\n")
+    marker = machine.link.readlink().rename(log_dir / "kubeboot-marker")
+    machine.link.unlink()
+    machine.link.symlink_to(marker)
+    (log_dir / "0-0.wal").touch()
+    assert machine.run() == "" and machine.link.exists() and machine.link.readlink().parent == log_dir
+    (log_dir / "0-0.wal").unlink()
+    assert "has no write-ahead log" in machine.run() and not machine.link.exists()
+
+
 @pytest.mark.parametrize(("program", "text"), [("systemd", "new"), ("etcd", "old")])
 def test_a_pending_manifest_is_installed_only_while_etcd_is_not_running(
     machine: Machine, program: str, text: str

@@ -35,7 +35,9 @@ class Etcd(Program):
         self.authority, self.minor = self.file("trusted-ca-file"), self.version.rpartition(".")[0]
         self.peer_certificate = self.file("peer-cert-file")
         self.directory = self.on_host(self.flags["data-dir"])
-        known = etcd_log.read_ids(machine.content(f"{self.directory}/{LOG}")).member
+        log_dir = self.on_host(self.flags.get("wal-dir", f"{self.flags['data-dir']}/member/wal"))
+        log = f"{log_dir}/{LOG.rpartition('/')[2]}"
+        known = etcd_log.read_ids(machine.content(log)).member
         self.id, self.key = (known, self._read_key()) if known else self._first_start()
         if self.id not in self.store.members:
             raise Crash("the member has been permanently removed from the cluster")
@@ -50,9 +52,10 @@ class Etcd(Program):
             self.store.remove_members(*(self.store.members.keys() - {self.id}))
         self.store.has_v2_requests |= self.minor == "3.5"
         first_request = V2_REQUEST if self.store.has_v2_requests else b""
-        machine.leave(f"{self.directory}/{LOG}", log_of(int(self.id), self.store.cluster_id) + first_request)
         if not known:
-            machine.files.pop(self._database, None)
+            for path in (self._database, *(each for each in machine.files if each.startswith(f"{log_dir}/"))):
+                machine.files.pop(path, None)
+        machine.leave(log, log_of(int(self.id), self.store.cluster_id) + first_request)
         machine.leave(self._database, self.key.encode())
         self.store.members[self.id] |= {
             "name": self.flags["name"],
