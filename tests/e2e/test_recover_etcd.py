@@ -179,12 +179,14 @@ def test_recover_continues_with_the_last_of_three_members(lab: Lab, cp: Machine)
     eventually("the loss of quorum", 60, lambda: status(cp)["hasQuorum"] is False)
     assert cp.run("kubeboot", "etcd", "status", check=False).code == 1
     cp.run("kubeboot", "etcd", "snapshot", "save", "/root/alone.db")
+    began = time.time()
     cp.run("sh", "-c", "KUBEBOOT_FAIL=recover/alone:after-1:kill kubeboot etcd recover --yes; [ $? = 137 ]")
     done = cp.run("kubeboot", "etcd", "recover", "--yes")
     assert members(cp) == {"cp-1": True} and "configmap/survives" in configmaps(cp)
     assert "node remove cp-2" in done.err and "before-recover-" in done.err
     running = cp.run("pgrep", "-ax", "etcd").out
     assert "--data-dir=/var/lib/etcd" in running and "--force-new-cluster" not in running
+    etcd.require_raised_revision(cp, began)
 
 
 def test_a_restore_replaces_corrupted_data_and_raises_the_revision(cp: Machine) -> None:
@@ -199,8 +201,7 @@ def test_a_restore_replaces_corrupted_data_and_raises_the_revision(cp: Machine) 
     eventually("etcd to stop", 90, lambda: cp.run("kubeboot", "etcd", "status", check=False).code == 5)
     cp.run("kubeboot", "etcd", "snapshot", "restore", "/var/tmp/recovered.db", "--yes")
     assert "configmap/survives" in configmaps(cp) and "configmap/later" not in configmaps(cp)
-    listed = json.loads(kubectl(cp, "get", "--raw", "/api/v1/namespaces"))
-    assert int(listed["metadata"]["resourceVersion"]) > began * 1_000_000
+    etcd.require_raised_revision(cp, began)
 
 
 def test_a_removed_machine_that_boots_again_does_not_rejoin_etcd(lab: Lab, cp: Machine) -> None:

@@ -9,6 +9,7 @@ from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import EtcdRepairResult
 from kubeboot.actions.removal import leave_cluster
 from kubeboot.components.cluster import foreign_cluster
+from kubeboot.components.etcd import data
 from kubeboot.components.etcd.local_member import LocalMember
 from kubeboot.engine.events import Emit
 from kubeboot.host.api import HostView
@@ -65,6 +66,8 @@ def _require_lost_quorum(host: HostView, member: LocalMember, etcd: Client, othe
             hint="run this on another control plane, or restore: `kubeboot etcd snapshot restore FILE`",
             reason="KB_NO_ETCD",
         )
+    if missing := data.find_missing(host):
+        raise errors.PreflightFailed(missing.message, hint=missing.hint, reason=missing.reason)
     command = "node remove" if member.control_plane else "etcd remove"
     if local.has_leader(etcd, member) is True:
         raise errors.Occupied(

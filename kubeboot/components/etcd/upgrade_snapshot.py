@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import posixpath
 from collections.abc import Sequence
 from typing import ClassVar
 
@@ -79,41 +80,44 @@ class SaveData(Step):
         return f"{self.directory}/{_UNFINISHED}", f"{self.directory}/{_UNFINISHED}.part"
 
     def apply(self, target: Target, values: Values) -> None:
-        host, unfinished = target.host, self._unfinished[0]
-        for left in self._unfinished:
-            host.remove(left)
-        log = self._run(host, "etcdctl", *self._access(), "snapshot", "save", f"{_MOUNTED}/{_UNFINISHED}")
-        if host.stat(unfinished) is None:
-            raise self._error("the etcd snapshot could not be saved", log)
-        log = self._run(
-            host, "etcdutl", "snapshot", "status", f"{_MOUNTED}/{_UNFINISHED}", "--write-out=json"
-        )
-        if '"revision":' not in log:
-            host.remove(unfinished)
-            raise self._error("the etcd snapshot is damaged", log)
-        own_snapshots.keep(host, unfinished, self.directory, self.version, self.goal or self.version)
+        unfinished = self._unfinished[0]
+        save(target.host, self.member, unfinished, "no etcd member is upgraded without a snapshot")
+        own_snapshots.keep(target.host, unfinished, self.directory, self.version, self.goal or self.version)
 
-    def _access(self) -> tuple[str, ...]:
-        server = addresses.url(loopback(self.member.address), CLIENT_PORT)
-        files = (
-            f"--{flag}=/{name}" for flag, name in zip(("cacert", "cert", "key"), _CREDENTIALS, strict=True)
-        )
-        return (f"--endpoints={server}", *files, f"--command-timeout={_TIMEOUT}")
 
-    def _run(self, host: HostTarget, *command: str) -> str:
-        """Run a program from the etcd image to completion, and return its output."""
-        credentials = ((f"{CERTIFICATES}/{name}", f"/{name}", "ro") for name in _CREDENTIALS)
-        mounts = ((self.directory, _MOUNTED, "rw"), *credentials)
-        container = StandaloneContainer(_CONTAINER, self.member.image, command, mounts)
-        return run_to_end(host, self.member, container)
+def save(host: HostTarget, member: LocalMember, path: str, consequence: str) -> None:
+    """Save and verify a snapshot of the running member. `consequence` completes the message of an error."""
+    directory, name = posixpath.split(path)
+    credentials = ((f"{CERTIFICATES}/{file}", f"/{file}", "ro") for file in _CREDENTIALS)
+    mounts = ((directory, _MOUNTED, "rw"), *credentials)
 
-    def _error(self, message: str, log: str) -> errors.KubebootError:
-        return errors.KubebootError(
-            f"{message}; no etcd member is upgraded without a snapshot",
-            hint="`kubeboot etcd status` shows the members; fix the cause, then run the same command again",
-            reason="KB_SNAPSHOT_FAILED",
-            output=log,
-        )
+    def run(*command: str) -> str:
+        return run_to_end(host, member, StandaloneContainer(_CONTAINER, member.image, command, mounts))
+
+    for left in (path, f"{path}.part"):
+        host.remove(left)
+    log = run("etcdctl", *_access(member), "snapshot", "save", f"{_MOUNTED}/{name}")
+    if host.stat(path) is None:
+        raise _error(f"the etcd snapshot could not be saved; {consequence}", log)
+    log = run("etcdutl", "snapshot", "status", f"{_MOUNTED}/{name}", "--write-out=json")
+    if '"revision":' not in log:
+        host.remove(path)
+        raise _error(f"the etcd snapshot is damaged; {consequence}", log)
+
+
+def _access(member: LocalMember) -> tuple[str, ...]:
+    server = addresses.url(loopback(member.address), CLIENT_PORT)
+    files = (f"--{flag}=/{name}" for flag, name in zip(("cacert", "cert", "key"), _CREDENTIALS, strict=True))
+    return (f"--endpoints={server}", *files, f"--command-timeout={_TIMEOUT}")
+
+
+def _error(message: str, log: str) -> errors.KubebootError:
+    return errors.KubebootError(
+        message,
+        hint="`kubeboot etcd status` shows the members; fix the cause, then run the same command again",
+        reason="KB_SNAPSHOT_FAILED",
+        output=log,
+    )
 
 
 def run_to_end(host: HostTarget, member: LocalMember, container: StandaloneContainer) -> str:

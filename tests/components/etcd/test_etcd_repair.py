@@ -26,7 +26,7 @@ from kubeboot.engine.plan import Plan
 from kubeboot.engine.scheduler import HostContext, run
 from kubeboot.engine.step import CLUSTER, Blocked, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.host.model import Container, Process, Unit
+from kubeboot.host.model import Container, EtcdRestore, Process, StandaloneContainer, Unit
 from kubeboot.kube.clients.api import NoApi, Object
 from kubeboot.kube.etcd.etcd_api import EtcdUnavailable, Member
 from kubeboot.kube.objects import configmaps
@@ -37,6 +37,7 @@ from kubeboot.steps.restarts import KUBELET_UNIT
 from tests.fakes import tls
 from tests.fakes.api import FakeApi
 from tests.fakes.cluster import a_node
+from tests.fakes.datacentre.store import Store
 from tests.fakes.deaths import Killed, Killer, Place, Recorder
 from tests.fakes.entries import Dir, File
 from tests.fakes.etcd import FakeEtcd, member
@@ -52,6 +53,8 @@ DB = f"{DATA}/member/snap/db"
 MINIONS = "/registry/minions/"
 MANIFEST = POD.render("").encode()
 OLD, SNAPSHOT = b"the old data", b"a snapshot"
+RUNNING = Store(0, revision=700).snapshot()
+"""The snapshot of the running member."""
 RECOVER = Note("recover", "", f"{DATA}/before-recover", True)
 RESTORE = Note("restore", "/backup/etcd.db", f"{DATA}/before-restore", True)
 plan_restore = functools.partial(etcd_plans.plan_restore, revision_bump=1000)
@@ -101,6 +104,15 @@ class Machine(FakeHost):
         )
         self.systemd.reload()
         self.systemd.start(KUBELET_UNIT)
+
+    def start_container(self, container: StandaloneContainer) -> None:
+        if "save" in container.command:
+            assert FORCE_FLAG.encode() in (self.read(POD.path) or b""), "only etcd can apply its log"
+            self.write(container.command[-1].replace("/snapshots", DATA), RUNNING)
+        self.write(container.log, b'{"revision":700}')
+
+    def restore_snapshot(self, snapshot: str, to: str, tool: EtcdRestore) -> None:
+        super().restore_snapshot(snapshot, to, dataclasses.replace(tool, token="the same at any time"))
 
     def containers(self) -> tuple[Container, ...]:
         manifests = {name: self.read(local_member.manifest_path(name)) for name in PODS}
@@ -193,7 +205,8 @@ def test_a_clean_run_preserves_the_manifests_and_keeps_the_old_data(verb: str) -
     assert scene.host.read(f"{kept}/snap/db") == OLD
     assert scene.host.stat(REPAIR_DIR) is None
     found = scene.host.read(DB) or b""
-    assert found == OLD if verb == "recover" else found.endswith(SNAPSHOT)
+    assert found.endswith(RUNNING if verb == "recover" else SNAPSHOT)
+    assert {name for name in scene.host.listdir(DATA) if "marker" not in name} == {"member", f"before-{verb}"}
 
 
 @pytest.mark.slow

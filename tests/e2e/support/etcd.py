@@ -33,6 +33,14 @@ def etcdctl(machine: Machine, arguments: str) -> Any:
     return json.loads(machine.run("sh", "-c", f"{space.etcdctl(machine.address)}; e -w json {arguments}").out)
 
 
+def require_raised_revision(cp: Machine, since: float) -> None:
+    """Require a revision above this time in microseconds, and that no client can resume from an older one."""
+    listed = json.loads(kubectl(cp, "get", "--raw", "/api/v1/namespaces"))
+    assert int(listed["metadata"]["resourceVersion"]) > since * 1_000_000
+    older = f"{space.etcdctl(cp.address)}; e get a --rev {int(since * 1_000_000)}"
+    assert "has been compacted" in cp.run("sh", "-c", older, check=False).err
+
+
 def fill_command(address: str, mebibytes: int) -> tuple[str, ...]:
     """Return a command that writes values of 1 MiB below /filler/, which no API server reads."""
     loop = f"for n in $(seq {mebibytes}); do e put /filler/$n </tmp/value >/dev/null; done"

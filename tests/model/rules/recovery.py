@@ -104,7 +104,11 @@ def back_up(op: Operator, cluster: Cluster) -> None:
 @rule("etcd recover", when=lambda cluster: _runs_etcd(cluster) and len(cluster.etcd_members) > 1, weight=12)
 def recover_quorum(op: Operator, cluster: Cluster) -> None:
     survivor, lost = _lose_other_voters(op, cluster)
+    seen = max((each.store.revision for each in op.centre[survivor].running(Etcd)), default=0)
     op.local("etcd recover", cluster, [survivor], members=cluster.without(*lost))
+    revisions = [each.store.revision for each in op.centre[survivor].running(Etcd)]
+    is_raised = cluster.history[-1].ends or all(each > seen + 1_000_000 for each in revisions)
+    require_none([] if is_raised else ["the recovery has not raised the revision"])
     _clean_up(op, cluster)
 
 
