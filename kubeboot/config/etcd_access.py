@@ -33,6 +33,8 @@ class EtcdAccess:
     authority: bytes
     certificate: bytes
     key: bytes = dataclasses.field(repr=False)
+    recipients: tuple[str, ...] = ()
+    """Those of the etcd machines' backups, which need a copy of the control planes' keys."""
 
     @property
     def files(self) -> tuple[bytes, bytes, bytes]:
@@ -55,7 +57,8 @@ def encode(content: EtcdAccess | EtcdInvitation) -> bytes:
     fields = {"authority": content.authority.decode(), "endpoints": list(content.endpoints)}
     key = {"key": content.key.decode()}
     if isinstance(content, EtcdAccess):
-        return _dump(ACCESS, {**fields, "certificate": content.certificate.decode(), **key})
+        recipients = {"recipients": list(content.recipients)} if content.recipients else {}
+        return _dump(ACCESS, {**fields, "certificate": content.certificate.decode(), **key, **recipients})
     return _dump(INVITATION, {**fields, **key, "cluster": shared_settings(content.spec)})
 
 
@@ -66,11 +69,15 @@ def _dump(kind: str, fields: Mapping[str, Any]) -> bytes:
 def load_access(text: str, source: str) -> EtcdAccess:
     """Read a file for control planes. Raise ConfigInvalid (KB_ETCD_FILE) if it is invalid."""
     fields = _fields(text, source, ACCESS, ("authority", "certificate", "key"))
+    recipients = fields.get("recipients", [])
+    if not isinstance(recipients, list) or not all(isinstance(key, str) for key in recipients):
+        raise _invalid(source, "has recipients that are not a list of public keys", ACCESS)
     return EtcdAccess(
         tuple(fields["endpoints"]),
         fields["authority"].encode(),
         fields["certificate"].encode(),
         fields["key"].encode(),
+        tuple(recipients),
     )
 
 

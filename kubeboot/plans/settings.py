@@ -9,7 +9,15 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Collection, Mapping, Sequence
 
-from kubeboot.config import endpoint, existing_cluster, new_cluster, node_cidrs, own_address, removals
+from kubeboot.config import (
+    destinations,
+    endpoint,
+    existing_cluster,
+    new_cluster,
+    node_cidrs,
+    own_address,
+    removals,
+)
 from kubeboot.config.etcd_access import with_local_etcd
 from kubeboot.config.node import NodeSettings, Role
 from kubeboot.config.problems import Problem
@@ -41,6 +49,8 @@ class NoCluster:
     """There is no cluster yet. `has_ca`: the first machine was given a cluster's CA, as for a restore."""
 
     has_ca: bool = False
+    has_keys: bool = False
+    """It also has the key that signs ServiceAccount tokens, so the settings may be a lost cluster's."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -58,6 +68,8 @@ class ExistingCluster:
     staged: ClusterSpec | None = None
     """`spec` with the otherwise immutable settings that this run changes in stages."""
     may_recreate: bool = True
+    keeps_destinations: bool = False
+    """`spec` may lack a destination of snapshots that the cluster has, as that of an older backup does."""
 
 
 def resolve_cluster(request: Request, cluster: ExistingCluster | NoCluster) -> ClusterSpec:
@@ -65,6 +77,7 @@ def resolve_cluster(request: Request, cluster: ExistingCluster | NoCluster) -> C
     if isinstance(cluster, NoCluster):
         existing_cluster.require_no_default_conflicts(request.default_conflicts)
         new_cluster.require_version(request.spec, has_ca=cluster.has_ca)
+        destinations.require_recipients(request.spec, request.spec if cluster.has_keys else None)
         return new_cluster.with_defaults(request.spec, request.skipped_phases)
     stored = with_current_endpoint(cluster.staged or cluster.spec, cluster.moved)
     spec = existing_cluster.apply_changes(stored, request.spec, may_recreate=cluster.may_recreate)
@@ -76,6 +89,7 @@ def resolve_cluster(request: Request, cluster: ExistingCluster | NoCluster) -> C
     existing_cluster.require_no_new_problems(
         *(map(with_local_etcd, change) if request.has_etcd_machines else change)
     )
+    destinations.require_recipients(spec, spec if cluster.keeps_destinations else stored)
     if stored.open_firewall and not spec.open_firewall:
         spec = spec.removing((*spec.removed, ("openFirewall",)))
     if stored.control_plane_endpoint and not spec.control_plane_endpoint and cluster.primary_address:

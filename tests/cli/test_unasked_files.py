@@ -110,4 +110,4 @@ def test_the_file_in_the_directory_is_checked_unless_it_is_named(line: str) -> N
     path.write_text(f"{path.read_text()}etcd: {{snapshots: {{command: 'echo $1'}}}}\n")
     refused = centre.run(line)
     assert refused.code == 4 and "would run a command" in refused.err
-    assert centre.run("plan --config cluster.yaml").code == 10
+    assert "without etcd.snapshots.recipients" in centre.run("plan --config cluster.yaml").err

@@ -13,6 +13,7 @@ from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.plans import settings
 from tests.cli.support import run
 from tests.every import every
+from tests.fakes.backups import any_destination
 from tests.fakes.settings import VALUES, document, fields
 from tests.fakes.typed import read
 from tests.fakes.typed_worlds import text
@@ -58,7 +59,8 @@ def test_every_setting_of_the_schema_has_a_value_for_the_generated_tests() -> No
 @every("name", sorted({*VALUES, *INCLUDED} - {"addons", "apiServer.verifyKubelets"}))
 def test_a_setting_is_kept_until_it_or_its_section_is_null(name: str) -> None:
     stored = INCLUDED.get(name, name)
-    changed = resolve({stored: VALUES[stored]}, {})
+    with any_destination():
+        changed = resolve({stored: VALUES[stored]}, {})
     assert changed.model_dump() != NEW.model_dump()
     for removed in {name, name.partition(".")[0]}:
         assert resolve({removed: None}, spec=changed).model_dump() == NEW.model_dump()

@@ -12,18 +12,19 @@ from collections.abc import Iterable, Sequence
 from urllib.parse import urlsplit
 
 from kubeboot import render
-from kubeboot.components.backup import archive, restore_steps, saved_files
+from kubeboot.components.backup import archive, key_copy, restore_steps, saved_files
 from kubeboot.components.etcd import own_snapshots
 from kubeboot.components.etcd.saved_snapshots import UNFINISHED
-from kubeboot.config import cron
+from kubeboot.config import cron, destinations
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, ObjectStore, Snapshots
-from kubeboot.engine.step import Blocked, Check, Drift, Ok, Step, StepRef, Target, View
+from kubeboot.engine.step import Blocked, Check, CheckOnly, Drift, Ok, Step, StepRef, Target, Undecided, View
 from kubeboot.engine.undo import RemoveDir, RemovePath, RestoreMode, Undo
 from kubeboot.engine.values import Values
 from kubeboot.host.cri.commands import ETCD_TOOL
 from kubeboot.host.model import CONTAINER_PREFIX
 from kubeboot.host.shell import lock_files
+from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
 from kubeboot.pki import addresses
 from kubeboot.pki.addresses import loopback
@@ -84,6 +85,7 @@ def _backup(spec: ClusterSpec, node: NodeSettings) -> dict[str, object]:
         "inputs_annotation": INPUTS_ANNOTATION,
         "files": " ".join((shlex.join((*required, *saved_files.optional(spec, node))), *patterns)),
         "max_bytes": archive.MAX_FILE_BYTES,
+        "key_copy": "" if required else f"/configmaps/{KUBE_SYSTEM}/{key_copy.NAME}",
         "manifest": shlex.quote(archive.manifest(node.name)),
         "recipients": " ".join(f"-r {shlex.quote(key)}" for key in spec.etcd.snapshots.recipients),
     }
@@ -143,7 +145,16 @@ def steps(spec: ClusterSpec, node: NodeSettings, after: Iterable[StepRef]) -> tu
         kind=EnsureTimer,
     )
     write_script = dataclasses.replace(write_script, requires=write_script.requires | {record.id})
-    return (*_credentials(snapshots.s3, node), directory, record, write_script, *service)
+    checks = (*_credentials(snapshots.s3, node), *_plain_copies(snapshots, node))
+    return (*checks, directory, record, write_script, *service)
+
+
+def _plain_copies(snapshots: Snapshots, node: NodeSettings) -> tuple[Step, ...]:
+    fields = " and ".join(destinations.without_recipients(snapshots))
+    if not fields:
+        return ()
+    title = "Check that copies of etcd snapshots can restore the cluster"
+    return (ReportPlainCopies(id="snapshots/recipients", title=title, on=node.name, fields=fields),)
 
 
 def _credentials(store: ObjectStore | None, node: NodeSettings) -> tuple[Step, ...]:
@@ -156,6 +167,18 @@ def _credentials(store: ObjectStore | None, node: NodeSettings) -> tuple[Step, .
         path=store.credentials_file,
     )
     return (step,)
+
+
+class ReportPlainCopies(CheckOnly):
+    """Existing destinations keep getting their copies, because only the user can provide a key for them."""
+
+    fields: str
+
+    def check(self, view: View, values: Values) -> Check:
+        return Undecided(
+            message=f"snapshots are copied with {self.fields} but without recipients: {destinations.HARM}",
+            hint=f"{destinations.FIX}; or set {self.fields} to null",
+        )
 
 
 class EnsureSnapshotDir(Step):

@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 from kubeboot.config import syntax
 from kubeboot.config.problems import FieldPath, Problem
-from kubeboot.config.spec import ClusterSpec, Etcd
+from kubeboot.config.spec import ClusterSpec, Etcd, Snapshots
 from kubeboot.paths import PKI_DIR
 
 _AT: FieldPath = ("etcd", "external")
@@ -61,10 +61,14 @@ def _files(spec: ClusterSpec) -> Iterator[Problem]:
 
 
 def _unused_settings(spec: ClusterSpec) -> Iterator[Problem]:
-    """Reject settings for a kubeboot-managed etcd, which have no effect on an external one."""
+    """Reject settings for a kubeboot-managed etcd, which have no effect on an external one.
+
+    The control planes need the recipients, for the copy of their keys in the backups of etcd machines.
+    """
     if spec.etcd.external is None:
         return
-    defaults = Etcd(external=spec.etcd.external)
+    snapshots = Snapshots(recipients=spec.etcd.snapshots.recipients)
+    defaults = Etcd(external=spec.etcd.external, snapshots=snapshots)
     for name, field in Etcd.model_fields.items():
         if getattr(spec.etcd, name) != getattr(defaults, name):
             path = ("etcd", field.alias or name)

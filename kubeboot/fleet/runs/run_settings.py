@@ -47,6 +47,7 @@ def resolve(
     if cluster and cluster.facts.adoption and not cluster.facts.adoption.started_at:
         stored = existing_cluster.with_adoption_choices(stored, options.spec)
     kubespray_settings.report_differences(options.spec, stored, options.inventory, emit)
+    adoption = cluster.facts.adoption if cluster else None
     existing = settings.ExistingCluster(
         stored,
         nodes=cluster.surroundings.peers if cluster else (),
@@ -55,6 +56,7 @@ def resolve(
         node_options=record.read_node_options(cluster.api) if cluster else None,
         staged=staged_settings.resolve(cluster.facts, options.spec) if cluster and has_stages else None,
         may_recreate=not (cluster and cluster.facts.adoption and not cluster.facts.adoption.finished),
+        keeps_destinations=bool(adoption and adoption.started_at and not adoption.finished),
     )
     return settings.resolve_cluster(wanted, existing)
 

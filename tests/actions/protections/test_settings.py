@@ -16,6 +16,7 @@ from kubeboot.kube.etcd import stored_objects
 from kubeboot.steps.restarts import API_SERVER
 from tests.actions.protections.scene import WAYS, Scene
 from tests.fakes import settings
+from tests.fakes.backups import any_destination
 from tests.fakes.datacentre import pod_network
 from tests.fakes.settings import VALUES
 from tests.variants import long
@@ -142,7 +143,8 @@ def test_the_printed_settings_are_those_from_before_the_restore(name: str, saved
         return scene.store.get("configmaps", "kube-system/kubeboot-config")["data"]
 
     scene = Scene("cp-1 w-1")
-    scene.fleet("up", **settings.document({name: saved}))
+    with any_destination():
+        scene.fleet("up", **settings.document({name: saved}))
     scene.save("snapshot")
     scene.fleet("up", **settings.document({name: later}))
     expected = stored()

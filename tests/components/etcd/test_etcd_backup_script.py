@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import dataclasses
 from pathlib import Path
 
 import pytest
 
 from kubeboot.components.backup import archive, saved_files
 from kubeboot.config.spec import ClusterSpec, Snapshots
-from tests.components.etcd.test_etcd_snapshot_script import SAVED, Machine
+from tests.components.etcd.test_etcd_snapshot_script import SAVED, SHOP, Machine
 
 pytestmark = [pytest.mark.sim, pytest.mark.needs("linux"), pytest.mark.slow]
 
@@ -45,6 +46,16 @@ def test_the_copy_is_a_backup_with_the_current_keys(tmp_path: Path) -> None:
     assert {path for path, saved in content.files.items() if saved.data == b"new"} == rotated
     assert [Path(name).suffix for name in machine.names] == [".backup", ".db"] and machine.numbers == [2, 2]
     assert (tmp_path / "arguments").read_text().splitlines() == ["-r", "age1a", "-r", "ssh-ed25519 b it's me"]
+
+
+def test_a_dedicated_machine_reports_a_backup_without_the_copy_of_the_keys(tmp_path: Path) -> None:
+    machine = ControlPlane(tmp_path)
+    machine.node = dataclasses.replace(machine.node, role="etcd")
+    cluster = b'/namespaces/kube-system\x10 kube-system"*$' + SHOP.encode()
+    (tmp_path / "data").write_bytes(cluster)
+    assert "lacks the control planes' keys" in machine.back_up(code=1) and (tmp_path / "copy").exists()
+    (tmp_path / "data").write_bytes(cluster + b"\0/registry/configmaps/kube-system/kubeboot-backup-keys")
+    machine.back_up()
 
 
 def test_a_backup_has_static_pods_and_private_modes_and_needs_no_ca_key(tmp_path: Path) -> None:

@@ -13,6 +13,7 @@ from kubeboot.components.cluster import cluster_description, identity
 from kubeboot.components.etcd import etcd_machine
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.fleet.discovery import record
+from tests.fakes.backups import any_destination
 from tests.fakes.datacentre.centre import KILLED, PASSPHRASE, DataCentre, Result
 from tests.variants import long
 
@@ -173,7 +174,8 @@ def test_a_running_cluster_is_found_after_its_control_plane_was_replaced(others:
 
 def test_a_copy_gets_neither_the_virtual_ip_nor_the_upload_destination() -> None:
     uploads = {"snapshots": {"command": 'cp "$1" /mnt/latest'}}
-    centre = running("", loadBalancer={"virtualIP": {"address": "192.0.2.200"}}, etcd=uploads)
+    with any_destination():
+        centre = running("", loadBalancer={"virtualIP": {"address": "192.0.2.200"}}, etcd=uploads)
     check_refused(run(centre, f"{RESTORE} {COPY}", "cp-2"), "the virtual IP 192.0.2.200")
     own = {"virtualIP": {"address": "192.0.2.201"}}
     run(centre, f"{RESTORE} {COPY}", "cp-2", loadBalancer=own).require_success()
