@@ -10,7 +10,7 @@ from kubeboot.actions.setup import existing_settings
 from kubeboot.components.cluster import foreign_cluster
 from kubeboot.components.credentials import renewal
 from kubeboot.components.credentials.renewal import MachineCertificate
-from kubeboot.components.etcd import etcd_machine
+from kubeboot.components.etcd import client_certificate, etcd_machine
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config.problems import did_you_mean
 from kubeboot.config.spec import ClusterSpec
@@ -120,6 +120,12 @@ def _steps(
     host: HostView, chosen: Iterable[MachineCertificate], signers: Mapping[str, build.KeyPair]
 ) -> tuple[renewal.RenewCertificate, ...]:
     spec = etcd_machine.read_description(host) or existing_settings.read_local_spec(host) or ClusterSpec()
+
+    def days(certificate: MachineCertificate) -> int:
+        if spec.etcd.external and certificate.path == spec.etcd.external.cert_file:
+            return client_certificate.days(signers[certificate.signer], build.utc_now())
+        return spec.certificates.validity_days
+
     return tuple(
         renewal.RenewCertificate(
             id=f"renew/{certificate.name}",
@@ -127,7 +133,7 @@ def _steps(
             on=host.name,
             certificate=certificate,
             signer=Secret(signers[certificate.signer]),
-            days=spec.certificates.validity_days,
+            days=days(certificate),
         )
         for certificate in chosen
     )

@@ -228,8 +228,8 @@ DESCRIPTIONS: Mapping[str, str] = {
     "Defragmentation.minFreeMegabytes": "defragment a member only if that frees at least this many MiB",
     "Defragmentation.minFreePercent": "defragment a member only if that frees at least this percentage of "
     "its database",
-    "Snapshots.s3": "an S3 bucket to which each snapshot is copied",
-    "Snapshots.command": 'a shell command for each new snapshot, whose path is `"$1"`',
+    "Snapshots.s3": "an S3 bucket to which each snapshot is copied; needs `recipients`",
+    "Snapshots.command": 'a shell command for each new snapshot, whose path is `"$1"`; needs `recipients`',
     "ObjectStore.endpoint": "the URL of the object store, `https://HOST[:PORT]`",
     "ObjectStore.bucket": "the name of an existing bucket",
     "ObjectStore.region": "the bucket's region",

@@ -136,7 +136,7 @@ class Defragmentation(Model):
 
 
 class Etcd(Component):
-    """Settings of etcd on the control planes. If `external` is set, the other fields have no effect."""
+    """Settings of etcd on the control planes. With `external`, only `snapshots.recipients` also applies."""
 
     data_dir: str = "/var/lib/etcd"
     server_cert_sans: tuple[str, ...] = Field(default=(), alias="serverCertSANs")

@@ -16,6 +16,7 @@ from kubeboot.components.etcd import (
     etcd_machine,
     joining_member,
     member_wait,
+    recovery,
     repair,
     snapshots,
     stacked_etcd,
@@ -260,21 +261,11 @@ def plan_recovery(
     `authority`: the cluster's CA certificate (PEM). `former_address`: the machine's, if it has moved since.
     """
     moved = (former_address, member.address) if former_address else None
-    forced = repair.SingleMember(host, member.name, forced=True)
     steps: tuple[Step, ...] = (
         _record_repair(host, note),
         *_stop(host, member, note, moved),
-        repair.BackUpData(
-            id="recover/copy", title="Back up etcd data", on=host, requires=frozenset({"recover/stopped"}),
-            data_dir=member.data_dir, kept=note.kept,
-        ),
-        data.mark_step(host, member.data_dir, {"recover/copy"}, "recover/data-marker"),
-        repair.ForceSingleMember(
-            id="recover/alone", title="Make this machine the only etcd member", on=host,
-            requires=frozenset({"recover/data-marker", "recover/kubelet"}),
-            condition=forced, settle=forced, cost=5.0,
-        ),
-        *_start(host, member, note, "recover/alone"),
+        *recovery.steps(host, member, note),
+        *_start(host, member, note, recovery.DONE),
         *(_move_endpoint(host, member, lost, authority) if member.control_plane else ()),
     )  # fmt: skip
     title = f"{host}: recover etcd with this machine as its only member"

@@ -42,15 +42,18 @@ NEW = ("cp-3", "cp-1", "cp-4")
 
 
 def test_the_timer_creates_and_uploads_snapshots(lab: Lab, cp: Machine, place: Path) -> None:
-    init(cp, schedule="* * * * *", keep=3, s3=start_s3(cp))
+    identity = pyrage.x25519.Identity.generate()
+    (place / "key.txt").write_text(f"{identity}\n")
     restoring.install_age(place, *(lab[name] for name in ("cp-2", *NEW)))
+    init(cp, schedule="* * * * *", keep=3, s3=start_s3(cp), recipients=[str(identity.to_public())])
     eventually("two snapshots", 400, lambda: len(saved(cp)) >= 2, every=5)
     cp.run("systemctl", "stop", snapshots.TIMER)
     state = ("systemctl", "is-active", snapshots.SERVICE)
     eventually("the last upload", 120, lambda: cp.run(*state, check=False).out == "inactive\n")
     assert saved(cp)[0]["revision"] > 100
     for file in saved(cp):
-        cp.run("cmp", file["path"], f"{BUCKET}/etcd_cp-1_{file['name']}")
+        backup = Path(file["path"]).with_suffix(".backup")
+        cp.run("cmp", str(backup), f"{BUCKET}/etcd_cp-1_{backup.name}")
         assert cp.run("stat", "-c", "%a %U", file["path"]).out == "600 root\n"
     log = cp.run("journalctl", "--unit", snapshots.SERVICE).out
     assert "uploaded" in log and s3.KEY not in log and s3.SECRET not in log
@@ -71,7 +74,7 @@ def test_a_rejected_upload_is_reported_until_an_upload_succeeds(cp: Machine) -> 
     cp.put(CREDENTIALS, s3.CREDENTIALS.encode())
     cp.run("kubeboot", "etcd", "snapshot", "save")
     assert ill(cp) == []
-    assert len(cp.run("ls", "-A", "/var/lib/etcd-snapshots").out.split()) == 3
+    assert len(cp.run("ls", "-A", "/var/lib/etcd-snapshots").out.split()) == 6  # each with its backup
 
 
 def test_the_latest_snapshot_is_restored_after_a_key_rotation_and_a_join(
@@ -81,9 +84,7 @@ def test_the_latest_snapshot_is_restored_after_a_key_rotation_and_a_join(
 
     Backups are configured before the rotation, so that a later stage shows that they get the new key.
     """
-    identity = pyrage.x25519.Identity.generate()
-    (place / "key.txt").write_text(f"{identity}\n")
-    init(cp, s3=None, recipients=[str(identity.to_public())], command='cp "$1" /root/copied')
+    init(cp, s3=None, command='cp "$1" /root/copied')
     kubectl(cp, "create", "secret", "generic", "kept", "--from-literal=password=1")
     cp.run("kubeboot", "token", "create", "leaked.0123456789abcdef", "--ttl", "0")
     kubectl(cp, "create", "rolebinding", "eve", "--clusterrole=view", "--user=eve")

@@ -8,6 +8,8 @@ import hashlib
 import io
 import struct
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager
+from unittest import mock
 
 import nacl.secret
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
@@ -18,6 +20,7 @@ from kubeboot.components.backup import saved_files
 from kubeboot.components.backup.archive import Archive
 from kubeboot.components.cluster import cluster_description
 from kubeboot.components.credentials.shared_certs import ENCRYPTION_CONFIG
+from kubeboot.config import destinations
 from kubeboot.config.node import NodeSettings
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.etcd import etcd_snapshot
@@ -49,11 +52,17 @@ _DIRECTORIES = {
 _PAGE = 4096
 
 
+def any_destination() -> AbstractContextManager[object]:
+    """Accept a destination of snapshots without recipients, as version 1.4 did."""
+    return mock.patch.object(destinations, "without_recipients", return_value={})
+
+
 @functools.cache
 def _made() -> tuple[State, State]:
     site = Site()
     site.first.host.write("/etc/s3.crt", b"certificate")
-    assert not site.up(SETTINGS).failed
+    with any_destination():
+        assert not site.up(SETTINGS).failed
     return site.save()
 
 

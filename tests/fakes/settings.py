@@ -123,13 +123,19 @@ VALUES: Mapping[str, Any] = {
 }
 
 
+RECIPIENTS, DESTINATIONS = "etcd.snapshots.recipients", ("etcd.snapshots.s3", "etcd.snapshots.command")
+"""A destination needs recipients."""
+
+
 def draw(seed: int) -> tuple[list[str], list[str]]:
     """Split the setting names into two random halves. A complete Corefile excludes other DNS settings."""
     chance = random.Random(seed)  # noqa: S311 - test data
     excluded = chance.choice(({"dns.corefile"}, {"dns.upstream", "dns.extraCorefile"}))
     names = [name for name in VALUES if name not in excluded]
     chance.shuffle(names)
-    return names[::2], names[1::2]
+    halves = ([name for name in half if name not in DESTINATIONS] for half in (names[::2], names[1::2]))
+    first, second = ([*half, *(DESTINATIONS if RECIPIENTS in half else ())] for half in halves)
+    return first, second
 
 
 def fields(model: type[BaseModel] = ClusterSpec) -> Iterator[str]:

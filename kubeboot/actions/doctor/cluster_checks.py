@@ -62,8 +62,8 @@ _RESTORE_CA = "restore it from another control plane, which has the same file, o
 _RENEW = "sudo kubeboot certs renew"
 _RENEW_WITH_KEY = f"{_RENEW} {{}} --ca-keys DIR, where DIR contains the key of the certificate's CA"
 _RENEW_ETCD_CLIENT = (
-    f"{_RENEW} apiserver-etcd-client --ca-keys DIR, where DIR/etcd/ca.key is the key of the etcd CA; or "
-    "replace the file with a new one"
+    f"run `kubeboot up` if its inventory has the etcd machines; or {_RENEW} apiserver-etcd-client --ca-keys "
+    "DIR, where DIR/etcd/ca.key is the key of the etcd CA; or replace the file with a new one"
 )
 
 

@@ -15,9 +15,9 @@ from kubeboot.actions.setup import endpoint_network, local_revival, packages, pr
 from kubeboot.actions.setup.open_firewalls import open_firewalls_if_blocked
 from kubeboot.artifacts import sources
 from kubeboot.components.credentials import certificates
-from kubeboot.components.etcd import etcd_machine, local_member, member_wait
+from kubeboot.components.etcd import client_certificate, etcd_machine, local_member, member_wait
 from kubeboot.components.etcd.local_member import LocalMember
-from kubeboot.config import etcd_access, existing_cluster
+from kubeboot.config import destinations, etcd_access, existing_cluster
 from kubeboot.config.etcd_access import EtcdAccess, EtcdInvitation
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
@@ -54,6 +54,8 @@ def set_up_member(options: EtcdMachineOptions, emit: Emit) -> EtcdMachineResult:
         first, *_ = member_hosts(invited)
         open_firewalls_if_blocked(first, etcd_api.CLIENT_PORT, options.spec, "etcd", emit, "etcd-join")
     spec, node = resolve_settings(options.spec, host, facts, invited)
+    if facts.uid == 0 and invited is None:
+        destinations.require_recipients(spec, etcd_machine.read_description(host))
     source = artifact_source.select(spec, facts.arch, emit, role="etcd", dry=options.dry_run)
     existing = _find_member(host)
     others = (each for each in member_hosts(invited) if not (existing and existing.address == each))
@@ -203,15 +205,13 @@ def create_invitation(host: HostView, dialler: http.Dialler = http.dial_directly
 
 def create_client_access(invited: EtcdInvitation) -> EtcdAccess:
     """Return the URLs and a new client certificate with which control planes can use this etcd."""
-    row = next(row for row in profiles.CERTIFICATES if row.name == "apiserver-etcd-client")
+    row = next(row for row in profiles.CERTIFICATES if row.name == client_certificate.NAME)
     profile = profiles.Profile(row.common_name, usages=row.usages)
-    options = invited.spec.certificates
-    key = build.new_key(options.algorithm)
+    key, at = build.new_key(invited.spec.certificates.algorithm), build.utc_now()
     signer = build.KeyPair(invited.authority, invited.key)
-    certificate = build.certificate(
-        profile, key.public_key(), signer, days=options.validity_days, at=build.utc_now()
-    )
-    return EtcdAccess(invited.endpoints, invited.authority, certificate, pem.encode_key(key))
+    days, recipients = client_certificate.days(signer, at), invited.spec.etcd.snapshots.recipients
+    certificate = build.certificate(profile, key.public_key(), signer, days=days, at=at)
+    return EtcdAccess(invited.endpoints, invited.authority, certificate, pem.encode_key(key), recipients)
 
 
 def remove(name: str, emit: Emit, *, dry: bool) -> EtcdMachineResult:

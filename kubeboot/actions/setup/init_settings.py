@@ -31,6 +31,7 @@ from kubeboot.kube.clients.api import Api
 from kubeboot.kube.objects import cluster
 from kubeboot.kube.objects.cluster import NodeInfo
 from kubeboot.kube.records import unfinished_changes
+from kubeboot.paths import PKI_DIR
 from kubeboot.pki import addresses, sealed
 from kubeboot.plans import settings
 from kubeboot.preflight.model import ClusterToJoin, PreflightContext
@@ -87,7 +88,9 @@ def resolve(
         own_node = member.node if member else None
         spec = kubelet_verification.decide(spec, host, own_node, nodes, emit)
     else:
-        spec = settings.resolve_cluster(request, settings.NoCluster(existing_settings.has_authority(host)))
+        has_keys = host.stat(f"{PKI_DIR}/sa.key") is not None
+        new = settings.NoCluster(existing_settings.has_authority(host), has_keys)
+        spec = settings.resolve_cluster(request, new)
     readable_passwords.check(spec, existing, options.ignore_preflight, emit, dry=options.dry_run)
     membership.require_same_name(member, options.spec.node.name)
     node = existing_settings.read_node(host, member, nodes)
@@ -100,7 +103,7 @@ def resolve(
 def resolve_without_root(options: InitOptions, host: LocalView, facts: Facts) -> Settings:
     """Apply the requested settings on top of the defaults, because only root can read the existing ones."""
     request = settings.Request(options.spec, options.skip, options.default_conflicts)
-    spec = settings.resolve_cluster(request, settings.NoCluster(has_ca=True))
+    spec = settings.resolve_cluster(request, settings.NoCluster(has_ca=True, has_keys=True))
     machine = settings.Machine(facts, "control_plane", None, endpoint_network.find_address(spec, host, facts))
     return Settings(*settings.resolve_machine(spec, machine), ClusterToJoin())
 

@@ -127,7 +127,9 @@ def _download(url: str | None, checksum: str | None) -> Download | None:
 def _request(params: dict[str, Any], loaded: LoadedConfig, download: Download | None) -> Request:
     from kubeboot.actions.cloud_init.user_data import Request
     from kubeboot.actions.setup import readable_passwords
+    from kubeboot.config import destinations
 
+    destinations.require_recipients(loaded.spec, None)
     if params["ca_key_command"] is not None and not params["ca_key_command"].strip():
         raise errors.UsageProblem("--ca-key-command is empty", hint="omit it to put the key in the user data")
     run, scale = loaded.run, timeouts.factor()

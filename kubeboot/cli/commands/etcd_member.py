@@ -11,6 +11,7 @@ import click
 from kubeboot import errors, printable
 from kubeboot.cli import config_flags, options, prompt, secret_options
 from kubeboot.cli.command import Command
+from kubeboot.cli.decisions import fails_last
 from kubeboot.cli.output import command_output
 from kubeboot.cli.runtime import Runtime, current_runtime
 from kubeboot.config import layers
@@ -51,6 +52,7 @@ _member_options = options.combine(
 )
 @_member_options
 @click.pass_context
+@fails_last
 def init(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Start etcd, and print how other machines join."""
     return _run(ctx, params, None)
@@ -67,6 +69,7 @@ def init(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's
 @click.argument("file", metavar="FILE")
 @_member_options
 @click.pass_context
+@fails_last
 def join(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click's parameters
     """Join etcd, and print how other machines join."""
     from kubeboot.config import etcd_access

@@ -173,6 +173,9 @@ def _init_options(ctx: click.Context, params: dict[str, Any]) -> InitOptions:
         if etcd
         else []
     )
+    if etcd and etcd.recipients:
+        path = ("etcd", "snapshots", "recipients")
+        endpoints.append(config_flags.flag_setting(path, etcd.recipients, "--external-etcd"))
     loaded = config_flags.load_config(ctx, params["config"], layers.CREATE, extra_flags=endpoints)
     config_flags.require_own_cluster(loaded)
     run = loaded.run

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import dataclasses
+import datetime
 import posixpath
 from collections.abc import Mapping
 
 from kubeboot.components.control_plane import static_pod
 from kubeboot.components.control_plane.static_pod import RUNS, Volume
-from kubeboot.components.etcd import local_member
+from kubeboot.components.etcd import client_certificate, local_member
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec, ExternalEtcd
 from kubeboot.engine.step import Check, ConfiguredUnit, Drift, Impact, Ok, Step, Target, View
@@ -15,7 +17,7 @@ from kubeboot.engine.values import Values
 from kubeboot.host.api import HostView
 from kubeboot.kube.etcd.etcd_api import CLIENT_PORT
 from kubeboot.paths import PKI_DIR
-from kubeboot.pki import addresses, sealed
+from kubeboot.pki import addresses, build, sealed
 from kubeboot.pki.addresses import loopback
 from kubeboot.steps import files as file_steps
 from kubeboot.steps.restarts import API_SERVER, read_api_server
@@ -24,6 +26,7 @@ _MOUNTED = (PKI_DIR, "/etc/ssl/certs", "/etc/pki/ca-trust", "/etc/pki/tls/certs"
 """The directories that the API server's container mounts anyway."""
 _STACKED = tuple((addresses.url(address, CLIENT_PORT),) for address in ("127.0.0.1", "::1"))
 
+_NOTICE = datetime.timedelta(days=30)
 _INPUTS = (
     "etcd-cafile",
     "service-account-signing-key-file",
@@ -83,11 +86,25 @@ class EnsureClientFile(file_steps.EnsureFile):
         return Ok() if is_provided and view.host.read(self.path) == self.data else super().check(view, values)
 
 
+class EnsureClientCertificate(EnsureClientFile):
+    """A certificate that an earlier run has renewed stays, even if that run did not reach the lead."""
+
+    def check(self, view: View, values: Values) -> Check:
+        own = view.host.read(self.path) or b""
+        if own != self.data and client_certificate.is_equivalent(own, self.data):
+            return dataclasses.replace(self, data=own).check(view, values)
+        result, soon = super().check(view, values), build.utc_now() + _NOTICE
+        if isinstance(result, Ok) and client_certificate.has_expired({client_certificate.FILE: own}, soon):
+            end = client_certificate.expiry(own)
+            return Ok(f"{self.path} is valid only until {end:%Y-%m-%d}, and kubeboot cannot renew it")
+        return result
+
+
 def steps(spec: ClusterSpec, node: NodeSettings, given: Mapping[str, bytes]) -> tuple[Step, ...]:
     """Return one step for each file in `given`. Files that the user has installed are left alone."""
     paths = certificate_files(spec.etcd.external) if spec.etcd.external else {}
     return tuple(
-        EnsureClientFile(
+        (EnsureClientCertificate if name == client_certificate.FILE else EnsureClientFile)(
             id=f"pki/{name.replace('.', '-')}",
             title=f"Install {path}",
             on=node.name,

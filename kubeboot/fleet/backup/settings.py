@@ -66,6 +66,7 @@ def resolve(request: Request, backup: Backup, control_planes: tuple[str, ...]) -
         primary_address=control_planes[0],
         node_options=record.read_node_options(backup.api),
         may_recreate=False,
+        keeps_destinations=True,
     )
     return settings.resolve_cluster(wanted, existing)
 

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping
 from kubeboot import errors, retries, unknown
 from kubeboot.actions.etcd import member
 from kubeboot.actions.machine.run_plan import ClusterAccess
-from kubeboot.components.etcd import etcd_machine, local_member
+from kubeboot.components.etcd import client_certificate, etcd_machine, local_member
 from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.fleet.access.connect import ConnectResult, SshDialler, map_parallel
@@ -19,7 +19,7 @@ from kubeboot.fleet.discovery.moved_together import moved_addresses
 from kubeboot.host import model
 from kubeboot.inventory.model import Inventory
 from kubeboot.kube.etcd import etcd_api
-from kubeboot.pki import addresses, sealed
+from kubeboot.pki import addresses, build, sealed
 
 
 @dataclasses.dataclass(frozen=True)
@@ -48,6 +48,13 @@ class EtcdMachines:
         return dict(
             zip(sealed.EXTERNAL_ETCD_FILES, member.create_client_access(self.invitation).files, strict=True)
         )
+
+    def renew_client(self, shared_files: Mapping[str, bytes]) -> Mapping[str, bytes]:
+        """Return a successor of the control planes' client certificate, if it expires before its CA."""
+        if self.invitation is None:
+            return {}
+        signer = build.KeyPair(self.invitation.authority, self.invitation.key)
+        return client_certificate.renewed(shared_files, signer, build.utc_now())
 
     def with_member_urls(
         self, spec: ClusterSpec, existing_spec: ClusterSpec, joining: Iterable[str], removed: Iterable[str]

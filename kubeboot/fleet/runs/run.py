@@ -242,7 +242,9 @@ class FleetRun:
         if self.etcd is not None:
             joining = [task.node.address for task in members.values() if task.node and task.joins_etcd]
             leaving = [machine.name for machine in removed]
-            self.factory = self.factory.with_etcd_members(self.etcd, cluster.facts.spec, joining, leaving)
+            factory = self.factory.with_etcd_members(self.etcd, cluster.facts.spec, joining, leaving)
+            renewed = factory.renewed_files or self.etcd.renew_client(cluster.shared_files)
+            self.factory = dataclasses.replace(factory, renewed_files=renewed)
         others = {name: machine for name, machine in self.selected.items() if machine.role != "etcd"}
         return {**members, **self.join_tasks(others, cluster)}
 

@@ -116,6 +116,8 @@ class TaskFactory:
     """The format that the cluster has stored; None for a new cluster."""
     has_own_names: bool = True
     """Whether the user has named the machines. Otherwise they have reported their names themselves."""
+    renewed_files: Mapping[str, bytes] = dataclasses.field(default_factory=dict, repr=False)
+    """The successors of shared files, which all control planes get."""
 
     def create_cluster(self, machine: ConnectedMachine, client_files: Mapping[str, bytes] = NO_FILES) -> Task:
         """Create a cluster on its first control plane. `client_files`: for dedicated etcd machines."""
@@ -187,14 +189,15 @@ class TaskFactory:
             mislabelled=cluster.mislabelled,
         )
         has_api_server = restarts.has_api_server(machine.view())
+        shared_files = {**cluster.shared_files, **self.renewed_files}
         plan = up.plan_control_plane(
-            wanted.spec, node, source, wanted, cluster.shared_files, is_lead, has_api_server=has_api_server
+            wanted.spec, node, source, wanted, shared_files, is_lead, has_api_server=has_api_server
         )
         plan = self._complete(
             machine, wanted.spec, node, plan, after=("after_init", *AFTER) if is_lead else AFTER
         )
         api = cluster.api if is_lead else self._own_api(machine, node)
-        return Task(machine, node.name, plan, api, others, node, is_member, former, cluster.shared_files)
+        return Task(machine, node.name, plan, api, others, node, is_member, former, shared_files)
 
     def _complete(
         self,

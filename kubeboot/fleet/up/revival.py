@@ -15,7 +15,7 @@ from kubeboot.actions.state import advice, damage, empty_etcd, former_versions
 from kubeboot.actions.state.holding import ETCD, Holding, Past
 from kubeboot.actions.state.verdict import State, Verdict
 from kubeboot.components.control_plane import api_server_pause
-from kubeboot.components.etcd import local_member
+from kubeboot.components.etcd import client_certificate, local_member
 from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.events import HostFinished, Notice
@@ -34,7 +34,7 @@ from kubeboot.fleet.runs.tasks import NO_FILES, Task, TaskFactory
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import LazyApi
 from kubeboot.kube.objects import cluster, configmaps
-from kubeboot.pki import addresses, sealed
+from kubeboot.pki import addresses, build, sealed
 from kubeboot.plans import revival as plans
 
 _STAGE = "starting the cluster"
@@ -78,7 +78,9 @@ def _plan(
     """Return None for a machine that the run can leave to the update, or to the advice of its refusal."""
     verdict, rejoins = run.verdict, own in run.verdict.emptied
     keys = verdict.keys.copies.get(own.name, {})
-    if own.external and not {**own.keys, **keys}.keys() >= {*sealed.EXTERNAL_ETCD_FILES}:
+    held = {**own.keys, **keys}
+    has_client = held.keys() >= {*sealed.EXTERNAL_ETCD_FILES}
+    if own.external and (not has_client or client_certificate.has_expired(held, build.utc_now())):
         keys = {**keys, **etcd_files}
     task, node = _whole(_own_factory(run, revival, machine, own), machine, keys)
     data_version = _read_data_version(run) if rejoins else ""

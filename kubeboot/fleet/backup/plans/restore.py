@@ -115,6 +115,7 @@ def with_data(plan: Plan, node: NodeSettings, snapshot: Snapshot) -> Plan:
         on=node.name,
         requires=frozenset({data.MARKED, "images/etcd", "runtime/"}),
         data_dir=etcd.data_dir.rstrip("/"),
+        log_dir=stacked_etcd.log_directory(etcd.pod, etcd.data_dir),
         snapshot=snapshot.file,
         sha256=snapshot.sha256,
         tool=EtcdRestore(
