@@ -5,6 +5,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import functools
 from collections.abc import Mapping
 from typing import Any
@@ -163,6 +164,33 @@ def _pod_security(enforce: str, warn: str) -> dict[str, Any]:
         "exemptions": {"namespaces": list(SYSTEM_NAMESPACES)},
     }
     return {"name": "PodSecurity", "configuration": configuration}
+
+
+@dataclasses.dataclass(frozen=True)
+class PodSecurity:
+    """How the API servers run the admission plugin."""
+
+    is_enabled: bool = True
+    is_known: bool = True
+    """False if its configuration is in a file of the user, so that the following fields say nothing."""
+    default: str = "privileged"
+    """The level of a namespace without a label."""
+    exempt: tuple[str, ...] = ()
+    """The namespaces whose labels it ignores."""
+
+
+def pod_security(spec: ClusterSpec) -> PodSecurity:
+    """Return the settings that result from the profile, `admission` and the API server's flags."""
+    flags = (each for each in spec.api_server.extra_args if each.name == "disable-admission-plugins")
+    is_enabled = not any("PodSecurity" in each.value.split(",") for each in flags)
+    plugins = admission_config(spec).get("plugins") or ()
+    plugin: Mapping[str, Any] = next((each for each in plugins if each.get("name") == "PodSecurity"), {})
+    if "admission-control-config-file" in _flag_names(spec.api_server) or plugin.get("path"):
+        return PodSecurity(is_enabled, is_known=False)
+    configuration = plugin.get("configuration") or {}
+    default = (configuration.get("defaults") or {}).get("enforce") or "privileged"
+    exempt = (configuration.get("exemptions") or {}).get("namespaces") or ()
+    return PodSecurity(is_enabled, default=default, exempt=tuple(exempt))
 
 
 def kubelet_fields(spec: ClusterSpec) -> dict[str, Any]:

@@ -9,7 +9,7 @@ from types import MappingProxyType
 from kubeboot import render
 from kubeboot.artifacts.api import Catalog, Source
 from kubeboot.components.backup import key_copy
-from kubeboot.components.cluster import addons, cluster_description, cluster_info
+from kubeboot.components.cluster import addons, cluster_description, cluster_info, grant_limits
 from kubeboot.components.control_plane import control_plane_pods
 from kubeboot.components.credentials import (
     admin_group,
@@ -51,9 +51,9 @@ def plan(
     """
     catalog = source.catalog()
     addon_steps = enabled_addons.steps(spec, catalog, addons.IN_KUBE_SYSTEM)
+    records = {step.id for step in addon_steps if step.id.endswith("/record")}
     if spec.artifacts.is_offline:
         # Waiting machines join as soon as the token exists, and import the images of the recorded addons.
-        records = {step.id for step in addon_steps if step.id.endswith("/record")}
         token_steps = tuple(dataclasses.replace(step, after=step.after | records) for step in token_steps)
     steps = (
         *every_machine.steps(spec, node, source),
@@ -64,6 +64,7 @@ def plan(
         *addons.steps(spec, node, catalog),
         *addon_steps,
         *_cluster_info(spec, node),
+        grant_limits.step(spec, (f"cluster/namespace-{name}" for name in cluster_info.NAMESPACES), records),
         *node_registration.steps(spec, node),
         *token_steps,
         *user_data_protection.node_steps(spec, node, step_order.ids(token_steps)),

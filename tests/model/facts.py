@@ -90,6 +90,12 @@ def access(person: str) -> Fact:
     return Fact(f"{person} has access", Home.DATA, _in_data(is_bound), protection=Protection(False, person))
 
 
+def _enforces_baseline(store: Store) -> bool:
+    labels = store.get("namespaces", "default")["metadata"].get("labels", {})
+    return bool(labels.get("pod-security.kubernetes.io/enforce") == "baseline")
+
+
+BASELINE_IN_DEFAULT = Fact("the namespace default enforces baseline", Home.DATA, _in_data(_enforces_baseline))
 LOCAL_PATH = exists("storageclasses", "local-path")
 
 # --- versions and keys ---

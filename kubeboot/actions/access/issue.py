@@ -15,8 +15,9 @@ from urllib.parse import urlsplit
 
 from kubeboot import errors, render, unknown
 from kubeboot.actions.access import signing
+from kubeboot.components.cluster import grant_limits
 from kubeboot.components.rotation import rotation_steps
-from kubeboot.config import syntax
+from kubeboot.config import security, syntax
 from kubeboot.engine.values import Secret
 from kubeboot.kube.bootstrap import bootstrap_tokens, rbac
 from kubeboot.kube.clients import client
@@ -27,6 +28,7 @@ from kubeboot.kube.objects.personal_access import Grant, Holder
 from kubeboot.kube.records.rotation_record import Rotation
 from kubeboot.pki import build, kubeconfig, pem, profiles
 from kubeboot.pki.kubeconfig import Kubeconfig
+from kubeboot.steps.objects import repeat_on_conflict
 
 Warn = Callable[[str], None]
 
@@ -69,6 +71,9 @@ class Draft:
     algorithm: str
     signer: build.KeyPair | None
     """The CA, if the user has provided its key."""
+    pod_security: security.PodSecurity
+    unlabelled: grant_limits.Unlabelled | None
+    """The namespace, if it must first get Pod Security's label."""
 
 
 def prepare(api: Client, request: Request, server: str, tls_server_name: str, warn: Warn) -> Draft:
@@ -76,6 +81,8 @@ def prepare(api: Client, request: Request, server: str, tls_server_name: str, wa
     spec = cluster.cluster_spec(api)
     holder = Holder(request.name, secrets.token_hex(4))
     grant = personal_access.new_grant(holder, _find_role_kind(api, request), request.role, request.namespace)
+    pod_security = security.pod_security(spec)
+    unlabelled = _require_limits(api, pod_security, grant)
     api.dry_run(grant.binding)
     # During a rotation, the administrator's own kubeconfig may still have only the old CA.
     authority = bootstrap_tokens.read_published(api).authority
@@ -83,7 +90,32 @@ def prepare(api: Client, request: Request, server: str, tls_server_name: str, wa
     config = Kubeconfig(spec.cluster_name, server, authority, request.name, tls_server_name=tls_server_name)
     for warning in _warnings(api, config):
         warn(warning)
-    return Draft(grant, config, request.ttl, spec.certificates.algorithm, signer)
+    return Draft(grant, config, request.ttl, spec.certificates.algorithm, signer, pod_security, unlabelled)
+
+
+def _require_limits(
+    api: ApiView, pod_security: security.PodSecurity, grant: Grant
+) -> grant_limits.Unlabelled | None:
+    found = grant_limits.assess(api, pod_security, grant)
+    if isinstance(found, grant_limits.Refusal):
+        raise errors.ConfigInvalid(
+            f"{grant.rights} could make {grant.holder.name} root on a machine, because {found.why}; "
+            "no access was granted",
+            hint=found.hint,
+            reason="KB_ACCESS",
+        )
+    return found
+
+
+def _limit(api: Client, draft: Draft) -> None:
+    """Label the namespace, and check the result. It may have changed while the certificate was signed."""
+
+    def label() -> None:
+        if unlabelled := _require_limits(api, draft.pod_security, draft.grant):
+            unlabelled.label(api)
+            _require_limits(api, draft.pod_security, draft.grant)
+
+    repeat_on_conflict(label)
 
 
 def _find_role_kind(api: ApiView, request: Request) -> str:
@@ -142,6 +174,7 @@ def issue(api: Client, draft: Draft, warn: Warn) -> tuple[Grant, Secret[str]]:
     document = render.load(kubeconfig.encode(config))
     if draft.grant.namespace:
         document["contexts"][0]["context"]["namespace"] = draft.grant.namespace
+    _limit(api, draft)
     return personal_access.create(api, draft.grant, certificate), Secret(render.dump(document))
 
 

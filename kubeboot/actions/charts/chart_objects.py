@@ -9,7 +9,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from kubeboot.actions.charts import helm
-from kubeboot.actions.charts.chart_privileges import needs_machine
 from kubeboot.actions.charts.other_addons import OtherAddons
 from kubeboot.components.optional_addons import objects
 from kubeboot.components.optional_addons.dependencies import CRD, Kind, defined_kinds
@@ -17,12 +16,13 @@ from kubeboot.config import kubernetes_yaml
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients import built_in_kinds
 from kubeboot.kube.clients.api import Object
+from kubeboot.kube.objects.pod_security import ENFORCE, needs_machine
 from kubeboot.kube.records.addon_records import ObjectKey
 
 _HOOK = "helm.sh/hook"
 _INSTALL_HOOKS = frozenset(("crd-install", "pre-install", "post-install"))
 _TEST_HOOKS = frozenset(("test", "test-success", "test-failure"))
-_PRIVILEGED = {"pod-security.kubernetes.io/enforce": "privileged"}
+_PRIVILEGED = {ENFORCE: "privileged"}
 _CLUSTER_SCOPED = frozenset(
     ("ClusterIssuer", "ClusterPolicy", "ClusterSecretStore", "GatewayClass", "VolumeSnapshotClass")
 )

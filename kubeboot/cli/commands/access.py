@@ -84,9 +84,12 @@ def issue(ctx: click.Context, /, **params: Any) -> int:  # noqa: ANN401 - click'
     if params["dry_run"]:
         lifetime = f"valid for up to {syntax.format_duration(request.ttl)}"
         change = f"issue a kubeconfig for {name} at {server}, {lifetime}, with {draft.grant.rights}"
-        return command_output.print_preview(runtime, [change])
+        labels = [draft.unlabelled.change] if draft.unlabelled else []
+        return command_output.print_preview(runtime, [*labels, change])
     runtime.console.prepare_for_secret()
     grant, config = issuing.issue(api, draft, warn)
+    if draft.unlabelled:
+        runtime.say(f"the namespace {draft.unlabelled.name} now enforces Pod Security's baseline")
     runtime.say(f"{grant.holder.id} has {grant.rights} until {_expiry(grant)}")
     data = {**_data(grant), "server": server, "warnings": warnings, "kubeconfig": config.reveal()}
     if runtime.settings.json:

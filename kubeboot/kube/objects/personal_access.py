@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
+import functools
 import re
 from collections.abc import Collection, Iterator, Sequence
 from typing import Literal
 
 from cryptography import x509
 
+from kubeboot.host import batch_reads
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients.api import Api, ApiView, Object, describe_object
 from kubeboot.kube.objects.names import shortened
@@ -119,12 +121,12 @@ def create(api: Api, grant: Grant, certificate: bytes) -> Grant:
 
 def list_all(api: ApiView) -> tuple[Grant, ...]:
     """Return all grants, whoever created the binding. For each holder, kubeboot's own comes first."""
-    grants = [
-        grant
-        for kind in ("ClusterRoleBinding", "RoleBinding")
-        for found in api.list(rbac.API_VERSION, kind, keep=lambda binding: tuple(_grants(binding)))
-        for grant in found
-    ]
+
+    def read(kind: str) -> Sequence[tuple[Grant, ...]]:
+        return api.list(rbac.API_VERSION, kind, keep=lambda binding: tuple(_grants(binding)))
+
+    lists = (functools.partial(read, kind) for kind in ("ClusterRoleBinding", "RoleBinding"))
+    grants = [grant for each in batch_reads.read_together(lists) for found in each for grant in found]
     chains = {
         grant.holder: parse_certificates(text)
         for grant in grants

@@ -31,15 +31,16 @@ def toggle(op: Operator, cluster: Cluster, setting: facts.Setting) -> None:
 def grant(op: Operator, cluster: Cluster) -> tuple[str, facts.Fact]:
     """Issue a kubeconfig or a token. Return the command that withdraws it, and its fact."""
     name = f"id{len(op.log):04}"
-    issue = f"access issue {name} --role edit"
+    issue, editor = f"access issue {name} --role", "edit --namespace default"
     line, withdrawal, fact = op.pick(
         (
-            (issue, "access revoke", facts.access(name)),
-            (f"{issue} --namespace default", "access revoke", facts.access(name)),
+            (f"{issue} view", "access revoke", facts.access(name)),
+            (f"{issue} {editor}", "access revoke", facts.access(name)),
             (f"token create {name}.0123456789abcdef --ttl 0", "token delete", facts.token(name)),
         )
     )
-    op.anywhere(line, cluster, wants={fact: True})
+    label = {facts.BASELINE_IN_DEFAULT: True} if line.endswith(editor) else {}
+    op.anywhere(line, cluster, wants={fact: True, **label})
     return f"{withdrawal} {name}", fact
 
 
