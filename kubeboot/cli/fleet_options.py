@@ -35,7 +35,8 @@ login_options = cli_options.combine(
     click.option("--accept-new-host-keys", is_flag=True,
                  help="show the fingerprints of unknown host keys, and trust them from now on"),
     click.option("-K", "--ask-sudo-password", is_flag=True,
-                 help="ask for sudo's password, or read it from a line of stdin"),
+                 help="ask for sudo's password, or read it from a line of stdin; if the control planes "
+                      "have their own, give the workers' first"),
     click.option("--ask-key-passphrase", is_flag=True,
                  help="ask for the private key's passphrase, or read it from a line of stdin"),
 )  # fmt: skip

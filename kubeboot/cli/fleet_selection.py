@@ -27,6 +27,9 @@ if TYPE_CHECKING:
     from kubeboot.fleet.access.login import LoginPrompter
     from kubeboot.host.api import HostTarget
 
+_ONLY_SERVERS = ("create", "kubeconfig")
+"""The commands that log in to no worker: `backup create` and `kubeconfig`."""
+
 
 @dataclasses.dataclass(frozen=True)
 class Fleet:
@@ -65,6 +68,8 @@ def select(ctx: click.Context, only: Callable[[Inventory], Sequence[Machine]] | 
     options = options_for(ctx, inventory, loaded)
     resolver.verify_lists(inventory, is_new=only is not None and Trait.CREATES in resolver.traits)
     if only is None:
+        if not (options.limit or ctx.command.name in _ONLY_SERVERS):
+            prompter.expect(inventory.machines)
         resolver.verify_inventory(inventory)
     elif machines := only(inventory):
         resolver.verify_machines(machines)

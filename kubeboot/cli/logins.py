@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from kubeboot.inventory.model import Machine
 
 _SECRETS = {
-    "ask_sudo_password": ("sudo_password", "the password for sudo"),
+    "ask_sudo_password": ("sudo_password", "the password for sudo on the workers, or on all machines"),
     "ask_key_passphrase": ("passphrase", "the private key's passphrase"),
 }
 """The parameter and the prompt of each option, in the order in which they are read from standard input."""
@@ -36,7 +36,7 @@ def create_prompter(ctx: click.Context) -> LoginPrompter:
     if "-" in params["config"] and any(params.get(option) for option in _SECRETS):
         raise errors.UsageProblem("standard input can be read only once, and --config already reads it")
     answers = {
-        name: _ask_secret(runtime, question)
+        name: _ask_secret(runtime, question) or None
         for option, (name, question) in _SECRETS.items()
         if params.get(option)
     }
@@ -44,7 +44,9 @@ def create_prompter(ctx: click.Context) -> LoginPrompter:
         _known_hosts(runtime),
         _HostKeyPrompt(runtime, bool(params.get("accept_new_host_keys"))),
         lambda question: _ask_secret(runtime, question) or None if prompt.is_interactive(runtime) else None,
-        **answers,
+        answers.get("passphrase"),
+        answers.get("sudo_password"),
+        read_server_password=lambda: _read_server_password(runtime) if "sudo_password" in answers else None,
         on_connected=lambda machine, facts: _note_machine(runtime, machine, facts),
     )
 
@@ -94,25 +96,36 @@ class _HostKeyPrompt:
 
 def _ask_secret(runtime: Runtime, question: str) -> str:
     """Read a secret from the terminal without echo, or from a line of standard input."""
-    is_interactive = prompt.is_interactive(runtime)
-    if is_interactive:
+    secret: str | None
+    if prompt.is_interactive(runtime):
         secret = prompt.ask_hidden(runtime, question)
     else:
         with runtime.pause_output():
-            secret = _read_line(question) if sys.stdin is not None else ""
-    if not secret and not is_interactive:
+            secret = _read_line(question)
+    if secret is None:
         raise errors.UsageProblem(f"standard input has no line left for {question}")
     runtime.redactor.add_secret(secret)
     return secret
 
 
-def _read_line(question: str) -> str:
-    """Read byte by byte, because what follows the line belongs to the command of `kubeboot ssh`."""
+def _read_server_password(runtime: Runtime) -> str | None:
+    """Return the next line of a pipe or a file. At a terminal, the question names the machine instead."""
+    if sys.stdin is None or sys.stdin.isatty():
+        return None
+    secret = _read_line("the control planes' password for sudo")
+    runtime.redactor.add_secret(secret or "")
+    return secret or None
+
+
+def _read_line(question: str) -> str | None:
+    """Return None at the end. Read byte by byte: the rest belongs to the command of `kubeboot ssh`."""
+    if sys.stdin is None:
+        return None
     stream, line = cast(io.BufferedReader, sys.stdin.buffer), b""
     while (byte := stream.read1(1)) not in (b"", b"\n"):
         line += byte
     try:
-        return user_files.decode(line).rstrip("\r")
+        return user_files.decode(line).rstrip("\r") if line or byte else None
     except user_files.NotText:  # A line of UTF-16 does not end at the byte of a newline.
         hint = "convert the input with `iconv -f ENCODING -t UTF-8`"
         raise errors.UsageProblem(

@@ -10,7 +10,7 @@ import pytest
 from kubeboot.components.kubelet.serving import PORT
 from kubeboot.components.network import packet_rules, policy_labels
 from kubeboot.pki import build, pem, profiles
-from tests.e2e.support import bare, benchmark, oidc, policy_gap, shop
+from tests.e2e.support import bare, benchmark, editors, oidc, policy_gap, shop
 from tests.e2e.support.benchmark import PKI
 from tests.e2e.support.harness import (
     TOP,
@@ -96,6 +96,10 @@ def test_a_personal_kubeconfig_has_its_role_until_it_is_revoked(cp: Machine) -> 
     assert f"{name} have lost their access" in preview.out
     refused = cp.run("kubeboot", "access", "issue", "system:admin", "--role", "view", check=False)
     assert refused.code == 2 and "reserved" in refused.err
+
+
+def test_an_editor_is_refused_a_pod_that_mounts_the_host(cp: Machine) -> None:
+    editors.require_confined(cp)
 
 
 @pytest.fixture(scope="module")

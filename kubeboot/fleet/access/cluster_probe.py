@@ -50,6 +50,7 @@ def probing(
     on_found: Callable[[Found], None] = lambda cluster: None,
 ) -> Iterator[Survey]:
     """Raise Occupied if a machine is not in the named cluster. The logins last until the block ends."""
+    prompter.expect(machines)
     with Connector(lambda event: None, prompter, takes_over=False) as connector:
         readings = [connector.connect_and_read(machine, _read) for machine in machines]
         meanwhile()

@@ -17,7 +17,7 @@ from kubeboot.config.node import Role
 from kubeboot.engine.events import CONNECTING, Emit, HostStage
 from kubeboot.fleet.access import discovered
 from kubeboot.fleet.access.connected import ConnectedMachine
-from kubeboot.fleet.access.login import LoginPrompter, OpenHost, open_host
+from kubeboot.fleet.access.login import MAX_PROMPTS, LoginPrompter, OpenHost, open_host
 from kubeboot.host.api import HostTarget, HostView
 from kubeboot.host.ssh import tunnels
 from kubeboot.host.ssh.host import SshHost
@@ -30,8 +30,6 @@ LOGINS_PER_JUMP_HOST = 4
 """Concurrent logins through one jump host, whose sshd refuses more than ten (MaxStartups)."""
 EARLY_CONNECTIONS = 16
 """The number of machines to connect to early. The others wait until the cluster has been discovered."""
-MAX_PROMPTS = 8
-"""Questions to the user about one machine; each answer may lead to the next jump host."""
 GRACE = 1.0
 """Seconds to wait for the other control planes after the first one, even if the cluster is known by then."""
 DISCOVERY_ROLES: tuple[Role, ...] = ("control_plane", "etcd")
@@ -110,9 +108,10 @@ class Connector(contextlib.AbstractContextManager["Connector"]):
 
     def connect_all(self, machines: Iterable[Machine]) -> ConnectResult:
         """Connect to all given machines in parallel."""
-        reached, lost = map_parallel(
-            {machine.name: machine for machine in machines}, self.connect, MAX_CONNECTIONS
-        )
+        by_name = {machine.name: machine for machine in machines}
+        if isinstance(self.opener, LoginPrompter):
+            self.opener.expect(by_name.values())
+        reached, lost = map_parallel(by_name, self.connect, MAX_CONNECTIONS)
         return ConnectResult(tuple(reached.values()), lost)
 
     def verified_keys(self) -> dict[str, tuple[str, ...]]:
@@ -127,7 +126,7 @@ class Connector(contextlib.AbstractContextManager["Connector"]):
     def _connect(self, machine: Machine) -> ConnectedMachine:
         connected = self._connect_with_prompts(machine)
         if isinstance(self.opener, LoginPrompter):
-            self.opener.on_connected(machine, connected.facts)
+            self.opener.note_login(connected)
         prepared = self._latest[machine.name] = self._prepare(connected)
         return prepared
 
@@ -145,7 +144,9 @@ class Connector(contextlib.AbstractContextManager["Connector"]):
             except errors.KubebootError as error:
                 if retries.is_brief():  # The login has used up a part of the command's one deadline.
                     retries.record_silence(machine.name, begun)
-                if not (isinstance(self.opener, LoginPrompter) and self.opener.ask_about(error)):
+                if not (
+                    isinstance(self.opener, LoginPrompter) and self.opener.ask_about(error, machine, host)
+                ):
                     raise
                 disconnect(host)
         return self._log_in(machine, self._open(machine))

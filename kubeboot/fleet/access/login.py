@@ -5,11 +5,13 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 
 from kubeboot import errors, system, timeouts
+from kubeboot.fleet.access import sudo_passwords
 from kubeboot.fleet.access.connected import ConnectedMachine
+from kubeboot.fleet.access.discovered import OnProbation
 from kubeboot.host.api import HostTarget
 from kubeboot.host.local import LocalHost
 from kubeboot.host.model import Facts
@@ -21,18 +23,21 @@ from kubeboot.host.ssh.login import Deadlines, Login
 from kubeboot.inventory.model import Machine
 
 _SSH_CONFIG_FILES = ("~/.ssh/config", "/etc/ssh/ssh_config")
+MAX_PROMPTS = 8
+"""Questions to the user about one machine; each answer may lead to the next jump host."""
 
 OpenHost = Callable[[Machine], HostTarget]
 
 
 @dataclasses.dataclass(frozen=True)
 class LoginSettings:
-    """Settings for the logins to all machines of a run."""
+    """Settings for the logins of a run."""
 
     known_hosts: tuple[Path, ...] = ()
     """kubeboot's own known-hosts files. New keys are written to the last one."""
     passphrase: str | None = dataclasses.field(default=None, repr=False)
     sudo_password: str | None = dataclasses.field(default=None, repr=False)
+    """The password for one machine, which overrides that of the inventory."""
     stored_host_keys: Mapping[str, tuple[str, ...]] = dataclasses.field(default_factory=dict)
     """Host keys that the cluster stores, by host name."""
     entry_hosts: host_keys.EntryHosts = dataclasses.field(default_factory=host_keys.EntryHosts)
@@ -57,7 +62,7 @@ def _login(machine: Machine, settings: LoginSettings = DEFAULTS) -> Login:
         config_file=str(Path(config_file).expanduser()) if config_file else None,
         password=access.password,
         passphrase=settings.passphrase,
-        sudo_password=_sudo_password(machine) or settings.sudo_password,
+        sudo_password=settings.sudo_password or _sudo_password(machine),
         become_method=access.become_method,
         become_exe=access.become_exe,
         jump_key_file=_if_exists(access.jump_key_file),
@@ -109,12 +114,23 @@ def _sudo_password(machine: Machine) -> str | None:
         ) from None
 
 
+def _password_of(host: HostTarget) -> str | None:
+    return host.connection.login.sudo_password if isinstance(host, SshHost) else None
+
+
+def _shares_password(machine: Machine) -> bool:
+    """Return whether this is a worker that would use the password of all workers."""
+    access = machine.access
+    is_apart = isinstance(machine, OnProbation) or access.local or access.sudo_password is not None
+    return machine.roles == {"worker"} and not is_apart
+
+
 class LoginPrompter:
     """Opens machines, and asks the user about unknown host keys, locked keys and sudo's password.
 
-    Each question is asked once for all machines, and passwords are kept in memory only. Once a question
-    goes unanswered, no more are asked, and the machines fail with their own errors. Safe to use from several
-    threads.
+    Passwords are kept in memory only, and `sudo_passwords` decides who gets sudo's. Other questions are asked
+    once for all machines. Once one of those goes unanswered, no more are asked, and the machines fail with
+    their own errors. Safe to use from several threads.
     """
 
     def __init__(
@@ -125,23 +141,40 @@ class LoginPrompter:
         passphrase: str | None = None,
         sudo_password: str | None = None,
         on_connected: Callable[[Machine, Facts], None] = lambda machine, facts: None,
+        read_server_password: Callable[[], str | None] = lambda: None,
     ) -> None:
         """`ask_host_key` is given the key and the file for it; `ask_secret` asks for a named password.
 
-        `on_connected` gets each machine and its facts after the login.
+        `sudo_password` is that of the workers, and `read_server_password` returns one for the servers that
+        refuse it. `on_connected` gets each machine and its facts after the login.
         """
-        self.on_connected = on_connected
+        self._on_connected = on_connected
         self.started: dict[Machine, Callable[[], ConnectedMachine]] = {}
         """Logins that have begun already. The next `Connector` that needs one takes it over."""
         self._ask_host_key, self._ask_secret = ask_host_key, ask_secret
-        self._settings = LoginSettings((known_hosts,), passphrase, sudo_password)
+        self._settings = LoginSettings((known_hosts,), passphrase)
+        self._sudo = sudo_passwords.SudoPasswords(sudo_password, read_server_password)
+        self._worker: Machine | None = None
+        self._has_tried_worker, self._worker_lock = sudo_password is not None, threading.Lock()
         self._trusted: set[str] = set()
         self._may_ask = True
         self._lock = threading.Lock()
 
     def __call__(self, machine: Machine) -> HostTarget:
         """Return a host object for the machine, which is not connected yet."""
-        return open_host(machine, self._settings)
+        with self._lock:
+            password = self._sudo.choose(machine)
+        return open_host(machine, dataclasses.replace(self._settings, sudo_password=password))
+
+    def expect(self, machines: Iterable[Machine]) -> None:
+        """Announce logins. A worker among them is then asked about first, since its password may suit all."""
+        self._worker = self._worker or next(filter(_shares_password, machines), None)
+
+    def note_login(self, machine: ConnectedMachine) -> None:
+        """Record that a login has succeeded."""
+        with self._lock:
+            self._sudo.note_login(machine.entry, _password_of(machine.host))
+        self._on_connected(machine.entry, machine.facts)
 
     def save_host_keys_in(self, known_hosts: Path) -> None:
         """Write new host keys to this file from now on; those in earlier files stay known."""
@@ -162,16 +195,44 @@ class LoginPrompter:
         """Trust these host keys too, by host name, for machines that no known-hosts file has."""
         self._settings = dataclasses.replace(self._settings, stored_host_keys=keys)
 
-    def ask_about(self, error: errors.KubebootError) -> bool:
+    def ask_about(self, error: errors.KubebootError, machine: Machine, host: HostTarget) -> bool:
         """Ask the user about a failed login, and return whether it should be retried."""
+        if isinstance(error, SudoPasswordNeeded) and sudo_passwords.is_trusted(machine):
+            self._try_worker()
         with self._lock:
             if isinstance(error, UnknownHostKey):
                 return self._trust_host_key(error)
             if isinstance(error, EncryptedKey) and not error.refused:
                 return self._get_passphrase(error.file)
-            if isinstance(error, SudoPasswordNeeded) and not error.refused:
-                return self._get_sudo_password(error.user)
+            if isinstance(error, SudoPasswordNeeded):
+                error.hint = sudo_passwords.special_hint(machine) or error.hint
+                ask = self._ask_secret if self._may_ask else lambda _: None
+                return self._sudo.replace(machine, error.user, _password_of(host), ask)
             return False
+
+    def _try_worker(self) -> None:
+        """Find the workers' password, if they need one. The worker's own login reports any failure."""
+        with self._worker_lock:
+            worker = self._worker
+            if worker is None or self._has_tried_worker:
+                return
+            self._has_tried_worker = True
+            for _ in range(MAX_PROMPTS):
+                if self._has_finished(worker):
+                    return
+
+    def _has_finished(self, worker: Machine) -> bool:
+        host = self(worker)
+        try:
+            host.stat("/")
+        except errors.KubebootError as error:
+            return not self.ask_about(error, worker, host)
+        finally:
+            if isinstance(host, SshHost):
+                host.close()
+        with self._lock:
+            self._sudo.note_login(worker, _password_of(host))
+        return True
 
     def _trust_host_key(self, error: UnknownHostKey) -> bool:
         """Ask about a host key only once, even if several machines fail on the key of one jump host."""
@@ -189,12 +250,6 @@ class LoginPrompter:
             passphrase = self._ask(f"the passphrase of {file}")
             self._settings = dataclasses.replace(self._settings, passphrase=passphrase)
         return self._settings.passphrase is not None
-
-    def _get_sudo_password(self, user: str) -> bool:
-        if self._settings.sudo_password is None:
-            password = self._ask(f"the password of {user} for sudo")
-            self._settings = dataclasses.replace(self._settings, sudo_password=password)
-        return self._settings.sudo_password is not None
 
     def _ask(self, name: str) -> str | None:
         secret = self._ask_secret(name) if self._may_ask else None

@@ -8,9 +8,8 @@ from typing import BinaryIO
 
 from kubeboot import errors
 from kubeboot.fleet.access import discovered
-from kubeboot.fleet.access.connect import MAX_PROMPTS
 from kubeboot.fleet.access.connected import ConnectedMachine
-from kubeboot.fleet.access.login import LoginPrompter
+from kubeboot.fleet.access.login import MAX_PROMPTS, LoginPrompter
 from kubeboot.host.ssh.connection import Connection
 from kubeboot.host.ssh.host import SshHost
 from kubeboot.host.ssh.interactive import terminal
@@ -55,7 +54,7 @@ def connect(machine: Machine, prompter: LoginPrompter, *, root: bool) -> Iterato
                 elif root:
                     host.stat("/")
             except errors.KubebootError as error:
-                if attempts_left and prompter.ask_about(error):
+                if attempts_left and prompter.ask_about(error, machine, host):
                     continue
                 raise
             yield connection

@@ -226,10 +226,16 @@ def locked_key(name: str, file: str, *, refused: bool) -> EncryptedKey:
 def sudo_password(name: str, user: str, message: str, *, refused: bool) -> SudoPasswordNeeded:
     """Return the error for a missing or wrong password. `message` is that of sudo."""
     problem = f"sudo refuses the password of {user}" if refused else f"sudo needs the password of {user}"
+    remedy = (
+        "at a terminal; or give --ask-sudo-password the workers' password on one line, and the control "
+        "planes' on the next"
+        if refused
+        else "with --ask-sudo-password"
+    )
     error = SudoPasswordNeeded(
         f"{name}: {problem}: {message}",
-        hint="run the same command with --ask-sudo-password, or set ansible_become_password for this "
-        f"machine, or let {user} run sudo without a password (NOPASSWD)",
+        hint=f"run the same command {remedy}, or set ansible_become_password for this machine, "
+        f"or let {user} run sudo without a password (NOPASSWD)",
         host=name,
     )
     error.user, error.refused = user, refused
