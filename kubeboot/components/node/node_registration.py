@@ -13,7 +13,7 @@ from kubeboot.components.network import (
     pod_network,
     providers,
 )
-from kubeboot.components.optional_addons import controllers
+from kubeboot.components.optional_addons import controllers, volume_directories
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Later, Ok, Step, StepRef, Target, View
@@ -219,6 +219,7 @@ def steps(
         _wait_until_ready(spec, node),
         *providers.of(spec).node_steps(node),
         *coredns_resolver.steps(spec, node),
+        *volume_directories.steps(spec, node),
     )
 
 
@@ -239,6 +240,7 @@ def worker_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         _wait_until_ready(spec, node),
         *providers.of(spec).node_steps(node),
         *coredns_resolver.steps(spec, node),
+        *volume_directories.steps(spec, node),
     )
 
 
