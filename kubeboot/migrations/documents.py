@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from typing import Any
 
-from kubeboot.config.addon_stores import RESTRICTED, STORES
+from kubeboot.config.addon_stores import RESTRICTED
+from kubeboot.config.network_traits import Traits
 
 _UNSTORED_SETTINGS: Mapping[str, Any] = {
     "profile": "kubeadm",
@@ -41,10 +42,13 @@ def cluster_file(document: Mapping[str, Any]) -> tuple[dict[str, Any], str]:
     return {name: value for name, value in document.items() if name != _STATE}, state or ""
 
 
-def addon_options(name: str, options: Mapping[str, Any], kinds: Collection[str]) -> Mapping[str, Any]:
-    """Keep a store open that has no NetworkPolicy, as before version 1.4: it may have the user's clients."""
-    is_open = name in STORES and options.get("enabled") is not False and "NetworkPolicy" not in kinds
-    return {**options, RESTRICTED: False} if is_open else options
+def addon_options(options: Mapping[str, Any], traits: Traits) -> dict[str, Any]:
+    """Return a store's options without the `restricted: false` that version 1.4 added by itself.
+
+    It did so on every pod network for which it had no policy, and the user could choose nothing else there.
+    """
+    is_chosen = traits.policies_match_machines
+    return {name: value for name, value in options.items() if is_chosen or name != RESTRICTED}
 
 
 def log(text: str) -> str:

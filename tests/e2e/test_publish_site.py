@@ -17,7 +17,7 @@ from urllib.parse import quote
 import pytest
 from lablib import build, lock
 
-from tests.e2e.support import acme_server, addons, bare, gateway, gateway_suite, worker_rights
+from tests.e2e.support import acme_server, addons, bare, cluster_issuer, gateway, gateway_suite, worker_rights
 from tests.e2e.support.addons import free_addresses, opened, opening, panels
 from tests.e2e.support.browser import tab, visit
 from tests.e2e.support.gateway import GRPC, HOSTS, ROUTES, SHOP, answers, await_greeting
@@ -35,7 +35,7 @@ NAT_ADDRESS = "10.0.2.15"
 COMMANDS = """\
 sudo kubeboot init --single
 sudo kubeboot addon enable gateway           # prints the address, like https://10.0.0.11:31234
-sudo kubeboot addon enable cert-manager
+sudo kubeboot addon enable cert-manager --set names=web.example.com
 sudo kubeboot kubeconfig > admin.conf
 kubectl --kubeconfig admin.conf apply -f - <<END
 apiVersion: apps/v1
@@ -102,6 +102,10 @@ def test_five_commands_show_the_page_in_a_browser(cp: Machine, tmp_path: Path) -
     assert WORKS in visit(url, picture, hosts=hosts, authority=authority).html
     assert WORKS not in visit(url, picture, hosts=hosts).html, "it trusts everybody"
     assert ill(cp) == []
+
+
+def test_the_issuer_signs_only_listed_names_and_no_ca(cp: Machine) -> None:
+    cluster_issuer.check_limits(cp, HOST)
 
 
 def test_every_node_of_a_hardened_cluster_serves_the_page(lab: Lab, cp: Machine) -> None:

@@ -6,13 +6,22 @@ firewalls drop traffic by default, and its kubelets remove unused images, which 
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
+from urllib.parse import quote
 
 import pytest
 
 from kubeboot import render
 from tests.e2e.support import addons, charts, component_programs, firewalls, image_collection, ip_families
-from tests.e2e.support.addon_uses import USES, await_metrics, closes_stores, gives_addresses
+from tests.e2e.support.addon_uses import (
+    USES,
+    await_metrics,
+    closes_stores,
+    finds_lines,
+    gives_addresses,
+    requires_passwords,
+)
 from tests.e2e.support.addons import free_addresses, same_objects
 from tests.e2e.support.harness import SUPPORT, Lab, Machine, await_health, eventually, ill
 from tests.e2e.support.kube import apply, configmaps, get, items, kubectl
@@ -188,6 +197,14 @@ def test_the_stores_are_closed_to_pods_of_other_namespaces(lab: Lab, cp: Machine
     closes_stores(cp, lab["worker-1"])
 
 
+def test_only_root_reaches_the_volumes_on_a_machine(lab: Lab) -> None:
+    directory = "/opt/local-path-provisioner"
+    holders = [machine for machine in lab.machines if machine.run("ls", directory, check=False).out]
+    assert holders
+    for machine in holders:
+        assert machine.run("stat", "-c", "%a %U", directory).out == "700 root\n"
+
+
 def test_only_metallbs_controller_on_the_control_plane_changes_services(cp: Machine) -> None:
     for account, code in (("controller", 0), ("speaker", 1)):
         user = f"--as=system:serviceaccount:metallb-system:{account}"
@@ -203,6 +220,25 @@ def test_verify_also_tests_a_volume(cp: Machine) -> None:
 
 def test_all_pods_start_again_after_image_garbage_collection(lab: Lab) -> None:
     image_collection.check_pods_start_again(lab)
+
+
+def test_without_enforced_policies_the_stores_require_a_password(cp: Machine) -> None:
+    cp.run("kubeboot", "init", "--network-policies=false")
+    addons.enable(cp, "victoria-metrics", "--set", "rules=[{record: own, expr: vector(1)}]")
+    requires_passwords(cp)
+    finds_lines(cp)
+    with addons.opened("monitoring", cp) as page:
+
+        def count(query: str) -> int:
+            return len(json.loads(page.get(f"/api/v1/query?query={quote(query)}"))["data"]["result"])
+
+        scraped = 'up{job=~"kube-state-metrics|own-rules"} == 1'
+        eventually("the agents and the rule", 180, lambda: (count(scraped), count("own")) == (2, 1))
+        groups = json.loads(page.get("/api/v1/rules"))["data"]["groups"]
+        assert groups and not any(rule.get("lastError") for group in groups for rule in group["rules"])
+    assert [finding for finding in ill(cp) if "victoria" in str(finding)] == []
+    cp.run("kubeboot", "init", "--network-policies=true")
+    assert "-login" not in kubectl(cp, "get", "secrets", "-A")
 
 
 def test_the_addons_are_removed_completely(cp: Machine, before: set[str]) -> None:

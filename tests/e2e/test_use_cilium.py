@@ -30,6 +30,7 @@ from tests.e2e.support import (
     worker_rights,
     workstation,
 )
+from tests.e2e.support.addon_uses import closes_stores
 from tests.e2e.support.harness import (
     TOP,
     Done,
@@ -156,6 +157,17 @@ def test_up_creates_the_cluster_from_a_bundle(lab: Lab, cp: Machine, operator: O
     for machine in lab.machines:
         assert not re.search("table ip kube-proxy|KUBE-SVC", machine.run("nft", "list", "ruleset").out)
         assert not re.search("kube-proxy|flannel", machine.run("crictl", "images").out)
+
+
+def test_a_pod_cannot_read_the_logs(lab: Lab, cp: Machine) -> None:
+    names = ("local-path", "victoria-logs")
+    for name in names:
+        addons.enable(cp, name)
+    closes_stores(cp, lab["worker-1"], ("victoria-logs",))
+    for name in reversed(names):
+        addons.disable(cp, name, "--delete-volumes")
+    for machine in lab.machines:  # Even `down` would leave these.
+        machine.run("rm", "-rf", "/opt/local-path-provisioner", "/var/lib/vlagent")
 
 
 def test_bpf_host_routing_does_not_bypass_the_block_of_the_metadata_service(

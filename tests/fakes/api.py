@@ -123,6 +123,9 @@ class FakeApi:
                 raise ApiError(f"the server could not find {path}", status=404)
             return answer
 
+    def ask_service(self, path: str, authorization: str) -> Mapping[str, Any]:
+        return self.ask(path)
+
     # --- Api ---------------------------------------------------------------------------------------------
 
     def apply(self, obj: Object) -> Object:

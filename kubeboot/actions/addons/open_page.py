@@ -22,6 +22,7 @@ from typing import Protocol
 from urllib.parse import unquote
 
 from kubeboot import errors, unknown
+from kubeboot.components.optional_addons import store_login
 from kubeboot.config import addons
 from kubeboot.config.addons import Addon
 from kubeboot.config.spec import ClusterSpec
@@ -31,6 +32,7 @@ from kubeboot.kube.clients.api import Api, ApiAccessDenied
 from kubeboot.kube.clients.client import Client
 from kubeboot.kube.clients.http import Stream
 from kubeboot.kube.records import addon_records
+from kubeboot.kube.records.addon_records import ObjectKey
 
 COOKIE = "kubeboot-open"
 ENTRANCE = "/kubeboot-open/"
@@ -65,6 +67,20 @@ class Forwarder(Protocol):
 
 
 @dataclasses.dataclass(frozen=True)
+class _WithLogin:
+    """Adds a store's current password to each request. The browser never learns it."""
+
+    api: Client
+    secret: ObjectKey
+
+    def forward(
+        self, method: str, path: str, body: bytes | None, headers: Mapping[str, str], reader: socket.socket
+    ) -> AbstractContextManager[Stream]:
+        login = {"Authorization": store_login.authorization(self.api, self.secret)}
+        return self.api.forward_to_service(method, path, body, {**headers, **login}, reader)
+
+
+@dataclasses.dataclass(frozen=True)
 class Page:
     """An addon's web page. `path` is its path on the API server, and `root` is the Service's root path."""
 
@@ -89,9 +105,7 @@ class Page:
     @property
     def service(self) -> tuple[str, str, str]:
         """The namespace, name and port of the page's Service."""
-        parts = self.root.split("/")
-        name, _, port = parts[parts.index("services") + 1].partition(":")
-        return parts[parts.index("namespaces") + 1], name, port
+        return port_forward.service_of(self.root)
 
     @property
     def start(self) -> str:
@@ -256,9 +270,10 @@ def open_page(
     name: str, spec: ClusterSpec, api: Client, show: Callable[[str, str], None], port: int = 0
 ) -> None:
     """Serve an addon's page until interrupted. `show` receives its address and a login token."""
-    addon = _find_in_cluster(name, spec, api)
+    addon, secret = _find_in_cluster(name, spec, api)
     page, account = Page.of(addon.description.page), addon.description.login
-    server = PortServer(page, api, port) if account else PageServer(page, api, port)
+    forwarder: Forwarder = _WithLogin(api, secret) if secret else api
+    server = PortServer(page, api, port) if account else PageServer(page, forwarder, port)
     with server:
         show(server.url, _new_token(api, account) if account else "")
         with contextlib.suppress(KeyboardInterrupt):
@@ -267,24 +282,26 @@ def open_page(
 
 def preview(name: str, spec: ClusterSpec, api: Client, port: int = 0) -> tuple[str, ...]:
     """Describe what `open_page` would do, or raise the error with which it would refuse."""
-    addon = _find_in_cluster(name, spec, api)
+    addon, _ = _find_in_cluster(name, spec, api)
     serve = f"serve the page of {addon.name} on {f'port {port}' if port else 'a free port'} of 127.0.0.1"
     if account := addon.description.login:
         return (serve, f"issue a token for the ServiceAccount {account}, valid for {LOGIN_HOURS} hours")
     return (serve,)
 
 
-def _find_in_cluster(name: str, spec: ClusterSpec, api: Client) -> Addon:
-    enabled = {record.name for record in addon_records.read_all(api) if record.enabled}
+def _find_in_cluster(name: str, spec: ClusterSpec, api: Client) -> tuple[Addon, ObjectKey | None]:
+    """Return the addon, and the Secret with its password if it is a store that requires one."""
+    enabled = {record.name: record for record in addon_records.read_all(api) if record.enabled}
     addon = find_page(addons.available(addon_records.with_enabled(spec, api)), enabled, name)
+    secret = store_login.find(addon.name, enabled[addon.name].objects)
     if not addon.description.login:
-        _require_permission(api, addon.description.page)
-    return addon
+        _require_permission(api, addon.description.page, secret)
+    return addon, secret
 
 
-def _require_permission(api: Client, path: str) -> None:
+def _require_permission(api: Client, path: str, secret: ObjectKey | None) -> None:
     """Raise ApiAccessDenied if the user may not open the page. The browser shows any other problem."""
-    answer = unknown.attempt(lambda: api.ask(path))
+    answer = unknown.attempt(lambda: store_login.ask(api, path, secret))
     error = answer.error if isinstance(answer, unknown.Unknown) else None
     if isinstance(error, ApiAccessDenied) and error.is_personal:
         raise error

@@ -35,7 +35,6 @@ def plan_enable(
     machines pull them. `cri_socket`: the endpoint of this machine's external runtime.
     On a workstation, `node` is None.
     """
-    only = spec.model_copy(update={"addons": {addon.name: spec.addons[addon.name]}})
     catalog = source.catalog() if source else _NO_CATALOG
     names = {image.component: image.name for image in catalog.images}
     images: tuple[Step, ...] = ()
@@ -47,8 +46,8 @@ def plan_enable(
             images = containerd.external_image_steps(own.values(), host, source, spec, cri_socket)
         else:
             images = containerd.import_steps(own.values(), host, source)
-    applied = enabled_addons.steps(only, catalog, receivers=frozenset({node} if node else ()))
-    keys = map(ObjectKey.of, objects.load(addon, only, names))
+    applied = enabled_addons.steps(spec, catalog, receivers=frozenset({node} if node else ()), only=addon)
+    keys = map(ObjectKey.of, objects.load(addon, spec, names))
     works = (enabled_addons.works_step(addon, keys),) if wait else ()
     ready = frozenset(step.id for step in images)
     steps = tuple(

@@ -11,6 +11,7 @@ from kubeboot.actions.doctor.context import RERUN_COMMANDS, DoctorContext
 from kubeboot.components.network import flannel
 from kubeboot.components.optional_addons import handover, protections
 from kubeboot.config import addons
+from kubeboot.config.addon_stores import STORES
 from kubeboot.engine import journal
 from kubeboot.kube.clients.api import ApiAccessDenied
 from kubeboot.kube.objects.names import shortened
@@ -18,6 +19,8 @@ from kubeboot.kube.records import addon_records
 from kubeboot.preflight.model import Finding
 
 _UPDATE = RERUN_COMMANDS["init"]
+_OPEN_STORE = "the pods of all namespaces can read and write the data of {}"
+_OPEN_ISSUER = "whoever may edit a namespace can have the issuer `cluster` sign any name, or a further CA"
 
 
 def machine_lock(context: DoctorContext) -> Iterable[Finding]:
@@ -57,9 +60,11 @@ def _addons(context: DoctorContext) -> Iterator[Finding]:
         elif name == "metallb" and protections.speaker_changes_services(context.api):
             message = "every worker can change the addresses of all Services with a speaker's token"
             yield _unprotected(name, message, _UPDATE)
+        elif protections.lacks_guard(context.api, spec, name):
+            yield _unprotected(name, _OPEN_STORE.format(name) if name in STORES else _OPEN_ISSUER, _UPDATE)
     for name in (each for each in protections.open_stores(spec) if addons.is_managed(spec, each)):
         hint = f"once no other namespace needs it, run `kubeboot addon enable {name} --set restricted=true`"
-        yield _unprotected(name, f"the pods of all namespaces can read and write the data of {name}", hint)
+        yield _unprotected(name, _OPEN_STORE.format(name), hint)
 
 
 def _unprotected(subject: str, message: str, hint: str) -> Finding:

@@ -16,11 +16,13 @@ from kubeboot.components.optional_addons import (
     controllers,
     dependencies,
     helm_fields,
+    issuer_names,
     mutual_tls,
     newer_images,
     paused_webhooks,
     readable_credentials,
     removal,
+    store_login,
     unmanaged,
 )
 from kubeboot.components.optional_addons.apply import EnsureWorkload, RequireApplicable
@@ -34,7 +36,19 @@ from kubeboot.components.upgrade.held_pods import ReplaceHeldPods
 from kubeboot.config import addons
 from kubeboot.config.addons import ENABLED, Addon
 from kubeboot.config.spec import ClusterSpec
-from kubeboot.engine.step import CLUSTER, Blocked, Check, CheckOnly, Drift, Ok, Step, StepRef, Target, View
+from kubeboot.engine.step import (
+    CLUSTER,
+    Blocked,
+    Check,
+    CheckOnly,
+    Drift,
+    Ok,
+    Step,
+    StepRef,
+    Target,
+    View,
+    recast,
+)
 from kubeboot.engine.values import Values
 from kubeboot.kube.clients.api import ApiError, ApiView, Object
 from kubeboot.kube.objects import object_status
@@ -55,13 +69,15 @@ def steps(
     catalog: Catalog,
     requires: Iterable[StepRef] = (),
     receivers: frozenset[str] | None = None,
+    only: Addon | None = None,
 ) -> tuple[Step, ...]:
     """Return the steps that install the enabled addons and remove the disabled ones.
 
     `receivers`: the Nodes that get the catalog's images in this run; None means all Nodes.
+    `only`: the enabled addon to which the run is limited.
     """
-    requires = tuple(requires)
-    enabled, names = addons.enabled(spec), {image.component: image.name for image in catalog.images}
+    requires, enabled = tuple(requires), (only,) if only else addons.enabled(spec)
+    names = {image.component: image.name for image in catalog.images}
     objects = {addon.name: load(addon, spec, names) for addon in enabled}
     order = dependencies.order(objects, {addon.name: _needs(addon, spec) for addon in enabled})
     found: list[Step] = []
@@ -69,7 +85,7 @@ def steps(
         before = (*requires, *_preceding_steps(order[addon.name], objects))
         own = _steps(addon, spec, names, objects, before, receivers)
         found += _as_pod_network(own, addon, spec) if addon.name == spec.networking.traits.addon else own
-    disabled = [name for name in spec.addons if not addons.is_enabled(spec, name)]
+    disabled = [name for name in spec.addons if not (only or addons.is_enabled(spec, name))]
     for name in disabled:
         guard = unmanaged.removal_guard(spec, name, f"{GROUP}/{name}", requires)
         before = (*requires, *(step.id for step in guard))
@@ -139,9 +155,11 @@ def _steps(
         record=record,
         exact=True,
         keeps_rights=handover is not None,
+        derives_names=issuer_names.are_derived(addon.name, options),
     )
     deleted = dataclasses.replace(pruned, settle=Gone(pruned))
     found = (*guards, applicable, begin, *applied, deleted, end, *_replace_held_pods(addon, end))
+    found += issuer_names.review_steps(addon.name, options, end.id)
     return found if addons.is_managed(spec, addon.name) else _as_unmanaged(found, addon, end)
 
 
@@ -169,6 +187,7 @@ def _require_applicable(
 ) -> Step:
     objects = objects_by_addon[addon.name]
     own_kinds = dependencies.defined_kinds(objects)
+    logins = store_login.secrets_of(addon.name, map(ObjectKey.of, objects))
     of_run = [obj for each in objects_by_addon.values() for obj in each]
     return RequireApplicable(
         id=f"{GROUP}/{addon.name}/applicable",
@@ -179,7 +198,7 @@ def _require_applicable(
         can_take_back=addon.can_be_handed_over,
         objects=tuple(obj for obj in objects if not Kind.of(obj).is_among(own_kinds)),
         expected_kinds=frozenset(dependencies.defined_kinds(of_run)),
-        expected_namespaces=dependencies.defined_namespaces(of_run),
+        expected_namespaces=dependencies.defined_namespaces(of_run) | {key.namespace or "" for key in logins},
     )
 
 
@@ -200,6 +219,9 @@ def _apply_objects(
         applied = tuple(_awaiting_agents(step, addon) for step in applied)
     if not addon.own:
         applied = _with_certificates(group, tuple(map(newer_images.keep, applied)), objects)
+        applied = _with_login(addon.name, applied, objects)
+    if issuer_names.are_derived(addon.name, options):
+        applied = tuple(map(issuer_names.deriving, applied))
     return _with_handover(group, paused_webhooks.postponing(applied), handover) if handover else applied
 
 
@@ -316,6 +338,25 @@ def _with_certificates(
     return (*(_after(step, issued) if isinstance(step, EnsureWorkload) else step for step in applied), issued)
 
 
+def _with_login(name: str, applied: tuple[Step, ...], objects: tuple[Object, ...]) -> tuple[Step, ...]:
+    """Fill a store's Secrets with its password, before the workloads are applied."""
+    group, keys = f"{GROUP}/{name}", tuple(map(ObjectKey.of, objects))
+    if (own := store_login.find(name, keys)) is None:
+        return applied
+    ids, secrets = _step_ids(group, keys), store_login.secrets_of(name, keys)
+    filled = store_login.EnsurePassword(
+        id=f"{group}/password",
+        title=f"Generate the password of {name}",
+        on=CLUSTER,
+        requires=frozenset(ids[key] for key in secrets),
+        own=own,
+        copies=tuple(key for key in secrets if key != own),
+    )
+    copies = {ids[key] for key in filled.copies}
+    steps = (recast(step, store_login.EnsureCopy) if step.id in copies else step for step in applied)
+    return (*(_after(step, filled) if isinstance(step, EnsureWorkload) else step for step in steps), filled)
+
+
 def _with_handover(group: str, applied: tuple[Step, ...], handover: Handover) -> tuple[Step, ...]:
     """Apply the controllers before the other workloads, and then wait for the old pods to end."""
     workloads = [step for step in applied if isinstance(step, EnsureWorkload)]
@@ -399,6 +440,8 @@ class EnsureRecord(ApiStep):
     exact: bool = False
     keeps_rights: bool = False
     """With `exact`, the rights that old pods still need stay recorded, so that a later run deletes them."""
+    derives_names: bool = False
+    """With `exact`, the names that the issuer's policy has got from the Certificates become an option."""
 
     def _check(self, view: View) -> Check:
         live = addon_records.read(view.api, self.record.name)
@@ -422,7 +465,10 @@ class EnsureRecord(ApiStep):
         leftovers = Leftovers(api, known)
         found = ((key, api.get(*key)) for key in rights if self.keeps_rights)
         kept = [key for key, obj in found if obj is not None and leftovers.reason(obj) is None]
-        return _with_objects(self.record, kept) if kept else self.record
+        record = _with_objects(self.record, kept) if kept else self.record
+        if self.derives_names and (names := issuer_names.derive(api)):
+            return dataclasses.replace(record, options={**record.options, issuer_names.OPTION: names})
+        return record
 
     def apply(self, target: Target, values: Values) -> None:
         live = addon_records.read(target.api, self.record.name)

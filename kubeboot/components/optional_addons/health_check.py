@@ -6,13 +6,14 @@ import dataclasses
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from kubeboot.components.optional_addons import manual_rollouts
+from kubeboot import errors
+from kubeboot.components.optional_addons import manual_rollouts, store_login
 from kubeboot.components.optional_addons.handover import has_substitute
 from kubeboot.components.optional_addons.objects import WORKLOADS
 from kubeboot.config.addons import Addon, Question
 from kubeboot.engine.step import View
 from kubeboot.engine.values import Values
-from kubeboot.kube.clients.api import ApiError, ApiUnavailable, ApiView, Object
+from kubeboot.kube.clients.api import ApiError, ApiView, Object
 from kubeboot.kube.objects import object_status
 from kubeboot.kube.records.addon_records import LABEL, ObjectKey
 from kubeboot.steps import waits
@@ -25,12 +26,15 @@ class AddonWorks:
     name: str
     question: Question
     workloads: tuple[ObjectKey, ...] = ()
+    login: ObjectKey | None = None
+    """The Secret whose password the health check needs."""
 
     @classmethod
     def of(cls, addon: Addon, objects: Iterable[ObjectKey]) -> AddonWorks:
         """Return the condition for an addon with these objects."""
-        workloads = tuple(key for key in objects if key.kind in WORKLOADS)
-        return cls(addon.name, addon.description.question, workloads)
+        keys = tuple(objects)
+        workloads = tuple(key for key in keys if key.kind in WORKLOADS)
+        return cls(addon.name, addon.description.question, workloads, store_login.find(addon.name, keys))
 
     @property
     def sentence(self) -> str:
@@ -49,8 +53,8 @@ class AddonWorks:
             if (problem := _rollout_problem(api, key)) and not has_substitute(api, self.name, key):
                 return _pod_problem(api, self.name) or problem
         try:
-            answer = api.ask(self.question.path)
-        except (ApiError, ApiUnavailable) as error:  # the API server forwards the request to the addon
+            answer = store_login.ask(api, self.question.path, self.login)
+        except (ApiError, errors.Unreachable) as error:  # the API server forwards the request to the addon
             return error.message
         if _has_value(answer, self.question.expect):
             return None

@@ -9,7 +9,7 @@ from typing import Any
 
 from kubeboot import errors, render
 from kubeboot.components.network import providers
-from kubeboot.components.optional_addons import controllers
+from kubeboot.components.optional_addons import controllers, issuer_names
 from kubeboot.config import addon_stores, cron, endpoint, kubernetes_yaml, syntax, url_credentials
 from kubeboot.config.addons import MAX_TEMPLATE_BYTES, OBJECTS, Addon, image_component
 from kubeboot.config.spec import ClusterSpec
@@ -47,10 +47,13 @@ def template_values(addon: Addon, spec: ClusterSpec, images: Mapping[str, str]) 
 def _built_in_values(addon: Addon, spec: ClusterSpec) -> dict[str, Any]:
     agent = providers.of(spec).agent
     return {
+        "admitted_entities": addon_stores.admitted_entities(spec),
         "admitted_peers": functools.partial(addon_stores.admitted_peers, spec),
         "agent_interfaces": agent.interfaces if agent else (),
         "control_planes": json.dumps(controllers.NODE_SELECTOR),
         "credentials_digest": url_credentials.fingerprint,
+        "is_policy_enforced": addon_stores.is_policy_enforced(spec),
+        "name_list": issuer_names.expression,
         "script": lambda name: render.read(f"addons/{addon.name}/{name}"),
     }
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from kubeboot.config import addons, endpoint, syntax
 from kubeboot.config.addon_addresses import GATEWAY, GATEWAY_PORTS, uses_node_addresses
-from kubeboot.config.addon_stores import ALLOWED, RESTRICTED, STORES
+from kubeboot.config.addon_stores import ALLOWED, STORES
 from kubeboot.config.network_traits import TRAITS
 from kubeboot.config.problems import Problem, did_you_mean
 from kubeboot.config.spec import ClusterSpec
@@ -89,14 +89,16 @@ def _public_addresses(spec: ClusterSpec) -> Iterator[Problem]:
 def _stores(spec: ClusterSpec) -> Iterator[Problem]:
     for name in (each for each in STORES if addons.is_enabled(spec, each)):
         given = spec.addons[name]
-        if given.get(RESTRICTED) is True and not spec.networking.traits.policies_match_machines:
-            message = "needs kubeboot's flannel: with another pod network, it could cut off the API servers"
-            yield Problem(
-                ("addons", name, RESTRICTED), message, "remove it, and write your own NetworkPolicy"
-            )
         for text in map(str, given[ALLOWED] if isinstance(given.get(ALLOWED), list) else ()):
             if wrong := syntax.check_label(text):
                 yield Problem(("addons", name, ALLOWED), f"`{text}` {wrong}")
 
 
-ADDON_RULES = (_templates, _enabled, _node_addresses, _public_addresses, _stores)
+def _issuer_names(spec: ClusterSpec) -> Iterator[Problem]:
+    given = spec.addons["cert-manager"].get("names") if addons.is_enabled(spec, "cert-manager") else None
+    for name in given if isinstance(given, list) else ():
+        if not isinstance(name, str):
+            yield Problem(("addons", "cert-manager", "names"), f"`{name}` must be a string")
+
+
+ADDON_RULES = (_templates, _enabled, _node_addresses, _public_addresses, _stores, _issuer_names)

@@ -181,6 +181,10 @@ class ApiView(Protocol):
         """Return the JSON response to GET `path`, which may be a Service's proxy path."""
         ...
 
+    def ask_service(self, path: str, authorization: str) -> Mapping[str, Any]:
+        """Like `ask` for a Service's proxy path, but the Service receives this Authorization header."""
+        ...
+
 
 class WatchableApi(ApiView, Protocol):
     """Read access that can also follow changes."""
@@ -267,6 +271,9 @@ class ForwardingApi(abc.ABC):
 
     def ask(self, path: str) -> Mapping[str, Any]:
         return self.resolve().ask(path)
+
+    def ask_service(self, path: str, authorization: str) -> Mapping[str, Any]:
+        return self.resolve().ask_service(path, authorization)
 
     def apply(self, obj: Object) -> Object:
         return self.resolve().apply(obj)

@@ -123,6 +123,10 @@ class CachedApi:
         api = self._resolved()
         return self.reads.read(("ask", path), lambda: api.ask(path))
 
+    def ask_service(self, path: str, authorization: str) -> Mapping[str, Any]:
+        api = self._resolved()
+        return self.reads.read(("ask service", path), lambda: api.ask_service(path, authorization))
+
 
 class CachedEtcd:
     """Cached reads of etcd."""

@@ -224,6 +224,16 @@ class Client:
     def ask(self, path: str) -> Mapping[str, Any]:
         return self._decode(self._retry(lambda: self._send("GET", path), is_optional=True))
 
+    def ask_service(self, path: str, authorization: str) -> Mapping[str, Any]:
+        place, own_path = port_forward.resolve(self, path)
+        with port_forward.pod_session(self._session, place) as pod:
+            answer = pod.request("GET", own_path, headers={"Authorization": authorization})
+        body = http.json_object(answer.body) if answer.status == 200 else None
+        if body is None:
+            message = f"the pod {place.namespace}/{place.pod} has returned no JSON object ({answer.status})"
+            raise ApiError(message, status=answer.status)
+        return body
+
     def forward(
         self,
         method: str,
@@ -234,6 +244,18 @@ class Client:
     ) -> AbstractContextManager[http.Stream]:
         """Forward another client's request unchanged, and stream the response while `reader` is connected."""
         return self._session.stream(method, path, body, headers, FORWARD_TIMEOUT, reader)
+
+    @contextlib.contextmanager
+    def forward_to_service(
+        self, method: str, path: str, body: bytes | None, headers: Mapping[str, str], reader: socket.socket
+    ) -> Iterator[http.Stream]:
+        """Like `forward` for a Service's proxy path, but the Service also receives `Authorization`."""
+        place, own_path = port_forward.resolve(self, path)
+        with (
+            port_forward.pod_session(self._session, place) as pod,
+            pod.stream(method, own_path, body, headers, FORWARD_TIMEOUT, reader) as answer,
+        ):
+            yield answer
 
     def forward_port(self, port: PodPort, client: socket.socket) -> None:
         """Connect a client to a pod's port until either side closes the connection."""

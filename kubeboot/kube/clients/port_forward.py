@@ -5,16 +5,19 @@ Each is a WebSocket, in which the first message of each channel has the port.
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import select
 import socket
 import ssl
-from collections.abc import Callable
+import threading
+from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
 from kubeboot import errors
-from kubeboot.kube.clients.api import ApiView
-from kubeboot.kube.clients.http import Session
+from kubeboot.kube.clients.answers import response_error
+from kubeboot.kube.clients.api import ApiUnavailable, ApiView
+from kubeboot.kube.clients.http import Endpoint, Session, UpgradeRefused
 from kubeboot.kube.clients.websocket import CHUNK, Connection, headers
 from kubeboot.kube.objects.endpoint_slices import ready_endpoints
 
@@ -54,6 +57,46 @@ def find_pod(api: ApiView, namespace: str, service: str, port: str) -> PodPort:
     raise errors.Unreachable(
         f"no pod of the Service {namespace}/{service} is ready", hint=f"see `kubectl -n {namespace} get pods`"
     )
+
+
+def service_of(path: str) -> tuple[str, str, str]:
+    """Return the namespace, name and port of the Service to which an API server path proxies."""
+    parts = path.split("/")
+    name, _, port = parts[parts.index("services") + 1].partition(":")
+    return parts[parts.index("namespaces") + 1], name, port
+
+
+def resolve(api: ApiView, path: str) -> tuple[PodPort, str]:
+    """Return a pod that serves a Service's proxy path, and the path to request from it."""
+    return find_pod(api, *service_of(path)), f"/{path.partition('/proxy/')[2]}"
+
+
+@contextlib.contextmanager
+def pod_session(session: Session, place: PodPort) -> Iterator[Session]:
+    """Yield a session with a pod's HTTP server. Unlike the API server's proxy, it keeps all headers."""
+    failures: list[errors.KubebootError] = []
+
+    def relay(client: socket.socket) -> None:
+        with client, contextlib.suppress(OSError):
+            try:
+                forward(session, place, client)
+            except UpgradeRefused as refusal:
+                failures.append(response_error(session.endpoint.server, refusal.response))
+            except errors.KubebootError as error:
+                failures.append(error)
+
+    def dial(address: str, port: int, timeout: float) -> socket.socket:
+        ours, theirs = socket.socketpair()
+        threading.Thread(target=relay, args=(theirs,), daemon=True).start()
+        return ours
+
+    with contextlib.closing(Session(Endpoint(f"http://{place.pod}:{place.port}"), dial)) as pod:
+        try:
+            yield pod
+        except ApiUnavailable:
+            if failures:
+                raise failures[-1] from None
+            raise
 
 
 def forward(session: Session, place: PodPort, client: socket.socket) -> None:

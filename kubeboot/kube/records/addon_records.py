@@ -20,6 +20,7 @@ from typing import Any, NamedTuple
 
 from kubeboot import read_only, render
 from kubeboot.config import url_credentials
+from kubeboot.config.addon_stores import RESTRICTED, STORES
 from kubeboot.config.addons import ENABLED, MANAGED, Addon
 from kubeboot.config.spec import AddonTemplate, ClusterSpec
 from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
@@ -31,6 +32,7 @@ LABEL = "kubeboot.io/addon"
 _PREFIX = "kubeboot-addon-"
 _OPTIONS, _OBJECTS, _OWN = "options", "objects", "template"
 _CONTINUED_IN = "secret"
+_CONFIRMED = "open"
 _UNMANAGED = "unmanaged."
 _SECRET_KIND = re.compile("^kind: Secret$", re.MULTILINE)
 _GZIP_MAGIC = b"\x1f\x8b"
@@ -67,6 +69,8 @@ class Record:
     own: AddonTemplate | None = None
     has_secrets: bool = False
     is_managed: bool = True
+    is_unconfirmed: bool = False
+    """The options keep a store open, but the record does not say that the user has asked for that."""
 
     @property
     def enabled(self) -> bool:
@@ -80,7 +84,7 @@ class Record:
 
     def handed_over(self, objects: tuple[ObjectKey, ...]) -> Record:
         """Return the record of the addon once these objects are left to another tool."""
-        return _with_restriction(dataclasses.replace(self, objects=objects, is_managed=False))
+        return dataclasses.replace(self, objects=objects, is_managed=False)
 
     @functools.cached_property
     def _content(self) -> Mapping[str, str | bytes]:
@@ -108,6 +112,8 @@ class Record:
             public = {name: value for name, value in built_in.items() if not url_credentials.are_in(value)}
             options = render.dump(public if self.enabled else {ENABLED: False})
             content = {_OPTIONS: options, _OBJECTS: content[_OBJECTS], _CONTINUED_IN: f"{_PREFIX}{self.name}"}
+        if _is_open_store(self.name, self.options) and not self.is_unconfirmed:
+            content = {**content, _CONFIRMED: "requested"}
         if not self.is_managed:
             content = {f"{_UNMANAGED}{name}": value for name, value in content.items()}
         data = {name: text for name, text in content.items() if isinstance(text, str)}
@@ -137,7 +143,8 @@ class Record:
         name = str(config_map["metadata"]["name"]).removeprefix(_PREFIX)
         options = render.load(data.get(_OPTIONS, "")) or {}
         has_secrets = bool(data.get(_CONTINUED_IN))
-        return _with_restriction(cls(name, options, objects, own, has_secrets, _is_managed(config_map)))
+        is_unconfirmed = _is_open_store(name, options) and _CONFIRMED not in data
+        return cls(name, options, objects, own, has_secrets, _is_managed(config_map), is_unconfirmed)
 
 
 def _is_managed(config_map: Object) -> bool:
@@ -149,9 +156,8 @@ def _entries(config_map: Object, field: str) -> dict[str, str]:
     return {name.removeprefix(prefix): value for name, value in entries.items() if name.startswith(prefix)}
 
 
-def _with_restriction(record: Record) -> Record:
-    kinds = {key.kind for key in record.objects}
-    return dataclasses.replace(record, options=documents.addon_options(record.name, record.options, kinds))
+def _is_open_store(name: str, options: Mapping[str, Any]) -> bool:
+    return name in STORES and options.get(RESTRICTED) is False
 
 
 @functools.lru_cache(4)
@@ -200,7 +206,7 @@ def record_of(addon: Addon, options: Mapping[str, Any], objects: Collection[Obje
     )
     has_secrets |= url_credentials.are_in(addon.options(options))
     keys = tuple(sorted(map(ObjectKey.of, objects), key=str))
-    return _with_restriction(Record(addon.name, options, keys, addon.own, has_secrets))
+    return Record(addon.name, options, keys, addon.own, has_secrets)
 
 
 def write(api: Api, record: Record, *, had_secrets: bool = False) -> None:
@@ -273,4 +279,6 @@ def with_enabled(spec: ClusterSpec, api: ApiView) -> ClusterSpec:
     own = {record.name: record.own for record in records if record.own is not None}
     templates = spec.addon_templates.model_copy(update={"inline": own})
     options = {record.name: record.settings for record in records}
+    for name in (record.name for record in records if record.is_unconfirmed):
+        options[name] = documents.addon_options(options[name], spec.networking.traits)
     return spec.model_copy(update={"addons": options, "addon_templates": templates})

@@ -6,6 +6,10 @@ images: # The comments give the evidence for each release, as in kubeboot/artifa
   cainjector: quay.io/jetstack/cert-manager-cainjector:v1.21.3 # in use
   acmesolver: quay.io/jetstack/cert-manager-acmesolver:v1.21.3 # in use
 options:
+  names:
+    title: the names that the issuer `cluster` signs, such as www.example.com or *.example.com
+    type: list
+    default: []
   email:
     title: email address for an ACME server such as Let's Encrypt; creates the issuer `acme`
     default: ""

@@ -15,7 +15,7 @@ options:
     title: retention period of logs, such as 7d
     default: 7d
   restricted:
-    title: close the store to pods of other namespaces; needs kubeboot's flannel
+    title: close the store to pods of other namespaces, by a policy or else by a password
     type: boolean
     default: true
   allowedNamespaces:

@@ -27,7 +27,7 @@ options:
     type: list
     default: []
   restricted:
-    title: close the store to pods of other namespaces; needs kubeboot's flannel
+    title: close the store to pods of other namespaces, by a policy or else by a password
     type: boolean
     default: true
   allowedNamespaces:

@@ -10,6 +10,7 @@ import pytest
 
 from kubeboot.config import addons
 from tests.fakes.datacentre import clusters
+from tests.fakes.datacentre import earlier as earlier_clusters
 from tests.fakes.datacentre.clusters import Cluster
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
@@ -63,6 +64,11 @@ def test_a_readable_lock_is_reported() -> None:
     cluster = clusters.created("cp-1 w-1")
     cluster["w-1"].write("/run/kubeboot.lock", b"", 0o644)
     assert unprotected(cluster) == {"Unprotected-lock"}
+
+
+def test_an_issuer_without_its_policy_is_reported() -> None:
+    cluster = earlier_clusters.revived(earlier_clusters.V1_4)
+    assert "Unprotected-cert-manager" in cluster.run_on("cp-1", "doctor").text
 
 
 def test_an_open_store_is_reported_until_the_user_closes_it() -> None:

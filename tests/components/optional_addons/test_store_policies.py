@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import base64
 import ipaddress
 import random
+import re
 from typing import Any
 
 import pytest
@@ -16,14 +18,17 @@ from kubeboot.kube.objects.selectors import selects
 from kubeboot.kube.records import addon_records
 from tests.fakes import optional_addons
 from tests.fakes.api import FakeApi
+from tests.fakes.datacentre import cilium, clusters, earlier
 
 NAMESPACES = {"victoria-logs": "logging", "victoria-metrics": "monitoring"}
 OWN_NETWORK = {"networking": {"podNetwork": "none"}}
+CILIUM = {"networking": {"podNetwork": "cilium"}}
+UNENFORCED = {"networkPolicies": {"enforced": False}}
 each_store = pytest.mark.parametrize("name", NAMESPACES)
 
 
 def load(name: str, settings: dict[str, Any], **options: Any) -> tuple[Any, ...]:
-    spec = existing_cluster.from_data({**settings, "addons": {name: options}})
+    spec = existing_cluster.from_data({**settings, "addons": {**settings.get("addons", {}), name: options}})
     return objects.load(addons.shipped()[name], spec, {})
 
 
@@ -117,28 +122,131 @@ def test_a_new_store_is_closed_until_the_user_opens_it(name: str) -> None:
     assert not is_closed(api)
 
 
+def test_cilium_admits_the_machines_by_name_for_the_same_pods() -> None:
+    for name in NAMESPACES:
+        found = load(name, CILIUM, allowedNamespaces=["grafana"])
+        policy, [more] = policy_of(found), (obj for obj in found if obj["kind"] == "CiliumNetworkPolicy")
+        assert more["spec"] == {
+            "endpointSelector": policy["spec"]["podSelector"],
+            "ingress": [{"fromEntities": ["host", "remote-node", "kube-apiserver"]}],
+        }
+        assert admits(policy, "10.244.0.9", "grafana") and not admits(policy, "10.244.0.1", "shop")
+
+
+def with_cilium(**options: object) -> dict[str, Any]:
+    return {**CILIUM, "addons": {"cilium": options}}
+
+
 @each_store
-def test_the_store_of_an_earlier_version_stays_open_until_the_user_closes_it(name: str) -> None:
-    api, spec = optional_addons.a_cluster(), ClusterSpec()
-    apply_again(api, name, spec, restricted=False)
-    api.patch_merge("v1", "ConfigMap", f"kubeboot-addon-{name}", {"data": {"options": "{}\n"}}, "kube-system")
-    assert not apply_again(api, name, spec)
-    assert apply_again(api, name, spec, retention="2d") and not is_closed(api)
-    assert protections.open_stores(addon_records.with_enabled(spec, api)) == (name,)
-    assert apply_again(api, name, spec, restricted=True) and not apply_again(api, name, spec)
-    assert is_closed(api) and protections.open_stores(addon_records.with_enabled(spec, api)) == ()
+@pytest.mark.parametrize(
+    ("settings", "guard"),
+    [
+        ({}, "NetworkPolicy"),
+        (with_cilium(values={"hubble": {"enabled": True}}), "NetworkPolicy"),
+        (UNENFORCED, "Secret"),
+        (OWN_NETWORK, "Secret"),
+        (OWN_NETWORK | UNENFORCED, "Secret"),
+        (CILIUM | UNENFORCED, "Secret"),
+        (with_cilium(managed=False), "Secret"),
+        (with_cilium(values={"policyAuditMode": True}), "Secret"),
+        (with_cilium(values={"extraArgs": ["--enable-policy=never"]}), "Secret"),
+    ],
+)
+def test_a_policy_or_else_a_password_closes_every_store(name: str, settings: Any, guard: str) -> None:
+    def guards(**options: object) -> set[str]:
+        return {obj["kind"] for obj in load(name, settings, **options)} & {"NetworkPolicy", "Secret"}
+
+    assert guards() == guards(restricted=True) == {guard}
+    assert guards(restricted=False, allowedNamespaces=["grafana"]) == set()
 
 
-def test_with_another_pod_network_the_store_is_open_and_its_record_says_so() -> None:
+@each_store
+def test_with_a_password_no_program_in_the_pod_network_is_open(name: str) -> None:
+    found = load(name, OWN_NETWORK, rules=[{"alert": "A", "expr": "1"}])
+    for pod in (obj["spec"]["template"]["spec"] for obj in found if objects.is_workload(obj)):
+        for container in (
+            each for each in pod["containers"] if "args" in each and not pod.get("hostNetwork")
+        ):
+            assert re.search("-httpAuth.username=|-httpListenAddr=127|--auth-filter", str(container["args"]))
+        for container in (each for each in pod["containers"] if "/etc/login/" in str(each)):
+            [volume] = (
+                each["name"] for each in container["volumeMounts"] if each["mountPath"] == "/etc/login"
+            )
+            assert {"name": volume, "secret": {"secretName": f"{name}-login"}} in pod["volumes"]
+
+
+def logins(api: FakeApi) -> dict[str, bytes]:
+    """Return the password that each namespace has."""
+    found = (each for each in api.list("v1", "Secret") if each["metadata"]["name"].endswith("-login"))
+    return {each["metadata"]["namespace"]: base64.b64decode(each["data"]["password"]) for each in found}
+
+
+def test_exactly_the_allowed_namespaces_know_the_password() -> None:
     api, spec = optional_addons.a_cluster(), existing_cluster.from_data(OWN_NETWORK)
-    assert apply_again(api, "victoria-logs", spec) and not apply_again(api, "victoria-logs", spec)
-    assert not is_closed(api)
-    assert addon_records.with_enabled(spec, api).addons == {"victoria-logs": {"restricted": False}}
+
+    def allow(*namespaces: str) -> dict[str, bytes]:
+        apply_again(api, "victoria-logs", spec, allowedNamespaces=list(namespaces))
+        assert not apply_again(api, "victoria-logs", spec)
+        return logins(api)
+
+    first = allow("kube-system", "later", "logging")["logging"]
+    assert len(first) >= 32 and logins(api) == {"logging": first, "kube-system": first}
+    api.put({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "later"}})
+    assert allow("kube-system", "later") == dict.fromkeys(("logging", "kube-system", "later"), first)
+    second = allow("later")["logging"]
+    assert second != first and logins(api) == {"logging": second, "later": second}
+    assert optional_addons.disable(api, "victoria-logs").failures == () and logins(api) == {}
+
+
+@pytest.mark.parametrize(
+    ("settings", "recorded", "stays_open"),
+    [
+        ({}, "{}", False),
+        (UNENFORCED, "{}", False),
+        (OWN_NETWORK, "{}", False),
+        (OWN_NETWORK, "restricted: false", False),  # 1.4 wrote this by itself.
+        ({}, "restricted: false", True),
+        (UNENFORCED, "restricted: false", True),
+    ],
+)
+def test_an_earlier_store_stays_open_only_if_the_user_chose_that(
+    settings: Any, recorded: str, stays_open: bool
+) -> None:
+    api, spec, name = optional_addons.a_cluster(), existing_cluster.from_data(settings), "victoria-logs"
+    apply_again(api, name, spec, restricted=False)
+    assert not apply_again(api, name, spec) and not (is_closed(api) or logins(api))
+    data = {"options": f"{recorded}\n", "open": None}
+    api.patch_merge("v1", "ConfigMap", f"kubeboot-addon-{name}", {"data": data}, "kube-system")
+    assert protections.lacks_guard(api, addon_records.with_enabled(spec, api), name) != stays_open
+    apply_again(api, name, spec)
+    assert not apply_again(api, name, spec) and bool(is_closed(api) or logins(api)) != stays_open
+    assert protections.open_stores(addon_records.with_enabled(spec, api)) == ((name,) if stays_open else ())
+
+
+@pytest.mark.sim
+@pytest.mark.slow
+def test_up_gives_the_store_of_version_1_4_a_password_where_nothing_enforces_its_policy() -> None:
+    cluster = earlier.revived(earlier.V1_4)
+    cluster.run_on("workstation", "up --network-policies=false --config cluster.yaml").require_success()
+    assert cluster.store.get("secrets", "monitoring/victoria-metrics-login")["data"]["password"]
+    assert "-httpAuth.username" in str(cluster.store.get("deployments", "monitoring/victoria-metrics"))
+
+
+@pytest.mark.sim
+@pytest.mark.slow
+def test_a_new_cluster_with_cilium_has_closed_stores() -> None:
+    cluster = clusters.created("cp-1", **cilium.SETTINGS, addons={"local-path": {}, "victoria-logs": {}})
+    assert [each["kind"] for each in cluster.store.list("ciliumnetworkpolicies")] == ["CiliumNetworkPolicy"]
+    assert not cluster.run("addon enable victoria-logs --no-wait").require_success().changed
+    cluster.run("addon enable cilium --set managed=false").require_success()
+    assert "Unprotected-victoria-logs" in cluster.run("doctor").text
+    cluster.run("addon enable victoria-logs --no-wait").require_success()
+    assert cluster.store.get("secrets", "logging/victoria-logs-login")["data"]["password"]
 
 
 @pytest.mark.parametrize(
     ("settings", "option", "value"),
-    [(OWN_NETWORK, "restricted", True), ({}, "allowedNamespaces", ["*"]), ({}, "allowedNamespaces", [{}])],
+    [({}, "allowedNamespaces", ["*"]), ({}, "allowedNamespaces", [{}])],
 )
 def test_an_option_that_could_have_no_effect_is_refused(settings: Any, option: str, value: object) -> None:
     spec = existing_cluster.from_data(

@@ -64,11 +64,19 @@ ALLOWED: Sequence[tuple[str, str, str, str]] = (
     ("monitoring/default", "mount", "secrets:victoria-metrics-notifier", "monitoring"),
 )
 """All other rights."""
+WITH_PASSWORDS: Sequence[tuple[str, str, str, str]] = (
+    ("monitoring/kube-state-metrics", "create", "tokenreviews.authentication.k8s.io", EVERYWHERE),
+    ("monitoring/kube-state-metrics", "create", "subjectaccessreviews.authorization.k8s.io", EVERYWHERE),
+    ("monitoring/victoria-metrics", "mount", "secrets:victoria-metrics-login", "monitoring"),
+    ("logging/default", "mount", "secrets:victoria-logs-login", "logging"),
+    ("logging/vlagent", "mount", "secrets:victoria-logs-login", "logging"),
+)
+"""The further rights where no policy closes the stores."""
 
 _STORE = {"size": "1Gi", "storageClass": "fast", "retention": "1d", "restricted": False}
 OTHER_OPTIONS: dict[str, dict[str, Any]] = {
     "cert-manager": {"email": "me@example.com", "acmeServer": "https://ca.example.com",
-                     "acmeAuthority": "Y2E=", "ingressClass": "other"},
+                     "acmeAuthority": "Y2E=", "ingressClass": "other", "names": ["example.com"]},
     "gateway": {"certificates": {"example.com": "shop/web"}, "nodes": {"edge": "yes"}, "nodeAddresses": True,
                 "publicAddresses": ["192.0.2.1"]},
     "headlamp": {},
@@ -106,10 +114,10 @@ POWERS = (
 )
 
 
-def allowed() -> set[Right]:
+def allowed(rows: Sequence[tuple[str, str, str, str]] = ALLOWED) -> set[Right]:
     return {
         Right(account, verb, resource, namespace)
-        for account, verbs, resources, namespace in ALLOWED
+        for account, verbs, resources, namespace in rows
         for verb, resource in itertools.product(verbs.split(), resources.split())
     }
 
@@ -164,6 +172,11 @@ def test_the_cases_cover_every_option_and_every_source_of_pods() -> None:
 @pytest.mark.parametrize("settings", CLUSTERS, ids=["default", "hardened"])
 def test_with_the_default_options_workers_have_only_the_allowed_rights(settings: dict[str, Any]) -> None:
     assert forbidden(shipped(settings, {name: {} for name in OTHER_OPTIONS})) == []
+
+
+def test_the_stores_passwords_add_only_their_own_rights() -> None:
+    found = shipped({"networkPolicies": {"enforced": False}}, {"victoria-logs": {}, "victoria-metrics": {}})
+    assert set(forbidden(found)) == allowed(WITH_PASSWORDS)
 
 
 def test_with_all_options_workers_have_exactly_the_allowed_rights() -> None:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import base64
 import collections
 import contextlib
 import functools
 import json
 import re
 import urllib.request
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from urllib.parse import quote
 
 from tests.e2e.support.addons import enable, free_addresses, opened, panels
@@ -16,6 +17,11 @@ from tests.e2e.support.harness import Machine, eventually
 from tests.e2e.support.kube import apply, get, items, kubectl
 
 IMAGE = "docker.io/library/busybox:1.37.0"
+STORES = {
+    "victoria-logs": ("logging", 9428, "/select/logsql/query?query=*&limit=1"),
+    "victoria-metrics": ("monitoring", 8428, "/api/v1/query?query=up"),
+}
+"""The namespace and the port of each store, and a query that finds something."""
 CLAIM = """\
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -165,27 +171,71 @@ def finds_lines(cp: Machine) -> None:
     kubectl(cp, "delete", "pod,service", "web")
 
 
-def closes_stores(cp: Machine, worker: Machine) -> None:
-    """Check that both machines reach each store, but a pod only once its namespace is admitted."""
+def _fetch(cp: Machine, url: str) -> str:
+    """Return what the pod `web` receives from a URL, which is nothing for a refused request."""
+    return kubectl(cp, "exec", "web", "--", "sh", "-c", 'timeout 4 busybox wget -q -O - "$0" || true', url)
 
-    def pod_reaches(address: str, port: int) -> bool:
-        fetch = f"timeout 5 busybox wget -q -O - http://{address}:{port}/health || true"
-        return "OK" in kubectl(cp, "exec", "web", "--", "sh", "-c", fetch)
 
-    apply(cp, WEB)
+def _pod_urls(cp: Machine, name: str) -> list[str]:
+    """Return a URL with data or statistics for each of a store's pods in the pod network."""
+    paths = {
+        **{each: f"{port}{query}" for each, (_, port, query) in STORES.items()},
+        "vlagent": "9429/metrics",
+        "kube-state-metrics": "8080/metrics",
+        "own-rules": "8880/api/v1/rules",
+    }
+    pods = items(cp, "pods", "-A", f"-lkubeboot.io/addon={name},app!=node-exporter")
+    running = (pod for pod in pods if "deletionTimestamp" not in pod["metadata"])
+    return [f"http://{pod['status']['podIP']}:{paths[pod['metadata']['labels']['app']]}" for pod in running]
+
+
+def _require_closed(cp: Machine, name: str) -> str:
+    """Check that the pod `web` reads nothing from a store or its agents, and return the Service's URL."""
+    namespace, port, query = STORES[name]
+    url = f"http://{get(cp, 'service', '-n', namespace, name)['spec']['clusterIP']}:{port}{query}"
+    urls = (url, *_pod_urls(cp, name))
+    assert len(urls) >= 3 and [each for each in urls if _fetch(cp, each)] == []
+    return url
+
+
+@contextlib.contextmanager
+def _client(cp: Machine) -> Iterator[None]:
+    apply(cp, WEB.partition("---")[0])
     kubectl(cp, "wait", "--for=condition=Ready", "pod/web", "--timeout=60s")
-    for name, namespace, port in (
-        ("victoria-logs", "logging", 9428),
-        ("victoria-metrics", "monitoring", 8428),
-    ):
-        address = get(cp, "service", "-n", namespace, name)["spec"]["clusterIP"]
-        [store] = items(cp, "pods", "-n", namespace, f"-lapp={name}")
-        for machine in (cp, worker):  # One of them connects through flannel's tunnel.
-            machine.run("timeout", "5", "bash", "-c", f"exec 3<>/dev/tcp/{store['status']['podIP']}/{port}")
-        assert not pod_reaches(address, port) and not pod_reaches(store["status"]["podIP"], port)
-        enable(cp, name, "--set", "allowedNamespaces=default")
-        eventually("the store", 30, functools.partial(pod_reaches, address, port))
-    kubectl(cp, "delete", "pod,service", "web")
+    yield
+    kubectl(cp, "delete", "pod", "web")
+
+
+def closes_stores(cp: Machine, worker: Machine, names: Iterable[str] = tuple(STORES)) -> None:
+    """Check that both machines reach each store, but a pod only once its namespace is admitted."""
+    with _client(cp):
+        for name in names:
+            namespace, port, _ = STORES[name]
+            [store] = items(cp, "pods", "-n", namespace, f"-lapp={name}")
+            connect = f"exec 3<>/dev/tcp/{store['status']['podIP']}/{port}"
+            for machine in (cp, worker):  # One of them connects through the pod network's tunnel.
+                machine.run("timeout", "5", "bash", "-c", connect)
+            url = _require_closed(cp, name)
+            enable(cp, name, "--set", "allowedNamespaces=default")
+            eventually("the store", 30, functools.partial(_fetch, cp, url))
+            enable(cp, name, "--set", "allowedNamespaces=[]")
+
+
+def requires_passwords(cp: Machine) -> None:
+    """Check that a pod reads a store only with the password, and only while its namespace is allowed."""
+    with _client(cp):
+        for name in STORES:
+            enable(cp, name, "--set", "allowedNamespaces=default")
+            login = get(cp, "secret", f"{name}-login")["data"]
+            user, password = (base64.b64decode(login[key]).decode() for key in ("username", "password"))
+            url = _require_closed(cp, name).replace("//", f"//{user}:{password}@")
+            assert _fetch(cp, url)
+        enable(cp, name, "--set", "allowedNamespaces=[]")
+        assert not _fetch(cp, url) and f"{name}-login" not in kubectl(cp, "get", "secrets")
+    store = get(cp, "deployment", "-n", "logging", "victoria-logs")
+    script = store["spec"]["template"]["spec"]["containers"][1]["command"][-1].partition("while :")[0]
+    in_sidecar = ("exec", "-n", "logging", "deployment/victoria-logs", "-c", "limit", "--", "sh", "-c")
+    assert json.loads(kubectl(cp, *in_sidecar, f"{script}ask list"))
 
 
 USES: Mapping[str, Callable[[Machine], None]] = {

@@ -23,7 +23,7 @@ from tests.e2e.support.harness import TOP, Lab, Machine
 
 SINCE = "1.36"
 CHART = f"helm.cilium.io/cilium-{cilium.VERSION}.tgz"
-ADDONS = ("metallb", "gateway")
+ADDONS = ("metallb", "gateway", "local-path", "victoria-logs")
 HELM = "get.helm.sh/helm-v4.3.2-linux-{arch}.tar.gz"
 
 

@@ -122,6 +122,31 @@ def test_data_is_forwarded_in_both_directions() -> None:
     assert server.asked == "*/* v4.channel.k8s.io /api/v1/namespaces/web/pods/web-1/portforward?ports=8080"
 
 
+class WebServer(Server):
+    """A pod that responds with the request that it has received."""
+
+    def _serve(self, sock: socket.socket) -> None:
+        sock.sendall(b"\x82\x03\x00\x90\x1f")
+        request = unmasked(sock.recv(125))[3:]
+        for part in (b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(request), request):
+            sock.sendall(bytes([0x82, len(part) + 1, 0]) + part)
+        sock.recv(100)
+
+
+def test_a_request_reaches_the_pod_with_its_authorization() -> None:
+    proxy = "/api/v1/namespaces/web/services/web:80/proxy"
+    place, path = port_forward.resolve(FakeApi(SERVICE, SLICE), f"{proxy}/a?b=c")
+    with port_forward.pod_session(WebServer(), place) as pod:  # type: ignore[arg-type]
+        heard = pod.request("GET", path, headers={"Authorization": "Basic x"}).body
+    assert heard.startswith(b"GET /a?b=c HTTP/1.1") and b"\r\nAuthorization: Basic x\r\n" in heard
+
+
+def test_a_request_to_a_pod_fails_with_the_reason_of_the_kubelet() -> None:
+    session = port_forward.pod_session(Server(b"nothing listens"), PLACE)  # type: ignore[arg-type]
+    with pytest.raises(errors.Unreachable, match="nothing listens"), session as pod:
+        pod.request("GET", "/")
+
+
 def test_an_error_after_the_pods_first_data_only_closes_the_connection() -> None:
     """A browser would treat the error text as part of the page."""
     client, ours = socket.socketpair()
