@@ -518,13 +518,10 @@ class TestFrom13Protections:
         self, lab: Lab, cp: Machine, new: Version
     ) -> None:
         assert worker_rights.granted(cp, lab["worker-1"]) == set()
-        assert unprotected(new) == {"Unprotected-victoria-logs", "Unprotected-victoria-metrics"}
+        assert unprotected(new) == set()
 
     def test_the_cluster_still_works(self, cp: Machine, new: Version, places: list[str]) -> None:
         new.run("plan")
-        for store in ("victoria-logs", "victoria-metrics"):
-            new.run(f"addon enable {store} --set=restricted=true {SAVED}")
-        assert unprotected(new) == set()
         new.run(f"verify {SAVED}")
         addons.await_scrapes(cp, 2)
         for place in places:

@@ -35,7 +35,7 @@ RELEASES = (V1_4, V1_3, V0_1)
 MACHINE_FORMAT, CLUSTER_FORMAT = "migrate/machine-format", "migrate/cluster-format"
 FORMER_DEFAULTS: dict[str, dict[str, Any]] = {
     V1_4: {},
-    V1_3: {"addons": {"victoria-metrics": {"restricted": False}}},
+    V1_3: {},
     V0_1: {
         "kubernetesVersion": "v1.37.1",
         "profile": "kubeadm",
@@ -49,8 +49,7 @@ FORMER_DEFAULTS: dict[str, dict[str, Any]] = {
 """The settings that a release's cluster has without naming them, and that a new cluster must be given."""
 TOLERATED: dict[str, tuple[Tolerated, ...]] = {
     V1_4: (),
-    # A new cluster stores the former defaults, which an old one has by omitting them.
-    V1_3: (Tolerated(".*addon-victoria-metrics", r'[-+] *"options": "(\{\}|restricted: false)'),),
+    V1_3: (),
     V0_1: (
         # A new comment is not worth a restart of the kubelets or of kube-proxy.
         Tolerated(r".*/(kubelet\.service|10-kubeadm\.conf|kube-proxy)", r"[-+]# .*"),

@@ -13,7 +13,7 @@ from tests.fakes.datacentre.centre import DataCentre, Result, roles
 OWN_FILES = {
     "/var/lib/etcd-snapshots/before-upgrade.backup": b"a backup",
     "/var/lib/etcd-snapshots/before-v1.30.0.db": b"a snapshot of another cluster",
-    "/opt/local-path-provisioner/volume/orders": b"the data of a pod",
+    "/opt/local-path-provisioner/pvc-1_shop_data/orders": b"the data of a pod",
     "/opt/cni/bin/theirs": b"a plugin",
     "/usr/local/bin/deploy": b"a script",
 }

@@ -54,10 +54,11 @@ class _Directory:
     others: tuple[str, ...]
 
 
-def _parent(volume: Object) -> str:
+def _location(volume: Object) -> tuple[str, str]:
+    """Return the directory and the name of a volume of the addon's class."""
     spec = volume.get("spec") or {}
     source = spec.get("local") or spec.get("hostPath") or {}
-    return posixpath.dirname(source.get("path", "")) if spec.get("storageClassName") == _ADDON else ""
+    return posixpath.split(source.get("path", "") if spec.get("storageClassName") == _ADDON else "")
 
 
 class CloseDirectories(ApiStep):
@@ -81,16 +82,16 @@ class CloseDirectories(ApiStep):
         )
 
     def _open_directories(self, view: View) -> Iterator[_Directory]:
-        parents = if_permitted(lambda: view.api.list("v1", "PersistentVolume", keep=_parent))
-        earlier = () if isinstance(parents, Unknown) else parents
+        listed = if_permitted(lambda: view.api.list("v1", "PersistentVolume", keep=_location))
+        known = dict[str, str]() if isinstance(listed, Unknown) else {name: parent for parent, name in listed}
         current = files.resolve_links(view.host, posixpath.normpath(self.path))
-        paths = {current, *(files.resolve_links(view.host, path) for path in set(earlier) if path)}
+        paths = {current, *(files.resolve_links(view.host, path) for path in set(known.values()) if path)}
         for path in sorted(filter(posixpath.isabs, paths)):
             stat = view.host.stat(path)
             if stat is None or stat.kind != "dir" or not stat.mode & 0o077:
                 continue
             names = view.host.listdir(path)
-            volumes = fnmatch.filter(names, _VOLUME)
+            volumes = [name for name in names if name in known or fnmatch.fnmatchcase(name, _VOLUME)]
             if path == current or volumes:
                 stats = view.host.stats(tuple(f"{path}/{name}" for name in (*volumes, "lost+found")))
                 own = {
