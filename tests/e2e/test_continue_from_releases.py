@@ -6,6 +6,7 @@ lost, and returns from the release's backup, which has a passphrase. Each class 
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import fnmatch
 import json
@@ -36,6 +37,7 @@ from tests.e2e.support import (
     worker_rights,
     workstation,
 )
+from tests.e2e.support.addon_uses import closes_stores
 from tests.e2e.support.earlier import cluster_id, processes
 from tests.e2e.support.harness import (
     TOP,
@@ -48,7 +50,7 @@ from tests.e2e.support.harness import (
     repeatedly,
     snapshot,
 )
-from tests.e2e.support.kube import KUBECTL, apply, cordoned, items, kubectl
+from tests.e2e.support.kube import KUBECTL, apply, cordoned, get, items, kubectl
 from tests.e2e.support.on_machine import join_command
 from tests.e2e.support.power import answers, container, count_reboots, start_after_reboots
 
@@ -87,6 +89,22 @@ SINCE_13 = (
     "*/kubeboot-ports.service",
 )
 """The files that have changed since version 1.3."""
+PROTECTED_SHOP = """\
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: web, namespace: shop}
+spec:
+  podSelector: {}
+  ingress: [{ports: [{port: 8080}]}]
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata: {name: ingress, namespace: shop}
+spec:
+  secretName: ingress
+  dnsNames: [ingress.example.com]
+  issuerRef: {kind: ClusterIssuer, name: cluster}
+"""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -471,10 +489,10 @@ class TestFrom13Reboot:
 
 
 @pytest.mark.machines(workers=1, addons=True)
-class TestFrom13Protections:
-    """In a cluster of 1.3, a worker's tokens have power over the cluster. One `up` takes it away."""
+class Shop:
+    """A release's cluster with all addons and an application, whose requests an update must not fail."""
 
-    release = TestFrom13.release
+    release: Release
     host = "ingress.example.com"
     other_addons = ("cert-manager", "local-path", "metrics-server", "victoria-metrics", "victoria-logs")
 
@@ -489,6 +507,25 @@ class TestFrom13Protections:
         for place in places:
             gateway.await_greeting(place, self.host)
 
+    @contextlib.contextmanager
+    def losing_no_request(self, places: list[str]) -> Iterator[None]:
+        responses = list[str]()
+
+        def ask() -> None:
+            responses.extend(f"{place}: {gateway.answers(place, self.host)}" for place in places)
+
+        with repeatedly(ask, 0.05):
+            yield
+        print(f"{len(responses)} requests during the update")
+        assert responses
+        assert [each for each in responses if not each.endswith(": 200 greeted")] == []
+
+
+class TestFrom13Protections(Shop):
+    """In a cluster of 1.3, a worker's tokens have power over the cluster. One `up` takes it away."""
+
+    release = TestFrom13.release
+
     def test_doctor_reports_what_a_worker_can_do(self, lab: Lab, cp: Machine, new: Version) -> None:
         assert worker_rights.granted(cp, lab["worker-1"]) >= {
             ("kube-flannel/flannel", "the control plane's label"),
@@ -501,18 +538,11 @@ class TestFrom13Protections:
     def test_up_loses_no_request_and_ends_the_old_tokens(
         self, lab: Lab, cp: Machine, new: Version, places: list[str]
     ) -> None:
-        worker, responses = lab["worker-1"], list[str]()
+        worker = lab["worker-1"]
         contour = worker_rights.logins(cp, worker)["projectcontour/contour"]
-
-        def ask() -> None:
-            responses.extend(f"{place}: {gateway.answers(place, self.host)}" for place in places)
-
-        with repeatedly(ask, 0.05):
+        with self.losing_no_request(places):
             new.run(f"up {SAVED}")
             eventually("the token to end", 180, lambda: not worker_rights.is_valid(cp, worker, contour))
-        print(f"{len(responses)} requests during the update")
-        assert responses
-        assert [each for each in responses if not each.endswith(": 200 greeted")] == []
 
     def test_the_api_refuses_everything_that_a_worker_can_obtain(
         self, lab: Lab, cp: Machine, new: Version
@@ -526,3 +556,28 @@ class TestFrom13Protections:
         addons.await_scrapes(cp, 2)
         for place in places:
             assert gateway.answers(place, self.host) == "200 greeted"
+
+
+class TestFrom14Protections(Shop):
+    """A cluster of 1.4 trusts its editors, its issuer's users and its local users. One `up` ends that."""
+
+    release = TestFrom14.release
+
+    def test_the_shop_gets_a_policy_a_certificate_and_an_editor(self, cp: Machine, old: Version) -> None:
+        apply(cp, PROTECTED_SHOP)
+        kubectl(cp, "wait", "--for=condition=Ready", "-n", "shop", "certificate/ingress", "--timeout=60s")
+        old.run(f"access issue erin --role edit --namespace shop {SAVED}")
+
+    def test_up_loses_no_request(self, new: Version, places: list[str]) -> None:
+        with self.losing_no_request(places):
+            new.run(f"up {SAVED}")
+            new.run("plan")
+
+    def test_the_cluster_is_protected(self, lab: Lab, cp: Machine, new: Version) -> None:
+        assert unprotected(new) == set()
+        labels = get(cp, "namespace", "shop")["metadata"]["labels"]
+        assert labels["pod-security.kubernetes.io/enforce"] == "baseline"
+        assert "ingress.example.com" in new.run(f"addon show cert-manager {SAVED}").out
+        volumes = ("stat", "--format=%a", "/opt/local-path-provisioner")
+        assert {each.run(*volumes, check=False).out for each in lab.machines} - {""} == {"700\n"}
+        closes_stores(cp, lab["worker-1"])
