@@ -35,7 +35,7 @@
       KernelModules: The running kernel's directory of modules is missing, usually after an update.
       ModuleDisabled-…: modprobe's settings or the kernel command line disable this module. It is a warning while the module is loaded.
       ModulesDisabled: The sysctl `kernel.modules_disabled` prevents loading a required module.
-      NetworkPolicies: The kernel lacks the module that enforces NetworkPolicies, so pods accept all connections.
+      NetworkPolicies: The kernel lacks the module that enforces NetworkPolicies. A new machine is refused, and for a member `up` fails last.
       CgroupV1: The machine uses cgroup v1, which works but is deprecated.
       CgroupController-…: This cgroup controller is disabled, so the kubelet cannot start.
       Seccomp: The kernel does not support seccomp.

@@ -53,6 +53,7 @@ class NodeSettings:
     resolver_options: tuple[str, ...] = ()
     """The machine's `search` and `options` lines, for the same file."""
     cgroup_v2: bool = True
+    kernel_release: str = dataclasses.field(default="", compare=False)
     has_selinux: bool = False
     """SELinux is enforcing or permissive."""
     can_lower_oom_score: bool = True

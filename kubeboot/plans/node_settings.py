@@ -48,6 +48,7 @@ def derive(
         nameservers=nameservers,
         resolver_options=facts.resolver_options if nameservers else (),
         cgroup_v2=facts.cgroup_v2,
+        kernel_release=facts.kernel,
         has_selinux=facts.selinux != "disabled",
         can_lower_oom_score=facts.may_lower_oom_score,
         labels=tuple(sorted(spec.node.labels.items())),

@@ -182,21 +182,21 @@ def _missing_module(context: PreflightContext, module: str, directory: str) -> F
     return packages.missing(context, Requirement(module, "module"), name, message)
 
 
-@on_member("same")
+@on_member("adapt")
 def network_policies(context: PreflightContext) -> Iterable[Finding]:
-    """Check for the module through which nftables passes packets to kube-network-policies."""
-    installed = context.text(f"/lib/modules/{context.facts.kernel}/modules.dep")
-    if not (installed and context.node.is_node and context.spec.runs_policy_enforcer):
-        return
-    name = policies.MODULE
-    if not (lists_module(installed, name) or context.host.has_module(name)):
+    """Check for the module through which nftables passes packets to kube-network-policies.
+
+    A member is not refused, because the run may repair something else. It fails last (policy_gate.py).
+    """
+    is_needed = context.node.is_node and context.spec.runs_policy_enforcer
+    if is_needed and policies.lacks_module(context.host, context.facts.kernel):
         yield packages.missing(
             context,
-            Requirement(name, "module"),
+            Requirement(policies.MODULE, "module"),
             "NetworkPolicies",
-            f"the kernel {context.facts.kernel} has no module {name}, so this machine cannot enforce "
-            "NetworkPolicies: its pods accept all connections",
-            "warning",
+            f"the kernel {context.facts.kernel} has no module {policies.MODULE}, so this machine cannot "
+            "enforce NetworkPolicies",
+            "warning" if context.is_member else "error",
         )
 
 

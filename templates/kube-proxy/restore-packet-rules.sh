@@ -2,7 +2,8 @@
 # Written by kubeboot. Restores the nftables tables of kube-proxy, flannel and kube-network-policies after a firewall has
 # flushed them. These programs write a whole table only at startup. Without the tables, Services do not work, and
 # NetworkPolicies are not enforced. This script therefore stops a program whose table is gone, and the kubelet restarts it.
-# It also keeps the table that labels accepted connections, with the nft commands in KUBEBOOT_LABEL_RULES.
+# It also keeps the table that labels accepted connections, with the nft commands in KUBEBOOT_LABEL_RULES,
+# and runs the program KUBEBOOT_GATE after each change if KUBEBOOT_GATE_UNSETTLED is set.
 #
 #   restore-packet-rules PROGRAM:TABLE...
 set -u
@@ -36,6 +37,14 @@ keep_labels() {
       ;;
     *kubeboot-policy-labels*) nft delete table inet kubeboot-policy-labels ;;
   esac
+}
+
+keep_gate() { # sync|review
+  if [ -n "${KUBEBOOT_GATE_UNSETTLED:-}" ]; then
+    [ ! -x "$KUBEBOOT_GATE" ] || "$KUBEBOOT_GATE" "$1"
+  else
+    case ${tables:-} in *kubeboot-policy-gate*) "$KUBEBOOT_GATE" remove ;; esac
+  fi
 }
 
 restore() {
@@ -89,5 +98,15 @@ watch_tables() {
   done
 }
 
-watch_tables | while read -r _; do restore; done
+# A change of a policy or a pod can open the gate without a change of any table.
+request_reviews() {
+  while [ -n "${KUBEBOOT_GATE_UNSETTLED:-}" ] && sleep 5; do
+    [ ! -e "$KUBEBOOT_GATE_UNSETTLED" ] || { rm "$KUBEBOOT_GATE_UNSETTLED" && echo review; }
+  done
+}
+
+{ request_reviews & watch_tables; } | while read -r event; do
+  restore
+  if [ "$event" = review ]; then keep_gate review; else keep_gate sync; fi
+done
 exit 1 # systemd restarts this script.

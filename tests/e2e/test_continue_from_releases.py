@@ -77,7 +77,12 @@ DEFAULTS = (
     "/var/lib/kubelet/config.yaml",
 )
 """Files of a control plane that would change if it got the defaults of a new cluster."""
-SINCE_14 = ("/etc/kubernetes/kubeboot-config.yaml",)
+SINCE_14 = (
+    "/etc/kubernetes/kubeboot-config.yaml",
+    "/etc/cni/net.d/10-flannel.conflist",
+    "*/kubeboot/restore-packet-rules",
+    "*/kubeboot-packet-rules.service",
+)
 """The copy of the stored settings, in which version 1.4 omits some defaults."""
 SINCE_13 = (
     *SINCE_14,

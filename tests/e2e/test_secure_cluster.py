@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
+import functools
 import json
 import re
+import time
+from collections.abc import Iterator
 
 import pytest
 
 from kubeboot.components.kubelet.serving import PORT
-from kubeboot.components.network import packet_rules, policy_labels
+from kubeboot.components.network import network_policies, packet_rules, policy_gate, policy_labels
 from kubeboot.pki import build, pem, profiles
-from tests.e2e.support import bare, benchmark, editors, oidc, policy_gap, shop
+from tests.e2e.support import bare, benchmark, editors, oidc, policy_gap, power, shop
 from tests.e2e.support.benchmark import PKI
 from tests.e2e.support.harness import (
     TOP,
@@ -20,6 +24,7 @@ from tests.e2e.support.harness import (
     ill,
     repeatedly,
 )
+from tests.e2e.support.knocking import knocking
 from tests.e2e.support.kube import ADMIN, KUBECTL, get, kubectl
 from tests.e2e.support.on_machine import join_command
 from tests.e2e.support.shop import CLIENTS, admitted, await_admitted, reaches
@@ -30,6 +35,10 @@ pytestmark = [pytest.mark.cluster, pytest.mark.long, pytest.mark.machines(worker
 DENY_ALL = "podSelector: {}, policyTypes: [Ingress]"
 FROM = "podSelector: {matchLabels: {is: server}}, ingress: [{from: [{%s}]}]"
 ONLY_FRIEND = FROM % "podSelector: {matchLabels: {is: friend}}"
+ALL_ONLY_FRIEND = ONLY_FRIEND.replace(
+    "matchLabels: {is: server}",
+    "matchExpressions: [{key: is, operator: NotIn, values: [friend]}, {key: open, operator: DoesNotExist}]",
+)
 ONLY_STREET = FROM % "namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: street}}"
 KILL_ENFORCER = ("pkill", "-KILL", "-x", "netpol")
 
@@ -241,6 +250,51 @@ def test_a_policy_survives_restarts_of_the_enforcer_kube_proxy_and_flannel(lab: 
             assert admitted(cp) == {"friend"}
 
 
+@contextlib.contextmanager
+def only_the_friend_gets_in(cp: Machine) -> Iterator[list[str]]:
+    """Isolate the shop while two pods knock. The friend must reach the addresses that the block lists."""
+    addresses: list[str] = []
+    with policy(cp, ALL_ONLY_FRIEND):
+        await_admitted(cp, "friend")
+        with knocking(cp, cp, "guest") as denied, knocking(cp, cp, "friend") as allowed:
+            yield addresses
+            for address in addresses:
+                fetch = ("timeout", "2", "wget", "-qO-", f"http://{address}")
+                eventually(address, 120, functools.partial(shop.succeeds, cp, "friend", *fetch))
+            time.sleep(3)
+    assert not denied
+    assert addresses and set(addresses) <= allowed.keys()
+
+
+def test_a_denied_peer_never_reaches_a_new_pod(cp: Machine) -> None:
+    names = ("first", "second", "third")
+    with only_the_friend_gets_in(cp) as addresses:
+        for name in names:
+            run_pod(cp, name, "--namespace=shop", nodeName="worker-1")
+        await_pods(cp, "-n", "shop", *names)
+        addresses += (get(cp, "-n", "shop", f"pod/{name}")["status"]["podIP"] for name in names)
+    kubectl(cp, "-n", "shop", "delete", "pods", "--grace-period=1", *names)
+
+
+def test_a_denied_peer_never_reaches_a_pod_while_the_enforcer_is_replaced(cp: Machine) -> None:
+    daemon_set = f"daemonset/{network_policies.NAME}"
+    with only_the_friend_gets_in(cp) as addresses:
+        pods = ("pods", "-l", network_policies.LABELS)
+        kubectl(cp, "-n", "kube-system", "delete", *pods)
+        kubectl(cp, "-n", "kube-system", "rollout", "status", daemon_set, "--timeout=180s")
+        addresses.append(shop.address(cp, "server"))
+
+
+def test_a_denied_peer_never_reaches_a_pod_during_a_reboot(lab: Lab, cp: Machine) -> None:
+    worker, former = lab["worker-1"], shop.address(cp, "server")
+    with only_the_friend_gets_in(cp) as addresses:
+        power.power(lab, worker, "stop")
+        power.boot(lab, worker.name)
+        eventually("the server's new address", 180, lambda: shop.address(cp, "server") not in ("", former))
+        addresses.append(shop.address(cp, "server"))
+    await_admitted(cp, *CLIENTS)
+
+
 def test_pods_with_a_policy_get_no_new_connections_while_the_enforcer_is_down(lab: Lab, cp: Machine) -> None:
     worker = lab["worker-1"]
     with policy(cp, ONLY_FRIEND):
@@ -262,6 +316,7 @@ def test_enforcement_can_be_disabled_after_a_crash_and_enabled_again(lab: Lab, c
         cp.run("kubeboot", "init", "--network-policies=false")
         await_admitted(cp, *CLIENTS)
         eventually("the labels to go", 10, lambda: not has_labels(cp))
+        assert policy_gate.NAME not in cp.run("sh", "-c", "nft list tables; cat /etc/cni/net.d/*").out
         cp.run("kubeboot", "init")
         assert admitted(cp) == CLIENTS, "the stored setting is kept"
         plan = cp.run("kubeboot", "init", "--network-policies=true", "--dry-run")

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 import pytest
 from lablib import machine_state, machine_vm
 
-from kubeboot.components.network import network_policies
+from kubeboot.components.network import network_policies, policy_gate
 from kubeboot.pki import tokens
 from tests.e2e.support import bare, bare_objects
 from tests.e2e.support.harness import SUPPORT, Lab, Machine, await_health, difference, snapshot
@@ -210,6 +210,7 @@ def test_a_network_policy_is_enforced_through_the_queue_of_nftables(with_pods: M
     eventually("the policy", 600, lambda: admitted() == {"profiles"})
     rules = vm.run("nft", "list", "table", *network_policies.TABLE).out
     assert f"queue to {network_policies.QUEUE}" in rules
+    assert f"queue to {network_policies.QUEUE}" in vm.run("nft", "list", "table", *policy_gate.TABLE).out
     assert network_policies.MODULE in modules(vm) and "xt_NFQUEUE" not in modules(vm)
     kubectl(vm, "delete", "networkpolicy", "server")
     eventually("no policy", 600, lambda: admitted() == {"profiles", "privileged"})

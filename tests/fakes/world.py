@@ -315,7 +315,9 @@ class World:
         mtu = (int(configured[1]) if configured else flannel.FALLBACK_MTU) - backend.overhead
         own = flannel.subnet_env(self._pod_range(), self._pod_cidr(), mtu)
         if cni_config.PATH not in self.host.symlinks:
-            self._leave(cni_config.PATH, data=render.template("flannel/cni-conf.json").encode())
+            saved = self.host.files.pop(cni_config.SAVED, None)
+            default = render.template("flannel/cni-conf.json").encode()
+            self._leave(cni_config.PATH, data=saved.data if saved else default)
         self._leave(cni_config.SUBNET_FILE, data=own.encode())
         self._leave("/var/lib/cni/networks/1")
         for name in ("cni0", backend.ipv4.name):

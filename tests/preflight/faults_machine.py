@@ -125,7 +125,7 @@ FAULTS = (
     Fault(
         "-",
         "NetworkPolicies",
-        "warning",
+        "error",
         "/sys/module, modules.dep",
         put(
             f"/lib/modules/{KERNEL}/modules.dep",

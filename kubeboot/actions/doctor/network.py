@@ -17,6 +17,7 @@ from kubeboot.components.network import (
     flannel_routes,
     packet_rules,
     pod_addresses,
+    policy_gate,
     policy_labels,
     providers,
     tunnel_guess,
@@ -187,14 +188,18 @@ def network_policies(context: DoctorContext) -> Iterable[Finding]:
     has_rules, answers = policies.TABLE in host.nft_tables(), policies.answers(host)
     if has_rules and not policy_labels.is_in_effect(host):
         yield _missing_labels(context)
-    if has_rules and not answers:
+    if not answers and (has_rules or policy_gate.is_closed(host)):
         refuses = context.spec.network_policies.when_down == "refuse"
+        unblock = (
+            *((f"nft delete table {' '.join(policies.TABLE)}",) if has_rules else ()),
+            *((f"{policy_gate.PLUGIN} remove",) if policy_gate.TABLE in host.nft_tables() else ()),
+        )
         yield Finding(
             "NetworkPolicies",
             f"{name} does not respond on this machine, so pods that a NetworkPolicy selects "
             f"{'cannot accept or open new connections' if refuses else 'accept all connections'}",
             f"kubectl -n kube-system describe pods -l {policies.LABELS}; "
-            f"to allow all traffic until it runs again: nft delete table {' '.join(policies.TABLE)}",
+            f"to allow all traffic until it runs again: {' && '.join(unblock)}",
         )
     elif not has_rules and policies.runs(host) and not _are_flushed(packet_rules.lost(host, context.spec)):
         yield Finding(

@@ -214,7 +214,8 @@ def _object_steps(
         can_be_patched = f"{addon.image}{obj['kind'].lower()}" == user_patches.COREDNS
         if can_be_patched and isinstance(step, EnsureObject):
             step = dataclasses.replace(step, unpatched=obj)
-        yield dataclasses.replace(step, after=frozenset(addon.after if obj["kind"] in WORKLOADS else ()))
+        step = dataclasses.replace(step, after=frozenset(addon.after if obj["kind"] in WORKLOADS else ()))
+        yield from network_policies.with_step_for_dns(step)
 
 
 def _replace_held_pods(addon: Addon, workload: StepRef, obj: Object) -> Step:

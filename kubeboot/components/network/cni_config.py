@@ -16,9 +16,9 @@ from kubeboot.config import containerd, cri
 from kubeboot.config.node import NodeSettings
 from kubeboot.engine.edits.guard import COPIES_DIR
 from kubeboot.engine.journal import DIR_MODE
-from kubeboot.engine.step import Check, Drift, Ok, Step, Target, View
+from kubeboot.engine.step import Check, Drift, Ok, Semaphore, Step, Target, View
 from kubeboot.engine.values import Values
-from kubeboot.host.api import HostView
+from kubeboot.host.api import HostTarget, HostView
 from kubeboot.steps import files, units
 
 RUN_DIR = "/run/flannel"
@@ -27,6 +27,9 @@ PATH = "/etc/cni/net.d/10-flannel.conflist"
 SAVED = f"{RUN_DIR}/10-flannel.conflist"
 """The file's location from boot until flannel runs."""
 UNIT = "kubeboot-cni-config.service"
+GATE = "kubeboot-policy-gate"
+"""The IPAM plugin of policy_gate.py, which adds it to the file."""
+SEMAPHORES = frozenset({Semaphore("host", "cni-config")})
 _VERSIONS = ("0.3.1", "0.4.0", "1.0.0")
 """The CNI specification versions that are kept: an adopted cluster or chained plugin may use a later one."""
 
@@ -46,13 +49,43 @@ def has_subnet_file(host: HostView) -> bool:
     return stat is not None and stat.kind != "link"
 
 
+def _current(host: HostView) -> bytes | None:
+    return host.read(PATH) or host.read(SAVED)
+
+
+def _flannel_plugin(config: dict[str, Any] | None) -> dict[str, Any]:
+    return next((each for each in (config or {}).get("plugins", ()) if each["type"] == "flannel"), {})
+
+
+def has_gate(host: HostView) -> bool:
+    """Return whether flannel's plugin gets its addresses from `GATE`."""
+    return _flannel_plugin(_parse(_current(host))).get("ipam") == {"type": GATE}
+
+
+def write_gate(host: HostTarget, is_wanted: bool) -> None:
+    """Add or remove `GATE`, and keep the rest of a usable file. Until flannel runs, it waits in /run."""
+    data = _current(host)
+    config = _parse(data)
+    is_usable = bool(_flannel_plugin(config))
+    if data and (not is_usable or (is_wanted and "ipam" in _flannel_plugin(config))):
+        _keep_copy(host, data)
+    if not is_usable:
+        config = _parse(content(host))
+    plugin = _flannel_plugin(config)
+    plugin.pop("ipam", None)
+    plugin.update({"ipam": {"type": GATE}} if is_wanted else {})
+    host.write(PATH if host.stat(PATH) else SAVED, f"{json.dumps(config, indent=2)}\n".encode())
+
+
 def content(host: HostView) -> bytes:
     """Return kubeboot's configuration with any plugins chained by other tools, keeping their formatting."""
     template = render.template("flannel/cni-conf.json").encode()
-    data = host.read(PATH) or host.read(SAVED)
+    data = _current(host)
     own, current = json.loads(template), _parse(data)
     if data is None or current is None:
         return template
+    if has_gate(host):
+        own["plugins"][0]["ipam"] = {"type": GATE}
     if current.get("cniVersion") in _VERSIONS:
         own["cniVersion"] = current["cniVersion"]
     own_types = {plugin["type"] for plugin in own["plugins"]}
@@ -84,10 +117,14 @@ class EnsureCniConfig(Step):
     def apply(self, target: Target, values: Values) -> None:
         current, wanted = target.host.read(PATH), content(target.host)
         if current and current != wanted:
-            target.host.mkdir(COPIES_DIR, DIR_MODE)
-            target.host.write(_copy_path(current), current, 0o600)
+            _keep_copy(target.host, current)
         target.host.write(PATH, wanted)
         target.host.remove(SAVED)
+
+
+def _keep_copy(host: HostTarget, data: bytes) -> None:
+    host.mkdir(COPIES_DIR, DIR_MODE)
+    host.write(_copy_path(data), data, 0o600)
 
 
 def _copy_path(data: bytes) -> str:
@@ -97,7 +134,8 @@ def _copy_path(data: bytes) -> str:
 
 def file_step(node: NodeSettings) -> Step:
     """Return the step that repairs the file."""
-    return EnsureCniConfig(id="node/cni-config", title="Check flannel's CNI configuration", on=node.name)
+    title = "Check flannel's CNI configuration"
+    return EnsureCniConfig(id="node/cni-config", title=title, on=node.name, semaphores=SEMAPHORES)
 
 
 def boot_steps(node: NodeSettings) -> tuple[Step, ...]:

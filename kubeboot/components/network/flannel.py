@@ -239,6 +239,7 @@ def first_pod_steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         requires=frozenset(
             {"@cluster:network/pod-cidr", *(("proxy/ready",) if spec.networking.kube_proxy else ())}
         ),
+        semaphores=cni_config.SEMAPHORES,
         node=node.name,
         interface=node.interface,
         network=str(ipaddress.ip_network(subnets[0])),

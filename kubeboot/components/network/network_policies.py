@@ -22,6 +22,7 @@ from kubeboot.kube.objects import object_status
 from kubeboot.kube.objects.cluster import without_images
 from kubeboot.kube.objects.names import list_names
 from kubeboot.steps import objects
+from kubeboot.steps.packages import lists_module
 
 NAME = "kube-network-policies"
 PHASE = "network-policies"
@@ -38,7 +39,11 @@ LABELS = f"k8s-app={NAME}"
 OWNER = ("app.kubernetes.io/managed-by", "kubeboot")
 """The label of our objects: upstream's manifest has the same names, and may have been applied before."""
 _DAEMON_SET = ("apps/v1", "DaemonSet", NAME, KUBE_SYSTEM)
+_POLICIES = ("networking.k8s.io/v1", "NetworkPolicy")
+_NODES_ROLE = "kubeboot:list-network-policies"
 _OTHER_OBJECTS: Sequence[tuple[str, str, str, str | None]] = (
+    ("rbac.authorization.k8s.io/v1", "ClusterRoleBinding", _NODES_ROLE, None),
+    ("rbac.authorization.k8s.io/v1", "ClusterRole", _NODES_ROLE, None),
     ("rbac.authorization.k8s.io/v1", "ClusterRoleBinding", NAME, None),
     ("rbac.authorization.k8s.io/v1", "ClusterRole", NAME, None),
     ("v1", "ServiceAccount", NAME, KUBE_SYSTEM),
@@ -53,10 +58,18 @@ def is_used(spec: ClusterSpec) -> bool:
 def values(spec: ClusterSpec) -> Mapping[str, object]:
     """Return the template's values. On machines with haproxy, the pods reach the API through haproxy."""
     return {
+        "nodes_role": _NODES_ROLE,
         "queue": QUEUE,
         "fail_open": str(spec.network_policies.when_down == "allow").lower(),
         "api_port": spec.load_balancer.port if endpoint.runs_haproxy(spec, "worker") else 0,
     }
+
+
+def lacks_module(host: HostView, release: str = "") -> bool:
+    """Return whether the kernel cannot queue packets. A container has no list of its host's modules."""
+    installed = host.read(f"/lib/modules/{release or host.facts().kernel}/modules.dep") or b""
+    is_listed = lists_module(installed.decode(errors="replace"), MODULE)
+    return bool(installed) and not is_listed and not host.has_module(MODULE)
 
 
 def _is_foreign(daemon_set: Object) -> bool:
@@ -81,9 +94,28 @@ class EnsureEnforcer(objects.EnsureObject):
         return check
 
 
+class EnsureEnforcerForDns(EnsureEnforcer):
+    """The DaemonSet exists before the wait for DNS if a policy may select CoreDNS, which then needs it."""
+
+    def _compare(self, view: View, obj: Object) -> Check:
+        if view.api.get(*_DAEMON_SET) or not view.api.list(*_POLICIES, KUBE_SYSTEM):
+            return Ok()
+        return super()._compare(view, obj)
+
+
+def with_step_for_dns(step: Step) -> tuple[Step, ...]:
+    """Return an addon's step, preceded by `EnsureEnforcerForDns` if it applies the DaemonSet."""
+    if not (isinstance(step, EnsureEnforcer) and step.after):
+        return (step,)
+    early = EnsureEnforcerForDns(
+        id=f"{PHASE}/before-dns", title=step.title, on=step.on, requires=step.requires, obj=step.obj
+    )
+    return (early, dataclasses.replace(step, after=step.after | {early.id}))
+
+
 def _takes_effect(api: ApiView) -> str:
     """Describe the policies that will start to be enforced, or return "" if there are none."""
-    policies = api.list("networking.k8s.io/v1", "NetworkPolicy")
+    policies = api.list(*_POLICIES)
     if not policies:
         return ""
     return (

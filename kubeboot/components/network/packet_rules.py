@@ -4,7 +4,7 @@ kube-proxy, flannel and kube-network-policies write their nftables tables at sta
 changes. `systemctl restart nftables` and `nft flush ruleset` remove all tables.
 
 The service also keeps the table of policy_labels.py. No step requires that table, because a kernel may
-reject it.
+reject it. And it runs the script of policy_gate.py whenever a table changes.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from kubeboot import render
 from kubeboot.components.network import (
     kube_proxy,
     network_policies,
+    policy_gate,
     policy_labels,
     providers,
     restricted_ports,
@@ -60,6 +61,8 @@ def lost(host: HostView, spec: ClusterSpec) -> tuple[str, ...]:
     existing = {name for _, name in host.nft_tables()}
     missing = [program for program, table in tables(spec).items() if table not in existing]
     running = {p.name for p in host.processes() if p.cgroup.startswith(_POD_CGROUPS)} if missing else set()
+    if network_policies.PROGRAM in running.intersection(missing) and network_policies.lacks_module(host):
+        running.remove(network_policies.PROGRAM)  # no restart helps, and policy_gate.py reports it
     return tuple(program for program in missing if program in running)
 
 
@@ -108,10 +111,14 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
     kind = functools.partial(EnsurePacketRules, spec=spec, settle=RulesWritten(spec))
     labels = policy_labels.rules()
     events = restricted_ports.TABLE_EVENTS if spec.networking.restrict_ports else ""
+    unsettled = policy_gate.UNSETTLED if policy_gate.is_used(spec) else ""
     values = {
+        "gate": policy_gate.PLUGIN,
+        "gate_unsettled": unsettled,
         "table_events": events,
         "writers": writers,
         "label_rules": labels,
         "enforces_policies": network_policies.is_used(spec),
     }
-    return _RESTORER.daemon_steps(node.name, script, values, inputs=(*writers, labels, events), kind=kind)
+    inputs, after = (*writers, labels, events, unsettled), (policy_gate.STEP,) if unsettled else ()
+    return _RESTORER.daemon_steps(node.name, script, values, inputs=inputs, after=after, kind=kind)

@@ -12,6 +12,7 @@ from kubeboot.components.network import (
     flannel_backends,
     handover,
     packet_rules,
+    policy_gate,
     policy_labels,
     restricted_ports,
 )
@@ -141,6 +142,7 @@ _COMPONENT_TABLES = (
     "flannel-ipv6",
     "kube-network-policies",
     FIRST_START_TABLE,
+    policy_gate.TABLE[1],
     policy_labels.TABLE[1],
     restricted_ports.TABLE[1],
 )

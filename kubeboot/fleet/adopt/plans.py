@@ -14,7 +14,7 @@ from kubeboot.components.control_plane import control_plane_pods, static_pod
 from kubeboot.components.credentials import admin_group
 from kubeboot.components.kubelet import kubelet_service
 from kubeboot.components.load_balancer import haproxy_kubeadm_nodes, haproxy_stand_in
-from kubeboot.components.network import packet_rules, policy_labels, restricted_ports
+from kubeboot.components.network import packet_rules, policy_gate, policy_labels, restricted_ports
 from kubeboot.components.node import cleanup
 from kubeboot.components.runtime import containerd as runtime_steps
 from kubeboot.components.upgrade import kubelet_restart, upgrade_steps
@@ -301,6 +301,7 @@ def plan_return(host: str, node: NodeSettings, port: int, undo_list: tuple[tuple
         # otherwise kubeadm's static pods start while these still hold the ports
         stop, end = pause.stop(adopted, after=(), kubelet_stays=False)
         ended = (stop, end, pause.end_pods(adopted, end))
+    undo_list = policy_gate.without_plugin(undo_list)
     changes = undo.undo_steps(host, undo_list, frozenset(step.id for step in ended))
     restarted: tuple[Step, ...] = ()
     if "runtime/unit" in changed:
@@ -344,7 +345,8 @@ def _delete_tables(host: str, changed: Container[str]) -> Iterator[Step]:
         yield delete(id=f"{PHASE}/ports", title=title, names=(restricted_ports.TABLE[1],))
     if packet_rules.SERVICE_STEP in changed:
         title = "Stop labelling accepted connections"
-        yield delete(id=f"{PHASE}/policy-labels", title=title, names=(policy_labels.TABLE[1],))
+        names = (policy_labels.TABLE[1], policy_gate.TABLE[1])
+        yield delete(id=f"{PHASE}/policy-labels", title=title, names=names)
 
 
 def _restart(host: str, unit: str, after: Iterable[Step]) -> Step:

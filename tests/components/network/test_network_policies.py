@@ -57,8 +57,18 @@ def daemon_set() -> dict[str, Any]:
 
 
 def test_the_daemon_set_is_applied_after_dns_and_has_no_readiness_wait() -> None:
-    assert steps()[f"daemonset-{NAME}"].after == {"dns/answers"}
+    assert steps()[f"daemonset-{NAME}"].after == {"dns/answers", "network-policies/before-dns"}
     assert not any("ready" in name for name in steps())
+
+
+def test_a_missing_daemon_set_precedes_dns_only_if_a_policy_may_select_coredns() -> None:
+    step, on_dns = steps()["before-dns"], policy("p")
+    on_dns["metadata"]["namespace"] = "kube-system"
+    assert not step.after
+    assert step.check(View(FakeHost(), FakeApi(policy("p"))), Values()) == Ok()
+    api = FakeApi(on_dns)
+    converges(step, FakeHost(), api=api)
+    assert steps()[f"daemonset-{NAME}"].check(View(FakeHost(), api), Values()) == Ok()
 
 
 def test_the_plan_names_policies_that_take_effect() -> None:

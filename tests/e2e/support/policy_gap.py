@@ -1,14 +1,15 @@
-"""A connection that the shop's server opens while its Node has no policy agent."""
+"""A connection that the shop's server opens while its Node has no policy agent, and the gate is open."""
 
 from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterator
 
-from kubeboot.components.network import network_policies
+from kubeboot.components.network import network_policies, policy_gate
 from tests.e2e.support import shop
 from tests.e2e.support.harness import Machine, eventually
-from tests.e2e.support.kube import get, kubectl
+from tests.e2e.support.knocking import start_in
+from tests.e2e.support.kube import kubectl
 from tests.e2e.support.workloads import await_pods
 
 UNIT, RESULT = "policy-gap", "/run/policy-gap"
@@ -27,14 +28,6 @@ except TimeoutError:
 """
 
 
-def _start(cp: Machine, node: Machine, pod: str, *argv: str) -> None:
-    """Start a program of the Node in the pod's network namespace."""
-    [status] = get(cp, "-n", shop.PLACES[pod][0], f"pod/{pod}")["status"]["containerStatuses"]
-    container = status["containerID"].rpartition("/")[2]
-    pid = node.run("crictl", "inspect", "-o", "go-template", "--template={{.info.pid}}", container).out
-    node.run("systemd-run", "--collect", f"--unit={UNIT}", "nsenter", "-n", "-t", pid.strip(), *argv)
-
-
 @contextlib.contextmanager
 def connection(cp: Machine, worker: Machine) -> Iterator[Callable[[], bool]]:
     """Connect during a restart of the agent. Yield a function that tests the connection once."""
@@ -50,11 +43,12 @@ def connection(cp: Machine, worker: Machine) -> Iterator[Callable[[], bool]]:
         eventually("the client's result", 10, lambda: result() in ("reply", "silence"))
         return result() == "reply"
 
-    _start(cp, cp, "guest", "socat", "TCP-LISTEN:6000,reuseaddr,fork", "PIPE")
+    start_in(cp, cp, "guest", UNIT, "socat", "TCP-LISTEN:6000,reuseaddr,fork", "PIPE")
     worker.run("systemctl", "stop", "kubelet")
     worker.run("pkill", "-x", network_policies.PROGRAM)
     eventually("the agent to remove its rules", 10, lambda: not enforces())
-    _start(cp, worker, "server", "python3", "-c", CLIENT, shop.address(cp, "guest"))
+    worker.run(policy_gate.PLUGIN, "remove")
+    start_in(cp, worker, "server", UNIT, "python3", "-c", CLIENT, shop.address(cp, "guest"))
     eventually("the connection", 10, lambda: result() == "open")
     # A new pod spares later stages the kubelet's restart backoff.
     agent = ("-n", "kube-system", "-l", network_policies.LABELS, "--field-selector=spec.nodeName=worker-1")

@@ -88,7 +88,8 @@ def _row(destination: str, path: str) -> str:
 def _start(machine: Machine, network: Any, pod_range: str, ipv6_range: str = "") -> Backend:
     backend, subnet = _BACKENDS[network["Backend"]["Type"]], ipaddress.ip_network(pod_range)
     device, mtu = backend.ipv4.name, network["Backend"].get("MTU", flannel.FALLBACK_MTU) - backend.overhead
-    machine.leave(cni_config.PATH, render.template("flannel/cni-conf.json").encode())
+    saved = machine.files.pop(cni_config.SAVED, None)
+    machine.leave(cni_config.PATH, saved.data if saved else render.template("flannel/cni-conf.json").encode())
     machine.files.pop(cni_config.SUBNET_FILE, None)
     machine.symlinks.pop(cni_config.SUBNET_FILE, None)
     ipv6 = f"FLANNEL_IPV6_SUBNET={ipv6_range}\n" if network.get("EnableIPv6") else ""
