@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from kubeboot.components.network.network_policies import EnsureEnforcerForDns
 from kubeboot.engine import journal
 from kubeboot.engine.undo import RemovePath, RestoreFile, RestoreLink, RestoreUnit
 from kubeboot.kube.clients.api import Object
@@ -31,6 +32,6 @@ def units(command: Command) -> list[str]:
 
 
 def objects(command: Command) -> dict[str, Object]:
-    """Return the objects that the command applies, by step id."""
+    """Return the objects that the command applies, by the id of the step that keeps each up to date."""
     steps = (step for step in command.steps.steps if isinstance(step, EnsureObject))
-    return {step.id: step.obj for step in steps if step.obj}
+    return {step.id: step.obj for step in steps if step.obj and not isinstance(step, EnsureEnforcerForDns)}

@@ -165,6 +165,7 @@ UNITS = (
     "kubeboot-firewall-addons.timer",
     "kubeboot-firewall-reopen.service",
     "kubeboot-firewall.service",
+    "kubeboot-metadata.service",
     "kubeboot-node.service",
     "kubeboot-packet-rules.service",
     "kubeboot-ports.service",

@@ -164,6 +164,7 @@ def fleet_run(etcd: EtcdMachines | None) -> Any:
         runner=TaskRunner(lambda event: None, threading.Event()),
         factory=SimpleNamespace(hooks=hooks.Hooks(INVENTORY, lambda event: None)),
         disruptions=SimpleNamespace(guard=guard),
+        options=SimpleNamespace(force_unmount=False, ignore_preflight=frozenset()),
     )
 
 
