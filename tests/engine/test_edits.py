@@ -13,6 +13,7 @@ import pytest
 
 from kubeboot import render, timeouts
 from kubeboot.components.control_plane import api_server_pause
+from kubeboot.components.credentials import admin_group
 from kubeboot.components.load_balancer import haproxy
 from kubeboot.config import containerd
 from kubeboot.engine import journal
@@ -108,6 +109,8 @@ def test_an_edited_object_is_previewed_backed_up_and_reported(is_removed: bool) 
     make, reported = after(INIT), 0
     for step, obj in products.objects(INIT).items():
         fields = [path for path in leaves(obj) if path[0] not in ("apiVersion", "kind", "metadata")]
+        if is_removed and step == admin_group.BINDING_STEP:
+            continue  # That revokes admin.conf, so the edit is never reverted.
         for *parents, name in fields[-1:]:
             world, plan = make(), only(INIT, step)
             live = part = dict(world.api.get(*object_key(obj)) or {})

@@ -176,7 +176,9 @@ def test_a_quorum_that_cannot_be_checked_is_a_warning() -> None:
 def test_a_drain_names_the_pods_that_no_other_node_can_take() -> None:
     dns = pod("dns", owner="StatefulSet", tolerations=[{"key": "cp"}])
     api = FakeApi(node("cp-1", taint="cp"), node("w-1"), pod("web"), dns)
-    result = drain.steps("remove", "w-1", 1.0)[1].check(View(FakeHost("cp-1"), api), Values())
+    result = drain.steps("remove", "w-1", 1.0, ignored=frozenset())[1].check(
+        View(FakeHost("cp-1"), api), Values()
+    )
     assert isinstance(result, Drift) and result.warning == result.outage
     assert result.outage.split("; ") == [
         "no other Node can take the pods that w-1 runs for ReplicaSet default/x",

@@ -19,7 +19,7 @@ SMALL = "cp-1 w-1"
 MORE_WORKERS = "cp-1 w-1 w-2 w-3 w-4"
 COMMANDS = {
     "status": (19, "kube-apiserver-cp-1"),
-    "plan": (33, "cp-1  unchanged"),
+    "plan": (34, "cp-1  unchanged"),
     "doctor": (39, "examined over SSH: cp-1"),
     "verify": (46, "removing the namespace"),
     "upgrade plan": (27, "nothing to do"),

@@ -15,7 +15,7 @@ from kubeboot.engine.values import Values
 from kubeboot.kube.bootstrap import rbac
 from kubeboot.kube.clients.api import Object
 from kubeboot.kube.objects import configmaps, environment
-from kubeboot.kube.records import load_balancers, workload_records
+from kubeboot.kube.records import load_balancers
 from kubeboot.steps import objects
 
 NAMESPACES = ("default", rbac.KUBE_PUBLIC, rbac.KUBE_SYSTEM)
@@ -83,7 +83,6 @@ def steps(
     return (
         *(objects.ensure_object(_namespace(name), requires=requires) for name in NAMESPACES),
         *(_object_step(obj, requires) for obj in (*rbac.objects(), *balancers)),
-        *(_object_step(obj, requires) for obj in workload_records.access_objects()),
         *restricted_ports.cluster_steps(spec, requires),
         *(environment_steps or (no_environment,)),
         *(_object_step(obj, (*requires, *proven, *before_settings)) for obj in settings_objects),

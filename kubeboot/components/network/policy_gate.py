@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kubeboot import render
-from kubeboot.components.network import cni_config, flannel_backends, network_policies, policy_labels
+from kubeboot.components.network import cni_config, network_policies, policy_labels
 from kubeboot.config.node import NodeSettings
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.step import Check, Drift, Ok, Step, Target, Undecided, View
@@ -139,7 +139,7 @@ def steps(spec: ClusterSpec, node: NodeSettings) -> tuple[Step, ...]:
         kernel_release=node.kernel_release,
         is_enforced=network_policies.is_used(spec),
         is_wanted=is_used(spec),
-        owns_config=flannel_backends.is_used(spec),
+        owns_config=spec.networking.traits.uses_bridge,
     )
     if not is_used(spec):
         return (gate,) if gate.is_enforced or gate.owns_config else ()

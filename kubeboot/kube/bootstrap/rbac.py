@@ -7,6 +7,7 @@ from types import MappingProxyType
 from typing import Any
 
 from kubeboot.kube.clients.api import Object
+from kubeboot.kube.records import workload_records
 
 API_GROUP = "rbac.authorization.k8s.io"
 API_VERSION = f"{API_GROUP}/v1"
@@ -89,8 +90,14 @@ _ROLES: tuple[tuple[str, str, Rule, tuple[Subject, ...]], ...] = (
         _get_rule("configmaps", "kubeboot-config"),
         (BOOTSTRAPPERS, NODES),
     ),
-    # the API server may see a Node's pod later than the kubelet, which tries again only after 1.5 seconds
-    (KUBE_SYSTEM, "kubeboot:node-pods", _watch_rule(*_NODE_POD_CONFIG_MAPS), (NODES,)),
+    # the API server may see a Node's pod later than the kubelet, which tries again only after 1.5 seconds;
+    # and a worker reads the workloads' records before it evicts its own pods
+    (
+        KUBE_SYSTEM,
+        "kubeboot:node-pods",
+        _watch_rule(*_NODE_POD_CONFIG_MAPS, *workload_records.NAMES),
+        (NODES,),
+    ),
     (
         "default",
         "kubeboot:api-servers",

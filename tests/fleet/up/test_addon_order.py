@@ -32,6 +32,14 @@ def created() -> DataCentre:
     return centre
 
 
+def up(centre: DataCentre, config: str) -> None:
+    """Require that `up` finishes every machine, and fails only because of the old webhook."""
+    result = centre.run(f"up --config {config}")
+    assert "not finished" not in result.err
+    assert (result.code, result.err.count("    fix: ")) == (1, 1), result.err
+    assert "cert-manager keeps its old pods" in result.err
+
+
 @pytest.mark.parametrize("lost", [None, "/usr/local/bin/kubelet", "/var/lib/kubelet/config.yaml"])
 def test_the_worker_is_repaired_and_then_the_addon_is_changed(created: DataCentre, lost: str | None) -> None:
     centre = created.fork()
@@ -40,7 +48,7 @@ def test_the_worker_is_repaired_and_then_the_addon_is_changed(created: DataCentr
         centre["w-1"].remove(lost)
     centre.wait()
     config = centre.config("cp-1 w-1", addons={"cert-manager": {"email": "ops@example.com"}})
-    centre.run(f"up --config {config}").require_success()
+    up(centre, config)
     (store,) = set(centre.stores.values())
     assert controllers.is_ready(store.get("nodes", "w-1"))
     assert store.get("clusterissuers", "acme")
@@ -50,7 +58,7 @@ def test_an_addon_that_sorts_before_the_others_leaves_nothing_to_do(created: Dat
     centre = created.fork()
     for name in ("metrics-server", "headlamp"):
         config = centre.config("cp-1 w-1", addons={name: {}})
-        centre.run(f"up --config {config}").require_success()
+        up(centre, config)
     assert "kubeboot-fleet" not in centre.run(f"plan --config {config}").text
 
 
@@ -66,4 +74,4 @@ def test_a_webhook_that_refuses_built_in_objects_does_not_block_the_repair(creat
         return respond(server, request)
 
     with mock.patch.object(ApiServer, "respond", refuse):
-        centre.run(f"up --config {centre.config('cp-1 w-1')}").require_success()
+        up(centre, centre.config("cp-1 w-1"))

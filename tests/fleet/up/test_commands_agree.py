@@ -34,6 +34,8 @@ FLEET_ONLY = {("@cluster", "fleet/secret-kubeboot-fleet"), ("w-1", "node/address
 """The stored inventory, and a label that the approver sets on real machines."""
 WORKER_NODE = {"node.labels", "node.taints"}
 """A join token may not change these on a Node that exists."""
+STAYS = {"networking.blockMetadata"}
+"""Only `false` lifts the block, because the user data's secrets may have no copy on the machine."""
 Apply = Callable[[Site, Said], None]
 
 
@@ -107,7 +109,7 @@ def test_after_one_command_the_other_has_nothing_to_change(order: tuple[Apply, A
 @pytest.mark.parametrize("apply", [by_up, by_init_and_join])
 def test_every_setting_can_be_reverted(apply: Apply, seed: int) -> None:
     site, chance = Site(_plain()), random.Random(seed)  # noqa: S311 - test data
-    first, second = map(set, draw(seed))
+    first, second = (set(half) - STAYS for half in draw(seed))
     names = sorted(first | WORKER_NODE if apply is by_up else second - WORKER_NODE)
     before = picture(site)
     apply(site, document({name: VALUES[name] for name in names}))
@@ -125,7 +127,7 @@ def test_the_commands_agree_for_the_other_roles_too(layout: type[Site], seed: in
     site = layout()
     by_up(site, {})
     before = picture(site)
-    names = {*draw(seed)[0], "etcd.serverCertSANs", "registries", "containerd.httpsProxy", "single"}
+    names = {*draw(seed)[0], "etcd.serverCertSANs", "registries", "containerd.httpsProxy", "single"} - STAYS
     if layout is DedicatedMachines:  # only the inventory knows the default endpoint of load balancers
         names -= {"controlPlaneEndpoint", "loadBalancer.virtualIP"}
     by_up(site, document({name: VALUES[name] for name in sorted(names)}))

@@ -84,7 +84,7 @@ def test_the_only_additional_rbac_objects_are_kubeboots_and_the_admin_binding(re
 
 
 def test_each_rbac_rule_grants_read_access_to_only_one_named_object() -> None:
-    """Except for Nodes, which joining machines get and list, and objects that pods on every node mount."""
+    """Except for Nodes, which joining machines get and list, and what a Node needs for its pods."""
     for obj in rbac.objects():
         for rule in obj.get("rules", ()):
             if (rule["resources"], rule["verbs"]) == (["nodes"], ["list"]):
@@ -95,6 +95,7 @@ def test_each_rbac_rule_grants_read_access_to_only_one_named_object() -> None:
                     "kube-proxy",
                     "kube-root-ca.crt",
                     haproxy_kubeadm_nodes.NAME,
+                    *(f"kubeboot-workloads-{each}" for each in ("adopt", "os", "remove", "up", "upgrade")),
                 ]
                 continue
             assert rule["verbs"] == ["get"]
