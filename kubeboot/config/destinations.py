@@ -11,7 +11,8 @@ from kubeboot.config.spec import ClusterSpec, Snapshots
 HARM = "the copies lack the keys that restore a lost cluster, and are not encrypted"
 FIX = (
     "run `age-keygen -o key.txt`, keep that file outside the cluster, add its public key (or an SSH public "
-    "key) to etcd.snapshots.recipients, and pass --install-packages if the machines lack `age`"
+    "key) to etcd.snapshots.recipients, and install `age` on the machines, as `kubeboot up "
+    "--install-packages` does"
 )
 
 

@@ -12,7 +12,7 @@ import pytest
 from kubeboot import render
 from kubeboot.components.credentials import certificate_approver, certificate_timer
 from kubeboot.components.etcd import defragmentation, snapshots
-from kubeboot.components.network import firewall, metadata_block, restricted_ports
+from kubeboot.components.network import firewall, metadata_block, policy_gate, restricted_ports
 from kubeboot.config.node import NodeSettings
 from kubeboot.host.distributions import MANAGERS
 from tests.fakes import scripts
@@ -59,6 +59,7 @@ def rendered() -> Iterator[str]:
         yield restricted_ports.script(spec, node, restricted_ports.TUNNEL_ONLY)
     yield restricted_ports.script(read("networking: {podNetwork: none, restrictVxlan: true}").spec, NODES[2])
     yield metadata_block.contents(("192.0.2.80",))[metadata_block.SCRIPT]
+    yield policy_gate.script("worker-1")
     yield certificate_timer.script()
     yield render.template("os/report-reboot.sh.j2")
     yield render.template("firewall/docker-forwarding.sh.j2", links=("cni0", "flannel.1"))

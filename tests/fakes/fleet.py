@@ -313,6 +313,9 @@ class _Etcd:
     client_files: Any = None
     access: Any = dataclasses.field(default_factory=ClusterAccess)
 
+    def renew_client(self, shared_files: object) -> dict[str, bytes]:
+        return {}
+
 
 ROLES: dict[str, Role] = {"cp": "control_plane", "w": "worker", "e": "etcd", "lb": "load_balancer"}
 

@@ -38,6 +38,7 @@ EXCEPTIONS = {
         "fleet.upgrade.later_minors._bundle_command --also-version",
         "kube.records.rotation_record.Rotation --undo",
     ),
+    "`plan` unmounts nothing": ("components.node.pod_mounts._unmount_volume --force-unmount",),
     "it is a flag of etcd": (
         "components.etcd.repair.ForceSingleMember --force-new-cluster",
         "components.etcd.repair.SingleMember --force-new-cluster",

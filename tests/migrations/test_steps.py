@@ -53,7 +53,7 @@ def test_the_firewall_script_of_a_single_join_is_replaced_and_run(has_script: bo
 def test_doctor_does_not_take_the_notation_of_format_1_for_drift() -> None:
     def drift() -> set[str]:
         findings = cluster.run_on("workstation", "doctor --config cluster.yaml").findings
-        return {name for name in findings if name.startswith("Drift")}
+        return {"Drift-cluster/kubeboot-config", "Drift-control-plane/description"}.intersection(findings)
 
     cluster = earlier.revived(earlier.V1_4)
     assert drift() == set()

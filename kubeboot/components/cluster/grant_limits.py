@@ -84,12 +84,13 @@ def assess(api: ApiView, settings: PodSecurity, grant: Grant) -> Refusal | Unlab
     if creates_pods and namespace is None:
         return Refusal(
             f"it can create pods in every namespace, including {rbac.KUBE_SYSTEM}",
-            f"grant the role with --namespace NAME, or the role {_ADMINISTRATOR} to an administrator",
+            f"limit the role with `kubeboot access issue --namespace`, or grant {_ADMINISTRATOR} to an "
+            "administrator",
         )
     if built_in == _ADMINISTRATOR or _changes_namespace(rules, namespace):
         return Refusal(
             "it can change the Pod Security label of a Namespace",
-            "grant a role that can neither update nor patch namespaces, such as admin with --namespace NAME",
+            "grant a role that can neither update nor patch namespaces, such as admin in one namespace",
         )
     return _assess_namespace(api, settings, namespace) if creates_pods and namespace else None
 

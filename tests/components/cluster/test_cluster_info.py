@@ -23,9 +23,7 @@ def test_every_object_converges_and_a_second_run_writes_nothing() -> None:
     api = FakeApi()
     run(made(), api)
     first = len(api.changes)
-    assert first == sum(
-        step.id not in ("cluster/no-environment", "cluster/personal-access") for step in made()
-    )
+    assert first == sum(step.id not in ("cluster/no-environment", "cluster/no-node-watch") for step in made())
     run(made(), api)
     assert len(api.changes) == first
 

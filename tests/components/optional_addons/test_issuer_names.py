@@ -55,8 +55,9 @@ def test_a_new_issuer_signs_nothing_until_names_are_listed() -> None:
     cluster.run("addon enable cert-manager").require_success()
     assert listed(cluster) == []
     cluster.put(certificate(dnsNames=["old.example.org"]))
-    said = cluster.run("addon enable cert-manager --set names=WWW.example.org").require_success().text
-    assert listed(cluster) == ["www.example.org"] and "still renews names that are not listed" in said
+    changed = cluster.run("addon enable cert-manager --set names=WWW.example.org")
+    assert changed.code == 1 and "still renews names that are not listed" in changed.text
+    assert listed(cluster) == ["www.example.org"]
     failed = cluster.run("up")
     assert (failed.code, failed.last["reason"]) == (1, "KB_DECISION")
     [fix] = re.findall("`kubeboot (addon enable .*?)`", failed.last["message"])

@@ -164,6 +164,7 @@ def test_the_cases_cover_every_option_and_every_source_of_pods() -> None:
         *(addon.template for addon in own_pods.ADDONS),
         "verify/pod.yaml.j2",
         "config/reference.py",  # It only shows the example of a patch.
+        "components/cluster/grant_limits.py",  # Its pod is only a dry run.
         "static-pods/pod.yaml.j2",  # A static pod has no account.
         "fleet/maintenance/container_check.py",  # It has kube-system/default, as haproxy does.
     }
