@@ -90,7 +90,8 @@ def test_each_documented_finding_has_a_fault_that_causes_it_at_that_level() -> N
     section = DOCS.read_text().partition("## Preflight")[2].partition("### External etcd")[0]
     levels = dict(re.findall(r"^\| `(.+?)` \| (\w+)", section, re.MULTILINE))
     caused = {(f.finding if f.finding in levels else re.sub("-.*", "-…", f.finding), f.level) for f in FAULTS}
-    assert {name for name, _ in caused} == set(levels) - {"Unchecked-…", "BridgeAddress"}
+    of_settings = "ReadablePassword"  # No machine is examined for it.
+    assert {name for name, _ in caused} == set(levels) - {"Unchecked-…", "BridgeAddress", of_settings}
     assert [name for name, level in caused if levels[name] not in (level, "either")] == []
 
 

@@ -40,7 +40,7 @@ def test_a_service_can_use_a_script_that_other_steps_install() -> None:
 def test_a_daemon_restarts_when_its_script_or_its_inputs_change() -> None:
     digests = set()
     for text, inputs in (("one", ("a",)), ("two", ("a",)), ("one", ("b",))):
-        unit, script, start = DAEMON.daemon_steps("n", text, {}, inputs=inputs)
+        unit, script, start = DAEMON.daemon_steps("n", text, {"note": ""}, inputs=inputs)
         assert isinstance(unit, files.EnsureUnitFile) and isinstance(start, units.EnsureUnit)
         assert start.digest.encode() in unit.data
         assert script.requires == {unit.id} and start.requires == {unit.id, script.id}

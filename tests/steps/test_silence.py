@@ -115,7 +115,7 @@ def test_a_drain_does_not_take_a_timeout_for_a_missing_permission() -> None:
         mock.patch.object(placement, "read_nodes", side_effect=ApiTimeout("timed out")),
         pytest.raises(ApiTimeout),
     ):
-        drain.steps("remove", "w-1", 1.0)[1].check(View(FakeHost(), api), Values())
+        drain.steps("remove", "w-1", 1.0, ignored=frozenset())[1].check(View(FakeHost(), api), Values())
 
 
 def test_a_member_is_not_replaced_after_one_failed_health_check() -> None:
