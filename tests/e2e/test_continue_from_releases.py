@@ -80,15 +80,16 @@ DEFAULTS = (
 SINCE_14 = (
     "/etc/kubernetes/kubeboot-config.yaml",
     "/etc/cni/net.d/10-flannel.conflist",
+    "*/kubeboot/etcd-data",
+    "*/kubeboot/etcd-snapshot",
     "*/kubeboot/restore-packet-rules",
     "*/kubeboot-packet-rules.service",
 )
-"""The copy of the stored settings, in which version 1.4 omits some defaults."""
+"""The files that have changed since version 1.4."""
 SINCE_13 = (
     *SINCE_14,
     "*/kubeboot/approver-*",
     "*/kubeboot/etcd-defrag",
-    "*/kubeboot/etcd-snapshot",
     "*/kubeboot/renew-certificates",
     "*/kubeboot/restrict-ports",
     "*/kubeboot-ports.service",
