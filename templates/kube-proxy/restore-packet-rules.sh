@@ -14,7 +14,8 @@ patience=${KUBEBOOT_RULES_PATIENCE:-10} # A new process has this many seconds to
 written= # The programs whose tables have been seen since they were last stopped, one on each line.
 first=1  # A table that is missing at the first check was removed before this service started.
 
-# Prints the PID of the program in the host's network namespace, and its age in seconds.
+# Prints the PID of the program in the host's network namespace, and its age in seconds. Of two processes, the newer
+# one counts: the other is terminating, and may have kept its successor from writing the table.
 process() { # PROGRAM
   # shellcheck disable=SC2013 # Paths in /proc contain no spaces.
   for comm in $(grep -lx "$1" /proc/[0-9]*/comm 2>/dev/null); do
@@ -25,8 +26,7 @@ process() { # PROGRAM
     # shellcheck disable=SC2086 # The line is split into fields.
     set -- ${stat##*) }
     echo "${directory#/proc/} $((${uptime%.*} - ${20} / 100))"
-    return
-  done
+  done | sort -k2,2n | head -n 1
 }
 
 # The agent can also run on a machine whose settings lack it: before they are updated, or until its pod has stopped.

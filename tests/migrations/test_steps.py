@@ -59,3 +59,7 @@ def test_doctor_does_not_take_the_notation_of_format_1_for_drift() -> None:
     assert drift() == set()
     cluster["cp-2"].remove("/etc/kubernetes/kubeboot-config.yaml")
     assert drift() == {"Drift-control-plane/description"}
+
+
+def test_a_cluster_without_the_later_protections_is_healthy() -> None:
+    earlier.revived(earlier.V1_4).run_on("workstation", "status --config cluster.yaml").require_success()

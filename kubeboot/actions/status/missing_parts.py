@@ -11,6 +11,7 @@ from kubeboot import errors, read_only
 from kubeboot.components.cluster import addons
 from kubeboot.components.network import providers
 from kubeboot.components.network.flannel import POLICY_KEYS
+from kubeboot.components.network.network_policies import GATE_KEYS
 from kubeboot.components.optional_addons.handover import has_substitute
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.kube.bootstrap.rbac import KUBE_PUBLIC, KUBE_SYSTEM
@@ -86,11 +87,11 @@ def find(api: ApiView, pods: Container[str], at: datetime.datetime) -> tuple[Mis
 def _system_objects(api: ApiView, spec: ClusterSpec) -> Iterator[Key]:
     """Yield the system objects. A cluster lacks an addon entirely if its bundle lacked the image.
 
-    A cluster is healthy without flannel's policy, which is a protection. `doctor` names it.
+    A cluster is healthy without flannel's policy and the gate's role. `doctor` names these protections.
     """
-    used = []
+    used, protections = [], {*POLICY_KEYS, *GATE_KEYS}
     for addon in (each for each in addons.ADDONS if each.is_used(spec)):
-        keys = [key for key in map(object_key, addon.objects(spec, "")) if key not in POLICY_KEYS]
+        keys = [key for key in map(object_key, addon.objects(spec, "")) if key not in protections]
         _request(api, keys)
         used.append((addon, keys))
     for addon, keys in used:

@@ -41,9 +41,13 @@ OWNER = ("app.kubernetes.io/managed-by", "kubeboot")
 _DAEMON_SET = ("apps/v1", "DaemonSet", NAME, KUBE_SYSTEM)
 _POLICIES = ("networking.k8s.io/v1", "NetworkPolicy")
 _NODES_ROLE = "kubeboot:list-network-policies"
-_OTHER_OBJECTS: Sequence[tuple[str, str, str, str | None]] = (
+GATE_KEYS = (
     ("rbac.authorization.k8s.io/v1", "ClusterRoleBinding", _NODES_ROLE, None),
     ("rbac.authorization.k8s.io/v1", "ClusterRole", _NODES_ROLE, None),
+)
+"""The objects that let the gate of policy_gate.py list NetworkPolicies."""
+_OTHER_OBJECTS: Sequence[tuple[str, str, str, str | None]] = (
+    *GATE_KEYS,
     ("rbac.authorization.k8s.io/v1", "ClusterRoleBinding", NAME, None),
     ("rbac.authorization.k8s.io/v1", "ClusterRole", NAME, None),
     ("v1", "ServiceAccount", NAME, KUBE_SYSTEM),

@@ -241,3 +241,16 @@ def test_the_monitor_of_the_port_restriction_is_used_only_while_that_runs(machin
     until((machine.root / "monitors").exists)
     machine.flush()
     second.wait(10)
+
+
+@pytest.mark.needs("linux")
+@pytest.mark.slow
+def test_of_two_processes_the_newer_is_restarted(machine: Machine) -> None:
+    """The enforcer's successor stays without a table if its terminating predecessor still had the queue."""
+    older = machine.program("kb-netpol-2")
+    time.sleep(1.1)  # Ages are whole seconds.
+    newer = subprocess.Popen([str(machine.root / "kb-netpol-2"), "60"])
+    machine.programs.append(newer)
+    machine.start("kb-netpol-2:kube-network-policies-2")
+    until(lambda: newer.poll() is not None)
+    assert older.poll() is None
