@@ -116,7 +116,8 @@ def test_status_reports_each_missing_system_object() -> None:
     make = after(INIT)
     assert status.read_status(make().host, make().api, NOW).missing == ()
     objects = [obj for step, obj in products.objects(INIT).items() if step.startswith(addons.PHASES)]
-    # A cluster of an earlier version is healthy without flannel's policy.
+    # A cluster of an earlier version is healthy without flannel's policy and the gate's role.
+    objects = [obj for obj in objects if obj["metadata"]["name"] != "kubeboot:list-network-policies"]
     for obj in (each for each in objects if not each["kind"].startswith("ValidatingAdmissionPolicy")):
         world = make()
         world.api.delete(*object_key(obj))
