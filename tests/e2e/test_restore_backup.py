@@ -175,7 +175,7 @@ def test_reset_keeps_the_snapshots_and_prints_their_location(cp: Machine) -> Non
     await_health(cp)
     assert "etcd snapshots remain in /var/lib/etcd-snapshots (3)" in cp.run("kubeboot", "reset", "--yes").err
     kept = cp.run("ls", "-A", "/var/lib/etcd-snapshots").out.split()
-    assert sorted(Path(name).suffix for name in kept) == [".backup", ".backup", ".db", ".db", ".db"]
+    assert sorted(Path(name).suffix for name in kept) == [".backup"] * 3 + [".db"] * 3
     directories = ("/etc/systemd", "/usr/local/lib", "/var/lib/systemd", "/run")
     assert cp.run("find", *directories, "-name", "*etcd-snapshot*").out == ""
 
