@@ -159,7 +159,8 @@ def test_restore_replaces_the_lost_control_plane(
     adoption.copy_resolv_conf(cp, spare)
     destroy(lab, "cp-1")
     write_inventory(lab, hosts, "cp-2", "worker-1")
-    assert "leaked (no expiry)" in kubeboot(lab, "restore", backup, inventory=hosts, **PASSPHRASE).err
+    assert "leaked" in kubeboot(lab, "restore", backup, inventory=hosts, **PASSPHRASE).err
+    assert "bootstrap-token-leaked" not in kubectl(spare, "-n", "kube-system", "get", "secrets")
     assert configmaps(spare) == {"configmap/before-backup", "configmap/kube-root-ca.crt"}
     watch = f"/api/v1/namespaces?watch=1&timeoutSeconds=5&resourceVersion={later}"
     assert "Expired" in kubectl(spare, "get", "--raw", watch), "clients would keep their outdated caches"
