@@ -35,9 +35,9 @@ def expiry(certificate: bytes) -> datetime.datetime:
     return pem.certificates(certificate)[0].not_valid_after_utc
 
 
-def has_expired(files: Mapping[str, bytes], at: datetime.datetime) -> bool:
-    """Return whether the shared files have a certificate that has expired."""
-    return any(each.not_valid_after_utc <= at for each in pem.readable_certificates(files.get(FILE, b""))[:1])
+def has_expired(certificate: bytes, at: datetime.datetime) -> bool:
+    """Return whether the certificate is readable, and has expired."""
+    return any(each.not_valid_after_utc <= at for each in pem.readable_certificates(certificate)[:1])
 
 
 def is_equivalent(own: bytes, other: bytes) -> bool:

@@ -94,7 +94,7 @@ class EnsureClientCertificate(EnsureClientFile):
         if own != self.data and client_certificate.is_equivalent(own, self.data):
             return dataclasses.replace(self, data=own).check(view, values)
         result, soon = super().check(view, values), build.utc_now() + _NOTICE
-        if isinstance(result, Ok) and client_certificate.has_expired({client_certificate.FILE: own}, soon):
+        if isinstance(result, Ok) and client_certificate.has_expired(own, soon):
             end = client_certificate.expiry(own)
             return Ok(f"{self.path} is valid only until {end:%Y-%m-%d}, and kubeboot cannot renew it")
         return result

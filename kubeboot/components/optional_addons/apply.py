@@ -7,13 +7,7 @@ import re
 from collections.abc import Iterable, Iterator
 
 from kubeboot import errors
-from kubeboot.components.optional_addons import (
-    controllers,
-    gateway_kinds,
-    issuer_names,
-    manual_rollouts,
-    unmanaged,
-)
+from kubeboot.components.optional_addons import controllers, gateway_kinds, manual_rollouts, unmanaged
 from kubeboot.components.optional_addons.dependencies import Kind
 from kubeboot.components.optional_addons.handover import Handover
 from kubeboot.components.optional_addons.objects import WORKLOADS
@@ -312,5 +306,3 @@ def remarks(steps: Iterable[Step], api: ApiView) -> Iterator[str]:
     for step in steps:
         if isinstance(step, EnsureStorageClass) and (other := step.other_default(api)):
             yield f"{other} stays the default StorageClass; {step.obj['metadata']['name']} is added beside it"
-        if isinstance(step, issuer_names.ReviewUses) and (decision := step.decision(api)):
-            yield f"{decision.message}; {decision.hint}"

@@ -33,7 +33,8 @@ def steps(
         shown = [(obj, url_credentials.find(obj)) for obj in others]
         found = frozenset[str]().union(*(each for _, each in shown))
         secret = tuple(name for name, value in options.items() if url_credentials.find(value) & found)
-        readable = [obj for obj, each in shown if each & url_credentials.find(options)]
+        given = url_credentials.find(options)
+        readable = [obj for obj, each in shown if each & given]
         hint = "remove them from the URL" + (", or let the template put it in a Secret" if addon.own else "")
     if not readable:
         return ()

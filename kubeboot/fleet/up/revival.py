@@ -80,7 +80,8 @@ def _plan(
     keys = verdict.keys.copies.get(own.name, {})
     held = {**own.keys, **keys}
     has_client = held.keys() >= {*sealed.EXTERNAL_ETCD_FILES}
-    if own.external and (not has_client or client_certificate.has_expired(held, build.utc_now())):
+    certificate = held.get(client_certificate.FILE, b"")
+    if own.external and (not has_client or client_certificate.has_expired(certificate, build.utc_now())):
         keys = {**keys, **etcd_files}
     task, node = _whole(_own_factory(run, revival, machine, own), machine, keys)
     data_version = _read_data_version(run) if rejoins else ""
