@@ -72,6 +72,7 @@ def select(ctx: click.Context, only: Callable[[Inventory], Sequence[Machine]] | 
             prompter.expect(inventory.machines)
         resolver.verify_inventory(inventory)
     elif machines := only(inventory):
+        prompter.expect(machines)
         resolver.verify_machines(machines)
     catalogs = lists.stored.catalogs if kind is Kind.FROM else {}
 
