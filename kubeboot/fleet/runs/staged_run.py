@@ -38,7 +38,7 @@ from kubeboot.fleet.runs.purpose import Purpose
 from kubeboot.fleet.runs.request import Request, check_request
 from kubeboot.fleet.runs.results import TRY_AGAIN, RunStopped, run_started
 from kubeboot.fleet.runs.run import FleetRun
-from kubeboot.fleet.runs.start import discover_cluster
+from kubeboot.fleet.runs.start import examine, start_run
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.kube.etcd.etcd_api import Etcd
 from kubeboot.kube.objects.machine_identity import MachineIdentity
@@ -100,7 +100,7 @@ def _discover(
 ) -> FleetRun:
     if not dry_run:
         health.resume_api_servers(request, connector, runner, purpose.name, purpose.read_foreign)
-    run = discover_cluster(request, connector, runner, purpose, dry_run=dry_run)
+    run = start_run(examine(request, connector, runner, purpose), dry_run=dry_run)
     require_cluster(run)
     run.discover_etcd()
     run.report_left_out()

@@ -13,7 +13,7 @@ from kubeboot.actions.state.verdict import State
 from kubeboot.components.cluster import identity
 from kubeboot.config.spec import ClusterSpec
 from kubeboot.engine.events import Emit
-from kubeboot.fleet.access.connect import Connector
+from kubeboot.fleet.access.connect import Connector, ConnectResult
 from kubeboot.fleet.discovery import (
     departed,
     discover,
@@ -37,23 +37,43 @@ from kubeboot.kube.records.adoption_record import Adoption
 from kubeboot.plans import revival as revival_plan
 
 
-def discover_cluster(
+@dataclasses.dataclass(frozen=True)
+class Examined:
+    """What the control planes and etcd machines have shown, before a run starts from it."""
+
+    request: Request
+    connector: Connector
+    runner: TaskRunner
+    purpose: Purpose
+    reached: ConnectResult
+    found: Discovery
+    known: affiliation.KnownCluster
+    refusal: errors.KubebootError | None
+    """The error that ends the command. `up` first repairs the machines on which its advice would fail."""
+
+    @property
+    def is_down(self) -> bool:
+        """Whether a cluster exists, but none of its API servers is ready."""
+        return self.found.cluster is None and self.found.verdict.state is not State.NEW
+
+    @property
+    def needs_mending(self) -> bool:
+        """Whether an update, or the advice of the refusal, may fail on machines that can be repaired."""
+        return self.refusal is not None or self.found.verdict.lacks_identity
+
+
+def examine(
     request: Request,
     connector: Connector,
     runner: TaskRunner,
     purpose: Purpose = UP,
     *,
-    dry_run: bool = False,
     corrected: bool = False,
-    may_revive: bool = False,
-    may_mend: bool = False,
     moved: Mapping[str, str] | None = None,
-) -> FleetRun:
+) -> Examined:
     """Connect to control planes and etcd machines, and read from them which cluster exists.
 
-    With `dry_run`, no artifact server is contacted. `corrected` is passed to `discover.discover`.
-    `may_revive`: the caller revives a cluster that is down. `moved`: the addresses that it has changed.
-    `may_mend`: it also repairs the machines on which an update or the advice of a refusal would fail.
+    `corrected` is passed to `discover.discover`. `moved`: the addresses that a revival has changed.
     """
     request = _decide_etcd_roles(request, connector, runner.emit)
     options = request.options
@@ -66,37 +86,71 @@ def discover_cluster(
     if known.authority:
         discover.require_one_cluster((each for each in reached.machines if each is not found.lead), known)
     found = _with_verified_roles(found, options, connector, runner.emit)
-    serving, refusal = found.cluster, _find_refusal(found, purpose)
-    if refusal and not may_mend:
-        raise refusal
-    if serving and not (refusal or purpose.changes_version or purpose.read_foreign):
-        stored_version.require_current(found.lead.view(), serving.facts.spec)
+    refusal = _find_refusal(found, purpose)
     if not refusal:
-        departed.require_node_names(serving, options.inventory, request.machines, connector)
-    given, revival = request.given.spec, None
-    is_down = serving is None and found.verdict.state is not State.NEW
-    if is_down and not may_revive:
+        if found.cluster and not (purpose.changes_version or purpose.read_foreign):
+            stored_version.require_current(found.lead.view(), found.cluster.facts.spec)
+        departed.require_node_names(found.cluster, options.inventory, request.machines, connector)
+    return Examined(request, connector, runner, purpose, reached, found, known, refusal)
+
+
+def start_run(examined: Examined, *, dry_run: bool = False) -> FleetRun:
+    """Return the run that creates or changes the cluster. With `dry_run`, no artifact server is contacted."""
+    if examined.refusal:
+        raise examined.refusal
+    found, purpose, request = examined.found, examined.purpose, examined.request
+    if examined.is_down:
         discover.require_no_settings(found.lead)
-    elif is_down or refusal or (may_mend and found.verdict.lacks_identity):
-        found = dataclasses.replace(found, cluster=None)
-        revival = Revival(run_settings.read_stored(options, found), serving, refusal)
-        options, given = _restrict_for_revival(options, given, revival)
-    spec = run_settings.resolve(options, given, found, runner.emit, has_stages=purpose.changes_settings)
+    given, emit = request.given.spec, examined.runner.emit
+    spec = run_settings.resolve(request.options, given, found, emit, has_stages=purpose.changes_settings)
     if purpose.changes_settings:
-        stored = serving.facts.spec if serving else revival.spec if revival else None
-        readable_passwords.check(spec, stored, options.ignore_preflight, runner.emit, dry=dry_run)
-    if purpose.changes_settings and revival is None:
-        spec = run_settings.with_pod_network(spec, options.inventory, found, runner.emit, dry_run=dry_run)
-    if purpose.changes_settings and found.cluster is not None:
-        spec = run_settings.decide_verification(spec, found.cluster, runner.emit)
-    elif purpose.changes_settings and serving is None:
-        silent_cluster.require_no_paused_upgrade(found.lead, reached.machines, spec.kubernetes_version)
-    options = dataclasses.replace(options, spec=spec)
-    saved_id = request.options.spec.cluster_id
+        spec = _complete_settings(examined, spec, dry_run=dry_run)
+    return _assemble(examined, spec, given, None, dry_run=dry_run)
+
+
+def start_revival(examined: Examined, *, dry_run: bool = False) -> FleetRun:
+    """Return the run that repairs machines from their own files, without the settings that must wait."""
+    options, given, emit = examined.request.options, examined.request.given.spec, examined.runner.emit
+    serving, found = examined.found.cluster, dataclasses.replace(examined.found, cluster=None)
+    revival = Revival(run_settings.read_stored(options, found), serving, examined.refusal)
+    if serving or examined.refusal:
+        wanted, given = revival_plan.with_stored_settings(options.spec), ClusterSpec()
+    else:
+        wanted = revival_plan.without_staged_settings(options.spec)
+    spec = run_settings.resolve(dataclasses.replace(options, spec=wanted), given, found, emit)
+    stored = serving.facts.spec if serving else revival.spec
+    readable_passwords.check(spec, stored, options.ignore_preflight, emit, dry=dry_run)
+    if serving is None:
+        _require_no_paused_upgrade(examined, spec)
+    return _assemble(dataclasses.replace(examined, found=found), spec, given, revival, dry_run=dry_run)
+
+
+def _complete_settings(examined: Examined, spec: ClusterSpec, *, dry_run: bool) -> ClusterSpec:
+    """Check the settings that the machines are to get, and add those that kubeboot chooses."""
+    options, found, emit = examined.request.options, examined.found, examined.runner.emit
+    stored = found.cluster.facts.spec if found.cluster else None
+    readable_passwords.check(spec, stored, options.ignore_preflight, emit, dry=dry_run)
+    spec = run_settings.with_pod_network(spec, options.inventory, found, emit, dry_run=dry_run)
+    if found.cluster is not None:
+        return run_settings.decide_verification(spec, found.cluster, emit)
+    _require_no_paused_upgrade(examined, spec)
+    return spec
+
+
+def _require_no_paused_upgrade(examined: Examined, spec: ClusterSpec) -> None:
+    lead, machines = examined.found.lead, examined.reached.machines
+    silent_cluster.require_no_paused_upgrade(lead, machines, spec.kubernetes_version)
+
+
+def _assemble(
+    examined: Examined, spec: ClusterSpec, given: ClusterSpec, revival: Revival | None, *, dry_run: bool
+) -> FleetRun:
+    request, found, purpose = examined.request, examined.found, examined.purpose
+    options, saved_id = dataclasses.replace(request.options, spec=spec), request.options.spec.cluster_id
     factory = dataclasses.replace(
-        _task_factory(options, request.hooks, found, runner.emit, dry_run=dry_run),
+        _task_factory(options, request.hooks, found, examined.runner.emit, dry_run=dry_run),
         is_new_cluster=found.cluster is None and revival is None,
-        cluster_id=known.id if found.cluster else identity.choose(found.lead.view(), saved=saved_id),
+        cluster_id=examined.known.id if found.cluster else identity.choose(found.lead.view(), saved=saved_id),
         reconnects=purpose.changes_settings,
         migrates=(purpose.changes_settings or purpose.changes_version) and revival is None,
         cluster_format=found.cluster.facts.format if found.cluster else None,
@@ -105,9 +159,9 @@ def discover_cluster(
         options,
         request.machines,
         factory,
-        runner,
-        connector,
-        reached,
+        examined.runner,
+        examined.connector,
+        examined.reached,
         found.cluster,
         found.lead,
         moved=found.moved,
@@ -127,17 +181,6 @@ def _with_verified_roles(
         found.cluster, options.inventory, connector, emit, has_own_names=not options.from_addresses
     )
     return dataclasses.replace(found, cluster=verified)
-
-
-def _restrict_for_revival(
-    options: FleetOptions, given: ClusterSpec, revival: Revival
-) -> tuple[FleetOptions, ClusterSpec]:
-    """Return the options and the user's settings, without those that must wait until after the revival."""
-    if revival.serving or revival.refusal:
-        spec, given = revival_plan.with_stored_settings(options.spec), ClusterSpec()
-    else:
-        spec = revival_plan.without_staged_settings(options.spec)
-    return dataclasses.replace(options, spec=spec), given
 
 
 def _task_factory(

@@ -28,7 +28,7 @@ from kubeboot.fleet.runs.locking import locking
 from kubeboot.fleet.runs.request import check_request
 from kubeboot.fleet.runs.results import run_started
 from kubeboot.fleet.runs.run import FleetRun
-from kubeboot.fleet.runs.start import discover_cluster
+from kubeboot.fleet.runs.start import examine, start_revival, start_run
 from kubeboot.fleet.up import address_checks, moved_members, revival, server_lists
 from kubeboot.fleet.up.create import NewCluster
 from kubeboot.fleet.up.packages import RequireIp
@@ -50,13 +50,14 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
         connector.reserve(request.machines)
         connector.connect_early(workers.probably_new(request.machines))
         runner = TaskRunner(emit, stop)
-        read = functools.partial(discover_cluster, request, connector, runner)
+        read = functools.partial(examine, request, connector, runner)
         try:
-            run = read(may_revive=True, may_mend=True)
+            examined = read()
         except MovedTogether as moved:
             moved_members.correct(moved, runner)
             read = functools.partial(read, corrected=True)
-            run = read(may_revive=True, may_mend=True)
+            examined = read()
+        run = start_revival(examined) if examined.is_down or examined.needs_mending else start_run(examined)
         repaired: tuple[HostFinished, ...] = ()
         while (found := run.revival) is not None:
             with _admitting(repaired):
@@ -65,9 +66,12 @@ def up(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_ho
             with _admitting(repaired := (*repaired, *results)):
                 if found.refusal:
                     raise found.refusal
-                run = read(moved=run.moved, may_mend=found.serving is None)
+                examined = read(moved=run.moved)
+                # Single machines are repaired once, and also after the API server has come back.
+                mends = found.serving is None and examined.needs_mending and not examined.is_down
+                run = start_revival(examined) if mends else start_run(examined)
         with _admitting(repaired):
-            run = _create_or_update(_continued(run, repaired), read)
+            run = _create_or_update(_continued(run, repaired), lambda: start_run(read()))
             return dataclasses.replace(run.finish(start), administrators=_administrators(run))
 
 

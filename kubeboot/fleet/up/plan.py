@@ -26,7 +26,7 @@ from kubeboot.fleet.runs.purpose import PLAN
 from kubeboot.fleet.runs.request import check_request
 from kubeboot.fleet.runs.results import report_steps, run_finished, run_started
 from kubeboot.fleet.runs.run import FleetRun, Revival
-from kubeboot.fleet.runs.start import discover_cluster
+from kubeboot.fleet.runs.start import examine, start_revival, start_run
 from kubeboot.fleet.runs.tasks import Task
 from kubeboot.fleet.up import address_checks, departures, plan_departures, revival, update
 from kubeboot.fleet.up.packages import RequireIp
@@ -50,7 +50,9 @@ def plan(options: FleetOptions, emit: Emit, opener: login.OpenHost = login.open_
             machine for machine in request.machines if machine.role not in connect.DISCOVERY_ROLES
         )
         runner = TaskRunner(emit, threading.Event())
-        run = discover_cluster(request, connector, runner, PLAN, dry_run=True, may_revive=True)
+        examined = examine(request, connector, runner, PLAN)
+        begin = start_revival if examined.is_down and not examined.refusal else start_run
+        run = begin(examined, dry_run=True)
         listed = _ListedSteps()
         if run.revival is None or not _report_revival(run, run.revival):
             run.discover_etcd()
