@@ -48,6 +48,7 @@ from tests.fakes.datacentre.programs import (
     Keepalived,
     Program,
     parsed,
+    pod_name,
     read_kubeconfig,
     split,
 )
@@ -313,7 +314,7 @@ class Machine(FakeHost):
 
     def _run_static_pods(self) -> None:
         paths = [path for path in self.files if path.startswith(MANIFEST_DIR) and "/." not in path]
-        manifests = {parsed(data)["metadata"]["name"]: data for data in map(self.content, paths)}
+        manifests = {name: data for data in map(self.content, paths) if (name := pod_name(data))}
         for name, program in tuple(self.programs.items()):
             if program.manifest and program.manifest != manifests.get(name):
                 self.end(program)

@@ -11,6 +11,8 @@ import ssl
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
+import yaml
+
 from kubeboot import errors, render
 from kubeboot.components.load_balancer import haproxy, keepalived
 from kubeboot.kube.clients import kubeconfig
@@ -22,6 +24,19 @@ if TYPE_CHECKING:
 
 parsed = functools.lru_cache(1024)(render.load)
 """Parse YAML. The result is shared, and must not be modified."""
+
+
+@functools.lru_cache(1024)
+def pod_name(manifest: bytes) -> str:
+    """Return the name of a static pod, or "" if a kubelet would refuse the manifest."""
+    try:
+        pod = parsed(manifest)
+        container, volumes = pod["spec"]["containers"][0], pod["spec"].get("volumes", ())
+        mounted = {each["name"] for each in container.get("volumeMounts", ())}
+        is_valid = container["image"] and mounted <= {each["name"] for each in volumes}
+        return pod["metadata"]["name"] if is_valid else ""
+    except (yaml.YAMLError, ValueError, LookupError, TypeError):
+        return ""
 
 
 class Crash(Exception):
@@ -60,7 +75,13 @@ class Program:
         self.version = image.rpartition(":")[2].partition("-")[0]
         self.listens: set[tuple[str, int]] = set()
         self.pid = 0
-        self.start()
+        for flag in (flag for flag, value in self.flags.items() if value.endswith((".crt", ".key", ".pub"))):
+            if (data := self.file(flag)) and b"-----END " not in data:
+                raise Crash(f"{self.flags[flag]}: failed to find any PEM data")
+        try:
+            self.start()
+        except (yaml.YAMLError, UnicodeDecodeError) as error:
+            raise Crash(f"cannot parse the configuration: {error}") from None
 
     def start(self) -> None:
         """Read the configuration, or raise Crash."""
