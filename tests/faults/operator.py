@@ -1,17 +1,27 @@
-"""An operator who runs `up` on a damaged cluster, and does literally what its hints say."""
+"""An operator who runs `up` on a damaged cluster, and does literally what its hints say.
+
+After each command, it checks that nothing was lost that the command had no consent to drop.
+"""
 
 from __future__ import annotations
 
 import dataclasses
 import re
 from collections.abc import Iterator
+from typing import Any
 
+from tests.fakes.datacentre.centre import KILLED
 from tests.fakes.datacentre.clusters import Cluster, Report
 from tests.fakes.entries import File
-from tests.faults.damage import OFF, SNAPSHOT, Case, command_of, members
+from tests.faults.damage import OFF, PKI, SHARED, SNAPSHOT, Case, members
+from tests.faults.writer import Writer, quorums, serving
 
-_NAMES = r"((?:(?:cp|e)-\d(?:, ?)?)+)"
+Problem = dict[str, Any]
+_NAMES = r"((?:(?:cp|e|w)-\d(?:, ?| and (?=\w+-\d))?)+)"
 _OTHERWISE = "if that is impossible, "
+_DROPS_WRITES = re.compile(r"etcd (recover|snapshot restore)(?!.* --undo)")
+_ONLY_READS = re.compile(r"(doctor|status|etcd status|plan|support)\b")
+_MAX_COMMANDS = 14
 
 
 @dataclasses.dataclass
@@ -21,36 +31,39 @@ class Operator:
     cluster: Cluster
     case: Case
     backup: Cluster
+    writer: Writer
     log: list[str] = dataclasses.field(default_factory=list)
     commands: int = 0
-    """How many kubeboot commands the advice has asked for, apart from `up` itself."""
     has_restored_data: bool = False
-    has_restored_files: bool = False
     has_recovered: bool = False
     _flags: str = ""
 
     def up(self) -> Report:
-        return self._record(f"up --yes{self._flags}", self.cluster.run(f"up --yes{self._flags}"))
+        flags, self._flags = self._flags, " ".join(re.findall(r" --start-without \S+", self._flags))
+        return self._run("", f"up --yes{flags}")
 
     def follow(self, report: Report) -> None:
         """Follow the hint of the error, or that of each failed machine."""
+        if report.code == KILLED:
+            return
         failed = [each for each in report.last.get("hosts", ()) if each["state"] in ("failed", "unreachable")]
-        assert self.commands <= 5, "the advice does not end"
-        actions = []
-        for problem in failed or [report.last]:
-            actions += self._follow(problem)
+        problems = {each.get("hint"): each for each in failed or [report.last]}
+        actions = [action for each in problems.values() for action in self._follow(each)]
         assert actions, "no hint can be followed"
-        self.log += actions
 
-    def _follow(self, problem: dict[str, str]) -> Iterator[str]:
-        hint, _, otherwise = (problem.get("hint") or "").partition(_OTHERWISE)
+    def _note(self, action: str) -> str:
+        self.cluster.centre.wait()
+        self.log.append(action)
+        return action
+
+    def _follow(self, problem: Problem) -> Iterator[str]:
+        hint, _, otherwise = self._choose(problem).partition(_OTHERWISE)
         wanted = _names(f"bring back {_NAMES}", hint)
         if problem.get("state") == "unreachable" and "switched off" not in hint:
             wanted = [problem["host"]]
         elif problem.get("reason") in ("KB_UNREACHABLE", "KB_NO_CONTROL_PLANE") and not otherwise:
-            wanted = wanted or _names(rf"\n  {_NAMES}: \S+ does not answer", problem["message"]) * (
-                "keep" not in hint
-            )
+            silent = _names(rf"\n  {_NAMES}: \S+ does not answer", problem["message"])
+            wanted = wanted or ([] if "keep" in hint else silent)
         assert self.case.dropped.isdisjoint(wanted) or self._is_repairer_off, (
             "the hint starts a dropped member"
         )
@@ -58,21 +71,39 @@ class Operator:
         if wanted and (self.case.returns or self._is_repairer_off or self._is_only_plane(wanted)):
             for name in wanted:
                 self.cluster[name].power_on()
-            self.cluster.centre.wait()
-            yield f"switched on {wanted}"
+            yield self._note(f"switched on {wanted}")
         elif problem.get("state") == "unreachable":
             self.cluster = self.cluster.only(re.sub(rf"{problem['host']} ?", "", self.cluster.machines))
-            yield f"took {problem['host']} out of the inventory"
+            yield self._note(f"took {problem['host']} out of the inventory")
         else:
             yield from self._type(otherwise if wanted and otherwise else hint, problem)
+
+    def _choose(self, problem: Problem) -> str:
+        """Return the hint, or one of its alternatives. The operator knows which keys are the right ones."""
+        hint = problem.get("hint") or ""
+        sides = re.split(rf"(?=to keep \D*?{_NAMES.replace('(', '(?:', 1)})", hint)[1:]
+        if "--keys-from" in hint:
+            right = [name for name in _names(r"--keys-from (\S+)", hint) if self._has_current_keys(name)]
+            return f"add `--keys-from {right[0]}`" if right else hint.rpartition("--keys-from")[2]
+        if len(sides) < 2:
+            return hint
+        assert (
+            self.case.history.kind in ("recovery", "restore") or self.has_recovered or self.has_restored_data
+        ), "there are two clusters, although nobody has recovered or restored one"
+        side = sides[self.case.choice % len(sides)]
+        kept = self.cluster[_names(_NAMES, side)[0]].programs.get("etcd")
+        self.writer.acknowledged = self.writer.found_in(kept.store) if kept else set()
+        return side
+
+    def _has_current_keys(self, name: str) -> bool:
+        return all(self.cluster[name].content(path) == self.backup[name].content(path) for path in SHARED)
 
     @property
     def _is_repairer_off(self) -> bool:
         """Nothing that can be read shows the repair then, and the operator must not confirm the risk."""
         place = self.case.history.place
-        return (
-            bool(self.case.dropped) and self.case.damage.get(place) == OFF and self.cluster[place].unreachable
-        )
+        harm = self.case.damage.get(place)
+        return bool(self.case.dropped and harm and harm.kind == OFF and self.cluster[place].unreachable)
 
     def _is_only_plane(self, names: list[str]) -> bool:
         """The restore of a backup onto new machines is tested elsewhere."""
@@ -85,74 +116,117 @@ class Operator:
     def _has_data(self, name: str) -> bool:
         return any(path.startswith("/var/lib/etcd/member/wal/") for path in self.cluster[name].files)
 
-    def _type(self, hint: str, problem: dict[str, str]) -> Iterator[str]:
-        if found := re.search(r"add `(--start-without \S+)`", hint):
-            self._flags = f" {found[1]}"
-            yield found[1]
-        for name in _names(rf"copy (?:the files|that file) back to {_NAMES}", hint):
-            for path in re.findall(r"/etc/kubernetes/[\w./-]+\w", problem["message"]):
+    def _type(self, hint: str, problem: Problem) -> Iterator[str]:
+        for flag in re.findall(r"add `(--(?:start-without|keys-from) \S+)`", hint):
+            self._flags += f" {flag}"
+            yield self._note(flag)
+        for name in _names(rf"copy [^`;]* back to {_NAMES}", hint):
+            for path in dict.fromkeys(re.findall(rf"{PKI}/[\w./-]+\w", problem["message"] + hint)):
                 self.cluster[name].write(path, self.backup[name].content(path), 0o600)
-            self.has_restored_files = True
-            yield f"copied files to {name}"
-        if "decide which side" in hint:
-            alone = re.findall(r"^ *(\S+): etcd cluster .* members \1$", problem["message"], re.MULTILINE)
-            for name in self.case.dropped or alone:
-                self._set_data_aside(name)
-                yield f"set the data of {name} aside"
+            yield self._note(f"copied files to {name}")
         shell = [*_shell_commands(hint, problem.get("host", ""))]
         for name, words in shell:
             if words[0] == "touch":
                 self.cluster[name].files[words[1]] = File(b"marker")
             else:
                 self.cluster[name].rename(*words[2:])
-            self.cluster.centre.wait()
-            yield f"{name}$ {' '.join(words)}"
+            yield self._note(f"{name}$ {' '.join(words)}")
         for name in _names(f"switch off {_NAMES}", hint):
+            working = quorums(self.cluster.centre)
             self.cluster[name].power_off()
+            yield self._note(f"switched off {name}")
+            assert quorums(self.cluster.centre) or not working, "the advice has ended a working quorum"
         hint = hint.replace("a machine that runs etcd", members(self.case.shape)[0])
-        commands = re.findall(rf"`sudo kubeboot ([^`]+)` on {_NAMES}", hint.partition("; if nothing")[0])
-        if commands and not shell:
-            yield from (self._run_on(name.strip(", "), line) for line, name in commands)
-        elif problem.get("reason") in ("KB_UPGRADE", "KB_ROTATION"):
-            self.commands += 1
-            report = self._record(
-                command_of(self.case.history), self.cluster.run(command_of(self.case.history))
-            )
+        for name, line in () if shell else _commands(hint.partition("; if nothing")[0]):
+            report = self._run(name, line if "save" in line else f"{line.replace('latest', SNAPSHOT)} --yes")
+            yield line
+            assert report.code in (0, KILLED) or not name, "the advice has failed"
             if report.code:
                 self.follow(report)
-            yield "resumed the change"
+                return
 
-    def _set_data_aside(self, name: str) -> None:
-        machine = self.cluster[name]
-        machine.stop("kubelet.service")
-        for program in filter(None, map(machine.programs.get, ("etcd", "kube-apiserver"))):
-            machine.end(program)
-        machine.rename("/var/lib/etcd/member", "/var/lib/etcd/set-aside")
+    def _run(self, name: str, line: str) -> Report:
+        """Run a command on a machine, or without a `name` on the workstation."""
+        centre, writer = self.cluster.centre, self.writer
+        assert self.commands < _MAX_COMMANDS, "the advice does not end"
+        writer.write()
+        working, copies, keys = quorums(centre), writer.on_disks(), self._keys_on_disks()
+        drops = bool(_DROPS_WRITES.match(line))
+        is_rescue = "rescued" in line
+        assert not (drops and len(serving(centre)) == 1) or is_rescue, "the advice drops a serving cluster"
 
-    def _run_on(self, name: str, line: str) -> str:
+        def watch() -> None:
+            assert len(quorums(centre)) <= max(len(working), 1), "a second cluster has begun to serve"
+
+        centre.watch = watch
+        report = _start(self.cluster, name, line, self._find_kill_point(name, line))
         self.commands += 1
-        self.has_restored_data |= "restore" in line
-        self.has_recovered |= "recover" in line
-        line = line if "save" in line else f"{line.replace('latest', SNAPSHOT)} --yes"
-        assert not self._record(f"{name}$ {line}", self.cluster.run_on(name, line)).code, (
-            "the advice has failed"
-        )
-        return line
+        self._record(f"{name}$ {line}", report)
+        assert copies <= writer.on_disks(), "the last copy of a write is gone"
+        assert keys <= self._keys_on_disks() or self.case.history.progress, "the last copy of a key is gone"
+        if drops:
+            self.has_restored_data |= "restore" in line
+            self.has_recovered |= "recover" in line
+            if report.code != KILLED or quorums(centre):
+                writer.acknowledged = set().union(*map(writer.found_in, quorums(centre)))
+        elif report.code != KILLED:
+            assert quorums(centre) or not working, "the command has ended a working quorum"
+        if report.code == KILLED and self.case.returns_meanwhile:
+            self._bring_back_absent()
+        return report
 
-    def _record(self, line: str, report: Report) -> Report:
-        problems = [report.last, *(each for each in report.last.get("hosts", ()) if each.get("message"))]
+    def _find_kill_point(self, name: str, line: str) -> int | None:
+        if (share := self.case.kills.get(self.commands)) is None:
+            return None
+        rehearsal = self.cluster.fork()
+        rehearsal.centre.watch = None
+        return int(share * len(_start(rehearsal, name, line, None).changes)) or None
+
+    def _bring_back_absent(self) -> None:
+        for name, harm in self.case.damage.items():
+            if harm.kind == OFF and name in self.cluster.names and self.cluster[name].unreachable:
+                self.cluster[name].power_on()
+                self._note(f"{name} has come back")
+
+    def _keys_on_disks(self) -> set[bytes]:
+        current = {self.backup[name].content(path) for name in self.backup.names for path in SHARED}
+        machines = self.cluster.centre.machines.values()
+        return {file.data for machine in machines for file in machine.files.values()} & current - {b""}
+
+    def _record(self, line: str, report: Report) -> None:
         self.log.append(f"{line}: exit code {report.code}")
+        last = {} if report.code == KILLED else report.last
         self.log += (
             f"    {each.get('host') or ''} {each.get('reason')}: {each['message']}\n"
             f"      hint: {each.get('hint')}"
-            for each in problems
+            for each in (last, *last.get("hosts", ()))
             if each.get("message")
         )
-        return report
+
+
+def _start(cluster: Cluster, name: str, line: str, kill_after: int | None) -> Report:
+    if name:
+        return cluster.run_on(name, line, kill_after=kill_after)
+    return cluster.run(line, kill_after=kill_after)
 
 
 def _names(pattern: str, text: str) -> list[str]:
     return [name for found in re.findall(pattern, text) for name in re.findall(r"\w+-\d", found)]
+
+
+def _commands(hint: str) -> Iterator[tuple[str, str]]:
+    """Yield each command that changes something with its machine, or "" for one of the fleet but `up`."""
+    for is_local, line, names in re.findall(rf"`(sudo )?kubeboot ([^`]+)`(?: on {_NAMES})?", hint):
+        line = re.sub(r" --(config \S+|yes)", "", line)
+        if is_local and not _ONLY_READS.match(line):
+            yield from ((name, line) for name in _names(_NAMES, names))
+        elif (
+            not is_local
+            and line.split()[0] in ("upgrade", "certs")
+            and "--undo" not in line
+            and "abort" not in line
+        ):
+            yield "", line
 
 
 def _shell_commands(hint: str, host: str) -> Iterator[tuple[str, list[str]]]:

@@ -1,32 +1,31 @@
 """`up` and its advice repair any damaged cluster, and never lose, invent or split one.
 
-`KUBEBOOT_SEED=N pytest tests/faults/test_damage.py -m long` runs 300 cases from that seed on.
+`KUBEBOOT_SEED=N pytest tests/faults/test_damage.py -m long` runs 500 cases from that seed on.
 """
 
 from __future__ import annotations
 
 import os
+from pathlib import Path
 
 import pytest
 
-from tests.fakes.datacentre.api_server import ApiServer
 from tests.fakes.datacentre.clusters import Cluster
 from tests.fakes.datacentre.etcd import Etcd
 from tests.faults import damage
-from tests.faults.damage import COLD, OFF, SNAPSHOT, Case
+from tests.faults.damage import COLD, DATA, ETCD_FILES, FOREIGN, OFF, REMOVED, ROLLED_BACK, SHARED, Case, Harm
 from tests.faults.operator import Operator
+from tests.faults.writer import Writer, quorums, serving
 
 pytestmark = [pytest.mark.sim, pytest.mark.slow]
 
 FIRST = int(os.environ.get("KUBEBOOT_SEED", "0"))
 SAMPLE = (1, 2, 3, 4, 5, 6)
-KEYS = ("ca.key", "front-proxy-ca.key", "etcd/ca.key", "sa.key", "encryption.yaml")
-PKI = "/etc/kubernetes/pki"
 
 
 def shared_keys(cluster: Cluster) -> set[tuple[str, bytes]]:
-    files = ((key, cluster[name].content(f"{PKI}/{key}")) for name in cluster.names for key in KEYS)
-    return {(key, data) for key, data in files if data}
+    files = ((path, cluster[name].content(path)) for name in cluster.names for path in SHARED)
+    return {(path, data) for path, data in files if data and not path.endswith((".crt", ".pub"))}
 
 
 def versions(cluster: Cluster) -> dict[tuple[str, str], str]:
@@ -35,72 +34,68 @@ def versions(cluster: Cluster) -> dict[tuple[str, str], str]:
     return {(name, kind): each[kind].version for name, each in programs for kind in kinds if kind in each}
 
 
-def require_one_cluster(cluster: Cluster) -> None:
-    serving = {each.store for each in cluster.centre.running(Etcd) if each.is_ready()}
-    assert len(serving) <= 1, "two clusters serve at once"
-
-
-def serving_store(cluster: Cluster):
-    return next((each.store for each in cluster.centre.running(ApiServer) if each.store), None)
-
-
 def prepare(case: Case) -> Operator:
     """Save a snapshot, and create an object that is only in etcd."""
     cluster = damage.lived(case.shape, case.history).fork()
     member = max(cluster.centre.running(Etcd), key=lambda each: each.is_ready(), default=None)
     store = member.store if member else next(iter(cluster.centre.stores.values()))
-    cluster.centre.write(SNAPSHOT, "")
-    with open(f"{cluster.centre.directory}/{SNAPSHOT}", "wb") as file:  # noqa: PTH123
-        file.write(cluster.centre.snapshot(store))
-    store.ensure("v1", "ConfigMap", {"name": "orders", "namespace": "default"})
-    return Operator(cluster, case, cluster.fork())
+    snapshot = cluster.centre.write(damage.SNAPSHOT, "")
+    Path(cluster.centre.directory, snapshot).write_bytes(cluster.centre.snapshot(store))
+    writer = Writer(cluster.centre)
+    writer.write(store)
+    return Operator(cluster, case, cluster.fork(), writer)
 
 
 def check(case: Case) -> None:
     operator = prepare(case)
-    cluster, keys, ran = operator.cluster, shared_keys(operator.cluster), versions(operator.cluster)
-    damage.inflict(cluster, case)
-    holders = [name for name in damage.members(case.shape) if name not in case.dropped]
-    logs = [name for name in holders if any("/member/wal/" in path for path in cluster[name].files)]
-    has_keys = {key for key, _ in shared_keys(cluster.only(" ".join({*cluster.names} - case.dropped)))} == {
-        key for key, _ in keys
-    }
-    cluster.centre.watch = lambda: require_one_cluster(cluster)
     try:
-        report = operator.up()
-        assert all(ran.get(each, found) == found for each, found in versions(cluster).items())
-        if is_repairable(case, len(logs), len(holders)) and has_keys:
-            assert serving_store(cluster), "one run has not brought the API back"
-            assert not report.code or case.history.progress or case.dropped, "one run was not enough"
-        for _ in range(4):
-            if report.code:
-                operator.follow(report)
-                report = operator.up()
-        assert not report.code and operator.commands <= 5, "the advice does not end"
-        require_one_cluster(cluster)
-        assert operator.has_restored_data == (not logs), "a restore is needed exactly if no data is left"
-        assert operator.has_restored_data or serving_store(cluster).get("configmaps", "default/orders")
-        assert case.history.kind == "rotation" or shared_keys(operator.cluster) == keys
-        assert len(shared_keys(operator.cluster)) == len({key for key, _ in keys}), (
-            "the machines' keys differ"
-        )
-        assert operator.cluster.run("plan").code == 0, "a further run has something to do"
+        _check(case, operator)
     except AssertionError as error:
         raise AssertionError("\n".join((str(error)[:600], str(case), *operator.log))) from error
 
 
+def _check(case: Case, operator: Operator) -> None:
+    cluster, keys, ran = operator.cluster, shared_keys(operator.cluster), versions(operator.cluster)
+    damage.inflict(cluster, case)
+    holders = [name for name in damage.members(case.shape) if name not in case.dropped]
+    with_data = [name for name in holders if keeps_data(case.damage.get(name))]
+    report = operator.up()
+    if Harm(ROLLED_BACK) not in case.damage.values():
+        assert all(ran.get(each, found) == found for each, found in versions(cluster).items())
+    if is_repairable(case, len(with_data), len(holders)) and 0 not in case.kills:
+        assert serving(cluster.centre), "one run has not brought the API back"
+        assert not report.code or case.history.progress or case.dropped, "one run was not enough"
+    while report.code:
+        operator.follow(report)
+        report = operator.up()
+    (store,) = quorums(cluster.centre)
+    assert operator.has_restored_data == (not with_data), "a restore is needed exactly if no data is left"
+    assert operator.writer.found_in(store) == operator.writer.acknowledged, "a write is lost"
+    found = shared_keys(operator.cluster)
+    assert (case.history.kind == "rotation" and case.history.progress) or found == keys, "a key has changed"
+    assert len(found) == len({path for path, _ in keys}), "the machines' keys differ"
+    assert operator.cluster.run("plan").code == 0, "a further run has something to do"
+
+
+def keeps_data(harm: Harm | None) -> bool:
+    return not (harm and harm.path and any(f"{each}/".startswith(f"{harm.path}/") for each in ETCD_FILES))
+
+
 def is_repairable(case: Case, with_data: int, members: int) -> bool:
     """Return whether a majority has the data, and nothing is left that only the operator can decide."""
-    needs_decision = (OFF, f"{damage.DATA}/wal", f"{damage.DATA}/wal/kubeboot-marker", "/etc/kubernetes")
-    hides_history = (
-        case.dropped and case.history.dropped == COLD and "/var/lib/kubeboot" in case.damage.values()
-    )
-    lost = [*case.damage.values()]
-    if members > 1 and any(path.endswith("ca.crt") and lost.count(path) == members for path in lost):
+    harms = [*case.damage.values()]
+    needs_decision = (f"{DATA}/wal", f"{DATA}/wal/kubeboot-marker", "/etc/kubernetes")
+    if any(each.kind in (OFF, ROLLED_BACK, FOREIGN) or each.path in needs_decision for each in harms):
         return False
-    return (
-        2 * with_data > members and not hides_history and {*case.damage.values()}.isdisjoint(needs_decision)
-    )
+    if case.history.dropped == COLD and Harm(REMOVED, "/var/lib/kubeboot") in harms:
+        return False
+    return 2 * with_data > members and all(_has_intact_copy(case, path) for path in SHARED)
+
+
+def _has_intact_copy(case: Case, path: str) -> bool:
+    names = damage.members(case.shape) if "/etcd/" in path else [n for n in case.shape.split() if "cp" in n]
+    harms = (case.damage.get(name, Harm(COLD)) for name in names if name not in case.dropped)
+    return any(not (each.path and f"{path}/".startswith(f"{each.path}/")) for each in harms)
 
 
 @pytest.mark.parametrize("seed", SAMPLE)
@@ -109,11 +104,12 @@ def test_a_sample_of_damage(seed: int) -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("seed", range(FIRST, FIRST + 300))
+@pytest.mark.parametrize("seed", range(FIRST, FIRST + 500))
 def test_generated_damage(seed: int) -> None:
     check(damage.generate(seed))
 
 
 @pytest.mark.long
-def test_the_data_of_members_without_a_log_is_set_aside() -> None:
-    check(Case(damage.STACKED, damage.History(), dict.fromkeys(("cp-1", "cp-2"), f"{damage.DATA}/wal")))
+def test_members_without_a_log_found_no_cluster() -> None:
+    harm = Harm(REMOVED, f"{DATA}/wal")
+    check(Case(damage.STACKED, damage.History(), {"cp-1": harm, "cp-2": harm}))
