@@ -11,8 +11,9 @@ from kubeboot.actions.machine import artifact_source, cluster_access, membership
 from kubeboot.actions.machine.run_plan import ClusterAccess, dry_run, run_plan
 from kubeboot.actions.options import EtcdMachineOptions, EtcdMachineResult
 from kubeboot.actions.removal import own_cluster
-from kubeboot.actions.setup import endpoint_network, local_revival, packages, preflight
+from kubeboot.actions.setup import endpoint_network, packages, preflight
 from kubeboot.actions.setup.open_firewalls import open_firewalls_if_blocked
+from kubeboot.actions.state import alone
 from kubeboot.artifacts import sources
 from kubeboot.components.credentials import certificates
 from kubeboot.components.etcd import client_certificate, etcd_machine, local_member, member_wait
@@ -153,8 +154,9 @@ def _require_same_etcd(host: HostView, invited: EtcdInvitation | None) -> None:
 
 def _require_no_loss(host: HostView, facts: Facts) -> None:
     """Raise if `etcd init` would replace lost data or keys, or start a member that was dropped."""
-    if lost := local_revival.find_lost_data(local_revival.read(host, facts, "etcd")):
-        raise errors.PreflightFailed(lost.message, hint=lost.hint, reason=lost.reason)
+    verdict = alone.decide(host, facts, "etcd")
+    if lost := alone.find_lost_data(verdict.evidence.read[0]):
+        raise alone.explain_loss(verdict, host, lost)
 
 
 def member_hosts(invited: EtcdInvitation | None) -> tuple[str, ...]:

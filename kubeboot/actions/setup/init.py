@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 
-from kubeboot import errors, retries, unknown
+from kubeboot import retries, unknown
 from kubeboot.actions.cilium import rendering
 from kubeboot.actions.machine import (
     artifact_source,
@@ -28,7 +28,9 @@ from kubeboot.actions.setup import (
 )
 from kubeboot.actions.setup.init_planning import Prepared
 from kubeboot.actions.setup.init_settings import Settings
-from kubeboot.actions.state.holding import Holding, Past
+from kubeboot.actions.state import alone
+from kubeboot.actions.state.holding import Past
+from kubeboot.actions.state.verdict import Verdict
 from kubeboot.artifacts import sources
 from kubeboot.components.credentials import bootstrap_token
 from kubeboot.components.load_balancer import haproxy
@@ -59,10 +61,11 @@ def init(options: InitOptions, emit: Emit) -> InitResult:
     facts = preflight.require_ip(options.spec, "control_plane", host.facts(), host, options, emit)
     if facts.uid != 0:
         return _init_without_root(options, host, facts, emit)
-    own, ready = _examine(host, facts)
+    verdict, ready = _examine(host, facts)
+    (own,) = verdict.evidence.read
     wanted, revived = init_settings.resolve(options, host, facts, ready, emit), 0
     if ready is None and own.past is Past.SERVED:
-        revival = local_revival.revive(options, wanted, own, host, facts, emit)
+        revival = local_revival.revive(options, wanted, verdict, host, facts, emit)
         if revival is None:
             return _previewed(wanted)
         wanted, ready, revived = revival.settings, revival.api, revival.changed
@@ -79,15 +82,16 @@ def _init_without_root(options: InitOptions, host: LocalView, facts: Facts, emit
     return _apply(run, init_planning.plan_without_root(run), host, emit)
 
 
-def _examine(host: LocalView, facts: Facts) -> tuple[Holding, Api | None]:
-    """Return what this machine holds, and a ready API server of its cluster. Raise if `init` must not run."""
+def _examine(host: LocalView, facts: Facts) -> tuple[Verdict, Api | None]:
+    """Return what this machine shows, and a ready API server of its cluster. Raise if `init` must not run."""
     unfinished_repair.require_none(host)
     member = membership.find(host)
     membership.require_init_allowed(member)
-    own = local_revival.read(host, facts)
+    verdict = alone.decide(host, facts)
+    (own,) = verdict.evidence.read
     own_server = existing_settings.local_api_server(host)
     apis = [cluster_access.lazy_api(host, ADMIN_KUBECONFIGS)] if own_server or member else []
-    if lost := local_revival.find_lost_data(own):
+    if lost := alone.find_lost_data(own):
         others = (server for server in haproxy.read_api_servers(host) if server[0] not in own.addresses)
         urls = (addresses.url(*server) for server in others if lost.is_replaceable)
         apis = [cluster_access.lazy_api(host, ADMIN_KUBECONFIGS, url) for url in urls]
@@ -98,8 +102,8 @@ def _examine(host: LocalView, facts: Facts) -> tuple[Holding, Api | None]:
     with retries.briefly() if is_stopped else contextlib.nullcontext():  # The files already show a cause.
         api = readiness.first_ready(apis)
     if isinstance(api, unknown.Unknown) and lost:
-        raise errors.PreflightFailed(lost.message, hint=lost.hint, reason=lost.reason)
-    return own, None if isinstance(api, unknown.Unknown) else api
+        raise alone.explain_loss(verdict, host, lost)
+    return verdict, None if isinstance(api, unknown.Unknown) else api
 
 
 def _with_rendering(options: InitOptions, wanted: Settings, ready: Api | None, emit: Emit) -> Settings:

@@ -15,10 +15,10 @@ from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.options import ADMIN_KUBECONFIGS, InitOptions
 from kubeboot.actions.setup import (
     init_settings,
-    local_revival,
     packages,
 )
 from kubeboot.actions.setup.init_settings import Settings
+from kubeboot.actions.state import alone
 from kubeboot.actions.state.holding import Holding
 from kubeboot.artifacts.api import Source
 from kubeboot.components.cluster import identity
@@ -67,7 +67,7 @@ def plan(
 
     A control plane that has lost its etcd data joins the `ready` cluster again, even if it was the first.
     """
-    quorum = ready if local_revival.find_lost_data(own) else None
+    quorum = ready if alone.find_lost_data(own) else None
     member, stored = membership.find(host), cluster.read_format(ready) if ready else None
     if quorum or (member is not None and not member.founded):
         steps, access = _of_joined_control_plane(run, host, quorum, is_ready=ready is not None)

@@ -24,13 +24,6 @@ from kubeboot.plans import revival
 from kubeboot.plans.revival import Damage
 from kubeboot.steps import restarts
 
-TRYING_SETTINGS = "the API server does not start with the settings on this machine; trying the requested ones"
-REVIVED = "the API server responds again; the update of the cluster begins now"
-NOT_COMPARED = (
-    "no API server of the cluster responds, so only the steps that start it are shown; `kubeboot {}` then "
-    "reads the cluster, and applies your settings"
-)
-
 
 def read(
     whole: Plan, host: HostView, own: Holding, data_version: str = "", *, has_moved: bool = False

@@ -8,7 +8,8 @@ import time
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
-from kubeboot.actions.state import advice, damage
+from kubeboot.actions.state import advice
+from kubeboot.actions.state.revival import NOT_COMPARED
 from kubeboot.config.node import Role
 from kubeboot.engine.events import Emit, HostFinished, Notice, StepFinished
 from kubeboot.engine.step import CLUSTER
@@ -95,7 +96,7 @@ def _report_revival(run: FleetRun, found: Revival) -> bool:
         run.runner.emit(
             Notice("warning", f"`kubeboot up` would ask first, because {advice.risk(run.verdict)}")
         )
-    run.runner.emit(Notice("warning", damage.NOT_COMPARED.format("up")))
+    run.runner.emit(Notice("warning", NOT_COMPARED.format("up")))
     for preview in previews:
         _report(run, preview)
     return True

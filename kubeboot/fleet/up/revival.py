@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import functools
 from collections.abc import Container, Mapping
 
 from kubeboot import errors
@@ -11,17 +12,20 @@ from kubeboot.actions.machine import cluster_access
 from kubeboot.actions.machine.run_plan import ClusterAccess
 from kubeboot.actions.removal import own_cluster
 from kubeboot.actions.setup import moved_machine
-from kubeboot.actions.state import advice, damage, empty_etcd, former_versions
+from kubeboot.actions.state import advice, empty_etcd, former_versions
+from kubeboot.actions.state import revival as driver
 from kubeboot.actions.state.holding import ETCD, Holding, Past
 from kubeboot.actions.state.verdict import State, Verdict
 from kubeboot.components.control_plane import api_server_pause
 from kubeboot.components.etcd import client_certificate, local_member
 from kubeboot.config.etcd_access import EtcdInvitation
 from kubeboot.config.node import NodeSettings
-from kubeboot.engine.events import HostFinished, Notice
+from kubeboot.engine.events import HostFinished
+from kubeboot.engine.plan import Plan
 from kubeboot.fleet.access import connect
 from kubeboot.fleet.access.connect import SshDialler
 from kubeboot.fleet.access.connected import ConnectedMachine
+from kubeboot.fleet.access.locks import Locks
 from kubeboot.fleet.discovery import discover, machine_state
 from kubeboot.fleet.discovery.discover import Discovery
 from kubeboot.fleet.runs import machine_preflight, run_settings
@@ -35,7 +39,6 @@ from kubeboot.kube.bootstrap.rbac import KUBE_SYSTEM
 from kubeboot.kube.clients.api import LazyApi
 from kubeboot.kube.objects import cluster, configmaps
 from kubeboot.pki import addresses, build, sealed
-from kubeboot.plans import revival as plans
 
 _STAGE = "starting the cluster"
 _STORED = {configmaps.KUBEBOOT: "cluster/kubeboot-config", configmaps.KUBELET: "cluster/kubelet-config"}
@@ -84,18 +87,19 @@ def _plan(
     if own.external and (not has_client or client_certificate.has_expired(certificate, build.utc_now())):
         keys = {**keys, **etcd_files}
     task, node = _whole(_own_factory(run, revival, machine, own), machine, keys)
-    data_version = _read_data_version(run) if rejoins else ""
-    found = damage.read(task.plan, machine.view(), own, data_version, has_moved=bool(task.former_addresses))
-    found = dataclasses.replace(found, keys=keys, has_known_data=True, rejoins=rejoins)
-    starts = verdict.state is not State.NO_QUORUM
+    setup = driver.Setup(own, machine.view(), task.plan, node, bool(task.former_addresses))
+    found = driver.find_damage(verdict, setup, keys, _read_data_version(run) if rejoins else "")
     is_paused = found.is_paused or machine.host.stat(api_server_pause.KUBELET_PAUSED)
-    is_damaged = found.steps or keys or rejoins or (starts and own.is_down and not is_paused)
-    if (revival.serving or revival.refusal) and not is_damaged:
+    must_start = verdict.state is not State.NO_QUORUM and own.is_down and not is_paused
+    if (revival.serving or revival.refusal) and not (found.steps or keys or rejoins or must_start):
         return None
-    waits = starts and (revival.serving is not None or machine.name == run.lead.name)
-    plan = plans.plan(task.plan, node, found, waits=waits, starts=starts)
+    plan = driver.plan(verdict, setup, found, waits=revival.serving is not None or own.name == run.lead.name)
     access = _connect_members(run, revival, node.name) if rejoins else task.access
-    return dataclasses.replace(task, plan=dataclasses.replace(plan, command="up"), access=access)
+    return dataclasses.replace(_with_plan(task, plan), access=access)
+
+
+def _with_plan(task: Task, plan: Plan) -> Task:
+    return dataclasses.replace(task, plan=dataclasses.replace(plan, command="up"))
 
 
 def _own_factory(run: FleetRun, revival: Revival, machine: ConnectedMachine, own: Holding) -> TaskFactory:
@@ -164,27 +168,18 @@ def _connect_members(run: FleetRun, revival: Revival, holder: str) -> ClusterAcc
 
 def revive(run: FleetRun, revival: Revival) -> tuple[HostFinished, ...] | None:
     """Return what has changed on each machine, or None with the failure in `run` if the API stays down."""
-    lead, tasks, doubts = run.lead, plan_tasks(run, revival), run.verdict.doubts
+    tasks, doubts = plan_tasks(run, revival), run.verdict.doubts
     if doubts and not run.options.confirm_start(doubts, advice.risk(run.verdict)):
         raise advice.unconfirmed(run.verdict)
     if revival.serving or revival.refusal:
         return _mend(run, tasks)
-    run.runner.emit(Notice("info", advice.diagnosis(run.verdict)))
-    if lead.name in tasks:
-        has_etcd_machines = bool(run.options.inventory.with_role("etcd"))
-        machine_preflight.run_preflight(
-            run, {lead.name: dataclasses.replace(tasks[lead.name], etcd_is_later=has_etcd_machines)}, None
-        )
     with locking(run) as locks:
-        if run.results.is_good(lead.name):
-            run.results.fail(locks.lock_all(task.machine for task in tasks.values()))
-            machine_preflight.install_all_packages(run, tasks)
-        results = _run(run, run.results.without_failed(tasks)) if run.results.is_good(lead.name) else {}
-        if results and not run.runner.stop.is_set() and _responds(run, results):
-            restored = _restore_settings(run, revival) if results[lead.name].state in GOOD else ()
-            run.runner.emit(Notice("info", damage.REVIVED))
-            return tuple(each for each in (*results.values(), *restored) if each.state == "changed")
-    for result in results.values():
+        fleet = _Fleet(run, revival, tasks, locks)
+        if driver.revive(run.verdict, fleet, run.runner.emit):
+            return tuple(
+                each for each in (*fleet.results.values(), *fleet.restored) if each.state == "changed"
+            )
+    for result in fleet.results.values():
         run.results.add(result, last=False)
     run.results.skip((machine.name for machine in run.machines), "the cluster's API does not respond")
     return None
@@ -204,31 +199,56 @@ def _mend(run: FleetRun, tasks: Mapping[str, Task]) -> tuple[HostFinished, ...] 
     return None
 
 
-def _run(run: FleetRun, tasks: dict[str, Task]) -> dict[str, HostFinished]:
-    """Run all tasks at once, because etcd needs a quorum. Only the lead may try the requested settings."""
-    lead = run.lead
-    results, failed = connect.map_parallel(tasks, lambda task: run.runner.run(task, _STAGE))
-    results |= {name: failure(name, error) for name, error in failed.items()}
-    if results[lead.name].state == "failed" and not run.runner.stop.is_set():
-        task, node = _whole(run.factory, lead)
-        own = next(each for each in run.verdict.startable if each.name == lead.name)
-        if lead.name not in run.verdict.keys.copies and (
-            found := damage.read_settings(task.plan, lead.host, own)
-        ):
-            run.runner.emit(Notice("info", damage.TRYING_SETTINGS, lead.name))
-            plan = dataclasses.replace(
-                plans.plan(task.plan, node, found, waits=True, rolls_back=True), command="up"
-            )
-            results[lead.name] = run.runner.run(dataclasses.replace(task, plan=plan), _STAGE)
-    return results
+@dataclasses.dataclass
+class _Fleet:
+    """The inventory's machines, for the driver."""
 
+    run: FleetRun
+    revival: Revival
+    tasks: dict[str, Task]
+    locks: Locks
+    results: dict[str, HostFinished] = dataclasses.field(default_factory=dict)
+    restored: tuple[HostFinished, ...] = ()
 
-def _responds(run: FleetRun, results: dict[str, HostFinished]) -> bool:
-    """Return whether an API server responds. The update repairs the lead if only another one does."""
-    if results[run.lead.name].state in GOOD:
-        return True
-    others = (m for m in run.discovered.machines if m.role == "control_plane" and m.name != run.lead.name)
-    return discover.first_ready_api([machine_state.read_control_plane(each) for each in others]) is not None
+    def start(self) -> bool:
+        """Run all tasks at once, because etcd needs a quorum."""
+        run, lead = self.run, self.run.lead.name
+        if lead in self.tasks:
+            has_etcd_machines = bool(run.options.inventory.with_role("etcd"))
+            task = dataclasses.replace(self.tasks[lead], etcd_is_later=has_etcd_machines)
+            machine_preflight.run_preflight(run, {lead: task}, None)
+        if run.results.is_good(lead):
+            run.results.fail(self.locks.lock_all(task.machine for task in self.tasks.values()))
+            machine_preflight.install_all_packages(run, self.tasks)
+        if not run.results.is_good(lead):
+            return False
+        tasks = run.results.without_failed(self.tasks)
+        results, failed = connect.map_parallel(tasks, lambda task: run.runner.run(task, _STAGE))
+        self.results = results | {name: failure(name, error) for name, error in failed.items()}
+        return self.results[lead].state == "failed" and not run.runner.stop.is_set()
+
+    @functools.cached_property
+    def _requested(self) -> tuple[Task, NodeSettings]:
+        return _whole(self.run.factory, self.run.lead)
+
+    def requested(self) -> driver.Setup:
+        (task, node), lead = self._requested, self.run.lead
+        own = next(each for each in self.run.verdict.startable if each.name == lead.name)
+        return driver.Setup(own, lead.host, task.plan, node)
+
+    def start_lead(self, plan: Plan) -> None:
+        self.results[self.run.lead.name] = self.run.runner.run(_with_plan(self._requested[0], plan), _STAGE)
+
+    def finish(self) -> bool:
+        """The update repairs the lead if only another API server responds."""
+        run, lead = self.run, self.run.lead.name
+        if not self.results or run.runner.stop.is_set():
+            return False
+        if self.results[lead].state in GOOD:
+            self.restored = _restore_settings(run, self.revival)
+            return True
+        others = (m for m in run.discovered.machines if m.role == "control_plane" and m.name != lead)
+        return discover.first_ready_api([machine_state.read_control_plane(m) for m in others]) is not None
 
 
 def _restore_settings(run: FleetRun, revival: Revival) -> tuple[HostFinished, ...]:
@@ -242,8 +262,7 @@ def _restore_settings(run: FleetRun, revival: Revival) -> tuple[HostFinished, ..
     empty_etcd.require_none(run.lead.view(), task.api)
     if len(cluster.read_nodes(task.api)) < 2:
         return ()
-    plan = dataclasses.replace(task.plan.only(lambda step: step.id in missing), command="up")
-    result = run.runner.run(dataclasses.replace(task, plan=plan), _STAGE)
+    result = run.runner.run(_with_plan(task, task.plan.only(lambda step: step.id in missing)), _STAGE)
     if result.state not in GOOD:
         raise errors.KubebootError(result.message or result.state, hint=result.hint, reason=result.reason)
     return (result,)
